@@ -31,6 +31,8 @@ pub enum Loss {
     Resigned = 6,
     /// The client was closed.
     Closed = 7,
+    /// An operator broke the lock.
+    Broken = 8,
 }
 
 impl Loss {
@@ -43,6 +45,7 @@ impl Loss {
             Some(engine::Loss::HostSilent) => Loss::HostSilent,
             Some(engine::Loss::Resigned) => Loss::Resigned,
             Some(engine::Loss::Closed) => Loss::Closed,
+            Some(engine::Loss::Broken) => Loss::Broken,
             // A reason that this binding does not know yet is also reported as an expiry.
             Some(_) => Loss::Expired,
         }
@@ -76,6 +79,7 @@ fn name(loss: i32) -> &'static CStr {
         5 => c"host_silent",
         6 => c"resigned",
         7 => c"closed",
+        8 => c"broken",
         _ => c"unknown",
     }
 }
@@ -214,6 +218,7 @@ mod tests {
             engine::Loss::HostSilent,
             engine::Loss::Resigned,
             engine::Loss::Closed,
+            engine::Loss::Broken,
         ];
         for (index, reason) in reasons.into_iter().enumerate() {
             let loss = Loss::of(Some(reason)) as i32;

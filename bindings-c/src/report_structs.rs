@@ -10,7 +10,7 @@ use crate::rwlock::Mode;
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 10;
+pub(crate) const ABI_VERSION: u32 = 13;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -54,6 +54,11 @@ pub struct CStats {
     pub nodes_slow: u64,
     /// The number of times that an unavailable or slow node recovered.
     pub nodes_back: u64,
+    /// The number of locks that are held now.
+    pub holding: u64,
+    /// The number of acquire and upgrade calls that are in progress now. Election candidates are not
+    /// counted.
+    pub waiting: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -83,6 +88,8 @@ impl ReportStruct for CStats {
             nodes_lost: fields.integer("nodes_lost"),
             nodes_slow: fields.integer("nodes_slow"),
             nodes_back: fields.integer("nodes_back"),
+            holding: fields.integer("holding"),
+            waiting: fields.integer("waiting"),
         }
     }
 }
@@ -128,7 +135,7 @@ pub struct CEvent {
     ///
     /// - `acquired`, `adopted`, `failed`: how long the call took.
     /// - `renewed`: the time that the lease had left before the renewal.
-    /// - `released`: how long the lock was held.
+    /// - `released`, `lost`: how long the lock was held.
     /// - `guarded`: the time until the node counts towards a majority.
     /// - `node_slow`: the node's response time.
     /// - `node_back`: how long the node was unavailable or slow.
@@ -138,12 +145,16 @@ pub struct CEvent {
     pub attempts: u32,
     /// An explanation for people to read, which depends on `kind`:
     ///
-    /// - `lost`: the node errors that prevented the renewal, if there were any.
+    /// - `lost`: who broke the lock and why, or the node errors that prevented the renewal, if there were
+    ///   any.
     /// - `warned`: the node, its problem, and the fix.
     /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count towards a
     ///   majority.
     /// - Other kinds: empty.
     pub cause: *const c_char,
+    /// The class of each node error in a `failed` call, separated by spaces, such as `timeout unreachable`.
+    /// Empty for other kinds.
+    pub fault_classes: *const c_char,
 }
 
 impl ReportStruct for CEvent {
@@ -158,6 +169,7 @@ impl ReportStruct for CEvent {
             span_us: fields.micros("span"),
             attempts: fields.integer("attempts"),
             cause: fields.message("cause"),
+            fault_classes: fields.text("fault_classes"),
         }
     }
 }

@@ -5,7 +5,10 @@
 
 use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
-use quorlock::{Error, Event, Guard, Health, Inspection, Loss, Released, Ticket, Turn};
+use quorlock::report_schema::Report;
+use quorlock::{
+    BreakReport, Error, Event, Guard, Health, Inspection, Listing, Loss, Released, Ticket, Turn,
+};
 
 use crate::credentials::NativeAsked;
 use crate::failure::Failure;
@@ -22,6 +25,8 @@ pub(crate) enum Answer {
     Ticket(Ticket),
     Inspection(Inspection),
     Health(Health),
+    Listing(Listing),
+    Broken(BreakReport),
     Label(Option<String>),
     Numbers(Vec<f64>),
     Event(Event),
@@ -147,6 +152,12 @@ impl ToNapiValue for Answer {
                 }
                 Answer::Health(health) => {
                     ToNapiValue::to_napi_value(env, ReportObject::from(&health))
+                }
+                Answer::Listing(listing) => {
+                    ToNapiValue::to_napi_value(env, ReportObject::from_fields(listing.fields()))
+                }
+                Answer::Broken(report) => {
+                    ToNapiValue::to_napi_value(env, ReportObject::from_fields(report.fields()))
                 }
                 Answer::Numbers(numbers) => ToNapiValue::to_napi_value(env, numbers),
                 Answer::Label(label) => ToNapiValue::to_napi_value(env, label),

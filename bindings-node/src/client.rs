@@ -3,9 +3,15 @@
 //! A method with an `id` parameter is asynchronous: it returns immediately, and its result is delivered through the
 //! bridge under that id.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use napi::{Either, Env};
 use napi_derive::napi;
-use quorlock::{AcquireOptions, Client, Event, EventKind, Lock, Result, Ticket, span_from_ms};
+use quorlock::{
+    AcquireOptions, BreakOptions, Client, Event, EventKind, ListOptions, Lock, Result, Ticket,
+    span_from_ms,
+};
 
 use crate::answer::{Answer, Delivery};
 use crate::bridge::Bridge;
@@ -24,6 +30,8 @@ pub struct NativeClient {
     client: Client,
     link: Link,
     id: i64,
+    /// Whether JavaScript receives all events, and not only warnings.
+    is_observed: Arc<AtomicBool>,
 }
 
 impl Drop for NativeClient {
@@ -53,12 +61,13 @@ pub fn connect(
     has_provider: bool,
 ) -> Either<NativeClient, Failure> {
     let link = bridge.link.clone();
+    let is_observed = Arc::new(AtomicBool::new(is_observed));
     let build = || -> Result<Client> {
-        let listener = link.clone();
+        let (listener, is_observed) = (link.clone(), Arc::clone(&is_observed));
         let mut builder = client_builder(options)?
             .watch_event_loop(&link.pulse())
             .on_event(move |event| {
-                if is_observed || is_warning(event) {
+                if is_observed.load(Ordering::Relaxed) || is_warning(event) {
                     listener.push(Delivery::news(id, Answer::Event(event.clone())));
                 }
             });
@@ -74,7 +83,12 @@ pub fn connect(
     match build() {
         Ok(client) => {
             link.add_client(id, client.clone());
-            Either::A(NativeClient { client, link, id })
+            Either::A(NativeClient {
+                client,
+                link,
+                id,
+                is_observed,
+            })
         }
         Err(error) => Either::B(Failure::from(&error)),
     }
@@ -204,6 +218,64 @@ impl NativeClient {
         });
         self.link
             .begin_checked(&env, id, pending, Answer::Inspection);
+    }
+
+    #[napi]
+    pub fn locks(&self, env: Env, id: i64, prefix: String, held_over_ms: Option<f64>) {
+        let begin = || -> Result<_> {
+            let mut options = ListOptions::new();
+            if let Some(ms) = held_over_ms {
+                options = options.held_over(span_from_ms("locks.held_over_ms", ms)?);
+            }
+            Ok(self.client.start_locks(&prefix, options))
+        };
+        self.link.begin_checked(&env, id, begin(), Answer::Listing);
+    }
+
+    #[napi]
+    #[allow(
+        clippy::too_many_arguments,
+        reason = "each option is one JavaScript argument"
+    )]
+    pub fn break_lock(
+        &self,
+        env: Env,
+        id: i64,
+        name: String,
+        reason: String,
+        wait_ms: Option<f64>,
+        holder: Option<String>,
+        slot: Option<f64>,
+        force: Option<bool>,
+    ) {
+        let begin = || -> Result<_> {
+            let mut options = BreakOptions::new(reason).force(force.unwrap_or(false));
+            if let Some(ms) = wait_ms {
+                options = options.wait(span_from_ms("break.wait_ms", ms)?);
+            }
+            if let Some(holder) = holder {
+                options = options.holder(holder);
+            }
+            if let Some(slot) = slot {
+                options = options.slot(count("break.slot", slot)?);
+            }
+            Ok(self.client.start_break_lock(&name, options))
+        };
+        self.link.begin_checked(&env, id, begin(), Answer::Broken);
+    }
+
+    #[napi]
+    pub fn simulate_loss(&self, name: String) -> Either<f64, Failure> {
+        match self.client.simulate_loss(&name) {
+            Ok(count) => Either::A(count as f64),
+            Err(error) => Either::B(Failure::from(&error)),
+        }
+    }
+
+    /// Sets whether the client's listener receives all events, or only warnings.
+    #[napi]
+    pub fn observe(&self, is_on: bool) {
+        self.is_observed.store(is_on, Ordering::Relaxed);
     }
 
     #[napi]

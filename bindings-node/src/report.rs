@@ -33,7 +33,7 @@ impl ReportObject {
         )
     }
 
-    fn from_fields(fields: Fields) -> Self {
+    pub(crate) fn from_fields(fields: Fields) -> Self {
         let convert = |(field, value): (&Field, Value)| {
             (field.javascript_name(), Property::new(field, value))
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use quorlock::{Client, Result};
+use quorlock::{BreakOptions, Client, ListOptions, Result};
 
 use crate::arguments::{self, acquire_options, client_options, count, nodes, span, text};
 use crate::bridge::NativeBridge;
@@ -191,6 +191,50 @@ impl NativeClient {
         Ok(NativeCall::new(
             self.client.start_is_locked(&text("name", name)?),
         ))
+    }
+
+    #[pyo3(signature = (prefix, held_over=None))]
+    fn locks(&self, prefix: &Bound<'_, PyAny>, held_over: Argument<'_, '_>) -> Raising<NativeCall> {
+        let mut options = ListOptions::new();
+        if let Some(held_over) = held_over {
+            options = options.held_over(span("locks.held_over_ms", held_over)?);
+        }
+        Ok(NativeCall::new(
+            self.client.start_locks(&text("prefix", prefix)?, options),
+        ))
+    }
+
+    #[pyo3(signature = (name, reason, wait=None, holder=None, slot=None, force=None))]
+    fn break_lock(
+        &self,
+        name: &Bound<'_, PyAny>,
+        reason: &Bound<'_, PyAny>,
+        wait: Argument<'_, '_>,
+        holder: Argument<'_, '_>,
+        slot: Argument<'_, '_>,
+        force: Argument<'_, '_>,
+    ) -> Raising<NativeCall> {
+        let name = text("name", name)?;
+        let mut options = BreakOptions::new(text("break.reason", reason)?);
+        if let Some(wait) = wait {
+            options = options.wait(span("break.wait_ms", wait)?);
+        }
+        if let Some(holder) = holder {
+            options = options.holder(text("break.holder", holder)?);
+        }
+        if let Some(slot) = slot {
+            options = options.slot(count("break.slot", slot)?);
+        }
+        if let Some(force) = force {
+            options = options.force(arguments::flag("break.force", force)?);
+        }
+        Ok(NativeCall::new(
+            self.client.start_break_lock(&name, options),
+        ))
+    }
+
+    fn simulate_loss(&self, name: &Bound<'_, PyAny>) -> Raising<usize> {
+        Ok(self.client.simulate_loss(&text("name", name)?)?)
     }
 
     fn admit(&self, node: &Bound<'_, PyAny>) -> Raising<NativeCall> {

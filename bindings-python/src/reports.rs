@@ -8,7 +8,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::report_schema::{Fields, LogLevel, Report, Value};
-use quorlock::{Event, Guard, Health, Inspection, Released, Ticket, Turn};
+use quorlock::{BreakReport, Event, Guard, Health, Inspection, Listing, Released, Ticket, Turn};
 
 use crate::errors::{fault, outcome};
 use crate::guard::NativeGuard;
@@ -23,6 +23,8 @@ pub(crate) enum CallResult {
     Ticket(Ticket),
     Inspection(Inspection),
     Health(Health),
+    Listing(Listing),
+    Broken(BreakReport),
     Bool(bool),
     Label(Option<String>),
     Turn(Turn),
@@ -46,6 +48,8 @@ call_results! {
     Ticket => Ticket,
     Inspection => Inspection,
     Health => Health,
+    Listing => Listing,
+    BreakReport => Broken,
     bool => Bool,
     Option<String> => Label,
     Turn => Turn,
@@ -70,6 +74,8 @@ impl CallResult {
             CallResult::Ticket(ticket) => Ok(Py::new(py, NativeTicket::new(ticket))?.into_any()),
             CallResult::Inspection(inspection) => report_to_python(py, &inspection),
             CallResult::Health(health) => report_to_python(py, &health),
+            CallResult::Listing(listing) => report_to_python(py, &listing),
+            CallResult::Broken(report) => report_to_python(py, &report),
             CallResult::Turn(Turn::Later { turn, delay }) => {
                 (turn, delay.as_secs_f64()).into_py_any(py)
             }

@@ -58,8 +58,8 @@ mod types;
 
 pub use crate::client::{Client, ClientBuilder};
 pub use crate::config::{
-    AcquireOptions, Credentials, CredentialsRequest, Renamed, RestartGuard, span_from_ms,
-    span_from_seconds, split_nodes,
+    AcquireOptions, BreakOptions, Credentials, CredentialsRequest, ListOptions, ListProgress,
+    Renamed, RestartGuard, span_from_ms, span_from_seconds, split_nodes,
 };
 #[doc(hidden)]
 pub use crate::config::{CredentialsReply, due_from_ms};
@@ -68,7 +68,8 @@ pub use crate::locks::{
     Election, Firing, Lock, ModeLock, Multi, Mutex, Once, RwLock, Schedule, Semaphore, Turn, kind,
 };
 pub use crate::report::{
-    Event, EventKind, FullInspection, Health, HeldSlot, Inspection, LockState, NodeHealth,
+    BreakOutcome, BreakReport, Event, EventKind, FullInspection, Health, HeldSlot, HolderState,
+    Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockKind, LockState, NodeHealth,
     NodeView, SharerView, Stats, Warning,
 };
 pub use crate::runtime::{Canceller, Pending, Process, Pulse};

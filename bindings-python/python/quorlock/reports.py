@@ -5,17 +5,23 @@ All classes are frozen dataclasses and can be pickled. All durations are in seco
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 
 from quorlock.errors import Fault, NodeOutcome, fault_of, outcomes_of
 
 __all__ = [
+    "BreakReport",
     "Event",
     "Health",
     "HealthWarning",
     "HeldSlot",
     "Inspection",
+    "ListedHolder",
+    "ListedLock",
+    "ListedNode",
+    "Listing",
     "LossReason",
     "Mode",
     "NodeHealth",
@@ -366,6 +372,12 @@ class Stats:
     """The number of times that a node became slow."""
     nodes_back: int = 0
     """The number of times that an unavailable or slow node recovered."""
+    holding: int = 0
+    """The number of locks that are held now."""
+    waiting: int = 0
+    """The number of acquire and upgrade calls that are in progress now. Election candidates are not
+    counted.
+    """
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> Stats:
@@ -386,6 +398,8 @@ class Stats:
             nodes_lost=fields["nodes_lost"],
             nodes_slow=fields["nodes_slow"],
             nodes_back=fields["nodes_back"],
+            holding=fields["holding"],
+            waiting=fields["waiting"],
         )
 
 
@@ -444,7 +458,7 @@ class Event:
 
     - ``acquired``, ``adopted``, ``failed``: how long the call took.
     - ``renewed``: the time that the lease had left before the renewal.
-    - ``released``: how long the lock was held.
+    - ``released``, ``lost``: how long the lock was held.
     - ``guarded``: the time until the node counts towards a majority.
     - ``node_slow``: the node's response time.
     - ``node_back``: how long the node was unavailable or slow.
@@ -457,11 +471,16 @@ class Event:
     cause: str = ""
     """An explanation for people to read, which depends on ``kind``:
 
-    - ``lost``: the node errors that prevented the renewal, if there were any.
+    - ``lost``: who broke the lock and why, or the node errors that prevented the renewal, if
+      there were any.
     - ``warned``: the node, its problem, and the fix.
     - ``node_lost``, ``node_slow``, ``node_back``: what happened, and how many nodes still count
       towards a majority.
     - Other kinds: empty.
+    """
+    fault_classes: str = ""
+    """The class of each node error in a ``failed`` call, separated by spaces, such as ``timeout
+    unreachable``. Empty for other kinds.
     """
 
     @classmethod
@@ -473,4 +492,197 @@ class Event:
             span=fields["span"],
             attempts=fields["attempts"],
             cause=fields["cause"],
+            fault_classes=fields["fault_classes"],
+        )
+
+
+@dataclass(frozen=True)
+class ListedHolder:
+    """One holder of a lock."""
+
+    owner: str
+    """The owner, as ``host/pid/language/label``. The value is ``foreign`` if another library wrote
+    the key, and ``newer`` if only a newer version of Quorlock can read it.
+    """
+    state: Literal[
+        "held",
+        "ticket",
+        "broken",
+        "unconfirmed",
+    ]
+    """The holder's state:
+
+    - ``held``: a majority of nodes confirms the holder.
+    - ``ticket``: the owner detached the lock into a ticket, which no worker has adopted yet.
+      Tickets of Quorlock versions that cannot list locks are shown as ``held``.
+    - ``broken``: the lock was broken and is not free yet. The owner is the client that broke it.
+    - ``unconfirmed``: fewer than a majority of nodes confirm the holder.
+    """
+    host: str = ""
+    """The owner's host name. Empty if unknown."""
+    pid: int | None = None
+    """The owner's process ID. ``None`` if unknown."""
+    language: str = ""
+    """The owner's language, such as ``python``. Empty if unknown."""
+    label: str = ""
+    """The label of the owner's client. Empty if it has none."""
+    mode: Mode | None = None
+    """The mode in which a read/write lock is held. ``None`` for other locks."""
+    slot: int | None = None
+    """The number of the semaphore permit. ``None`` for other locks."""
+    held_for: float | None = None
+    """The time since the owner acquired or adopted the lock, in seconds. It compares the clocks of
+    two machines. ``None`` for a broken lock, and if the owner runs a Quorlock version that cannot
+    list locks.
+    """
+    remaining: float | None = None
+    """The time until the lock expires unless it is renewed, in seconds. ``None`` if the key never
+    expires.
+    """
+    node_count: int = 0
+    """The number of voting nodes that store this holder."""
+    reason: str | None = None
+    """Why the lock was broken. ``None`` unless the state is ``broken``."""
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> ListedHolder:
+        return cls(
+            owner=fields["owner"],
+            state=fields["state"],
+            host=fields["host"],
+            pid=fields["pid"],
+            language=fields["language"],
+            label=fields["label"],
+            mode=fields["mode"],
+            slot=fields["slot"],
+            held_for=fields["held_for"],
+            remaining=fields["remaining"],
+            node_count=fields["node_count"],
+            reason=fields["reason"],
+        )
+
+
+@dataclass(frozen=True)
+class ListedLock:
+    """A lock that is held or waited for."""
+
+    resource: str
+    """The name of the lock."""
+    kind: Literal[
+        "mutex",
+        "multi",
+        "semaphore",
+        "rwlock",
+    ]
+    """The type of the lock. Elections, run-once jobs and schedules use a ``mutex``. Each name of a
+    multi-resource lock is listed separately, as ``multi`` if the scan found another of its names.
+    """
+    holders: tuple[ListedHolder, ...] = ()
+    """The holders. A semaphore has one entry for each held permit."""
+    waiters: int = 0
+    """The number of waiters in the lock's queue. Calls of one client that wait for the same mutex
+    count as one.
+    """
+    longest_wait: float | None = None
+    """How long the first waiter has waited, in seconds. ``None`` if there is no waiter."""
+    nodes_disagree: bool = False
+    """True if a holder was missing on some of the voting nodes in two consecutive reads."""
+    held_for: float | None = None
+    """The longest time for which one of the holders has held the lock, in seconds. ``None`` if
+    unknown.
+    """
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> ListedLock:
+        return cls(
+            resource=fields["resource"],
+            kind=fields["kind"],
+            holders=tuple(map(ListedHolder._from_native, fields["holders"])),
+            waiters=fields["waiters"],
+            longest_wait=fields["longest_wait"],
+            nodes_disagree=fields["nodes_disagree"],
+            held_for=fields["held_for"],
+        )
+
+
+@dataclass(frozen=True)
+class ListedNode:
+    """A node that was scanned for locks."""
+
+    node: str
+    """The node's address, without credentials."""
+    fault: Fault | None = None
+    """The error that prevented a complete scan of this node. ``None`` if no error occurred."""
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> ListedNode:
+        return cls(
+            node=fields["node"],
+            fault=fault_of(fields["fault"]),
+        )
+
+
+@dataclass(frozen=True)
+class Listing:
+    """The locks that are held or waited for."""
+
+    locks: tuple[ListedLock, ...]
+    """The locks, sorted by the number of waiters, then by the longest wait, then by the time held."""
+    nodes: tuple[ListedNode, ...] = ()
+    """The nodes that were scanned, in the configured order."""
+    omitted_without_age: int = 0
+    """The number of locks that the filter on the time held has omitted because that time is unknown."""
+    other_key_prefix: str | None = None
+    """A different key prefix under which the scan found Quorlock's data. If locks seem to be
+    missing, the application may use that prefix. ``None`` if the scan found none.
+    """
+
+    def __iter__(self) -> Iterator[ListedLock]:
+        """Iterates over ``locks``."""
+        return iter(self.locks)
+
+    def __len__(self) -> int:
+        """Returns the number of locks."""
+        return len(self.locks)
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> Listing:
+        return cls(
+            locks=tuple(map(ListedLock._from_native, fields["locks"])),
+            nodes=tuple(map(ListedNode._from_native, fields["nodes"])),
+            omitted_without_age=fields["omitted_without_age"],
+            other_key_prefix=fields["other_key_prefix"],
+        )
+
+
+@dataclass(frozen=True)
+class BreakReport:
+    """The result of breaking a lock."""
+
+    resource: str
+    """The name of the lock."""
+    outcome: Literal["freed", "expiring", "not_held"]
+    """What happened:
+
+    - ``freed``: the holders no longer block the lock. A waiter may already have acquired it.
+    - ``expiring``: the holders have lost the lock, but it was not free when the wait ended.
+    - ``not_held``: no holder matched, and nothing was changed.
+    """
+    holders: tuple[ListedHolder, ...] = ()
+    """The holders that were broken, as they were before the call."""
+    remaining: float | None = None
+    """The time until the lock is free at the latest, in seconds. ``None`` unless the outcome is
+    ``expiring``.
+    """
+    warning: str | None = None
+    """A warning that the lock may now have two holders. ``None`` unless keys were deleted by force."""
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> BreakReport:
+        return cls(
+            resource=fields["resource"],
+            outcome=fields["outcome"],
+            holders=tuple(map(ListedHolder._from_native, fields["holders"])),
+            remaining=fields["remaining"],
+            warning=fields["warning"],
         )

@@ -29,6 +29,7 @@ use crate::quorum::{
     Acquired, ClaimFailure, ClaimTarget, FailReason, GRANTED_TOO_LATE, NodeSet, Refusals, Released,
     SlowNodeRetry, Strategy, TaskToken, VoteFailure, claim, has_waiters, no_quorum_message,
 };
+use crate::report::WaitingCall;
 use crate::runtime::return_to_engine;
 use crate::types::{BootTime, InjectedBug, Keys, Mode, RwState, TicketId};
 
@@ -91,6 +92,7 @@ struct Acquisition {
     started: BootTime,
     deadline: Instant,
     attempts: u32,
+    _waiting: Option<WaitingCall>,
 }
 
 /// Upgrades `lease` to write mode, waiting up to `options.wait` for readers. A plain reader gets only one attempt.
@@ -218,6 +220,7 @@ impl Acquisition {
         let deadline = Instant::now() + options.wait;
         Acquisition {
             nodes: engine.membership.current(),
+            _waiting: (!request.is_campaign).then(|| engine.events.waiting()),
             engine,
             request,
             upgraded_lease: None,

@@ -14,9 +14,9 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::client::ClientBuilder;
-use crate::config::AcquireOptions;
+use crate::config::{AcquireOptions, BreakOptions, ListOptions};
 use crate::error::Result;
-use crate::report::{FullInspection, Health, Inspection, Stats};
+use crate::report::{BreakReport, FullInspection, Health, Inspection, Listing, Stats};
 use crate::runtime::start_and_wait;
 use crate::types::Ticket;
 
@@ -142,6 +142,33 @@ impl Client {
     /// async task.
     pub fn inspect_all(&self, name: &str) -> Result<FullInspection> {
         start_and_wait(|| self.inner.start_inspect_all(name))
+    }
+
+    /// Lists the locks whose names start with `prefix`, with their holders and waiters. See [`crate::Client::locks`].
+    ///
+    /// # Errors
+    /// Same as [`crate::Client::locks`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
+    pub fn locks(&self, prefix: &str, options: impl Into<ListOptions>) -> Result<Listing> {
+        start_and_wait(|| self.inner.start_locks(prefix, options))
+    }
+
+    /// Takes the lock `name` from its holders without creating a second holder, and waits until it is free. See
+    /// [`crate::Client::break_lock`].
+    ///
+    /// # Errors
+    /// Same as [`crate::Client::break_lock`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
+    pub fn break_lock(&self, name: &str, options: impl Into<BreakOptions>) -> Result<BreakReport> {
+        start_and_wait(|| self.inner.start_break_lock(name, options))
+    }
+
+    /// Makes this client lose the lock `name` immediately, for a test. See [`crate::Client::simulate_loss`].
+    ///
+    /// # Errors
+    /// Same as [`crate::Client::simulate_loss`].
+    pub fn simulate_loss(&self, name: &str) -> Result<usize> {
+        self.inner.simulate_loss(name)
     }
 
     /// Checks whether the nodes are suitable for locks, and returns a report.

@@ -7,6 +7,7 @@ mod address;
 mod credentials;
 mod naming;
 mod node_list;
+mod operator_options;
 mod options;
 mod restart_guard;
 mod schema;
@@ -22,6 +23,8 @@ pub use credentials::{
 pub use naming::Renamed;
 pub(crate) use node_list::is_padding;
 pub use node_list::{NODES_MAX, map_node_change, parse_nodes, split_nodes};
+pub(crate) use operator_options::check_name_prefix;
+pub use operator_options::{BreakOptions, ListOptions, ListProgress};
 pub(crate) use options::client_option_methods;
 pub use options::{ACQUIRE_OPTIONS, AcquireOptions, CLIENT_OPTIONS, Settings};
 pub use restart_guard::RestartGuard;

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::config::{NodeAddress, Target};
 use crate::error::Result;
-use crate::node::{ClusterNode, MemoryServer, Node, RedisNode, RedisSettings};
+use crate::node::{ClusterNode, MarkerConfig, MemoryServer, Node, RedisNode, RedisSettings};
 use crate::protocol::{ClientId, init_digests};
 use crate::quorum::Environment;
 use crate::runtime::{ProcessLocal, SystemClock, locked};
@@ -43,6 +43,25 @@ pub type MakeNode = dyn Fn(&str) -> Arc<dyn Node> + Send + Sync;
 impl Connector {
     /// Creates the node for `address`. Returns immediately; the node connects in the background.
     pub(crate) fn connect(&self, address: &NodeAddress) -> Result<Arc<dyn Node>> {
+        self.connect_as(address, &self.id, self.env.markers.clone())
+    }
+
+    /// Creates a second node for `address` that only reads. It receives no notifications, and leaves the restart guard
+    /// to the first node.
+    pub(crate) fn connect_reader(&self, address: &NodeAddress) -> Result<Arc<dyn Node>> {
+        self.connect_as(
+            address,
+            &ClientId(format!("{}-reader", self.id.0).into()),
+            None,
+        )
+    }
+
+    fn connect_as(
+        &self,
+        address: &NodeAddress,
+        id: &ClientId,
+        restart_guard: Option<MarkerConfig>,
+    ) -> Result<Arc<dyn Node>> {
         #[cfg(feature = "testing")]
         if let Some(make) = &self.node_factory {
             return Ok(make(&address.to_string()));
@@ -51,14 +70,13 @@ impl Connector {
             settings,
             spawner,
             entropy,
-            markers,
             ..
         } = &*self.env;
         if let Target::Memory { name } = &address.target {
             let servers = MEMORY_SERVERS.get_or_try_init(|| Ok(MemoryServers::default()))?;
             let make = || MemoryServer::new(Arc::new(SystemClock));
             let server = Arc::clone(locked(&servers).entry(name.clone()).or_insert_with(make));
-            let node = server.connect(address.to_string(), self.id.clone(), self.wake.clone());
+            let node = server.connect(address.to_string(), id.clone(), self.wake.clone());
             return Ok(Arc::new(node));
         }
         // Initialize the lazy statics on the caller's thread. If the engine's thread were initializing them while this
@@ -73,10 +91,10 @@ impl Connector {
             stall_after: settings.stall_timeout(settings.ttl),
             tls: settings.tls(),
             sources: settings.sources.clone(),
-            wake_channel: wake_channel(&settings.key_prefix, &self.id.0),
+            wake_channel: wake_channel(&settings.key_prefix, &id.0),
             key_prefix: settings.key_prefix.clone(),
             plain_claims: true,
-            restart_guard: markers.clone(),
+            restart_guard,
             shard: None,
             entropy: Arc::clone(entropy),
             bugs: self.env.bugs.clone(),

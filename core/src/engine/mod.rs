@@ -136,6 +136,26 @@ impl Engine {
         &self.connector.id
     }
 
+    /// Opens new connections to the servers of `nodes`, for work that must not delay renewals. They close when the
+    /// result is dropped. Embedded nodes have no connection, and are shared.
+    pub(crate) fn dedicated_connections(&self, nodes: &NodeSet) -> Result<NodeSet> {
+        let connect = |(node, address)| match is_server(address) {
+            true => self.connector.connect_reader(address),
+            false => Ok(Arc::clone(node)),
+        };
+        let all = nodes
+            .all
+            .iter()
+            .zip(&nodes.addresses)
+            .map(connect)
+            .collect::<Result<_>>()?;
+        Ok(NodeSet::new(
+            Arc::clone(&self.env),
+            all,
+            nodes.addresses.clone(),
+        ))
+    }
+
     /// Emits warnings about unsafe settings of the node at `index`. Checks of the server run once it is connected.
     fn report_node_warnings(&self, nodes: &Arc<NodeSet>, index: usize) {
         let address = &nodes.addresses[index];

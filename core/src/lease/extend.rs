@@ -16,7 +16,7 @@ use crate::lease::Lease;
 use crate::protocol::Renewal;
 use crate::quorum::{
     HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, no_quorum_message,
-    release_worker_lock, start_release,
+    release_worker_lock, start_release, store_ticket_note,
 };
 use crate::runtime::locked;
 use crate::types::{Ticket, TicketId, Ttl};
@@ -99,10 +99,10 @@ pub(crate) async fn detach(
             timeout,
         ));
     }
-    Ok(
-        Ticket::new(id, &lease.held.keys, &lease.held.token, ttl, fence)
-            .with_rwlock_mode(lease.mode()),
-    )
+    let ticket = Ticket::new(id, &lease.held.keys, &lease.held.token, ttl, fence)
+        .with_rwlock_mode(lease.mode());
+    store_ticket_note(&lease.nodes(), &lease.held.keys, &ticket);
+    Ok(ticket)
 }
 
 /// A detach in progress. Dropping it without `commit` restores the lease's own TTL on the keys. Otherwise a crash of
@@ -214,6 +214,7 @@ async fn renew_once(
     let Some(votes) = replies.votes.first() else {
         return Ok(());
     };
+    lease.look_for_break(&nodes, *votes).await;
     let renewed = turn.end(replies.sent_at, *votes, &replies.outcomes);
     if !is_detach {
         // Restore missing keys here too. If the holder extends often, the background renewal never runs.

@@ -16,6 +16,7 @@
 //! * `is_held` compares the deadline with the clock, so it is correct even if the engine thread is late.
 //! * User callbacks never run while the lease's state is locked.
 
+mod broken;
 mod context;
 mod extend;
 mod local_handover;
@@ -47,7 +48,7 @@ use crate::quorum::{
     Acquired, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released, Sent,
 };
 use crate::runtime::{locked, run_user_callback};
-use crate::types::{BootTime, FencingToken, Mode, RwState, Ttl};
+use crate::types::{BootTime, BreakNotice, FencingToken, Mode, RwState, Ttl};
 
 /// A held lock, shared by its guards and the renewal task.
 pub(crate) struct Lease {
@@ -83,6 +84,10 @@ struct State {
     renewals: u32,
     /// The node outcomes of the last failed renewal. Cleared by a successful renewal.
     renewal_failures: Vec<NodeOutcome>,
+    /// Who broke the lock and why, once that is known.
+    break_notice: Option<Box<BreakNotice>>,
+    /// Whether the lease is included in the number of held locks.
+    is_counted: bool,
     /// The TTL for future renewals. `extend_for` changes it.
     ttl: Ttl,
     /// The largest TTL that this lease has set on its keys.
@@ -123,6 +128,14 @@ impl State {
             }
             _ => Vec::new(),
         }
+    }
+
+    /// Returns who broke the lock and why, if that caused `loss`.
+    fn notice_for(&self, loss: Loss) -> Option<BreakNotice> {
+        self.break_notice
+            .as_deref()
+            .filter(|_| loss == Loss::Broken)
+            .cloned()
     }
 }
 
@@ -189,6 +202,8 @@ impl Lease {
                 held_since: now,
                 renewals: 0,
                 renewal_failures: Vec::new(),
+                break_notice: None,
+                is_counted: true,
                 ttl: options.ttl,
                 ttl_longest: options.ttl,
                 renews_exactly: false,
@@ -208,6 +223,7 @@ impl Lease {
             renewal_over: Notify::new(),
             held: acquired.held,
         });
+        context.events.lease_began();
         context.register(&lease, due);
         // A node list change waits until `voting` is dropped. The change can proceed now, because it will find the
         // registered lease.
@@ -252,8 +268,12 @@ impl Lease {
 
     /// Returns the `LeaseLost` error for `loss`, with the outcomes of the nodes that failed to renew the lease.
     pub(crate) fn lost_error(&self, loss: Loss) -> Error {
-        let outcomes = locked(&self.state).loss_causes(loss);
-        Error::new(ErrorKind::LeaseLost, loss.to_string()).with_outcomes(outcomes)
+        let state = locked(&self.state);
+        let message = match state.notice_for(loss) {
+            Some(notice) => format!("the lock was {}", notice.describe()),
+            None => loss.to_string(),
+        };
+        Error::new(ErrorKind::LeaseLost, message).with_outcomes(state.loss_causes(loss))
     }
 
     /// Returns the error for a lease that is no longer held: `LeaseLost` or `NotHeld`.
@@ -420,7 +440,7 @@ impl Lease {
     /// Marks the lease as lost, and notifies its callbacks and waiters. Call it only once.
     fn lose(&self, state: &mut State, loss: Loss) {
         state.lease.lose(loss);
-        self.deadline_nanos.store(0, Ordering::Release);
+        self.stop_holding(state);
         if let Some(local_waiter) = &mut state.local_waiter {
             local_waiter.stop_holding();
             // The lock cannot be handed over locally any more, so the next local caller must ask the nodes.
@@ -429,9 +449,10 @@ impl Lease {
         // Use a separate task, because a callback may call into this lease, whose state is locked here.
         let (events, keys) = (Arc::clone(&self.context.events), self.held.keys.clone());
         let callbacks = std::mem::take(&mut state.on_lost);
-        let causes = state.loss_causes(loss);
+        let (notice, causes) = (state.notice_for(loss), state.loss_causes(loss));
+        let held_for = self.context.nodes.env.now().since(state.held_since);
         self.context.nodes.env.spawn(async move {
-            events.lost(&keys, loss, &causes);
+            events.lost(&keys, loss, held_for, notice.as_ref(), &causes);
             for (_, callback) in callbacks {
                 run_user_callback(|| callback(loss));
             }
@@ -448,12 +469,23 @@ impl Lease {
             return;
         }
         state.lease.lose(Loss::Closed);
-        self.deadline_nanos.store(0, Ordering::Release);
+        self.stop_holding(&mut state);
         let callbacks = std::mem::take(&mut state.on_lost);
+        let held_for = self.context.nodes.env.now().since(state.held_since);
         drop(state);
-        self.context.events.lost(&self.held.keys, Loss::Closed, &[]);
+        self.context
+            .events
+            .lost(&self.held.keys, Loss::Closed, held_for, None, &[]);
         for (_, callback) in callbacks {
             run_user_callback(|| callback(Loss::Closed));
+        }
+    }
+
+    /// Makes `is_held` return false, and removes the lease from the number of held locks.
+    fn stop_holding(&self, state: &mut State) {
+        self.deadline_nanos.store(0, Ordering::Release);
+        if std::mem::take(&mut state.is_counted) {
+            self.context.events.lease_ended();
         }
     }
 

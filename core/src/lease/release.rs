@@ -7,7 +7,6 @@
 //! Releasing and abandoning differ only for jobs (an adopted ticket or a run-once job). Releasing records on the nodes
 //! that the job is done. Abandoning does not, so the job can run again.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use tokio::time::timeout;
@@ -195,7 +194,7 @@ impl Lease {
         state.end = Some(end);
         let held = state.lease.end(self.context.nodes.env.now());
         let callbacks = std::mem::take(&mut state.on_lost);
-        self.deadline_nanos.store(0, Ordering::Release);
+        self.stop_holding(&mut state);
         let mut local_waiter = state.local_waiter.take();
         let others_wait = state.handover.others_wait;
         drop(state);
@@ -284,10 +283,7 @@ impl Lease {
         let (nodes, mut held) = self.snapshot();
         let started = nodes.env.clock.now();
         if end == End::Abandoned && held.ticket.is_some() {
-            // Zero retention leaves the ticket unspent, so that a redelivered job can lock again. The release still
-            // deletes the publisher's key.
-            let ticket = held.to_mut().ticket.as_mut();
-            ticket.expect("checked above").retention_ms = 0;
+            held.to_mut().leave_job_undone();
         }
         let done_ms = locked(&self.state).done_ms;
         if let (End::Released, Some(_), Some(ms)) = (end, self.options.once_retention_ms, done_ms)
@@ -324,6 +320,7 @@ impl Lease {
                 .unwrap_or_else(|_| Some(Released::Unknown(Vec::new())));
         };
         let released = release_outcome(&nodes, &held, cleanup, started, limit).await;
+        self.clear_placeholders(&nodes, &released);
         let took = nodes.env.clock.now().since(started);
         let mut state = locked(&self.state);
         let held_for = started.since(state.held_since);

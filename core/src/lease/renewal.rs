@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -230,13 +231,27 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
         (turns, round)
     };
     let replies = round.finish().await;
-    let (mut leases, mut extra_wait) = (Vec::new(), Duration::MAX);
+    let (mut leases, mut lost, mut extra_wait) = (Vec::new(), Vec::new(), Duration::MAX);
     for ((id, turn), votes) in turns.into_iter().zip(replies.votes) {
         extra_wait = extra_wait.min(min_renewal_interval(turn.lease.ttl()));
         let (lease, fence, sequence) = (Arc::clone(&turn.lease), turn.fence, turn.sequence);
-        let is_renewed =
-            turn.end(replies.sent_at, votes, &replies.outcomes) == RenewOutcome::Extended;
+        let mut is_renewed = false;
+        if votes.is_lost() {
+            // Finding out why takes a round trip, which must not delay the other leases.
+            lost.push((turn, votes));
+        } else {
+            is_renewed =
+                turn.end(replies.sent_at, votes, &replies.outcomes) == RenewOutcome::Extended;
+        }
         leases.push((id, lease, fence, sequence, is_renewed));
+    }
+    if !lost.is_empty() {
+        let (nodes, outcomes) = (&nodes, &replies.outcomes);
+        let ends = lost.into_iter().map(|(turn, votes)| async move {
+            turn.lease.look_for_break(nodes, votes).await;
+            turn.end(replies.sent_at, votes, outcomes);
+        });
+        join_all(ends).await;
     }
     // Collect the remaining replies, but only briefly: the next renewal is not scheduled until this returns.
     let report = round.collect_remaining(extra_wait).await;
@@ -419,6 +434,9 @@ impl Lease {
             state.lease.deadline(),
             state.lease.status() == LeaseStatus::Held,
         );
+        if votes.is_lost() && state.break_notice.is_some() {
+            state.lease.lose(Loss::Broken);
+        }
         // A detach requests a longer TTL, but the lease itself must not rely on it.
         let ttl = state
             .renewing

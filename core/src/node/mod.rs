@@ -80,6 +80,11 @@ pub trait Node: Send + Sync + 'static {
         None
     }
 
+    /// Returns the primaries of a cluster that is connected. Empty for any other node.
+    fn shards(&self) -> Vec<Arc<dyn Node>> {
+        Vec::new()
+    }
+
     /// Closes the connection after all earlier submissions have completed. Later submissions fail with
     /// [`crate::error::FaultClass::Closed`].
     fn close(&self);

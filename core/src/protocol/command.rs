@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use crate::protocol::marker::MarkerUpdate;
+use crate::protocol::scan::Scan;
 use crate::types::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
 
 /// One operation on one node. A node runs the commands of a connection in the order in which they were submitted.
@@ -163,6 +164,44 @@ pub enum Command {
         /// What the job has done.
         action: TurnAction,
     },
+    /// Replaces an owner with a placeholder, and keeps the expiry. Works for read/write locks too.
+    Break {
+        /// A mutex, a read/write lock, or a semaphore with one chosen slot.
+        keys: Keys,
+        /// The owner to replace.
+        owner: OwnerToken,
+        /// The token that takes its place.
+        placeholder: OwnerToken,
+        /// The owner is left unchanged if it has more milliseconds left than this.
+        remaining_max_ms: u64,
+        /// The TTL of the owner's tombstone in milliseconds.
+        tombstone_ms: u64,
+    },
+    /// Stores the ticket into which an owner has detached its lock, so that another client can free the lock.
+    StoreTicketNote {
+        /// The lock, or one name of a multi-resource lock.
+        keys: Keys,
+        /// The owner that created the ticket.
+        owner: OwnerToken,
+        /// The encoded ticket. This is a secret.
+        ticket: std::sync::Arc<str>,
+        /// The ticket's TTL.
+        ttl: Ttl,
+    },
+    /// Reads the ticket that [`Command::StoreTicketNote`] has stored.
+    ReadTicketNote {
+        /// The lock.
+        keys: Keys,
+        /// The owner that may have created a ticket.
+        owner: OwnerToken,
+    },
+    /// Reads how long the first waiter of a lock has waited.
+    LongestWait {
+        /// The lock.
+        keys: Keys,
+    },
+    /// Searches one server for locks. In a cluster, it must be sent to a shard.
+    Scan(Scan),
     /// Reads the server's `INFO`.
     Info,
     /// Reads the server properties that can change during a connection: role, replicas and configuration.
@@ -414,6 +453,10 @@ impl Command {
             | Command::NotifyNext { keys, .. }
             | Command::CheckQueue { keys }
             | Command::Turn { keys, .. }
+            | Command::Break { keys, .. }
+            | Command::StoreTicketNote { keys, .. }
+            | Command::ReadTicketNote { keys, .. }
+            | Command::LongestWait { keys }
             | Command::Unadopt { keys, .. }
             | Command::Downgrade { keys, .. }
             | Command::InspectRwLock { keys }
@@ -423,6 +466,7 @@ impl Command {
             | Command::MemoryInfo
             | Command::Trial { .. }
             | Command::Ping { .. }
+            | Command::Scan(_)
             | Command::Marker(_) => defaults(None),
         }
     }
@@ -471,6 +515,7 @@ impl Command {
             | Command::WriteIntent { .. }
             | Command::Downgrade { .. }
             | Command::InspectRwLock { .. } => true,
+            Command::Break { keys, .. } => keys.is_rwlock(),
             Command::Extend { leases, .. } => leases.iter().any(|lease| lease.rw_state.is_some()),
             _ => false,
         }

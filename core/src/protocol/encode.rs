@@ -23,7 +23,7 @@ use crate::protocol::command::{
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::parse::SETTINGS;
 use crate::protocol::resp::Encoded;
-use crate::protocol::{plain, rwlock, script, trial};
+use crate::protocol::{plain, rwlock, scan, script, trial};
 use crate::types::Keys;
 
 /// Encodes `command` for a server with the given capabilities. Returns a fault if the server cannot run it.
@@ -194,6 +194,41 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.number(number);
             out.number(keys.holders_max().into());
         }
+        Command::Break {
+            keys,
+            owner,
+            placeholder,
+            remaining_max_ms,
+            tombstone_ms,
+        } => {
+            let tombstone = keys.tombstone(owner);
+            match keys.is_rwlock() {
+                true => rwlock::call_script(out, caps, &script::SHARED_BREAK, keys, [tombstone]),
+                false => out.call_script(&script::BREAK, [&*tombstone, keys.lock()].into_iter()),
+            }
+            out.arg(owner.as_bytes());
+            out.arg(placeholder.as_bytes());
+            out.number(*remaining_max_ms);
+            out.number(*tombstone_ms);
+        }
+        Command::StoreTicketNote {
+            keys,
+            owner,
+            ticket,
+            ttl,
+        } => {
+            out.command(&["SET", &keys.ticket_note(owner), ticket, "PX"]);
+            out.number(ttl.as_millis());
+        }
+        Command::ReadTicketNote { keys, owner } => out.command(&["GET", &keys.ticket_note(owner)]),
+        Command::LongestWait { keys } => {
+            let queues = match keys.is_rwlock() {
+                true => vec![keys.reader_queue(), keys.writer_queue()],
+                false => vec![keys.queue()],
+            };
+            out.call_script(&script::LONGEST_WAIT, queues.iter());
+        }
+        Command::Scan(step) => scan::encode(out, step),
         Command::Info => out.command(&["INFO"]),
         Command::RefreshInfo => {
             out.command(&["INFO", "replication"]);
@@ -340,6 +375,8 @@ fn release_script(out: &mut Encoded, release: &Release, caps: &Capabilities) {
     let mut key_names = vec![caps.fence_key(&keys), tombstone, mark];
     let (n, q) = add_locks_and_queues(&mut key_names, &keys);
     if let Some(spent) = spent.filter(|spent| !spent.ticket.is_once()) {
+        let locks = keys.queue_keys().iter();
+        key_names.extend(locks.map(|lock| lock.ticket_note(&spent.from)));
         let used = 1 + usize::from(keys.needs_worker_lock());
         key_names.extend(keys.worker_keys(&spent.ticket).into_iter().take(used));
     }

@@ -233,8 +233,8 @@ impl Redirect {
     /// `ASK` is not followed for a command with several frames, because the keys of some frames may not have migrated
     /// yet. The result is then a transient fault, and the caller can retry.
     pub fn parse(command: &Command, responses: &[RespValue]) -> Option<Result<Redirect, Fault>> {
-        // A restart marker describes one server, so it must not follow its slot to another.
-        if matches!(command, Command::Marker(_)) {
+        // A restart marker and a scan concern one server, so they must not follow a slot to another.
+        if matches!(command, Command::Marker(_) | Command::Scan(_)) {
             return None;
         }
         let (index, is_ask, text) =

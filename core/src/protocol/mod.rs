@@ -15,6 +15,7 @@ pub(crate) mod release_batch;
 mod reply;
 mod resp;
 mod rwlock;
+mod scan;
 mod script;
 mod trial;
 
@@ -36,6 +37,7 @@ pub use reply::{
     RwLockHolder, RwLockView, ServerInfo, TurnStatus,
 };
 pub use resp::{Encoded, Frame, RespValue};
+pub use scan::{SCAN_COUNT, SCAN_DENIED, Scan};
 #[cfg(any(test, feature = "testing"))]
 pub use script::SCRIPTS;
 pub use script::Script;

@@ -19,8 +19,8 @@ use crate::protocol::reply::{
     SlotView, TurnStatus, granted, per_lease,
 };
 use crate::protocol::resp::RespValue;
-use crate::protocol::{plain, rwlock, trial};
-use crate::types::{FencingToken, Keys, OwnerToken};
+use crate::protocol::{plain, rwlock, scan, trial};
+use crate::types::{FencingToken, Keys, OwnerToken, Ticket};
 
 /// Parses the responses to `command`. There is one response for each frame that was encoded with the same capabilities.
 pub fn parse(
@@ -63,6 +63,7 @@ fn parse_main(
         Command::Inspect { .. } if !caps.scripts => return plain::parse_view(responses),
         Command::Trial { .. } => return trial::parse(responses),
         Command::CheckDone { owner, .. } => return parse_check_done(owner.as_ref(), responses),
+        Command::Scan(step) => return scan::parse(step, responses),
         Command::RefreshInfo => return parse_refresh(responses),
         _ => {}
     }
@@ -83,7 +84,10 @@ fn parse_main(
             granted(parse_fence_status(&token)?, false, None, Vec::new())
         }
         (
-            Command::Release(_) | Command::Unadopt { .. } | Command::Downgrade { .. },
+            Command::Release(_)
+            | Command::Unadopt { .. }
+            | Command::Downgrade { .. }
+            | Command::Break { .. },
             RespValue::Int(found),
         ) => match found {
             1 => Ok(Reply::Released(ReleaseStatus::Done)),
@@ -114,7 +118,9 @@ fn parse_main(
         }
         (Command::Inspect { keys }, RespValue::List(list)) => parse_view(keys, &list),
         (
-            Command::MarkDone { .. } | Command::SetWaitingFlag { .. },
+            Command::MarkDone { .. }
+            | Command::SetWaitingFlag { .. }
+            | Command::StoreTicketNote { .. },
             RespValue::Okay | RespValue::Nil,
         ) => Ok(Reply::Stored),
         (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
@@ -122,6 +128,14 @@ fn parse_main(
         (Command::InspectRwLock { .. }, RespValue::List(list)) => rwlock::parse_holders(&list)
             .map(Reply::RwLockHolders)
             .ok_or_else(unexpected_reply),
+        (Command::ReadTicketNote { .. }, RespValue::Nil) => Ok(Reply::TicketNote(None)),
+        (Command::ReadTicketNote { .. }, RespValue::Bytes(note)) => {
+            let ticket = Ticket::decode(&String::from_utf8_lossy(&note));
+            Ok(Reply::TicketNote(ticket.ok().map(Box::new)))
+        }
+        (Command::LongestWait { .. }, RespValue::Int(ms)) => Ok(Reply::Waited(
+            u64::try_from(ms).ok().map(Duration::from_millis),
+        )),
         (Command::Ping { .. }, _) => Ok(Reply::Ok),
         (Command::Info | Command::MemoryInfo, RespValue::Bytes(bytes)) => {
             Ok(Reply::Info(Box::new(parse_info(&bytes))))

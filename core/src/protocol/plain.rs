@@ -82,6 +82,8 @@ pub(super) fn works_without_scripts(command: &Command, caps: &Capabilities) -> b
         | Command::RefreshInfo
         | Command::MemoryInfo
         | Command::Trial { .. }
+        | Command::Scan(_)
+        | Command::ReadTicketNote { .. }
         | Command::Ping { .. } => true,
         _ => false,
     }

@@ -6,7 +6,7 @@ use crate::error::Fault;
 use crate::protocol::command::Renewal;
 use crate::protocol::error_reply::{Redirect, unexpected_reply};
 use crate::protocol::marker::Marker;
-use crate::types::{FencingToken, Mode};
+use crate::types::{FencingToken, Mode, Ticket};
 
 /// A node's reply to a [`Command`](crate::protocol::Command).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum Reply {
     Refused(Refusal),
     /// The result for each renewed lease, in request order.
     Extended(Vec<RenewStatus>),
-    /// The result of a release, a downgrade or a rollback.
+    /// The result of a release, a downgrade, a rollback or a break.
     Released(ReleaseStatus),
     /// The result of a release that found waiters and did not notify them.
     ReleasedWithWaiters(ReleaseStatus),
@@ -31,7 +31,7 @@ pub enum Reply {
     Inspected(LockView),
     /// The milliseconds until a run-once job's "done" mark expires, or `None` if there is no mark.
     DoneFor(Option<u64>),
-    /// The "done" mark or the waiting flag was stored.
+    /// The "done" mark, the waiting flag or a ticket note was stored.
     Stored,
     /// The place of a job in the line of requeued jobs.
     Turn(TurnStatus),
@@ -39,6 +39,17 @@ pub enum Reply {
     Ok,
     /// The holders of a read/write lock.
     RwLockHolders(RwLockView),
+    /// The ticket in a ticket note, or `None` if there is no readable note.
+    TicketNote(Option<Box<Ticket>>),
+    /// How long the first waiter has waited, or `None` if there is no waiter.
+    Waited(Option<std::time::Duration>),
+    /// The result of one step of a scan.
+    Keys {
+        /// The names of the keys that were found.
+        keys: Vec<String>,
+        /// The cursor of the next page, if there is one.
+        cursor: Option<String>,
+    },
     /// The server's properties.
     Info(Box<ServerInfo>),
     /// The node's restart marker.

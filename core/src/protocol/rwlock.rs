@@ -217,7 +217,11 @@ fn encode_release(out: &mut Encoded, state: RwState, release: &Release, caps: &C
         spent.map_or_else(|| keys.exclusive(), |spent| keys.ticket_mark(&spent.ticket)),
     ];
     let worker = spent.map(|spent| keys.worker_keys(&spent.ticket));
-    let marks = marks.into_iter().chain(worker.into_iter().flatten());
+    let note = spent.map(|spent| keys.ticket_note(&spent.from));
+    let marks = marks
+        .into_iter()
+        .chain(worker.into_iter().flatten())
+        .chain(note);
     call_script(out, caps, &script::SHARED_RELEASE, keys, marks);
     owner_args(out, &release.token, state);
     out.number(fence_target(release.fence, caps));
@@ -238,7 +242,7 @@ fn encode_release(out: &mut Encoded, state: RwState, release: &Release, caps: &C
 }
 
 /// Starts a script call with the seven keys that `shared.lua` expects, followed by `more`.
-fn call_script(
+pub(super) fn call_script(
     out: &mut Encoded,
     caps: &Capabilities,
     script: &'static Script,

@@ -74,6 +74,10 @@ scripts! {
     UNADOPT = "scripts/unadopt.lua" alone;
     /// Reads the state of a mutex or semaphore.
     INSPECT = "scripts/inspect.lua" alone;
+    /// Replaces the owner of a mutex or a semaphore slot with a placeholder.
+    BREAK = "scripts/break.lua" alone;
+    /// Reads how long the first waiter has waited.
+    LONGEST_WAIT = "scripts/longest_wait.lua" alone;
     /// Maintains the line of requeued jobs for a lock.
     TURN = "scripts/turn.lua" alone;
     /// Reads and updates the restart marker.
@@ -96,6 +100,8 @@ scripts! {
     SHARED_ADOPT = "scripts/shared_adopt.lua" with "scripts/shared.lua" with "scripts/ticket.lua";
     /// Rolls back the adoption of a read/write lock.
     SHARED_UNADOPT = "scripts/shared_unadopt.lua" with "scripts/shared.lua";
+    /// Replaces a holder of a read/write lock with a placeholder.
+    SHARED_BREAK = "scripts/shared_break.lua" with "scripts/shared.lua";
     /// Lists the holders of a read/write lock.
     SHARED_INSPECT = "scripts/shared_inspect.lua" with "scripts/shared.lua";
     /// Detects a proxy that sends scripts to different servers.

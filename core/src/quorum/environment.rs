@@ -108,7 +108,7 @@ impl Environment {
                 return token;
             }
         }
-        OwnerToken::random(&*self.entropy, &self.label)
+        OwnerToken::stamped(&*self.entropy, &self.label, self.clock.wall_micros())
     }
 
     /// Returns a uniformly random duration between zero and `max`.

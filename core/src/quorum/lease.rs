@@ -35,6 +35,8 @@ pub enum Loss {
     Resigned,
     /// The client was closed.
     Closed,
+    /// An operator broke the lock with [`Client::break_lock`](crate::Client::break_lock).
+    Broken,
 }
 
 impl Loss {
@@ -48,6 +50,7 @@ impl Loss {
         Loss::HostSilent => "host_silent",
         Loss::Resigned => "resigned",
         Loss::Closed => "closed",
+        Loss::Broken => "broken",
     }
 }
 
@@ -63,6 +66,7 @@ impl fmt::Display for Loss {
                 blocking calls",
             Loss::Resigned => "the leader resigned",
             Loss::Closed => "the client was closed while it held the lock",
+            Loss::Broken => "an operator broke the lock",
         })
     }
 }
@@ -144,8 +148,7 @@ impl LeaseState {
             self.deadline = self.deadline.max(deadline(sent, ttl));
             return RenewOutcome::Extended;
         }
-        // Too many nodes lack the key for the remaining nodes to form a majority.
-        if votes.gone > votes.nodes - votes.quorum {
+        if votes.is_lost() {
             self.status = LeaseStatus::Lost(Loss::Majority);
             return RenewOutcome::Lost(Loss::Majority);
         }
@@ -211,6 +214,13 @@ pub struct LeaseVotes {
     pub renewed_by: u32,
 }
 
+impl LeaseVotes {
+    /// Returns true if too many nodes lack the key for the remaining nodes to form a majority.
+    pub fn is_lost(&self) -> bool {
+        self.gone > self.nodes - self.quorum
+    }
+}
+
 /// The data that is needed to renew or release a held lock.
 #[derive(Debug, Clone)]
 pub struct HeldLock {
@@ -254,6 +264,14 @@ impl HeldLock {
             spent: None,
             wake: Wake::IfFree,
             requeue: None,
+        }
+    }
+
+    /// Makes the release leave the ticket unspent or the job not done, so that a redelivered job can lock again. The
+    /// release still deletes the publisher's key.
+    pub fn leave_job_undone(&mut self) {
+        if let Some(ticket) = &mut self.ticket {
+            ticket.retention_ms = 0;
         }
     }
 

@@ -18,6 +18,7 @@
 //! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
 //! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt, and resending missed writes |
 //! | `once` | Checking whether a run-once job is done |
+//! | `holders`, `breaking` | Reading who holds a lock, and taking it from its holder |
 //! | `restart_guard` | Keeping a node that lost its data from voting |
 //!
 //! Branches on `env.bugs` (a field of [`Environment`]) break a safety rule on purpose. The simulation enables them one
@@ -27,11 +28,13 @@ mod adopt;
 mod aliases;
 mod backlog;
 mod ballot;
+mod breaking;
 mod claim;
 mod cleanup;
 mod environment;
 mod failure;
 mod fencing;
+mod holders;
 mod lease;
 mod node_set;
 mod once;
@@ -45,6 +48,10 @@ mod turn;
 pub use adopt::{AdoptFailReason, AdoptFailure, adopt, register_worker, release_worker_lock};
 pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
 pub use ballot::{Acquired, FailReason, VoteFailure, reserve_tokens};
+pub use breaking::{
+    delete_holder, find_break_notice, free_ticket, release_placeholders, store_ticket_note,
+    swap_owner,
+};
 pub use claim::{ClaimFailure, ClaimTarget, Refusals, Strategy, claim};
 pub use cleanup::Cleanup;
 pub use environment::{
@@ -52,6 +59,7 @@ pub use environment::{
 };
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
+pub use holders::{Holder, LockReading, ask_all, read_lock, read_longest_wait, read_ticket_note};
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
 #[cfg(feature = "testing")]
 pub use node_set::NodeRanking;

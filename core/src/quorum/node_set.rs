@@ -116,6 +116,24 @@ impl NodeSet {
         quorum(self.size())
     }
 
+    /// Returns the smallest number of nodes that every majority overlaps.
+    pub fn blocking_count(&self) -> usize {
+        self.size() - self.quorum() + 1
+    }
+
+    /// Returns the nodes that the restart guard is not holding back, one bit for each.
+    pub fn not_guarded(&self) -> u32 {
+        let is_guarded = |node: usize| {
+            self.all[node]
+                .vote_status()
+                .and_then(|status| status.not_voting_for())
+                .is_some()
+        };
+        (0..self.size())
+            .filter(|node| !is_guarded(*node))
+            .fold(0, |all, node| all | 1 << node)
+    }
+
     /// Sends `command` to the node at `index`, waiting for a connection until `connect_by`. `listener` gets the reply.
     pub fn submit(
         &self,

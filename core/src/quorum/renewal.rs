@@ -170,9 +170,7 @@ impl<'a> RenewalRound<'a> {
                     RenewStatus::Restored | RenewStatus::Unconfirmed => {}
                 }
             }
-            let is_decided = |votes: &LeaseVotes| {
-                votes.renewed >= votes.quorum || votes.gone > votes.nodes - votes.quorum
-            };
+            let is_decided = |votes: &LeaseVotes| votes.renewed >= votes.quorum || votes.is_lost();
             if votes.iter().all(is_decided) {
                 match self.wait_for_all {
                     Some(grace) => self.round.shorten(grace),

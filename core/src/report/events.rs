@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metrics::{counter, histogram};
+use metrics::{counter, gauge, histogram};
 use tracing::{debug, info, warn};
 
 use crate::error::{Error, NodeOutcome, NodeStatus, describe_faults, words};
@@ -21,7 +21,7 @@ use crate::report::schema::{Kind, Value, field_types, report};
 use crate::report::stats::{Counters, Stats, micros};
 use crate::report::warnings::Warning;
 use crate::runtime::run_user_callback;
-use crate::types::Keys;
+use crate::types::{BreakNotice, Keys};
 
 // These messages follow a node's address. They are shared by `tracing` and `Event::message`.
 const GUARDED: &str = "restarted without its data, or is new, and cannot vote";
@@ -138,7 +138,7 @@ report! {
         pub detail: Cow<'static, str>,
         /// An explanation for people to read, which depends on `kind`:
         ///
-        /// - `lost`: the node errors that prevented the renewal, if there were any.
+        /// - `lost`: who broke the lock and why, or the node errors that prevented the renewal, if there were any.
         /// - `warned`: the node, its problem, and the fix.
         /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count towards a majority.
         /// - Other kinds: empty.
@@ -147,7 +147,7 @@ report! {
         ///
         /// - `acquired`, `adopted`, `failed`: how long the call took.
         /// - `renewed`: the time that the lease had left before the renewal.
-        /// - `released`: how long the lock was held.
+        /// - `released`, `lost`: how long the lock was held.
         /// - `guarded`: the time until the node counts towards a majority.
         /// - `node_slow`: the node's response time.
         /// - `node_back`: how long the node was unavailable or slow.
@@ -155,6 +155,9 @@ report! {
         pub span: Duration,
         /// The number of attempts that an `acquired`, `adopted` or `failed` call made. 0 for other kinds.
         pub attempts: u32,
+        /// The class of each node error in a `failed` call, separated by spaces, such as `timeout unreachable`. Empty
+        /// for other kinds.
+        pub fault_classes: String,
     }
 }
 
@@ -233,6 +236,9 @@ impl Event {
             }
             EventKind::Failed => format!("call for {resource:?} failed with {detail} {}", effort()),
             EventKind::Renewed => format!("renewed {resource:?} with {ms:.1} ms left"),
+            EventKind::Lost if self.loss() == Some(Loss::Broken) => {
+                format!("lost {resource:?}: it was {cause}")
+            }
             EventKind::Lost => {
                 let reason = self
                     .loss()
@@ -263,7 +269,9 @@ impl Event {
 
     /// Returns the reason that `detail` names in a `Lost` event.
     fn loss(&self) -> Option<Loss> {
-        use Loss::{Closed, Expired, HoldLimit, HostSilent, Majority, RenewalLimit, Resigned};
+        use Loss::{
+            Broken, Closed, Expired, HoldLimit, HostSilent, Majority, RenewalLimit, Resigned,
+        };
         let reasons: [Loss; Loss::NAMES.len()] = [
             Majority,
             Expired,
@@ -272,6 +280,7 @@ impl Event {
             HostSilent,
             Resigned,
             Closed,
+            Broken,
         ];
         reasons.into_iter().find(|loss| loss.name() == self.detail)
     }
@@ -284,6 +293,7 @@ impl Event {
             cause: String::new(),
             span: Duration::ZERO,
             attempts: 0,
+            fault_classes: String::new(),
         }
     }
 
@@ -323,6 +333,24 @@ impl EventEmitter {
         self.counters.snapshot()
     }
 
+    /// Counts a new lease as held, until [`EventEmitter::lease_ended`].
+    pub(crate) fn lease_began(&self) {
+        self.counters.holding.add(1);
+        gauge!("quorlock_locks_held").increment(1);
+    }
+
+    pub(crate) fn lease_ended(&self) {
+        self.counters.holding.subtract(1);
+        gauge!("quorlock_locks_held").decrement(1);
+    }
+
+    /// Counts a call as waiting for a lock, until the result is dropped.
+    pub(crate) fn waiting(self: &Arc<Self>) -> WaitingCall {
+        self.counters.waiting.add(1);
+        gauge!("quorlock_waiters").increment(1);
+        WaitingCall(Arc::clone(self))
+    }
+
     pub(crate) fn acquired(&self, keys: &Keys, waited: Duration, attempts: u32) {
         self.counters.acquired.add(1);
         self.counters.rounds.add(attempts.into());
@@ -350,8 +378,10 @@ impl EventEmitter {
     pub(crate) fn failed(&self, keys: &Keys, error: &Error) {
         self.counters.failed.add(1);
         counter!("quorlock_acquire_total", "outcome" => error.kind().name()).increment(1);
+        let mut fault_classes = Vec::new();
         for outcome in error.outcomes() {
             if let NodeStatus::Faulted(fault) = &outcome.status {
+                fault_classes.push(fault.class.name());
                 self.counters.node_faults.add(1);
                 counter!("quorlock_node_fault_total", "class" => fault.class.name()).increment(1);
             }
@@ -361,6 +391,7 @@ impl EventEmitter {
             detail: Cow::Borrowed(error.code()),
             span: error.elapsed(),
             attempts: error.attempts(),
+            fault_classes: fault_classes.join(" "),
             ..Event::for_lock(EventKind::Failed, keys)
         });
     }
@@ -378,15 +409,24 @@ impl EventEmitter {
         });
     }
 
-    /// Reports a lost lock. The node errors in `outcomes` become the event's cause.
-    pub(crate) fn lost(&self, keys: &Keys, loss: Loss, outcomes: &[NodeOutcome]) {
-        let cause = describe_faults(outcomes);
+    /// Reports a lock that was lost after being held for `held`. The event's cause is the `notice` of a break, or else
+    /// the node errors in `outcomes`.
+    pub(crate) fn lost(
+        &self,
+        keys: &Keys,
+        loss: Loss,
+        held: Duration,
+        notice: Option<&BreakNotice>,
+        outcomes: &[NodeOutcome],
+    ) {
+        let cause = notice.map_or_else(|| describe_faults(outcomes), BreakNotice::describe);
         self.counters.lost.add(1);
         counter!("quorlock_lost_total", "reason" => loss.name()).increment(1);
         warn!(target: "quorlock", resource = keys.name(), reason = loss.name(), cause, "lost");
         self.notify_observer(|| Event {
             detail: Cow::Borrowed(loss.name()),
             cause,
+            span: held,
             ..Event::for_lock(EventKind::Lost, keys)
         });
     }
@@ -523,6 +563,16 @@ impl EventEmitter {
             let event = build();
             run_user_callback(|| observer(&event));
         }
+    }
+}
+
+/// A call that counts as waiting for a lock.
+pub(crate) struct WaitingCall(Arc<EventEmitter>);
+
+impl Drop for WaitingCall {
+    fn drop(&mut self) {
+        self.0.counters.waiting.subtract(1);
+        gauge!("quorlock_waiters").decrement(1);
     }
 }
 

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use crate::config::RETENTION_MAX;
 use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result, words};
 use crate::node::Node;
-use crate::protocol::{Command, LockView, Reply, Request, RwLockHolder, RwLockView};
-use crate::quorum::{NodeSet, Round};
+use crate::protocol::{Command, LockView, Reply, RwLockHolder, RwLockView};
+use crate::quorum::{NodeSet, Round, ask_all};
 use crate::report::schema::{Kind, Value, field_types, report};
 use crate::types::{FencingToken, Keys, Mode, OwnerLabel, TicketId, is_newer_format};
 
@@ -310,13 +310,7 @@ async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bo
 /// Sends `command` to every node. The round waits one node timeout for a majority, and then briefly for the rest.
 fn send_to_all(nodes: &NodeSet, command: Command) -> Round<'_> {
     let settings = &nodes.env.settings;
-    let mut round = Round::new(nodes, settings.node_timeout(settings.ttl))
-        .with_grace(settings.minority_timeout(settings.ttl));
-    let request = Arc::<Request>::from(command);
-    for node in 0..nodes.size() {
-        round.send(node, &request);
-    }
-    round
+    ask_all(nodes, command, settings.node_timeout(settings.ttl))
 }
 
 /// Returns the label of the value that occurs at least `quorum` times, if there is one.
@@ -414,7 +408,7 @@ fn sharer_view(holder: &RwLockHolder) -> SharerView {
 }
 
 /// Returns the owner to show for a lock value. No part of another library's value is shown, because it is a secret.
-fn owner_label(value: &[u8]) -> String {
+pub(super) fn owner_label(value: &[u8]) -> String {
     let fallback = if is_newer_format(value) {
         NEWER
     } else {

@@ -8,17 +8,24 @@
 mod events;
 mod health;
 mod inspection;
+mod listed;
+mod listing;
 mod node_events;
+mod scan;
 mod schema;
 mod stats;
 mod warnings;
 
 pub use events::{Alert, Event, EventKind, LogLevel};
-pub(crate) use events::{EventEmitter, Observer};
+pub(crate) use events::{EventEmitter, Observer, WaitingCall};
 pub use health::{Health, NodeHealth};
 pub(crate) use health::{InfoCache, check_health};
 pub use inspection::{FullInspection, HeldSlot, Inspection, LockState, NodeView, SharerView};
 pub(crate) use inspection::{inspect, inspect_all, is_locked};
+pub use listed::{
+    BreakOutcome, BreakReport, HolderState, ListedHolder, ListedLock, ListedNode, Listing, LockKind,
+};
+pub(crate) use listing::list_locks;
 pub(crate) use node_events::{warn_on_first_connect, watch_nodes};
 pub use schema::{Field, Fields, Kind, Report, Schema, Value};
 pub use stats::Stats;

@@ -73,6 +73,10 @@ stats! {
         pub nodes_slow: u64,
         /// The number of times that an unavailable or slow node recovered.
         pub nodes_back: u64,
+        /// The number of locks that are held now.
+        pub holding: u64,
+        /// The number of acquire and upgrade calls that are in progress now. Election candidates are not counted.
+        pub waiting: u64,
     }
 }
 
@@ -83,6 +87,10 @@ pub(super) struct Counter<T>(AtomicU64, PhantomData<T>);
 impl Counter<u64> {
     pub(super) fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(super) fn subtract(&self, count: u64) {
+        self.0.fetch_sub(count, Ordering::Relaxed);
     }
 
     fn get(&self) -> u64 {

@@ -98,6 +98,18 @@ impl Calls {
         }
     }
 
+    /// Awaits `operation`, or drops it and fails when the client is closed.
+    pub(crate) async fn unless_closed<T>(
+        &self,
+        operation: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        tokio::select! {
+            biased;
+            closed = self.closed() => Err(closed),
+            result = operation => result,
+        }
+    }
+
     /// Runs `operation` on the engine thread. Dropping the `Pending` drops `operation`, which rolls back its requests
     /// and releases any lock that it acquired.
     pub(crate) fn run<T: Send + 'static>(

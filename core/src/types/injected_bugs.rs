@@ -218,6 +218,14 @@ injected_bugs! {
     TurnSkipsPermit,
     /// A requeued job is treated as a new job.
     TurnNumberLost,
+    /// Breaking a lock deletes the holder's key.
+    BreakByDelete,
+    /// Breaking a lock writes the placeholder with the TTL that an earlier command read.
+    BreakByPttlAndSet,
+    /// A holder deletes its placeholder when it notices the break, instead of when it releases its guard.
+    BreakFreedBeforeRelease,
+    /// Breaking a read/write lock does not stop the holder from restoring itself.
+    BreakLeavesNoTombstone,
 }
 
 #[cfg(feature = "testing")]
@@ -273,6 +281,23 @@ impl InjectedBug {
             InjectedBug::WriterIntentIgnored => &[("return not writer_waits()", "return true")],
             InjectedBug::OperationNumberIgnored => &[("done > op", "false")],
             InjectedBug::UpgradeIgnoresReaders => &[("if held then", "if held and op == 1 then")],
+            InjectedBug::BreakByDelete => &[
+                (
+                    "redis.call('SET', KEYS[2], ARGV[2], 'XX', 'KEEPTTL')",
+                    "redis.call('DEL', KEYS[2])",
+                ),
+                (
+                    "if not mode then return 0 end",
+                    "if drop(ARGV[1]) or true then return 1 end",
+                ),
+            ],
+            InjectedBug::BreakByPttlAndSet => &[(
+                "redis.call('SET', KEYS[2], ARGV[2], 'XX', 'KEEPTTL')",
+                "redis.call('SET', KEYS[2], ARGV[2], 'XX', 'PX', ARGV[4])",
+            )],
+            InjectedBug::BreakLeavesNoTombstone => {
+                &[("redis.call('SET', KEYS[8], '1', 'PX', ARGV[4])", "")]
+            }
             _ => &[],
         }
     }

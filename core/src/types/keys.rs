@@ -23,7 +23,7 @@ pub const KEY_BYTES_MAX: usize = 1024;
 
 /// The start of every internal key, after the client's prefix. Lock names must not start with it, because they could
 /// collide with another lock's queue or with the fencing counters.
-const RESERVED_PREFIX: &str = "quorlock:";
+pub(super) const RESERVED_PREFIX: &str = "quorlock:";
 
 /// The name of the sorted set that stores the fencing counters.
 const FENCE: &str = "fence";
@@ -257,6 +257,11 @@ impl Keys {
     /// Returns the key that stores the state of a ticket: `seen`, `taken` or `spent`.
     pub fn ticket_mark(&self, ticket: &TicketId) -> String {
         self.companion(&["spent:", ticket.as_str()].concat())
+    }
+
+    /// Returns the key that stores the ticket into which `owner` has detached the lock.
+    pub fn ticket_note(&self, owner: &OwnerToken) -> String {
+        self.companion(&["ticket:", owner.id()].concat())
     }
 
     /// Returns the ticket's mark and the owner's tombstone. Scripts read both to detect a delayed hand-over command.

@@ -2,7 +2,9 @@
 
 mod injected_bugs;
 mod keys;
+mod placeholder;
 mod rw_state;
+mod stored_key;
 mod ticket;
 mod time;
 mod token;
@@ -10,13 +12,16 @@ mod token;
 pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub(crate) use keys::fnv_1a;
 pub use keys::{
-    CLUSTER_SLOTS, FENCE_COUNTERS, FENCE_COUNTERS_PER_SLOT, FIRST_AND_LAST_SLOT_TAGS, Keys,
-    PERMITS_MAX, fence_key, marker_key, tag_for_slot, trial_key, wake_channel,
+    CLUSTER_SLOTS, FENCE_COUNTERS, FENCE_COUNTERS_PER_SLOT, FIRST_AND_LAST_SLOT_TAGS,
+    KEY_BYTES_MAX, Keys, PERMITS_MAX, fence_key, marker_key, tag_for_slot, trial_key, wake_channel,
 };
+pub use placeholder::{BreakNotice, placeholder_id};
 pub use rw_state::{Mode, RwState};
+pub use stored_key::{Storage, StoredKey, scan_pattern};
 pub use ticket::Ticket;
 pub use time::{BootTime, Clock, Entropy, Ttl, deadline, quorum, ttl_covering};
 pub(crate) use token::random_hex;
 pub use token::{
     Fencing, FencingToken, OwnerLabel, OwnerToken, TicketId, is_newer_format, is_own_format,
+    starts_like_token,
 };

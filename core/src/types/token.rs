@@ -10,12 +10,26 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::error::{Error, Result};
 use crate::types::Entropy;
 
-/// The number of random bytes in a token (160 bits).
-pub(crate) const TOKEN_RANDOM_BYTES: usize = 20;
+/// The number of bytes in a token's ID.
+const ID_BYTES: usize = 20;
+
+/// The number of random bytes (112 bits) in an ID that ends with [`TIME_MARK`] and four bytes for the time.
+const STAMPED_RANDOM_BYTES: usize = 14;
+
+/// The bytes that precede the time in an ID. The IDs of older clients are random throughout.
+const TIME_MARK: [u8; 2] = [0xda, 0x7e];
+
+/// The unit of the time in an ID, in microseconds. The time wraps around after 13.6 years.
+const TIME_UNIT_MICROS: u64 = 100_000;
+
+/// How far the time in an ID can be ahead of and behind the reader's clock. The limits make it unlikely (one in a
+/// million) that a random ID is mistaken for one with a time.
+const AGE_RANGE: std::ops::RangeInclusive<i32> = -864_000..=366 * 864_000;
 
 /// The prefix that distinguishes Quorlock's tokens from the values that other libraries store.
 pub(crate) const TOKEN_PREFIX: &str = "q1.";
@@ -25,18 +39,32 @@ pub(crate) const LABEL_BYTES_MAX: usize = 96;
 
 /// The value of a lock key: `q1.<40 hex digits>.<owner label>`.
 ///
-/// Each acquisition attempt generates new random digits. They are a secret and must not be logged. Servers compare the
-/// whole value, including the label.
+/// Each acquisition attempt generates new digits, which are random except for the time of the attempt. They are a
+/// secret and must not be logged. Servers compare the whole value, including the label.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OwnerToken(Arc<str>);
 
 impl OwnerToken {
-    /// Generates a random token with `label`.
+    /// Generates a random token with `label`, without a time.
     pub fn random(entropy: &dyn Entropy, label: &OwnerLabel) -> Self {
-        let length = TOKEN_PREFIX.len() + 2 * TOKEN_RANDOM_BYTES + 1 + label.0.len();
+        Self::from_id(random_id(entropy), label)
+    }
+
+    /// Generates a random token with `label` that records the Unix time `wall_micros`. The time is part of the ID, so
+    /// that older clients show the label unchanged.
+    pub fn stamped(entropy: &dyn Entropy, label: &OwnerLabel, wall_micros: u64) -> Self {
+        let mut id = random_id(entropy);
+        let (mark, time) = id[STAMPED_RANDOM_BYTES..].split_at_mut(TIME_MARK.len());
+        mark.copy_from_slice(&TIME_MARK);
+        time.copy_from_slice(&time_units(wall_micros).to_be_bytes());
+        Self::from_id(id, label)
+    }
+
+    fn from_id(id: [u8; ID_BYTES], label: &OwnerLabel) -> Self {
+        let length = TOKEN_PREFIX.len() + 2 * ID_BYTES + 1 + label.0.len();
         let mut text = String::with_capacity(length);
         text.push_str(TOKEN_PREFIX);
-        push_random_hex(entropy, &mut text);
+        push_hex(id, &mut text);
         text.push('.');
         text.push_str(&label.0);
         OwnerToken(text.into())
@@ -57,9 +85,22 @@ impl OwnerToken {
         &self.0
     }
 
-    /// Returns the 40 random hex digits.
+    /// Returns the label, `host/pid/language/custom text`.
+    pub fn label(&self) -> &str {
+        &self.0[TOKEN_PREFIX.len() + 2 * ID_BYTES + 1..]
+    }
+
+    /// Returns the time from the token's creation to the Unix time `wall_micros`, or `None` if the token has no time.
+    pub fn age(&self, wall_micros: u64) -> Option<Duration> {
+        let stamp = u64::from_str_radix(&self.id()[2 * STAMPED_RANDOM_BYTES..], 16).ok()?;
+        let units = time_units(wall_micros).wrapping_sub(stamp as u32) as i32;
+        let has_time = stamp.to_be_bytes()[2..4] == TIME_MARK && AGE_RANGE.contains(&units);
+        has_time.then(|| Duration::from_micros(units.max(0) as u64 * TIME_UNIT_MICROS))
+    }
+
+    /// Returns the 40 hex digits.
     pub fn id(&self) -> &str {
-        &self.0[TOKEN_PREFIX.len()..TOKEN_PREFIX.len() + 2 * TOKEN_RANDOM_BYTES]
+        &self.0[TOKEN_PREFIX.len()..TOKEN_PREFIX.len() + 2 * ID_BYTES]
     }
 }
 
@@ -125,25 +166,38 @@ pub fn is_newer_format(value: &[u8]) -> bool {
     length > 0 && digits.get(length) == Some(&b'.') && !value.starts_with(TOKEN_PREFIX.as_bytes())
 }
 
-/// Splits a token into its random digits and its label.
+/// Returns true if `start`, the first three bytes of a value, can begin an owner token of this or a newer version.
+pub fn starts_like_token(start: &[u8]) -> bool {
+    matches!(start, [b'q', b'0'..=b'9', b'.' | b'0'..=b'9'])
+}
+
+/// Splits a token into its digits and its label.
 fn split(text: &str) -> Option<(&str, &str)> {
     let (digits, label) = text.strip_prefix(TOKEN_PREFIX)?.split_once('.')?;
-    let hex =
-        digits.len() == 2 * TOKEN_RANDOM_BYTES && digits.bytes().all(|b| b.is_ascii_hexdigit());
+    let hex = digits.len() == 2 * ID_BYTES && digits.bytes().all(|b| b.is_ascii_hexdigit());
     hex.then_some((digits, label))
 }
 
 /// Returns 160 random bits as hex digits.
 pub(crate) fn random_hex(entropy: &dyn Entropy) -> String {
-    let mut hex = String::with_capacity(2 * TOKEN_RANDOM_BYTES);
-    push_random_hex(entropy, &mut hex);
+    let mut hex = String::with_capacity(2 * ID_BYTES);
+    push_hex(random_id(entropy), &mut hex);
     hex
 }
 
-fn push_random_hex(entropy: &dyn Entropy, text: &mut String) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut bytes = [0; TOKEN_RANDOM_BYTES];
+fn random_id(entropy: &dyn Entropy) -> [u8; ID_BYTES] {
+    let mut bytes = [0; ID_BYTES];
     entropy.fill(&mut bytes);
+    bytes
+}
+
+/// Converts a Unix time to the time in an ID.
+fn time_units(wall_micros: u64) -> u32 {
+    (wall_micros / TIME_UNIT_MICROS) as u32
+}
+
+fn push_hex(bytes: [u8; ID_BYTES], text: &mut String) {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
     for byte in bytes {
         text.push(char::from(DIGITS[usize::from(byte >> 4)]));
         text.push(char::from(DIGITS[usize::from(byte & 15)]));

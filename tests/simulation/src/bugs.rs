@@ -219,5 +219,8 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         },
         FiringStartsAfterLoss => Scenario::schedules_without_takeover(),
         TurnSkipsPermit | TurnNumberLost => Scenario::calm_turns(),
+        BreakByDelete | BreakByPttlAndSet | BreakFreedBeforeRelease | BreakLeavesNoTombstone => {
+            Scenario::calm_turns()
+        }
     }
 }

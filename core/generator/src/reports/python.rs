@@ -2,7 +2,8 @@
 
 use quorlock::report_schema::{Field, Kind, Report, Schema};
 use quorlock::{
-    Event, Health, HeldSlot, Inspection, NodeHealth, NodeView, SharerView, Stats, Warning,
+    BreakReport, Event, Health, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode,
+    Listing, NodeHealth, NodeView, SharerView, Stats, Warning,
 };
 
 use super::{Docs, prefixed};
@@ -19,7 +20,7 @@ struct Class {
     methods: &'static str,
 }
 
-const CLASSES: [Class; 9] = [
+const CLASSES: [Class; 14] = [
     Class {
         schema: SharerView::SCHEMA,
         required: "mode owner remaining",
@@ -68,6 +69,39 @@ const CLASSES: [Class; 9] = [
     Class {
         schema: Event::SCHEMA,
         required: "kind resource detail span attempts",
+        methods: "",
+    },
+    Class {
+        schema: ListedHolder::SCHEMA,
+        required: "owner state",
+        methods: "",
+    },
+    Class {
+        schema: ListedLock::SCHEMA,
+        required: "resource kind",
+        methods: "",
+    },
+    Class {
+        schema: ListedNode::SCHEMA,
+        required: "node",
+        methods: "",
+    },
+    Class {
+        schema: Listing::SCHEMA,
+        required: "locks",
+        methods: r#"
+    def __iter__(self) -> Iterator[ListedLock]:
+        """Iterates over ``locks``."""
+        return iter(self.locks)
+
+    def __len__(self) -> int:
+        """Returns the number of locks."""
+        return len(self.locks)
+"#,
+    },
+    Class {
+        schema: BreakReport::SCHEMA,
+        required: "resource outcome",
         methods: "",
     },
 ];

@@ -2,7 +2,8 @@
 
 use quorlock::report_schema::{Field, Kind, Report, Schema};
 use quorlock::{
-    Event, Health, HeldSlot, Inspection, NodeHealth, NodeView, SharerView, Stats, Warning,
+    BreakReport, Event, Health, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode,
+    Listing, NodeHealth, NodeView, SharerView, Stats, Warning,
 };
 
 use super::{Docs, prefixed};
@@ -10,7 +11,7 @@ use super::{Docs, prefixed};
 const LINE_WIDTH: usize = 100;
 
 /// Each report, with the properties that `bindings-node/src/report.rs` adds for JavaScript only.
-const INTERFACES: [(&Schema, &str); 9] = [
+const INTERFACES: [(&Schema, &str); 14] = [
     (Inspection::SCHEMA, ""),
     (HeldSlot::SCHEMA, ""),
     (NodeView::SCHEMA, ""),
@@ -28,6 +29,11 @@ const INTERFACES: [(&Schema, &str); 9] = [
          readonly renewalMarginMsMin: number | null\n",
     ),
     (Event::SCHEMA, ""),
+    (Listing::SCHEMA, ""),
+    (ListedNode::SCHEMA, ""),
+    (ListedLock::SCHEMA, ""),
+    (ListedHolder::SCHEMA, ""),
+    (BreakReport::SCHEMA, ""),
 ];
 
 /// Returns the source of all interfaces.

@@ -118,6 +118,18 @@ impl Server for Commands<'_> {
                 let members = self.members(key, is_within)?.into_iter().take(max_count);
                 list(members.map(|(_, member)| text(member)))
             }
+            // One page with all keys. The caller filters the names anyway, so the pattern is ignored.
+            [b"SCAN", ..] => {
+                let keys = self
+                    .keys
+                    .iter(now_ms)
+                    .map(|(key, ..)| Value::Text(key.into()));
+                list([Value::Borrowed(b"0"), list(keys)].into_iter())
+            }
+            [b"GETRANGE", key, b"0", last] => {
+                let value = self.text(key)?.map_or(&[][..], |value| value);
+                Value::Text(value[..value.len().min(integer(last)? as usize + 1)].into())
+            }
             [b"TIME"] => {
                 let parts = [self.now_micros / 1_000_000, self.now_micros % 1_000_000];
                 list(parts.map(|part| number(part as f64)).into_iter())

@@ -94,7 +94,6 @@ impl Keyspace {
     }
 
     /// Returns all unexpired keys in order, with their values and expiry times.
-    #[cfg(any(test, feature = "testing"))]
     pub(super) fn iter(&self, now_ms: u64) -> impl Iterator<Item = (&[u8], &Data, Option<u64>)> {
         let live = self.entries.iter();
         let live = live.filter(move |(_, entry)| entry.is_live(now_ms));

@@ -94,6 +94,12 @@ impl Node for RedisNode {
         self.last_server_id.borrow().clone()
     }
 
+    fn shards(&self) -> Vec<Arc<dyn Node>> {
+        self.send_queue
+            .successor()
+            .map_or_else(Vec::new, Node::shards)
+    }
+
     fn close(&self) {
         self.send_queue.close();
     }

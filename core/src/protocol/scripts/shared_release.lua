@@ -1,5 +1,6 @@
 -- Releases one holder of a read/write lock, and notifies the waiters that can now proceed.
--- KEYS 1-7 see shared.lua  8 tombstone  9 ticket mark; with a ticket: 10 adopter  11 worker lock (see ticket.lua)
+-- KEYS 1-7 see shared.lua  8 tombstone  9 ticket mark;
+--      with a ticket: 10 adopter  11 worker lock (see ticket.lua)  12 ticket note
 -- ARGV 1 owner token  2 mode  3 operation  4 fencing token or '0'  5 tombstone ms or '0'
 --      6 notify: '0' = no, '1' = yes, '2' = yes, and a writer has finished even if this node never granted it
 --      7 waiter to requeue or ''  8 its heartbeat ms  9 its score  10 ms to mark the ticket as spent, or '0'
@@ -17,6 +18,7 @@ if ARGV[5] ~= '0' then redis.call('SET', KEYS[8], '1', 'PX', ARGV[5]) end
 if ARGV[4] ~= '0' then raise(fence, ARGV[#ARGV], tonumber(ARGV[4])) end
 if ARGV[10] ~= '0' then redis.call('SET', KEYS[9], 'spent', 'PX', ARGV[10]) end
 if KEYS[10] and ARGV[10] ~= '0' then redis.call('DEL', KEYS[10]) end
+if KEYS[12] then redis.call('DEL', KEYS[12]) end
 if KEYS[11] and redis.call('GET', KEYS[11]) == ARGV[1] then
   redis.call('DEL', KEYS[11])
 elseif KEYS[11] then

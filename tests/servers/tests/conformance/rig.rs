@@ -243,11 +243,16 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::Unadopt { keys, .. }
         | Command::CheckDone { keys, .. }
         | Command::Turn { keys, .. }
+        | Command::Break { keys, .. }
+        | Command::StoreTicketNote { keys, .. }
         | Command::MarkDone { keys, .. } => Some(keys),
         Command::RwLock(_, inner) => keys_of(inner),
         Command::WriteIntent { keys, .. } | Command::Downgrade { keys, .. } => Some(keys),
         Command::Inspect { .. }
         | Command::InspectRwLock { .. }
+        | Command::ReadTicketNote { .. }
+        | Command::LongestWait { .. }
+        | Command::Scan(_)
         | Command::Info
         | Command::RefreshInfo
         | Command::MemoryInfo

@@ -197,6 +197,14 @@ impl Node for ClusterNode {
         self.shards.epoch()
     }
 
+    fn shards(&self) -> Vec<Arc<dyn Node>> {
+        self.shards
+            .in_use()
+            .into_iter()
+            .map(|shard| shard as _)
+            .collect()
+    }
+
     fn close(&self) {
         self.shards.close();
     }

@@ -1,0 +1,254 @@
+//! Breaks a lock: takes it from its holders, and waits until they no longer block it.
+//!
+//! The call first reads the lock and chooses its *targets*. It then repeats two steps until each target is gone from a
+//! majority of the nodes: break the targets that still have their token on a node, and read the lock again. Holders
+//! that acquire the lock after the first read are never affected. `quorum/breaking.rs` has the steps.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
+
+use crate::config::{AcquireOptions, BreakOptions};
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::quorum::{
+    Holder, LockReading, NodeSet, delete_holder, free_ticket, no_quorum_message, read_lock,
+    read_ticket_note, swap_owner,
+};
+use crate::report::{BreakOutcome, BreakReport, ListedHolder};
+use crate::types::{BreakNotice, Keys, PERMITS_MAX, Ticket};
+
+/// The first and the longest pause between two reads of the lock.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+
+const FORCE_WARNING: &str = "the lock's keys were deleted by force. If the previous holder is still running, the \
+                             lock can have two holders until that holder's next renewal";
+
+/// Returns the mutex, the read/write lock and the semaphore with this name.
+pub(crate) fn locks_named(prefix: &str, name: &str) -> Result<[Keys; 3]> {
+    Ok([
+        Keys::new(prefix, name)?,
+        Keys::rwlock(prefix, name)?,
+        Keys::semaphore(prefix, name, PERMITS_MAX, 1)?,
+    ])
+}
+
+/// Breaks the holders of `locks` that `options` select. `locks` is the result of [`locks_named`].
+pub(crate) async fn break_lock(
+    engine: Arc<Engine>,
+    locks: [Keys; 3],
+    options: BreakOptions,
+) -> Result<BreakReport> {
+    let nodes = engine.membership.current();
+    nodes
+        .wait_connected(Instant::now() + nodes.env.settings.connect_timeout)
+        .await;
+    let breaker = Breaker {
+        notice: BreakNotice::new(&nodes.env.label, &options.reason),
+        engine: &engine,
+        nodes: &nodes,
+        options: &options,
+    };
+    let readings = join_all(locks.iter().map(|keys| breaker.read(keys))).await;
+    if let Some(reading) = readings
+        .iter()
+        .find(|reading| !breaker.has_majority(reading.replied))
+    {
+        return Err(breaker.no_quorum_error(reading, "Nothing was changed"));
+    }
+    let mut report = BreakReport {
+        resource: locks[0].name().to_owned(),
+        outcome: BreakOutcome::NotHeld,
+        holders: Vec::new(),
+        remaining: None,
+        warning: None,
+    };
+    let is_foreign =
+        |holder: &Holder| holder.tokens().next().is_none() && breaker.has_majority(holder.nodes());
+    let has_foreign_key = readings
+        .iter()
+        .flat_map(|reading| &reading.holders)
+        .any(is_foreign);
+    let mut targets = Vec::new();
+    for (keys, mut reading) in locks.into_iter().zip(readings) {
+        let replied = reading.replied;
+        reading
+            .holders
+            .retain(|holder| breaker.selects(holder, replied));
+        let notes = join_all(
+            reading
+                .holders
+                .iter()
+                .map(|holder| read_ticket_note(&nodes, holder)),
+        )
+        .await;
+        for (holder, ticket) in reading.holders.iter().zip(notes) {
+            let listed = ListedHolder::new(&nodes, nodes.not_guarded(), holder, ticket.is_some());
+            if ticket.is_none() && !options.force {
+                breaker.check_expires_in_time(listed.remaining)?;
+            }
+            report.holders.push(listed);
+        }
+        if !reading.holders.is_empty() {
+            targets.push((keys, reading));
+        }
+    }
+    if targets.is_empty() && has_foreign_key {
+        let message = "belongs to a key that another program or a newer version of Quorlock wrote, so this client \
+                       does not change it";
+        return Err(Error::invalid("name", message));
+    }
+    if targets.is_empty() {
+        return Ok(report);
+    }
+    let deadline = Instant::now() + options.wait;
+    let ends = targets
+        .into_iter()
+        .map(|(keys, reading)| breaker.break_until(keys, reading, deadline));
+    for remaining in join_all(ends).await {
+        report.remaining = report.remaining.max(remaining?);
+    }
+    report.outcome = match report.remaining {
+        Some(_) => BreakOutcome::Expiring,
+        None => BreakOutcome::Freed,
+    };
+    report.warning = options.force.then(|| FORCE_WARNING.to_owned());
+    tracing::warn!(
+        target: "quorlock", resource = report.resource, reason = options.reason, force = options.force,
+        outcome = report.outcome.name(), "broke the lock"
+    );
+    Ok(report)
+}
+
+struct Breaker<'a> {
+    engine: &'a Engine,
+    nodes: &'a Arc<NodeSet>,
+    options: &'a BreakOptions,
+    notice: BreakNotice,
+}
+
+impl Breaker<'_> {
+    async fn read(&self, keys: &Keys) -> LockReading {
+        let settings = &self.nodes.env.settings;
+        read_lock(self.nodes, keys, settings.node_timeout(settings.ttl)).await
+    }
+
+    /// Returns true if `nodes`, given as one bit for each, are a majority.
+    fn has_majority(&self, nodes: u32) -> bool {
+        nodes.count_ones() as usize >= self.nodes.quorum()
+    }
+
+    /// Returns true if `holder` is a target. `replied` has one bit for each node that was read.
+    ///
+    /// A token that is missing on a majority usually belongs to an attempt that is about to be rolled back. Its
+    /// placeholder would block that node for a whole TTL, so only `force` selects such a token.
+    fn selects(&self, holder: &Holder, replied: u32) -> bool {
+        let blocks_lock = !self.has_majority(replied & !holder.nodes());
+        let label = holder
+            .owner()
+            .or(holder.tokens().next())
+            .map(|token| token.label());
+        label.is_some_and(|label| self.options.selects(label, holder.slot()))
+            && (blocks_lock || self.options.force)
+    }
+
+    /// Rejects a holder whose placeholder would block the lock for longer than the caller wants to wait.
+    fn check_expires_in_time(&self, remaining: Option<Duration>) -> Result<()> {
+        let message = match remaining {
+            Some(remaining) if remaining <= self.options.wait => return Ok(()),
+            Some(remaining) => format!(
+                "is too short: the lock can stay blocked for {} seconds, until its holder's lease or ticket expires. \
+                 Nothing was changed. Wait at least that long, or break the lock by force if its holder has stopped",
+                remaining.as_secs() + 1
+            ),
+            None => "cannot be long enough, because the lock's key never expires. Nothing was changed. Break the \
+                     lock by force if its holder has stopped"
+                .to_owned(),
+        };
+        Err(Error::invalid("break.wait_ms", message))
+    }
+
+    /// Breaks the holders in `reading` until they are gone, or until `deadline`. Returns the time that their
+    /// placeholders have left then.
+    async fn break_until(
+        &self,
+        keys: Keys,
+        mut reading: LockReading,
+        deadline: Instant,
+    ) -> Result<Option<Duration>> {
+        let targets = reading.holders.clone();
+        let mut pause = POLL_INTERVAL_MIN;
+        loop {
+            join_all(
+                reading
+                    .holders
+                    .iter()
+                    .map(|holder| self.break_holder(holder, &reading)),
+            )
+            .await;
+            reading = self.read(&keys).await;
+            reading
+                .holders
+                .retain(|holder| targets.iter().any(|target| target.is(holder)));
+            let is_gone = |holder: &Holder| self.has_majority(reading.replied & !holder.nodes());
+            if self.has_majority(reading.replied) && reading.holders.iter().all(is_gone) {
+                return Ok(None);
+            }
+            if Instant::now() >= deadline {
+                return self.time_left(&reading).map(Some);
+            }
+            sleep_until(deadline.min(Instant::now() + pause)).await;
+            pause = POLL_INTERVAL_MAX.min(2 * pause);
+        }
+    }
+
+    async fn break_holder(&self, holder: &Holder, reading: &LockReading) {
+        if !self.options.force
+            && let Some(ticket) = read_ticket_note(self.nodes, holder).await
+        {
+            return self.free(&ticket).await;
+        }
+        if let Some(owner) = holder.owner() {
+            self.engine.context.report_break(owner, &self.notice);
+        }
+        match self.options.force {
+            true => delete_holder(self.nodes, holder, &reading.sent),
+            false => swap_owner(self.nodes, holder, &self.notice, self.options.wait).await,
+        }
+    }
+
+    async fn free(&self, ticket: &Ticket) {
+        let settings = &self.nodes.env.settings;
+        if let Ok(keys) = ticket.keys(&settings.key_prefix)
+            && let Ok((options, _)) = AcquireOptions::new().resolve_for_adopt(settings)
+        {
+            free_ticket(&self.engine.membership, &keys, ticket, &options).await;
+        }
+    }
+
+    /// Returns the time until the holders in `reading` expire. Fails if one of them may still be able to renew.
+    fn time_left(&self, reading: &LockReading) -> Result<Duration> {
+        let is_broken = |holder: &Holder| {
+            let missing = (reading.replied & !holder.nodes()).count_ones() as usize;
+            missing + holder.placeholder_count() >= self.nodes.blocking_count()
+        };
+        if !self.has_majority(reading.replied) || !reading.holders.iter().all(is_broken) {
+            let advice = "The holder may or may not have lost the lock. It is safe to try again";
+            return Err(self.no_quorum_error(reading, advice));
+        }
+        let times = reading
+            .holders
+            .iter()
+            .filter_map(|holder| holder.remaining(self.nodes));
+        Ok(times.max().unwrap_or_default())
+    }
+
+    fn no_quorum_error(&self, reading: &LockReading, advice: &str) -> Error {
+        let cause = no_quorum_message("break the lock", self.nodes.size(), &reading.outcomes);
+        Error::new(ErrorKind::QuorumUnavailable, format!("{cause}. {advice}"))
+            .with_outcomes(reading.outcomes.clone())
+    }
+}

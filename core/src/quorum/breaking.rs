@@ -1,0 +1,179 @@
+//! The steps of breaking a lock, for the client that breaks it and for the holder.
+//!
+//! Breaking replaces the holder's token with a *placeholder* and keeps the key's expiry. The key is neither freed nor
+//! shortened, so no other client can acquire the lock before the holder's deadline. The holder's next renewal fails.
+//! When the holder then releases its guard, it also deletes the placeholder.
+//!
+//! A lock that was detached into a ticket has no holder that could notice a break. Its publisher therefore leaves a
+//! *ticket note* on the nodes, with which another client can adopt the ticket and release the lock.
+//!
+//! See "Breaking a lock" in `docs/internals/proofs.md`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout};
+
+use crate::config::LeaseOptions;
+use crate::node::{CancelFlag, Mailbox};
+use crate::protocol::{Command, Request};
+use crate::quorum::adopt::adopt;
+use crate::quorum::holders::{Holder, ask_all, read_lock};
+use crate::quorum::lease::HeldLock;
+use crate::quorum::node_set::{Membership, NodeSet};
+use crate::quorum::release::start_release;
+use crate::quorum::round::Sent;
+use crate::types::{
+    BreakNotice, InjectedBug, Keys, OwnerToken, RwState, Ticket, Ttl, placeholder_id,
+};
+
+/// The maximum total size of the notes of one ticket. A larger ticket has a note only under its first name.
+const NOTE_BYTES_MAX: usize = 256 * 1024;
+
+/// Replaces the token of `holder` with a placeholder on every node where it has at most `remaining_max` left.
+pub async fn swap_owner(
+    nodes: &NodeSet,
+    holder: &Holder,
+    notice: &BreakNotice,
+    remaining_max: Duration,
+) {
+    let Some(owner) = holder.owner() else {
+        return;
+    };
+    let settings = &nodes.env.settings;
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let remaining = holder.remaining(nodes).unwrap_or_default();
+    let command = Command::Break {
+        keys: holder.keys.clone(),
+        owner: owner.clone(),
+        placeholder: notice.placeholder_for(owner),
+        remaining_max_ms: millis(remaining_max),
+        tombstone_ms: match nodes.env.bugs.has(InjectedBug::BreakByPttlAndSet) {
+            // The injected bug also uses this argument as the placeholder's TTL.
+            true => millis(remaining).max(1),
+            // The holder can restore a key until its lease ends, and one more renewal may still succeed.
+            false => millis(2 * remaining.min(remaining_max) + settings.ttl.as_duration()),
+        },
+    };
+    let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    while round.next().await.is_some() {}
+}
+
+/// Deletes the keys of `holder` from the nodes in `sent`, and notifies the next waiter. This is safe only if the holder
+/// has stopped using the lock.
+pub fn delete_holder(nodes: &Arc<NodeSet>, holder: &Holder, sent: &[Sent]) {
+    let mut tokens: Vec<&OwnerToken> = holder.tokens().collect();
+    tokens.sort();
+    tokens.dedup();
+    for token in tokens {
+        let held = HeldLock {
+            keys: holder.keys.clone(),
+            token: token.clone(),
+            ttl: nodes.env.settings.ttl,
+            rw_state: holder.mode.map(RwState::initial),
+            fence: None,
+            ticket: None,
+            sent: sent.to_vec(),
+            cancel: CancelFlag::never(),
+            position: None,
+        };
+        drop(start_release(nodes, &held));
+    }
+}
+
+/// Adopts `ticket` and releases its lock without marking the job as done. Does nothing if the adoption fails.
+pub async fn free_ticket(
+    membership: &Membership,
+    keys: &Keys,
+    ticket: &Ticket,
+    options: &LeaseOptions,
+) {
+    let (nodes, _voting) = membership.current_for_vote();
+    let token = nodes.env.fresh_token();
+    if let Ok(mut acquired) = adopt(&nodes, keys, ticket, options, token).await {
+        let held = &mut acquired.held;
+        // The TTL limits how long the release is retried on an unreachable node.
+        held.ttl = held.ttl.min(Ttl::FIVE_MINUTES);
+        held.leave_job_undone();
+        drop(start_release(&nodes, held));
+    }
+}
+
+/// Stores the note of `ticket` on all nodes. Call this only after the publisher's guard has ended.
+pub fn store_ticket_note(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) {
+    let locks = keys.queue_keys();
+    let encoded: Arc<str> = ticket.encode().into();
+    let count = if encoded.len() * locks.len() > NOTE_BYTES_MAX {
+        1
+    } else {
+        locks.len()
+    };
+    let mailbox = Mailbox::new();
+    for keys in &locks[..count] {
+        let request = Arc::<Request>::from(Command::StoreTicketNote {
+            keys: keys.clone(),
+            owner: ticket.token.clone(),
+            ticket: Arc::clone(&encoded),
+            ttl: ticket.ttl,
+        });
+        for node in 0..nodes.size() {
+            nodes.submit(node, &request, Instant::now(), Arc::clone(&mailbox) as _);
+        }
+    }
+    // The publisher does not wait for the replies, but closing its client does.
+    let (replies, limit) = (
+        count * nodes.size(),
+        nodes.env.settings.minority_timeout(ticket.ttl),
+    );
+    nodes.env.spawn(async move {
+        let all = async {
+            for _ in 0..replies {
+                mailbox.next().await;
+            }
+        };
+        drop(timeout(limit, all).await);
+    });
+}
+
+/// Returns who broke the lock `held` and why, if a node reports that within `limit`.
+pub async fn find_break_notice(
+    nodes: &Arc<NodeSet>,
+    held: &HeldLock,
+    limit: Duration,
+) -> Option<BreakNotice> {
+    let found = find_placeholders(nodes, held, limit).await;
+    if nodes.env.bugs.has(InjectedBug::BreakFreedBeforeRelease) {
+        for (holder, sent) in &found {
+            delete_holder(nodes, holder, sent);
+        }
+    }
+    found.iter().find_map(|(holder, _)| holder.notice())
+}
+
+/// Deletes the placeholders that have replaced `held`. Call this only after all guards of the lock were released.
+pub async fn release_placeholders(nodes: &Arc<NodeSet>, held: &HeldLock) {
+    let limit = nodes.env.settings.node_timeout(held.ttl);
+    for (holder, sent) in find_placeholders(nodes, held, limit).await {
+        delete_holder(nodes, &holder, &sent);
+    }
+}
+
+/// Returns each key of `held` for which a node has a placeholder, with the nodes that were asked.
+async fn find_placeholders(
+    nodes: &NodeSet,
+    held: &HeldLock,
+    limit: Duration,
+) -> Vec<(Holder, Vec<Sent>)> {
+    let id = placeholder_id(&held.token);
+    let locks = held.keys.queue_keys().iter();
+    let mut found = Vec::new();
+    for reading in join_all(locks.map(|keys| read_lock(nodes, keys, limit))).await {
+        for holder in reading.holders {
+            if holder.identity == id.as_bytes() && holder.notice().is_some() {
+                found.push((holder, reading.sent.clone()));
+            }
+        }
+    }
+    found
+}

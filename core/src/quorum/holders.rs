@@ -1,0 +1,211 @@
+//! Reads one lock from all nodes, and groups the stored values by holder. Listing and breaking locks both start here.
+//!
+//! A holder whose lock is being broken has its own token on some nodes and a *placeholder* on others. Both count as
+//! the same [`Holder`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::error::{FaultClass, NodeOutcome};
+use crate::protocol::{Command, Reply, Request};
+use crate::quorum::node_set::NodeSet;
+use crate::quorum::round::{Round, Sent};
+use crate::types::{BreakNotice, Keys, Mode, OwnerToken, Ticket, placeholder_id};
+
+/// The state of one mutex, semaphore or read/write lock on all nodes.
+pub struct LockReading {
+    /// The holders, including those that only a minority of the nodes stores.
+    pub holders: Vec<Holder>,
+    /// The nodes that replied, one bit for each.
+    pub replied: u32,
+    /// The length of the longest wait queue, and the node that stores it.
+    pub queue: (u64, usize),
+    /// The outcome on each node.
+    pub outcomes: Vec<NodeOutcome>,
+    /// The nodes that were asked.
+    pub sent: Vec<Sent>,
+}
+
+/// One holder of a mutex, a read/write lock or a semaphore permit.
+#[derive(Clone)]
+pub struct Holder {
+    /// The lock. For a semaphore, exactly one slot is chosen.
+    pub keys: Keys,
+    /// The mode, if this is a read/write lock.
+    pub mode: Option<Mode>,
+    /// A value that is the same for an owner token and its placeholders. It may be a secret.
+    pub identity: Vec<u8>,
+    /// What each node stores. There is at least one entry.
+    pub entries: Vec<Entry>,
+}
+
+/// The value that one node stores for a holder.
+#[derive(Clone)]
+pub struct Entry {
+    /// The index of the node.
+    pub node: usize,
+    /// The value as a token, or `None` if another library or a newer version wrote it.
+    pub token: Option<OwnerToken>,
+    /// The remaining TTL, or `None` if the key never expires.
+    pub remaining: Option<Duration>,
+}
+
+impl Holder {
+    /// Returns the holder's own token, unless all its entries are placeholders or unreadable.
+    pub fn owner(&self) -> Option<&OwnerToken> {
+        self.tokens().find(|token| BreakNotice::of(token).is_none())
+    }
+
+    /// Returns who broke the lock and why, if a node has a placeholder.
+    pub fn notice(&self) -> Option<BreakNotice> {
+        self.tokens().find_map(BreakNotice::of)
+    }
+
+    /// Returns the token of each entry that has one.
+    pub fn tokens(&self) -> impl Iterator<Item = &OwnerToken> {
+        self.entries.iter().filter_map(|entry| entry.token.as_ref())
+    }
+
+    /// Returns the nodes that have an entry, one bit for each.
+    pub fn nodes(&self) -> u32 {
+        self.entries
+            .iter()
+            .fold(0, |all, entry| all | 1 << entry.node)
+    }
+
+    /// Returns the number of nodes that have a placeholder.
+    pub fn placeholder_count(&self) -> usize {
+        self.tokens().filter_map(BreakNotice::of).count()
+    }
+
+    /// Returns the number of the semaphore permit.
+    pub fn slot(&self) -> Option<u32> {
+        self.keys.slots().first().copied()
+    }
+
+    /// Returns true if `other` is the same holder of the same lock or permit.
+    pub fn is(&self, other: &Holder) -> bool {
+        self.identity == other.identity && self.keys == other.keys
+    }
+
+    /// Returns the time until the entries no longer block a majority of `nodes`, or `None` if they never expire. For a
+    /// holder on fewer nodes than that, returns the time until its first entry expires.
+    pub fn remaining(&self, nodes: &NodeSet) -> Option<Duration> {
+        let entries = self.entries.iter();
+        let mut times: Vec<_> = entries
+            .map(|entry| entry.remaining.unwrap_or(Duration::MAX))
+            .collect();
+        times.sort_unstable();
+        let time = times.get(times.len().saturating_sub(nodes.blocking_count()))?;
+        (*time != Duration::MAX).then_some(*time)
+    }
+}
+
+/// Reads the lock `keys`, which must not be a multi-resource lock. Waits up to `timeout` for a majority, and then
+/// briefly for the other nodes. For a semaphore, reads all slots below its limit.
+pub async fn read_lock(nodes: &NodeSet, keys: &Keys, timeout: Duration) -> LockReading {
+    let command = match keys.is_rwlock() {
+        true => Command::InspectRwLock { keys: keys.clone() },
+        false => Command::Inspect { keys: keys.clone() },
+    };
+    let mut round = ask_all(nodes, command, timeout);
+    let (mut holders, mut replied, mut queue) = (BTreeMap::new(), 0, (0, 0));
+    while let Some(response) = round.next().await {
+        let node = response.node;
+        let mut add = |slot: Option<u32>, mode, value: Vec<u8>, ttl_ms: Option<u64>| {
+            let token = std::str::from_utf8(&value).ok().and_then(OwnerToken::parse);
+            let identity = match &token {
+                Some(token) if BreakNotice::of(token).is_some() => token.id().into(),
+                Some(token) => placeholder_id(token).into_bytes(),
+                None => value,
+            };
+            let holder = holders
+                .entry((slot, identity.clone()))
+                .or_insert_with(|| Holder {
+                    keys: slot.map_or_else(|| keys.clone(), |slot| keys.with_slots(&[slot])),
+                    mode,
+                    identity,
+                    entries: Vec::new(),
+                });
+            let remaining = ttl_ms.map(Duration::from_millis);
+            holder.entries.push(Entry {
+                node,
+                token,
+                remaining,
+            });
+        };
+        let waiters = match response.result {
+            Ok(Reply::Inspected(view)) => {
+                if view.value.is_some() || view.other_type {
+                    add(None, None, view.value.unwrap_or_default(), view.ttl_ms);
+                }
+                for slot in view.slots {
+                    add(Some(slot.slot), None, slot.value, slot.ttl_ms);
+                }
+                view.waiters.unwrap_or(0)
+            }
+            Ok(Reply::RwLockHolders(view)) => {
+                for holder in view.holders {
+                    add(None, Some(holder.mode), holder.owner, Some(holder.ttl_ms));
+                }
+                view.waiters
+            }
+            Err(fault) if fault.class == FaultClass::ForeignFormat => {
+                add(None, None, Vec::new(), None);
+                0
+            }
+            _ => continue,
+        };
+        replied |= 1 << node;
+        queue = queue.max((waiters, node));
+    }
+    LockReading {
+        holders: holders.into_values().collect(),
+        replied,
+        queue,
+        outcomes: round.outcomes(),
+        sent: round.sent(),
+    }
+}
+
+/// Returns how long the first waiter in the queue of `keys` on `node` has waited.
+pub async fn read_longest_wait(nodes: &NodeSet, keys: &Keys, node: usize) -> Option<Duration> {
+    let settings = &nodes.env.settings;
+    let mut round = Round::new(nodes, settings.node_timeout(settings.ttl));
+    round.send(node, &Command::LongestWait { keys: keys.clone() }.into());
+    match round.next().await?.result {
+        Ok(Reply::Waited(waited)) => waited,
+        _ => None,
+    }
+}
+
+/// Returns the ticket into which `holder` has detached its lock, if a node has a note of it.
+pub async fn read_ticket_note(nodes: &NodeSet, holder: &Holder) -> Option<Ticket> {
+    let owner = holder.owner()?;
+    let command = Command::ReadTicketNote {
+        keys: holder.keys.clone(),
+        owner: owner.clone(),
+    };
+    let settings = &nodes.env.settings;
+    let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::TicketNote(Some(ticket))) = response.result
+            && ticket.token == *owner
+        {
+            return Some(*ticket);
+        }
+    }
+    None
+}
+
+/// Sends `command` to every node. The round waits up to `timeout` for a majority, and then briefly for the rest.
+pub fn ask_all(nodes: &NodeSet, command: Command, timeout: Duration) -> Round<'_> {
+    let settings = &nodes.env.settings;
+    let mut round = Round::new(nodes, timeout).with_grace(settings.minority_timeout(settings.ttl));
+    let request = Arc::<Request>::from(command);
+    for node in 0..nodes.size() {
+        round.send(node, &request);
+    }
+    round
+}

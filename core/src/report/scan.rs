@@ -1,0 +1,195 @@
+//! Finds the names of all locks by scanning the keys of every server.
+//!
+//! There is no index of locks, because it would add a command to every acquire and miss the locks of older clients.
+//! Each page of keys is discarded after it was checked, so memory use depends only on the number of locks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout};
+
+use crate::config::{ListOptions, ListProgress};
+use crate::error::{Fault, FaultClass};
+use crate::node::{CancelFlag, ConnectionState, Mailbox, Node, Responder, Submission};
+use crate::protocol::{Command, Reply, SCAN_COUNT, Scan};
+use crate::quorum::NodeSet;
+use crate::runtime::{locked, run_user_callback};
+use crate::types::{Keys, Storage, StoredKey, scan_pattern};
+
+/// The number of keys whose values are checked in one round trip.
+const FILTER_BATCH: usize = 256;
+
+/// The result of scanning all nodes.
+pub(super) struct Scanned {
+    /// The locks that have a key on at least one node.
+    pub(super) locks: Vec<Keys>,
+    /// For each node, the fault that prevented a complete scan.
+    pub(super) faults: Vec<Option<Fault>>,
+    /// A different key prefix under which a node has Quorlock's data.
+    pub(super) other_key_prefix: Option<String>,
+}
+
+/// Scans all `nodes` concurrently for locks whose names start with `name_prefix`.
+pub(super) async fn scan(nodes: &NodeSet, name_prefix: &str, options: &ListOptions) -> Scanned {
+    let key_prefix = &nodes.env.settings.key_prefix;
+    let scanner = Scanner {
+        nodes,
+        name_prefix,
+        options,
+        pattern: scan_pattern(key_prefix, name_prefix),
+        found: Mutex::default(),
+    };
+    let results = join_all(nodes.all.iter().map(|node| scanner.scan_node(node))).await;
+    let found = std::mem::take(&mut *locked(&scanner.found));
+    let keys = |((name, storage), slot): ((String, Storage), u32)| match storage {
+        Storage::Mutex => Keys::new(key_prefix, &name).ok(),
+        Storage::RwLock => Keys::rwlock(key_prefix, &name).ok(),
+        // The nodes do not store a semaphore's limit.
+        Storage::Semaphore => Keys::semaphore(key_prefix, &name, slot + 1, 1).ok(),
+    };
+    Scanned {
+        locks: found.locks.into_iter().filter_map(keys).collect(),
+        faults: results.into_iter().map(Result::err).collect(),
+        other_key_prefix: found.other_key_prefix,
+    }
+}
+
+struct Scanner<'a> {
+    nodes: &'a NodeSet,
+    name_prefix: &'a str,
+    options: &'a ListOptions,
+    pattern: String,
+    found: Mutex<Found>,
+}
+
+#[derive(Default)]
+struct Found {
+    /// The name and type of each lock, with the highest semaphore slot that was seen.
+    locks: BTreeMap<(String, Storage), u32>,
+    other_key_prefix: Option<String>,
+    keys_scanned: u64,
+}
+
+impl Found {
+    fn add(&mut self, name: &str, storage: Storage, slot: u32) {
+        let highest = self.locks.entry((name.to_owned(), storage)).or_default();
+        *highest = slot.max(*highest);
+    }
+}
+
+impl Scanner<'_> {
+    /// Scans a single server, or each shard of a cluster. A shard that fails does not stop the scan of the others.
+    async fn scan_node(&self, node: &Arc<dyn Node>) -> Result<(), Fault> {
+        self.wait_until_connected(node).await?;
+        let mut servers = node.shards();
+        if servers.is_empty() {
+            servers.push(Arc::clone(node));
+        }
+        let (mut keys_scanned, mut result) = (0, Ok(()));
+        for server in servers {
+            result = result.and(self.scan_server(&*server, &mut keys_scanned).await);
+        }
+        result
+    }
+
+    async fn wait_until_connected(&self, node: &Arc<dyn Node>) -> Result<(), Fault> {
+        let mut state = node.connection_state();
+        let limit = 2 * self.nodes.env.settings.connect_timeout;
+        let decided = state.wait_for(|state| *state != ConnectionState::Connecting);
+        match timeout(limit, decided).await {
+            Ok(Ok(state)) => match &*state {
+                ConnectionState::Down(fault) => Err(fault.clone()),
+                _ => Ok(()),
+            },
+            _ => Err(Fault::refused(FaultClass::Timeout, "still connecting")),
+        }
+    }
+
+    async fn scan_server(&self, server: &dyn Node, keys_scanned: &mut u64) -> Result<(), Fault> {
+        let (mut next, mut is_first) = (Some("0".to_owned()), true);
+        let mut candidates = Vec::new();
+        while let Some(cursor) = next {
+            let pattern = self.pattern.clone();
+            let page;
+            (page, next) = self.ask(server, Scan::Page { pattern, cursor }).await?;
+            candidates.extend(page.into_iter().filter(|key| self.record(key)));
+            if !candidates.is_empty() && (next.is_none() || candidates.len() >= FILTER_BATCH) {
+                let keys = std::mem::take(&mut candidates);
+                let (locks, _) = self.ask(server, Scan::Filter { keys, is_first }).await?;
+                is_first = false;
+                let prefix_bytes = self.nodes.env.settings.key_prefix.len();
+                let mut found = locked(&self.found);
+                for key in locks {
+                    found.add(&key[prefix_bytes..], Storage::Mutex, 0);
+                }
+            }
+            *keys_scanned += SCAN_COUNT;
+            self.report_progress(*keys_scanned);
+        }
+        Ok(())
+    }
+
+    /// Records the lock that `key` belongs to. Returns true if only the key's value can show whether it is a lock.
+    fn record(&self, key: &str) -> bool {
+        match StoredKey::parse(&self.nodes.env.settings.key_prefix, key) {
+            Some(StoredKey::MaybeMutex(name)) => return name.starts_with(self.name_prefix),
+            Some(StoredKey::Part {
+                name,
+                storage,
+                slot,
+            }) if name.starts_with(self.name_prefix) => {
+                locked(&self.found).add(name, storage, slot);
+            }
+            Some(StoredKey::OtherPrefix(prefix)) => {
+                locked(&self.found)
+                    .other_key_prefix
+                    .get_or_insert_with(|| prefix.to_owned());
+            }
+            Some(StoredKey::Part { .. }) | None => {}
+        }
+        false
+    }
+
+    fn report_progress(&self, keys_scanned: u64) {
+        let Some(callback) = &self.options.on_progress else {
+            return;
+        };
+        let mut found = locked(&self.found);
+        found.keys_scanned = found.keys_scanned.max(keys_scanned);
+        let progress = ListProgress {
+            keys_scanned: found.keys_scanned,
+            locks_found: found.locks.len(),
+        };
+        drop(found);
+        run_user_callback(|| callback(progress));
+    }
+
+    /// Runs one step on `server`. Returns its keys, and the cursor if there is another page.
+    async fn ask(
+        &self,
+        server: &dyn Node,
+        step: Scan,
+    ) -> Result<(Vec<String>, Option<String>), Fault> {
+        let settings = &self.nodes.env.settings;
+        // No lease depends on this call, so a short node timeout does not apply.
+        let limit = settings
+            .node_timeout(settings.ttl)
+            .max(settings.connect_timeout);
+        let mailbox = Mailbox::new();
+        server.submit(Submission {
+            command: Command::Scan(step).into(),
+            connect_by: Instant::now() + limit,
+            cancelled: CancelFlag::never(),
+            responder: Responder::new(0, Arc::clone(&mailbox) as _),
+        });
+        let response = timeout(limit, mailbox.next()).await.ok();
+        match response.map(|response| response.result).transpose()? {
+            Some(Reply::Keys { keys, cursor }) => Ok((keys, cursor)),
+            _ => Err(Fault::refused(
+                FaultClass::Timeout,
+                "no response within the node timeout",
+            )),
+        }
+    }
+}
