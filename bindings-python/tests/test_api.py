@@ -47,6 +47,8 @@ MODULES = [
     "quorlock.integrations.celery",
     "quorlock.integrations.dramatiq",
     "quorlock.integrations.rq",
+    "quorlock.opentelemetry",
+    "quorlock.prometheus",
 ]
 PAIRS = [
     (Client, AsyncClient),

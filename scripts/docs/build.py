@@ -121,6 +121,14 @@ def add_python() -> None:
             for file in sorted((PYTHON / "quorlock" / package).glob("[!_]*.py"))
         ]
         write(package, title, directives)
+    write(
+        "telemetry",
+        "Metrics and traces",
+        [
+            f"::: quorlock.{module}\n    options: {{show_root_full_path: true}}"
+            for module in ("prometheus", "opentelemetry")
+        ],
+    )
     append("python.md", "\n".join(links))
 
 

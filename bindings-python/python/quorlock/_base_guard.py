@@ -179,6 +179,12 @@ class Holding:
         retention: Retention = vars(self).setdefault("_retention", Retention())
         return retention.add(self)
 
+    def _mark_detached(self) -> None:
+        """Records that `detach` has succeeded, and ends the lock's span if it is traced."""
+        self._is_detached = True
+        if (on_detached := getattr(self._native, "on_detached", None)) is not None:
+            on_detached()
+
     def _fail_kept_work(self) -> None:
         """Makes sure that work which keeps the lock does not mark the job as done."""
         if self._retention is not None and self.is_held:

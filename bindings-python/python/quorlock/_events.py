@@ -21,6 +21,7 @@ from quorlock.reports import Event
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from quorlock._metrics import Metrics, Recorder
     from quorlock.credentials import AsyncCredentialsProvider
     from quorlock.options import ClientOptions, Span
 
@@ -45,6 +46,8 @@ class Listener(Protocol):
 
 _keys = itertools.count(1)
 _listeners: WeakValueDictionary[int, Listener] = WeakValueDictionary()
+# The metrics of every registry and meter provider that is in use, by their `id`.
+all_metrics: WeakValueDictionary[int, Metrics] = WeakValueDictionary()
 
 
 def register_listener(listener: Listener) -> int:
@@ -59,6 +62,9 @@ def dispatch(notifications: Iterable[tuple[str, int, Any]]) -> None:
     for kind, key, payload in notifications:
         if kind == "dropped":
             logger.warning("%d events were dropped because they were not handled fast enough", payload)
+            for reference in all_metrics.valuerefs():
+                if (metrics := reference()) is not None:
+                    metrics.count_dropped(payload)
             continue
         listener = _listeners.get(key)
         if listener is None:
@@ -79,7 +85,7 @@ def run_callback(callback: Callable[[Any], object], argument: object) -> None:
 
 
 class Reporter:
-    """Logs one client's events, passes them to `on_event`, and serves its credential requests."""
+    """Passes one client's events to the log, metrics and `on_event`, and serves credential requests."""
 
     def __init__(
         self,
@@ -87,6 +93,9 @@ class Reporter:
         credentials: AsyncCredentialsProvider | None,
     ) -> None:
         self.on_event = on_event
+        self.recorders: tuple[Recorder, ...] = ()
+        # Whether `on_event` or a recorder needs every event.
+        self.is_observed = on_event is not None
         # The kinds of events that are not logged.
         self.unlogged: frozenset[str] = frozenset()
         self._fetcher = None if credentials is None else CredentialsFetcher(credentials)
@@ -110,9 +119,20 @@ class Reporter:
         """Whether connections get their credentials from a function."""
         return self._fetcher is not None
 
-    def sync_log_level(self, native: NativeClient) -> None:
-        """Passes the logger's current level to the engine. The level can change at any time."""
-        if self.on_event is None:
+    def set_recorders(self, recorders: tuple[Recorder, ...], native: NativeClient) -> None:
+        """Replaces the recorders of metrics."""
+        self.recorders = recorders
+        self.is_observed = bool(recorders) or self.on_event is not None
+        if self.is_observed:
+            self.level_min = _ALL_LEVELS
+            native.listen(_ALL_LEVELS)
+
+    def prepare_call(self, native: NativeClient) -> None:
+        """Prepares the recorders, or passes the logger's level to the engine, since it can change."""
+        if self.is_observed:
+            for recorder in self.recorders:
+                recorder.prepare()
+        else:
             wanted = _DEBUG if logger.isEnabledFor(_DEBUG) else _INFO
             if wanted != self.level_min:
                 self.level_min = wanted
@@ -126,6 +146,8 @@ class Reporter:
             return
         fields, level, message = told
         event = Event._from_native(fields)
+        for recorder in self.recorders:
+            recorder.record(event)
         if event.kind not in self.unlogged and logger.isEnabledFor(level):
             attributes = {"quorlock_event": event.kind, "quorlock_resource": event.resource}
             logger.log(level, "%s", message, extra=attributes)

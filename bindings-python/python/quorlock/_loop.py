@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 from weakref import ref
 
 from quorlock._events import dispatch
 from quorlock._platform import after_fork, watch
 from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
+
+if TYPE_CHECKING:
+    from quorlock._spans import LockTracer
 
 _SUPPORTED = "It supports asyncio, uvloop, and AnyIO with the asyncio backend."
 
@@ -68,8 +72,15 @@ class LoopBridge:
         if notifications:
             dispatch(notifications)
 
-    async def run(self, call: NativeCall) -> Any:
-        """Awaits the result of `call`. Cancellation at any point does not leak a lock."""
+    async def run(
+        self, call: NativeCall, tracer: LockTracer | None = None, subject: object = None
+    ) -> Any:
+        """Awaits the result of `call`. Cancellation at any point does not leak a lock.
+
+        If the call can return a guard, pass the client's tracer, and the lock, job, schedule or ticket.
+        """
+        if tracer is not None:
+            return await tracer.trace_async(subject, partial(self.run, call))
         future: asyncio.Future[Any] = asyncio.Future(loop=self._loop())
         number = self.native.begin(call, future)
         try:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NoReturn
 from weakref import WeakSet
 
 from quorlock import _quorlock
-from quorlock._events import dispatch
+from quorlock._events import all_metrics, dispatch
 from quorlock._greenlets import until_readable
 from quorlock._platform import after_fork
 from quorlock._quorlock import NativeBridge
@@ -26,12 +26,16 @@ from quorlock.errors import QuorlockError
 if TYPE_CHECKING:
     from quorlock._greenlets import WaitReadable
     from quorlock._quorlock import NativeCall, NativeClient
+    from quorlock._spans import LockTracer
 
 # The maximum waits at interpreter exit: for locks to be released, for the callback thread, and for
 # threads that are blocked in the engine.
 _CLOSE_SECONDS = 0.1
 _CALLBACK_SECONDS = 0.05
 _WAITING_SECONDS = 0.15
+# The maximum wait for the callback thread to record queued events as metrics, and the polling interval.
+_FLUSH_SECONDS = 1.0
+_FLUSH_POLL_SECONDS = 0.0005
 
 
 class Inbox:
@@ -40,6 +44,8 @@ class Inbox:
     def __init__(self) -> None:
         self.bridge = NativeBridge()
         self._is_stopped = False
+        # Incremented before and after the thread dispatches a batch, so it is odd during a batch.
+        self._steps = 0
         self._thread: threading.Thread | None = None
         # Reentrant, because a signal handler may use a client while the thread is starting.
         self._starting = threading.RLock()
@@ -75,7 +81,23 @@ class Inbox:
         until = until_readable()
         with contextlib.suppress(QuorlockError):
             while self._wait(until):
+                self._steps += 1
                 dispatch(self.bridge.drain())
+                self._steps += 1
+
+    def flush(self) -> None:
+        """Waits briefly until the callback thread has dispatched the notifications queued so far."""
+        if self._thread is None or self._thread.ident == threading.get_ident():
+            return
+        deadline = time.monotonic() + _FLUSH_SECONDS
+        is_empty = self.bridge.is_empty()
+        steps = self._steps
+        # Wait for the batch in progress, and for one more if notifications are queued.
+        target = steps + steps % 2 + (0 if is_empty else 2)
+        while self._steps < target and not self._is_stopped and time.monotonic() < deadline:
+            if self.bridge.is_empty() and self._steps % 2 == 0:
+                return
+            time.sleep(_FLUSH_POLL_SECONDS)
 
     def _wait(self, until: WaitReadable | None) -> bool:
         """Waits until there may be notifications. Returns `False` once the inbox is stopped."""
@@ -109,6 +131,8 @@ class _Closable:
     """The base class of clients, which are closed when the interpreter exits."""
 
     _native: NativeClient
+    # Set by `quorlock.opentelemetry.instrument`.
+    _tracer: LockTracer | None = None
 
     def __init__(self) -> None:
         _clients.add(self)
@@ -131,6 +155,15 @@ def inbox() -> Inbox:
     return _inboxes.get(pid) or _inboxes.setdefault(pid, Inbox())
 
 
+def flush_events() -> None:
+    """Brings this process's metrics up to date, if it has any. Call it before a scrape or an exit."""
+    in_use = [each for reference in all_metrics.valuerefs() if (each := reference()) is not None]
+    if in_use and (current_inbox := _inboxes.get(os.getpid())) is not None:
+        current_inbox.flush()
+    for metrics in in_use:
+        metrics.write_gauges()
+
+
 def _after_fork() -> None:
     _inherited.extend(_inboxes.values())
     _inboxes.clear()
@@ -146,6 +179,7 @@ def _at_exit() -> None:
     # A daemon thread may still be working under a lock. If there is one, let all locks expire.
     if not others:
         _close_all()
+    flush_events()
     if current_inbox is not None:
         current_inbox.stop()
     _quorlock.leave(_WAITING_SECONDS)

@@ -255,7 +255,7 @@ class AsyncClient(_Closable):
             relock=relock,
             redelivery=redelivery,
         )
-        native = await bridge.run(adopting)
+        native = await bridge.run(adopting, self._tracer, ticket)
         return AsyncGuard(self, native, on_lost)
 
     async def inspect(self, name: str) -> Inspection:
@@ -392,7 +392,7 @@ class AsyncClient(_Closable):
         if bridge is None or not bridge.serves(running_loop()):
             bridge = self._bridge = running_bridge()
             self._native.attach(bridge.native)
-        self._reporter.sync_log_level(self._native)
+        self._reporter.prepare_call(self._native)
         return bridge
 
     def _notification_bridge(self) -> NativeBridge:

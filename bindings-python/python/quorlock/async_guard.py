@@ -184,7 +184,7 @@ class AsyncGuard(Holding):
             ForkedProcessError: This is a forked child.
         """
         ticket = Ticket(await self._end_by(self._native.detach(ttl)))
-        self._is_detached = True
+        self._mark_detached()
         return ticket
 
     async def _end_by(self, call: NativeCall) -> Any:

@@ -67,7 +67,9 @@ class AsyncLock(Described):
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
-            self._native.acquire(wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max)
+            self._native.acquire(wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max),
+            self._client._tracer,
+            self,
         )
         return AsyncGuard(self._client, native, on_lost)
 
@@ -91,7 +93,11 @@ class AsyncLock(Described):
         """
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
-        native = await bridge.run(self._native.try_acquire(ttl=ttl, renew=renew, hold_max=hold_max))
+        native = await bridge.run(
+            self._native.try_acquire(ttl=ttl, renew=renew, hold_max=hold_max),
+            self._client._tracer,
+            self,
+        )
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 
     @requires_parentheses
@@ -124,7 +130,7 @@ class AsyncLock(Described):
     async def __aenter__(self) -> AsyncGuard:
         # This inlines `acquire`, because an extra coroutine would add about 10% to the call.
         bridge = self._client._ready()
-        native = await bridge.run(self._native.acquire())
+        native = await bridge.run(self._native.acquire(), self._client._tracer, self)
         guard = AsyncGuard(self._client, native)
         enter(self._entered, asyncio.current_task(), guard)
         return guard

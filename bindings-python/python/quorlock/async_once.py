@@ -60,7 +60,9 @@ class AsyncOnce:
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
-            self._native.begin(wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max)
+            self._native.begin(wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max),
+            self._client._tracer,
+            self,
         )
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 

@@ -69,7 +69,9 @@ class AsyncSchedule:
         _firings.reject_nested(self._client, self._name, wait)
         firing = _firings.firing_of(self._native, due)
         due = _firings.due_of(firing)
-        native = await self._client._ready().run(firing.begin(wait=wait, ttl=ttl, hold_max=hold_max))
+        native = await self._client._ready().run(
+            firing.begin(wait=wait, ttl=ttl, hold_max=hold_max), self._client._tracer, self
+        )
         if native is None:
             return False
         guard = AsyncGuard(self._client, native, on_lost)

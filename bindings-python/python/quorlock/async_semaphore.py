@@ -72,7 +72,9 @@ class AsyncSemaphore(AsyncLock):
         native = await bridge.run(
             self._native.acquire(
                 permits=permits, wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max
-            )
+            ),
+            self._client._tracer,
+            self,
         )
         return AsyncGuard(self._client, native, on_lost)
 
@@ -92,7 +94,9 @@ class AsyncSemaphore(AsyncLock):
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
-            self._native.try_acquire(permits=permits, ttl=ttl, renew=renew, hold_max=hold_max)
+            self._native.try_acquire(permits=permits, ttl=ttl, renew=renew, hold_max=hold_max),
+            self._client._tracer,
+            self,
         )
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 

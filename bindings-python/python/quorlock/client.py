@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from quorlock._events import Reporter
@@ -11,7 +12,7 @@ from quorlock._firings import require_name
 from quorlock._greenlets import until_readable, wait_cooperatively
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
-from quorlock._process import _Closable, inbox
+from quorlock._process import _Closable, flush_events, inbox
 from quorlock.credentials import provider_of
 from quorlock.election import Election
 from quorlock.errors import InvalidArgumentError
@@ -295,6 +296,7 @@ class Client(_Closable):
         native = self._run(
             self._native.adopt,
             native_ticket,
+            subject=ticket,
             wait=wait,
             timeout=timeout,
             ttl=ttl,
@@ -392,6 +394,8 @@ class Client(_Closable):
             `True` if all operations finished in time.
         """
         drained: bool = self._run(self._native.close, timeout)
+        if self._reporter.recorders:
+            flush_events()
         return drained
 
     @overload
@@ -515,12 +519,19 @@ class Client(_Closable):
         if self._inbox is not current:
             self._inbox = current
             self._native.attach(current.bridge)
-        if self._reporter.on_event is not None or self._reporter.has_credentials:
+        if self._reporter.is_observed or self._reporter.has_credentials:
             self._inbox.start()
-        self._reporter.sync_log_level(self._native)
+        self._reporter.prepare_call(self._native)
 
-    def _run(self, begin: Callable[..., NativeCall], *arguments: Any, **options: Any) -> Any:
-        """Starts an engine call with `begin`, and blocks until it has a result."""
+    def _run(
+        self, begin: Callable[..., NativeCall], *arguments: Any, subject: object = None, **options: Any
+    ) -> Any:
+        """Starts an engine call with `begin`, and blocks until it has a result.
+
+        If the call can return a guard, pass its lock, job, schedule or ticket as `subject` for tracing.
+        """
+        if subject is not None and (tracer := self._tracer) is not None:
+            return tracer.trace(subject, partial(self._run, begin, *arguments, **options))
         self._ready()
         call = begin(*arguments, **options)
         until = until_readable()

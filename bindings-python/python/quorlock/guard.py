@@ -186,7 +186,7 @@ class Guard(Holding):
             ForkedProcessError: This is a forked child.
         """
         ticket = Ticket(self._run(self._native.detach, ttl))
-        self._is_detached = True
+        self._mark_detached()
         return ticket
 
     def _run(self, begin: Callable[..., NativeCall], *arguments: Any, **options: Any) -> Any:

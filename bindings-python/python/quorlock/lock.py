@@ -66,7 +66,13 @@ class Lock(Described):
         """
         callback_of("on_lost", on_lost)
         native = self._client._run(
-            self._native.acquire, wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max
+            self._native.acquire,
+            subject=self,
+            wait=wait,
+            timeout=timeout,
+            ttl=ttl,
+            renew=renew,
+            hold_max=hold_max,
         )
         return Guard(self._client, native, on_lost)
 
@@ -89,7 +95,9 @@ class Lock(Described):
             ClientClosedError: The client was closed.
         """
         callback_of("on_lost", on_lost)
-        native = self._client._run(self._native.try_acquire, ttl=ttl, renew=renew, hold_max=hold_max)
+        native = self._client._run(
+            self._native.try_acquire, subject=self, ttl=ttl, renew=renew, hold_max=hold_max
+        )
         return None if native is None else Guard(self._client, native, on_lost)
 
     @requires_parentheses

@@ -86,7 +86,13 @@ class Once:
         """
         callback_of("on_lost", on_lost)
         native = self._client._run(
-            self._native.begin, wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max
+            self._native.begin,
+            subject=self,
+            wait=wait,
+            timeout=timeout,
+            ttl=ttl,
+            renew=renew,
+            hold_max=hold_max,
         )
         return None if native is None else Guard(self._client, native, on_lost)
 

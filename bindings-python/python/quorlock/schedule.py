@@ -108,7 +108,7 @@ class Schedule:
         _firings.reject_nested(self._client, self._name, wait)
         firing = _firings.firing_of(self._native, due)
         due = _firings.due_of(firing)
-        native = self._client._run(firing.begin, wait=wait, ttl=ttl, hold_max=hold_max)
+        native = self._client._run(firing.begin, subject=self, wait=wait, ttl=ttl, hold_max=hold_max)
         if native is None:
             return False
         guard = Guard(self._client, native, on_lost)

@@ -90,6 +90,7 @@ class Semaphore(Lock):
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.acquire,
+            subject=self,
             permits=permits,
             wait=wait,
             timeout=timeout,
@@ -114,7 +115,12 @@ class Semaphore(Lock):
         """
         callback_of("on_lost", on_lost)
         native = self._client._run(
-            self._native.try_acquire, permits=permits, ttl=ttl, renew=renew, hold_max=hold_max
+            self._native.try_acquire,
+            subject=self,
+            permits=permits,
+            ttl=ttl,
+            renew=renew,
+            hold_max=hold_max,
         )
         return None if native is None else Guard(self._client, native, on_lost)
 

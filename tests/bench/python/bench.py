@@ -2,6 +2,8 @@
 
 Rounds of all libraries are interleaved, so that a busy moment of the machine hits all of them; the
 median of the rounds counts. ``bench.py [--seconds S] [--rounds R] [--leases N] [--json FILE]``
+
+``--telemetry`` measures only the cost of metrics and spans.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 HERE = Path(__file__).parent
 sys.path.insert(0, str(HERE.parents[2] / "bindings-python" / "tests"))
 
+import telemetry  # noqa: E402
 import workloads  # noqa: E402
 from contestants import Async, Blocking  # noqa: E402
 from servers import KINDS, VALKEY, Servers  # noqa: E402
@@ -84,6 +87,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--leases", type=int, default=10_000)
     parser.add_argument("--json", type=Path)
+    parser.add_argument("--telemetry", action="store_true", help="measure only metrics and spans")
     options = parser.parse_args()
     results: Figures = {}
 
@@ -91,6 +95,18 @@ def main() -> None:
         show(title, unit, figures, better)
         results[title] = figures
 
+    if options.telemetry:
+        for how, cost in (("threads", telemetry.blocking_cost), ("asyncio", telemetry.asyncio_cost)):
+            costs = interleaved(telemetry.SETUPS, options.rounds, cost)
+            table(f"{how}: CPU time of an acquire and release", "µs", costs)
+    else:
+        compare_with_peers(options, table)
+    if options.json:
+        options.json.write_text(json.dumps(results, indent=1) + "\n")
+
+
+def compare_with_peers(options: argparse.Namespace, table: Callable[..., None]) -> None:
+    """Runs every benchmark except that of metrics and spans, and passes the figures to `table`."""
     calls = 5_000
     table(
         "bridge: a call that does nothing",
@@ -135,8 +151,6 @@ def main() -> None:
             for key, unit in (("lost", "leases"), ("processor_share", "s/s")):
                 chosen = {library: values[key] for library, values in figures.items()}
                 table(f"{options.leases} renewed leases: {key}", unit, chosen, "less")
-    if options.json:
-        options.json.write_text(json.dumps(results, indent=1) + "\n")
 
 
 if __name__ == "__main__":

@@ -484,7 +484,9 @@ def acquire_for_job(lock: Lock, policy: Policy, delivery: Delivery = Delivery())
         with requeue_on_outage(policy):
             if policy.takes_turns:
                 begin = lock._native.acquire_in_turn
-                outcome = lock._client._run(begin, delivery.turn, **delivery.turn_options())
+                outcome = lock._client._run(
+                    begin, delivery.turn, subject=lock, **delivery.turn_options()
+                )
                 return Guard(lock._client, _acquired_in_turn(outcome))
             if policy.when_held == "wait":
                 return lock.acquire(**options)
@@ -507,7 +509,8 @@ async def acquire_for_job_async(
             if policy.takes_turns:
                 bridge = lock._client._ready()
                 call = lock._native.acquire_in_turn(delivery.turn, **delivery.turn_options())
-                return AsyncGuard(lock._client, _acquired_in_turn(await bridge.run(call)))
+                outcome = await bridge.run(call, lock._client._tracer, lock)
+                return AsyncGuard(lock._client, _acquired_in_turn(outcome))
             if policy.when_held == "wait":
                 return await lock.acquire(**options)
             try:

@@ -39,6 +39,7 @@ from rq.scheduler import RQScheduler
 from rq.utils import parse_timeout
 
 from quorlock._events import logger
+from quorlock._process import flush_events
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
@@ -84,7 +85,7 @@ from quorlock.integrations._requeue import (
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from redis import Redis
     from rq import Queue
@@ -359,7 +360,7 @@ def locked_job(
                     with contextlib.suppress(QuorlockError):
                         abandon(client, ticket)
                 raise
-            with guard, job_scope(guard, job.id):
+            with _flushing_metrics(), guard, job_scope(guard, job.id):
                 if job.meta.pop(REQUEUES, None) is not None:
                     job.save_meta()  # type: ignore[no-untyped-call]
                 if policy.when_held == "skip" and not policy.is_redelivery:
@@ -389,6 +390,15 @@ def locked_job(
         return under_lock
 
     return decorated
+
+
+@contextlib.contextmanager
+def _flushing_metrics() -> Iterator[None]:
+    """Records the queued events after a job, because RQ's child process exits with `os._exit`."""
+    try:
+        yield
+    finally:
+        flush_events()
 
 
 def _is_job_of(job: Job, function: Any) -> bool:
