@@ -1129,6 +1129,22 @@ interface HoldOptions extends InspectOptions {
 export declare function hold<T>(guard: Guard, work: () => T | PromiseLike<T>, { field, within, inspectResult }?: HoldOptions): Promise<T>;
 export {};
 
+// metrics.d.ts
+/** Turns clients' events into the metrics that `core/src/report/events.rs` defines, for any metrics library. */
+/** Options that `quorlock/prometheus` and `quorlock/opentelemetry` share. */
+export interface MetricsOptions {
+    /**
+     * Maps a lock's name to the value of the label `group`, such as `invoice` for `invoice:42`. After 100 different
+     * values, new values are recorded as `other`. Default: metrics have no `group` label.
+     */
+    readonly group?: ((name: string) => string) | undefined;
+}
+/** The result of `instrument`. */
+export interface Instrumentation {
+    /** Stops recording the client. Counters and histograms keep their values. Repeated calls do nothing. */
+    readonly uninstrument: () => void;
+}
+
 // multi.d.ts
 /** Defines the lock on several resources. Its methods are inherited from `Lock`. */
 import { Lock } from './lock.js';
@@ -1686,6 +1702,27 @@ export declare class Once {
     isDone(): Promise<boolean>;
 }
 
+// opentelemetry/index.d.ts
+/** Records a client's metrics and spans with `@opentelemetry/api`. */
+import type { MeterProvider, TracerProvider } from '@opentelemetry/api';
+import type { Client } from '../client.js';
+import { type Instrumentation, type MetricsOptions } from '../metrics.js';
+export type { Instrumentation, MetricsOptions };
+/** Options of {@link instrument}. */
+export interface OpenTelemetryOptions extends MetricsOptions {
+    /** The provider that receives the metrics. Default: the global provider, which must already be registered. */
+    readonly meterProvider?: MeterProvider | undefined;
+    /** The provider that receives the spans. Default: the global provider. */
+    readonly tracerProvider?: TracerProvider | undefined;
+}
+/**
+ * Records the metrics of `client`, and creates the spans `quorlock.acquire`, `quorlock.adopt` and `quorlock.hold` as
+ * children of the caller's current span. The metrics of clients that share a provider are added together.
+ *
+ * @throws {InvalidArgumentError} if an argument is invalid, or the client is already instrumented
+ */
+export declare function instrument(client: Client, options?: OpenTelemetryOptions): Instrumentation;
+
 // option-types.d.ts
 /** The engine's options for a client. */
 export interface EngineClientOptions {
@@ -1928,6 +1965,24 @@ export interface PermitOptions extends AcquireOptions, EnginePermitOptions {
 /** Options of `Client.adopt`. */
 export interface AdoptOptions extends AcquireOptions, EngineAdoptOptions {
 }
+
+// prometheus/index.d.ts
+/** Records a client's metrics with `prom-client`. */
+import type { Registry, RegistryContentType } from 'prom-client';
+import type { Client } from '../client.js';
+import { type Instrumentation, type MetricsOptions } from '../metrics.js';
+export type { Instrumentation, MetricsOptions };
+/** Options of {@link instrument}. */
+export interface PrometheusOptions extends MetricsOptions {
+    /** The registry that receives the metrics. Default: the global registry of `prom-client`. */
+    readonly registry?: Registry<RegistryContentType> | undefined;
+}
+/**
+ * Records the metrics of `client` in a Prometheus registry. Clients that share a registry are added together.
+ *
+ * @throws {InvalidArgumentError} if an argument is invalid, or the registry already records this client
+ */
+export declare function instrument(client: Client, options?: PrometheusOptions): Instrumentation;
 
 // redlock/arguments.d.ts
 /** Settings of a `Redlock`, or of one call. */
@@ -2447,6 +2502,13 @@ export interface Stats {
     readonly nodesSlow: number;
     /** The number of times that an unavailable or slow node recovered. */
     readonly nodesBack: number;
+    /** The number of locks that are held now. */
+    readonly holding: number;
+    /**
+     * The number of acquire and upgrade calls that are in progress now. Election candidates are
+     * not counted.
+     */
+    readonly waiting: number;
     /** An alias of `renewalMarginMinMs`, with the same value. */
     readonly renewalMarginMsMin: number | null;
 }
@@ -2485,7 +2547,8 @@ export interface LockEvent {
     /**
      * An explanation for people to read, which depends on `kind`:
      *
-     * - `lost`: the node errors that prevented the renewal, if there were any.
+     * - `lost`: who broke the lock and why, or the node errors that prevented the renewal, if
+     *   there were any.
      * - `warned`: the node, its problem, and the fix.
      * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count
      *   towards a majority.
@@ -2497,7 +2560,7 @@ export interface LockEvent {
      *
      * - `acquired`, `adopted`, `failed`: how long the call took.
      * - `renewed`: the time that the lease had left before the renewal.
-     * - `released`: how long the lock was held.
+     * - `released`, `lost`: how long the lock was held.
      * - `guarded`: the time until the node counts towards a majority.
      * - `node_slow`: the node's response time.
      * - `node_back`: how long the node was unavailable or slow.
@@ -2509,6 +2572,132 @@ export interface LockEvent {
      * kinds.
      */
     readonly attempts: number;
+    /**
+     * The class of each node error in a `failed` call, separated by spaces, such as `timeout
+     * unreachable`. Empty for other kinds.
+     */
+    readonly faultClasses: string;
+}
+/** The locks that are held or waited for. */
+export interface Listing {
+    /**
+     * The locks, sorted by the number of waiters, then by the longest wait, then by the time
+     * held.
+     */
+    readonly locks: readonly ListedLock[];
+    /** The nodes that were scanned, in the configured order. */
+    readonly nodes: readonly ListedNode[];
+    /**
+     * The number of locks that the filter on the time held has omitted because that time is
+     * unknown.
+     */
+    readonly omittedWithoutAge: number;
+    /**
+     * A different key prefix under which the scan found Quorlock's data. If locks seem to be
+     * missing, the application may use that prefix. `null` if the scan found none.
+     */
+    readonly otherKeyPrefix: string | null;
+}
+/** A node that was scanned for locks. */
+export interface ListedNode {
+    /** The node's address, without credentials. */
+    readonly node: string;
+    /** The error that prevented a complete scan of this node. `null` if no error occurred. */
+    readonly fault: Fault | null;
+}
+/** A lock that is held or waited for. */
+export interface ListedLock {
+    /** The name of the lock. */
+    readonly resource: string;
+    /**
+     * The type of the lock. Elections, run-once jobs and schedules use a `mutex`. Each name of a
+     * multi-resource lock is listed separately, as `multi` if the scan found another of its
+     * names.
+     */
+    readonly kind: 'mutex' | 'multi' | 'semaphore' | 'rwlock';
+    /** The holders. A semaphore has one entry for each held permit. */
+    readonly holders: readonly ListedHolder[];
+    /**
+     * The number of waiters in the lock's queue. Calls of one client that wait for the same mutex
+     * count as one.
+     */
+    readonly waiters: number;
+    /** How long the first waiter has waited, in milliseconds. `null` if there is no waiter. */
+    readonly longestWaitMs: number | null;
+    /** True if a holder was missing on some of the voting nodes in two consecutive reads. */
+    readonly nodesDisagree: boolean;
+    /**
+     * The longest time for which one of the holders has held the lock, in milliseconds. `null` if
+     * unknown.
+     */
+    readonly heldForMs: number | null;
+}
+/** One holder of a lock. */
+export interface ListedHolder {
+    /**
+     * The owner, as `host/pid/language/label`. The value is `foreign` if another library wrote
+     * the key, and `newer` if only a newer version of Quorlock can read it.
+     */
+    readonly owner: string;
+    /** The owner's host name. Empty if unknown. */
+    readonly host: string;
+    /** The owner's process ID. `null` if unknown. */
+    readonly pid: number | null;
+    /** The owner's language, such as `python`. Empty if unknown. */
+    readonly language: string;
+    /** The label of the owner's client. Empty if it has none. */
+    readonly label: string;
+    /**
+     * The holder's state:
+     *
+     * - `held`: a majority of nodes confirms the holder.
+     * - `ticket`: the owner detached the lock into a ticket, which no worker has adopted yet.
+     *   Tickets of Quorlock versions that cannot list locks are shown as `held`.
+     * - `broken`: the lock was broken and is not free yet. The owner is the client that broke it.
+     * - `unconfirmed`: fewer than a majority of nodes confirm the holder.
+     */
+    readonly state: 'held' | 'ticket' | 'broken' | 'unconfirmed';
+    /** The mode in which a read/write lock is held. `null` for other locks. */
+    readonly mode: Mode | null;
+    /** The number of the semaphore permit. `null` for other locks. */
+    readonly slot: number | null;
+    /**
+     * The time since the owner acquired or adopted the lock, in milliseconds. It compares the
+     * clocks of two machines. `null` for a broken lock, and if the owner runs a Quorlock version
+     * that cannot list locks.
+     */
+    readonly heldForMs: number | null;
+    /**
+     * The time until the lock expires unless it is renewed, in milliseconds. `null` if the key
+     * never expires.
+     */
+    readonly remainingMs: number | null;
+    /** The number of voting nodes that store this holder. */
+    readonly nodeCount: number;
+    /** Why the lock was broken. `null` unless the state is `broken`. */
+    readonly reason: string | null;
+}
+/** The result of breaking a lock. */
+export interface BreakReport {
+    /** The name of the lock. */
+    readonly resource: string;
+    /**
+     * What happened:
+     *
+     * - `freed`: the holders no longer block the lock. A waiter may already have acquired it.
+     * - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
+     * - `not_held`: no holder matched, and nothing was changed.
+     */
+    readonly outcome: 'freed' | 'expiring' | 'not_held';
+    /** The holders that were broken, as they were before the call. */
+    readonly holders: readonly ListedHolder[];
+    /**
+     * The time until the lock is free at the latest, in milliseconds. `null` unless the outcome
+     * is `expiring`.
+     */
+    readonly remainingMs: number | null;
+    /** A warning that the lock may now have two holders. `null` unless keys were deleted by force. */
+    readonly warning: string | null;
 }
 
 // rwlock.d.ts

@@ -12,7 +12,7 @@ import { bridge, call, listen } from './bridge.js'
 import { provideCredentials, type CredentialsProvider } from './credentials.js'
 import { Election, type ElectOptions } from './election.js'
 import { errorOf } from './errors.js'
-import { unpinGuardsOf, guardOf, type Guard } from './guard.js'
+import { callToAcquire, unpinGuardsOf, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { Multi } from './multi.js'
 import { Mutex } from './mutex.js'
@@ -71,6 +71,10 @@ export class Client {
   readonly #warnings = new Warnings(this)
   /** The async context in which the client was created. `onEvent` runs in it, not in the dispatcher's context. */
   readonly #context: AsyncResource | undefined
+  /** The listeners that record metrics, by their owner. */
+  #observers: Map<object, (event: LockEvent) => void> | undefined
+  /** @internal Replaces `call` for the calls that acquire a lock, while `quorlock/opentelemetry` traces this client. */
+  tracedCall: typeof call | undefined
 
   /**
    * Creates a client and starts to connect in the background.
@@ -225,7 +229,8 @@ export class Client {
   async adopt(ticket: Ticket | string, options?: AdoptOptions): Promise<Guard> {
     const { terms, signal } = acquireCall(options, ADOPT_OPTIONS)
     const decoded = ticket instanceof Ticket ? ticket : Ticket.decode(ticket)
-    const guard = await call<NativeGuard>(
+    const guard = await callToAcquire<NativeGuard>(
+      this,
       (id) => {
         this.#native.adopt(id, decoded.encode(), terms)
       },
@@ -334,6 +339,19 @@ export class Client {
     await this.close()
   }
 
+  /** @internal Sets the event listener of `owner`, which runs in addition to `onEvent`. `undefined` removes it. */
+  observe(owner: object, listener: ((event: LockEvent) => void) | undefined): void {
+    const observers = (this.#observers ??= new Map())
+    if (listener === undefined) observers.delete(owner)
+    else observers.set(owner, listener)
+    this.#native.observe(observers.size > 0 || this.#onEvent !== undefined)
+  }
+
+  /** @internal Returns whether `owner` has an event listener. */
+  isObservedBy(owner: object): boolean {
+    return this.#observers?.has(owner) === true
+  }
+
   /** @internal Handles a lock event or a request for credentials from the engine. */
   handleEvent(event: unknown): void {
     if (event instanceof NativeAsked) {
@@ -352,15 +370,11 @@ export class Client {
     }
     const delivery = event as EventDelivery
     if (delivery.alert !== null) this.#warnOfNodes(delivery.alert)
+    this.#observers?.forEach((listener) => {
+      notify(listener, delivery.event)
+    })
     this.#context?.runInAsyncScope(() => {
-      try {
-        this.#onEvent?.(delivery.event)
-      } catch (error) {
-        // Rethrow later, so that the listener's error does not interrupt the rest of the batch.
-        queueMicrotask(() => {
-          throw error
-        })
-      }
+      notify((event) => this.#onEvent?.(event), delivery.event)
     })
   }
 
@@ -368,6 +382,17 @@ export class Client {
   #warnOfNodes({ code, message, onceKey }: Alert): void {
     if (onceKey === null) this.#warnings.warn(code, code, message, 0)
     else this.#warnings.warn(code, onceKey, message)
+  }
+}
+
+function notify(listener: (event: LockEvent) => void, event: LockEvent): void {
+  try {
+    listener(event)
+  } catch (error) {
+    // Rethrow later, so that the listener's error does not interrupt the rest of the batch.
+    queueMicrotask(() => {
+      throw error
+    })
   }
 }
 

@@ -46,6 +46,17 @@ export interface UpgradeOptions {
 
 const UPGRADE_OPTIONS: ReadonlySet<string> = new Set(['waitMs', 'signal'])
 
+/** @internal The span of a held lock, which all guards of the lock share. */
+export interface HoldTrace {
+  add(guard: TracedGuard): void
+  end(guard: TracedGuard, outcome: Outcome): void
+}
+
+/** @internal A guard from the engine. `quorlock/opentelemetry` sets `trace` if it records a span for the lock. */
+export type TracedGuard = NativeGuard & { trace?: HoldTrace }
+
+type Outcome = 'released' | 'abandoned' | 'detached'
+
 /** The number of open guards of one lock. {@link Guard.reenter} creates more than one. */
 interface GuardCount {
   guards: number
@@ -53,7 +64,7 @@ interface GuardCount {
 
 /** What the finalizer needs after a guard has been garbage-collected. */
 interface FinalizerData {
-  readonly native: NativeGuard
+  readonly native: TracedGuard
   readonly resource: string
   readonly count: GuardCount
 }
@@ -61,6 +72,7 @@ interface FinalizerData {
 /** Releases the lock of a guard that was garbage-collected while still open, and warns about the mistake. */
 const openGuards = new FinalizationRegistry<FinalizerData>(({ native, resource, count }) => {
   const isLastGuard = native.isHeld() && --count.guards === 0
+  native.trace?.end(native, 'abandoned')
   native.abandon()
   if (!isLastGuard) return
   const message =
@@ -89,7 +101,7 @@ let make: (native: NativeGuard, client: Client, resource: string, owner?: object
 export class Guard {
   /** The name of the locked resource. */
   readonly resource: string
-  readonly #native: NativeGuard
+  readonly #native: TracedGuard
   /** Keeps the client and its event listener alive while the guard exists. */
   readonly #client: Client
   /** The election that holds this lock, if any. It would resign if it were garbage-collected. */
@@ -237,6 +249,7 @@ export class Guard {
   reenter(): Guard {
     const native = this.#native.reenter()
     if ('code' in native) throw errorOf(native)
+    this.#native.trace?.add(native)
     return new Guard(native, this.#client, this.resource, this.#owner, this.#count)
   }
 
@@ -390,7 +403,7 @@ export class Guard {
    */
   abandon(): void {
     this.#isAbandoned ||= !this.#isEnded
-    this.#end()
+    this.#end('abandoned')
     this.#native.abandon()
   }
 
@@ -409,7 +422,7 @@ export class Guard {
     const report = await this.#call<TicketReport>((id) => {
       this.#native.detach(bridge, id, ttl)
     })
-    this.#end()
+    this.#end('detached')
     return ticketOf(report)
   }
 
@@ -476,7 +489,8 @@ export class Guard {
   }
 
   /** Marks the guard as ended, so that it can be garbage-collected without a warning. */
-  #end(): void {
+  #end(outcome: Outcome = 'released'): void {
+    this.#native.trace?.end(this.#native, outcome)
     this.#isEnded = true
     unpin(this)
     if (openGuards.unregister(this)) this.#count.guards--
@@ -491,6 +505,15 @@ export class Guard {
     const failure = this.#native.check()
     return failure === null ? undefined : errorOf(failure, { loss: this.loss })
   }
+}
+
+/** @internal Starts a call that acquires or adopts a lock, with spans if `client` is traced. */
+export function callToAcquire<T>(
+  client: Client,
+  start: (id: number) => void,
+  abortable: Abortable,
+): Promise<T> {
+  return (client.tracedCall ?? call)(start, abortable)
 }
 
 /** Wraps a guard from the engine. `owner` is kept alive for as long as the guard. */

@@ -1,11 +1,10 @@
 /** Defines `Lock`, the base class with `acquire`, `tryAcquire` and `using` for every lock type. */
 
 import type { NativeClient, NativeGuard, NativeLock } from '../native/index.js'
-import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { Result } from './deferred-results.js'
 import { invalid } from './errors.js'
-import { guardOf, type Guard } from './guard.js'
+import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { acquireCall, type AcquireCall, type AcquireOptions } from './options.js'
 
@@ -101,7 +100,8 @@ export abstract class Lock<Options extends AcquireOptions> {
    */
   async tryAcquire(options?: Options): Promise<Guard | null> {
     const { terms, signal } = this.read(options)
-    const guard = await call<NativeGuard | undefined>(
+    const guard = await callToAcquire<NativeGuard | undefined>(
+      this.#client,
       (id) => {
         this.#native.tryAcquire(id, this.#lock, terms)
       },
@@ -151,7 +151,8 @@ export abstract class Lock<Options extends AcquireOptions> {
     options?: Options,
   ): Promise<Guard | [turn: number, delayMs: number]> {
     const { terms, signal } = this.read(options)
-    const result = await call<NativeGuard | [number, number]>(
+    const result = await callToAcquire<NativeGuard | [number, number]>(
+      this.#client,
       (id) => {
         this.#native.acquireInTurn(id, this.#lock, turn, terms)
       },
@@ -167,7 +168,8 @@ export abstract class Lock<Options extends AcquireOptions> {
 
   #acquire(operation: string, options: Options | undefined): Promise<NativeGuard> {
     const { terms, signal } = this.read(options)
-    return call(
+    return callToAcquire(
+      this.#client,
       (id) => {
         this.#native.acquire(id, this.#lock, terms)
       },

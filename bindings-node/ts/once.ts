@@ -4,7 +4,7 @@ import type { NativeClient, NativeGuard } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion } from './deferred-results.js'
-import { guardOf, type Guard } from './guard.js'
+import { callToAcquire, guardOf, type Guard } from './guard.js'
 import { splitInspectOption, workOf, type InspectOptions, type Work } from './lock.js'
 import { acquireCall, type AcquireOptions } from './options.js'
 
@@ -106,7 +106,8 @@ export class Once {
 
   async #begin(options: AcquireOptions | undefined): Promise<Guard | null> {
     const { terms, signal } = acquireCall(options)
-    const guard = await call<NativeGuard | undefined>(
+    const guard = await callToAcquire<NativeGuard | undefined>(
+      this.#client,
       (id) => {
         this.#native.beginOnce(id, this.name, this.retentionMs, terms)
       },

@@ -7,7 +7,7 @@ import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion } from './deferred-results.js'
 import { errorOf, invalid } from './errors.js'
-import { guardOf, type Guard } from './guard.js'
+import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { workOf, type InspectOptions } from './lock.js'
 import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from './options.js'
@@ -163,7 +163,8 @@ export class Schedule {
   async #begin(options: FiringOptions, names: ReadonlySet<string>): Promise<[Guard | null, Date]> {
     const { terms, signal } = acquireCall(options, { ...ACQUIRE_OPTIONS, names })
     const dueMs = this.#firing(options.due === undefined ? undefined : millisecondsOf(options.due))
-    const guard = await call<NativeGuard | undefined>(
+    const guard = await callToAcquire<NativeGuard | undefined>(
+      this.#client,
       (id) => {
         this.#native.begin(bridge, id, dueMs, terms)
       },

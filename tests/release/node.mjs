@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url'
 import ts from 'typescript'
 import { broken, surfaceOf } from './surface.mjs'
 
-const ENTRIES = ['', 'nestjs', 'bullmq', 'nestjs-bullmq', 'redlock']
+const ENTRIES = ['', 'nestjs', 'bullmq', 'nestjs-bullmq', 'redlock', 'prometheus', 'opentelemetry']
 const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */

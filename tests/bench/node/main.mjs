@@ -1,4 +1,4 @@
-// node main.mjs [--leases 10000] [--only bridge,uncontended,handover,renewal] [--json FILE]
+// node main.mjs [--leases 10000] [--only bridge,uncontended,handover,renewal,telemetry] [--json FILE]
 import { parseArgs } from 'node:util'
 
 import { startServers } from 'quorlock-test-servers'
@@ -7,12 +7,13 @@ import { bridgeAlone } from './bridge.mjs'
 import { Figures } from './figures.mjs'
 import { handover } from './handover.mjs'
 import { renewal } from './renewal.mjs'
+import { telemetry } from './telemetry.mjs'
 import { uncontended } from './uncontended.mjs'
 
 const { values } = parseArgs({
   options: {
     leases: { type: 'string', default: '10000' },
-    only: { type: 'string', default: 'bridge,uncontended,handover,renewal' },
+    only: { type: 'string', default: 'bridge,uncontended,handover,renewal,telemetry' },
     json: { type: 'string' },
   },
 })
@@ -59,6 +60,7 @@ try {
     }
   }
   if (only.has('renewal')) await renewal(figures, ports, Number(values.leases))
+  if (only.has('telemetry')) await telemetry(figures, ports.slice(0, 3))
 } finally {
   await Promise.all(servers.map((server) => server.stop()))
 }

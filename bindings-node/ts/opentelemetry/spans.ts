@@ -1,0 +1,100 @@
+/** Creates the spans for acquiring and holding a lock. They never contain a lock token or a ticket. */
+
+import { context, diag, SpanStatusCode, type Span, type Tracer } from '@opentelemetry/api'
+
+import { bridge, call, listen, type Abortable } from '../bridge.js'
+import { QuorlockError } from '../errors.js'
+import type { HoldTrace, TracedGuard } from '../guard.js'
+import { outcomeOf } from '../metrics.js'
+
+/** Returns a replacement for `call` that traces a call which acquires a lock, and then the time for which it is held. */
+export function tracedCall(tracer: Tracer): typeof call {
+  return async <T>(start: (id: number) => void, abortable?: Abortable): Promise<T> => {
+    const parent = context.active()
+    const isAdopt = abortable?.operation === 'adopt'
+    let attributes: Record<string, string | number> = {
+      'quorlock.lock.name': abortable?.resource ?? '',
+    }
+    const startSpan = (name: string): Span | undefined =>
+      contain(() => tracer.startSpan(name, { attributes }, parent))
+    const span = startSpan(isAdopt ? 'quorlock.adopt' : 'quorlock.acquire')
+    let result: T
+    try {
+      result = await call<T>(start, abortable)
+    } catch (error) {
+      const { code, message } = error instanceof QuorlockError ? error : new QuorlockError()
+      // A held lock is an expected result for a caller that does not wait, and so is a requested cancellation.
+      const isExpected = code === 'QUORLOCK_CONTENDED' || code === 'ABORT_ERR'
+      endSpan(span, outcomeOf(code), isExpected ? undefined : { code, message })
+      throw error
+    }
+    if (result === undefined || Array.isArray(result)) {
+      endSpan(span, abortable?.operation === 'begin' ? 'done' : 'contended')
+      return result
+    }
+    const guard = result as unknown as TracedGuard
+    const token = guard.fencingToken()
+    if (token !== null) attributes = { ...attributes, 'quorlock.fencing_token': token }
+    endSpan(span?.setAttributes(attributes), isAdopt ? 'adopted' : 'acquired')
+    const hold = startSpan('quorlock.hold')
+    if (hold?.isRecording() === true) new HoldSpan(hold).add(guard)
+    return result
+  }
+}
+
+/** The span of a held lock. It ends when the lock is lost or detached, or when its last guard is released. */
+class HoldSpan implements HoldTrace {
+  readonly #span: Span
+  readonly #guards = new Set<TracedGuard>()
+  readonly #listener = listen(this)
+
+  constructor(span: Span) {
+    this.#span = span
+  }
+
+  add(guard: TracedGuard): void {
+    guard.trace = this
+    this.#guards.add(guard)
+    guard.watch(bridge, this.#listener)
+  }
+
+  end(guard: TracedGuard, outcome: string): void {
+    if (!this.#guards.delete(guard)) return
+    const loss = guard.loss()
+    if (loss === null && outcome !== 'detached' && this.#guards.size > 0) return
+    this.#guards.clear()
+    if (loss === null) endSpan(this.#span, outcome)
+    else
+      endSpan(this.#span.setAttribute('quorlock.loss', loss), 'lost', {
+        code: 'QUORLOCK_LEASE_LOST',
+        message: `the lock was lost: ${loss}`,
+      })
+  }
+
+  /** Handles the engine's notification that the lock was lost. */
+  handleEvent(): void {
+    for (const guard of this.#guards) this.end(guard, 'lost')
+  }
+}
+
+function endSpan(
+  span: Span | undefined,
+  outcome: string,
+  error?: { code: string; message: string },
+): void {
+  if (error !== undefined) {
+    span?.setAttribute('error.type', error.code)
+    span?.setStatus({ code: SpanStatusCode.ERROR, message: error.message })
+  }
+  contain(() => span?.setAttribute('quorlock.outcome', outcome).end())
+}
+
+/** Logs an exception from a sampler or span processor, which must not prevent an acquire or a release. */
+function contain<T>(action: () => T): T | undefined {
+  try {
+    return action()
+  } catch (error) {
+    diag.error('quorlock could not record a span', error)
+    return undefined
+  }
+}
