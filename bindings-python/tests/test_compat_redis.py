@@ -237,3 +237,13 @@ def test_on_event_loops(server: Server, name: str) -> None:
             assert await turn
 
     asyncio.run(main())
+
+
+def test_broken_lock_is_not_owned(lock: Callable[..., Lock], server: Server, name: str) -> None:
+    mine = lock(timeout=600)
+    assert mine.acquire()
+    with Client([server.url]) as operator, pytest.warns(RuntimeWarning, match="two holders"):
+        assert operator.break_lock(name, reason="hangs", force=True).outcome == "freed"
+    assert not mine.owned()
+    with pytest.raises(LockNotOwnedError):
+        mine.release()

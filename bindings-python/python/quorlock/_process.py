@@ -19,6 +19,7 @@ from weakref import WeakSet
 from quorlock import _quorlock
 from quorlock._events import all_metrics, dispatch
 from quorlock._greenlets import until_readable
+from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
 from quorlock._platform import after_fork
 from quorlock._quorlock import NativeBridge
 from quorlock.errors import QuorlockError
@@ -140,6 +141,12 @@ class _Closable:
     def _keep_locks_at_exit(self) -> None:
         """Excludes this client from closing at exit, so that its locks stay until they expire."""
         _clients.discard(self)
+
+    def _close_blocking(self) -> None:
+        """Closes this client and waits, without using an event loop. For a test's teardown."""
+        call = self._native.close(DEFAULT_CLOSE_TIMEOUT_SECONDS)
+        while call.wait() is ...:
+            pass
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(

@@ -5,12 +5,14 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
+from quorlock._breaking import report_break
 from quorlock._events import Reporter
 from quorlock._firings import require_name
 from quorlock._loop import LoopBridge, running_bridge, running_loop
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
 from quorlock._process import _Closable
+from quorlock._simulated_loss import simulate_loss_async
 from quorlock.async_election import AsyncElection
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex
@@ -21,7 +23,7 @@ from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.credentials import provider_of
 from quorlock.locked import Locking
 from quorlock.options import callback_of, limit_of, ticket_of
-from quorlock.reports import Health, Inspection, Stats
+from quorlock.reports import BreakReport, Health, Inspection, Listing, Stats
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Iterable
@@ -268,6 +270,42 @@ class AsyncClient(_Closable):
             ClientClosedError: The client was closed.
         """
         return Inspection._from_native(await self._ready().run(self._native.inspect(name)))
+
+    async def locks(self, prefix: str = "", *, held_over: Span | None = None) -> Listing:
+        """Lists the locks of all clients, with their holders and waiters. Changes nothing.
+
+        This method scans every key on every node. See `Client.locks` for the arguments and errors.
+        """
+        return Listing._from_native(await self._ready().run(self._native.locks(prefix, held_over)))
+
+    async def break_lock(
+        self,
+        name: str,
+        *,
+        reason: str,
+        wait: Span | None = None,
+        holder: str | None = None,
+        slot: int | None = None,
+        force: bool = False,
+    ) -> BreakReport:
+        """Takes a stuck lock away from its holders, without creating a second holder.
+
+        See `Client.break_lock` for the arguments, the result and the errors. Cancelling the call does
+        not restore a lock that is already broken.
+        """
+        bridge = self._ready()
+        native = await bridge.run(self._native.break_lock(name, reason, wait, holder, slot, force))
+        return report_break(native)
+
+    async def simulate_loss(self, name: str) -> int:
+        """Makes this client lose a lock now, so that you can test how your code handles the loss.
+
+        When this method returns, `on_lost` has been called. If that callback cancels a task, await the
+        task to see how it ends. See `Client.simulate_loss` for the arguments, result and errors.
+
+        **Use this method only in tests.** It frees the lock while the holder's code is still running.
+        """
+        return await simulate_loss_async(self, name)
 
     async def health(self) -> Health:
         """Checks whether the nodes are suitable for locking, and returns a report.

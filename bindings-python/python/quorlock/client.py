@@ -7,12 +7,14 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
+from quorlock._breaking import report_break
 from quorlock._events import Reporter
 from quorlock._firings import require_name
 from quorlock._greenlets import until_readable, wait_cooperatively
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
 from quorlock._process import _Closable, flush_events, inbox
+from quorlock._simulated_loss import simulate_loss
 from quorlock.credentials import provider_of
 from quorlock.election import Election
 from quorlock.errors import InvalidArgumentError
@@ -21,7 +23,7 @@ from quorlock.lock import Lock, Multi, Mutex
 from quorlock.locked import Locking
 from quorlock.once import Once
 from quorlock.options import callback_of, limit_of, ticket_of
-from quorlock.reports import Health, Inspection, Stats
+from quorlock.reports import BreakReport, Health, Inspection, Listing, Stats
 from quorlock.rwlock import RwLock
 from quorlock.schedule import Schedule
 from quorlock.semaphore import Semaphore
@@ -317,6 +319,106 @@ class Client(_Closable):
             ClientClosedError: The client was closed.
         """
         return Inspection._from_native(self._run(self._native.inspect, name))
+
+    def locks(self, prefix: str = "", *, held_over: Span | None = None) -> Listing:
+        """Lists the locks of all clients, with their holders and waiters. Changes nothing.
+
+        The locks with the most waiters come first. This method scans every key on every node, so use it
+        for diagnosis and not for each request. It uses separate connections, and does not delay
+        renewals. The Redis user needs the ACL permissions `+scan +getrange`.
+
+        Args:
+            prefix: Only list locks whose names start with this string. It is not a pattern, and does
+                not include the client's `key_prefix`. Default: all locks.
+            held_over: Only list locks that have been held for longer than this many seconds. Locks
+                of older Quorlock versions have no known age, and are only counted in
+                `omitted_without_age`.
+
+        Returns:
+            A report. Iterate over it to get each `ListedLock`.
+
+        Raises:
+            QuorumUnavailableError: Fewer than a majority of the nodes could be scanned.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
+            ClientClosedError: The client was closed.
+
+        Examples:
+            >>> client = Client(["memory://locks-doc"])
+            >>> with client.mutex("invoice:42"), client.mutex("report"):
+            ...     [lock.resource for lock in client.locks("invoice:")]
+            ['invoice:42']
+        """
+        return Listing._from_native(self._run(self._native.locks, prefix, held_over))
+
+    def break_lock(
+        self,
+        name: str,
+        *,
+        reason: str,
+        wait: Span | None = None,
+        holder: str | None = None,
+        slot: int | None = None,
+        force: bool = False,
+    ) -> BreakReport:
+        """Takes a stuck lock away from its holders, without creating a second holder.
+
+        Each holder loses the lock at its next renewal, with the loss reason `"broken"`. The lock is
+        free when the holder releases its guard, or when its lease would have expired. A lock that waits
+        in a job queue as a ticket is freed immediately. The holder's code is not interrupted, so use
+        fencing tokens to reject its late writes.
+
+        Args:
+            name: The name of a mutex, read/write lock or semaphore.
+            reason: Why you break the lock, in 1 to 200 bytes. The holder's `LeaseLostError` shows it.
+            wait: The maximum time in seconds to wait until the lock is free. Default: 30.
+            holder: Only break holders whose `owner` starts with these fields, such as `"web-3/4711"`
+                for one process. Default: all holders.
+            slot: Only break this slot of a semaphore.
+            force: Whether to delete the lock's keys immediately. **The lock can then have two
+                holders**, so this emits a `RuntimeWarning`.
+
+        Returns:
+            A report. Its `outcome` is `"freed"`, `"expiring"` if the lock is broken but not free yet,
+            or `"not_held"` if no holder matched.
+
+        Raises:
+            InvalidArgumentError: An argument is invalid, a holder has more time left than `wait`, or
+                the key belongs to another program. Nothing was changed.
+            QuorumUnavailableError: Too few nodes responded.
+            ClientClosedError: The client was closed.
+        """
+        native = self._run(self._native.break_lock, name, reason, wait, holder, slot, force)
+        return report_break(native)
+
+    def simulate_loss(self, name: str) -> int:
+        """Makes this client lose a lock now, so that you can test how your code handles the loss.
+
+        When this method returns, the guard's `loss` is `"majority"`, `check` raises `LeaseLostError`,
+        `on_lost` has been called, and another client can acquire the lock. Call it from any thread,
+        including from the code that holds the lock. See docs/guides/testing.md.
+
+        **Use this method only in tests.** It frees the lock while the holder's code is still running.
+
+        Args:
+            name: The name of a lock of any type, or one of the names of a multi-resource lock.
+
+        Returns:
+            The number of locks that were lost. Several readers or permits can have the same name.
+
+        Raises:
+            NotHeldError: This client holds no lock with that name.
+            InvalidArgumentError: The name is invalid.
+            ClientClosedError: The client was closed.
+
+        Examples:
+            >>> client = Client(["memory://simulate-doc"])
+            >>> guard = client.mutex("invoice:42").acquire()
+            >>> client.simulate_loss("invoice:42")
+            1
+            >>> guard.loss
+            'majority'
+        """
+        return simulate_loss(self, name)
 
     def health(self) -> Health:
         """Checks whether the nodes are suitable for locking, and returns a report.

@@ -263,6 +263,9 @@ def lost_in_block(guard: Holding) -> LeaseLostError:
         guard._native.check()
     except LeaseLostError as error:
         outcomes = error.outcomes
+        if guard.loss == "broken":
+            # Only the engine's message says who broke the lock and why.
+            message += f" ({error.message})"
     faults = [f"{each.node} {each.fault.detail}" for each in outcomes if each.fault is not None]
     if faults:
         message += f" ({', '.join(faults)})"

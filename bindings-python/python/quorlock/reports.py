@@ -5,11 +5,13 @@ All classes are frozen dataclasses and can be pickled. All durations are in seco
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 from quorlock.errors import Fault, NodeOutcome, fault_of, outcomes_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 __all__ = [
     "BreakReport",
@@ -32,7 +34,7 @@ __all__ = [
 ]
 
 LossReason: TypeAlias = Literal[
-    "majority", "expired", "hold_limit", "renewal_limit", "host_silent", "resigned", "closed"
+    "majority", "expired", "hold_limit", "renewal_limit", "host_silent", "resigned", "closed", "broken"
 ]
 """The reason why a lock was lost.
 
@@ -43,6 +45,7 @@ LossReason: TypeAlias = Literal[
 - ``host_silent``: the event loop was blocked for ``host_silence_max``.
 - ``resigned``: the leader resigned.
 - ``closed``: the client was closed.
+- ``broken``: a client called ``break_lock``. The ``LeaseLostError`` names that client and its reason.
 """
 
 Mode: TypeAlias = Literal["read", "write", "upgradeable"]
