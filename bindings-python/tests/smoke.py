@@ -5,6 +5,7 @@ import asyncio
 import pickle
 import sys
 import sysconfig
+from importlib.metadata import entry_points
 from pathlib import Path
 
 import quorlock
@@ -64,6 +65,9 @@ if __name__ == "__main__":
     package = Path(quorlock.__file__).parent
     assert "site-packages" in package.parts, package
     assert (package / "py.typed").exists()
+    # pytest fails to start if the package that an entry point names is missing.
+    (plugin,) = entry_points(group="pytest11", name="quorlock")
+    assert (package.parent / plugin.module / "__init__.py").exists()
     complete(package / "_quorlock.pyi")
     blocking()
     asyncio.run(on_loop())

@@ -1,14 +1,12 @@
-"""Tests the SQL, the pytest example and the failure handling in the language-independent guides.
+"""Tests the SQL and the failure handling in the language-independent guides.
 
-The pages are docs/guides/fencing.md, docs/guides/testing.md and docs/guides/tickets.md.
+The pages are docs/guides/fencing.md and docs/guides/tickets.md.
 """
 
 from __future__ import annotations
 
 import re
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -40,15 +38,6 @@ def test_single_row_update_rejects_a_smaller_token() -> None:
             for token in (7, 7, 9, 8, 9)
         ]
     assert counts == [1, 1, 1, 0, 1]
-
-
-def test_pytest_example_passes(tmp_path: Path) -> None:
-    (example,) = blocks("testing.md", "python")
-    (tmp_path / "test_example.py").write_text(example)
-    command = [sys.executable, "-m", "pytest", "-q", "test_example.py"]
-    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
-    assert result.returncode == 0, result.stdout
-    assert "4 passed" in result.stdout
 
 
 def test_ticket_example_loses_no_job_if_the_queue_or_the_work_fails(memory: list[str]) -> None:

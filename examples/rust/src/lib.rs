@@ -8,6 +8,10 @@
 #[doc = include_str!("../../../docs/guides/tickets.md")]
 mod tickets {}
 
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guides/testing.md")]
+mod testing {}
+
 /// Returns the node URLs for the examples.
 pub fn nodes() -> Vec<String> {
     let named = std::env::var("QUORLOCK_NODES").unwrap_or_default();
