@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 use std::time::{Duration, SystemTime};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorlock::Fencing;
 
 use crate::duration;
@@ -32,6 +32,10 @@ pub(crate) enum Command {
     Run(Run),
     /// Acquire a lock and print a ticket that transfers it to `quorlock run`
     Ticket(Ticket),
+    /// List the locks with their holders and waiters
+    Ls(Ls),
+    /// Take a stuck lock from its holder, without creating a second holder
+    Break(Break),
     /// Show the holders and waiters of a lock on each node
     Inspect(Inspect),
     /// Check that the nodes are reachable and safely configured
@@ -50,6 +54,8 @@ impl Command {
         match self {
             Command::Run(Run { nodes, .. })
             | Command::Ticket(Ticket { nodes, .. })
+            | Command::Ls(Ls { nodes, .. })
+            | Command::Break(Break { nodes, .. })
             | Command::Inspect(Inspect { nodes, .. })
             | Command::Health(Health { nodes, .. })
             | Command::Admit(Admit { nodes, .. })
@@ -241,6 +247,84 @@ impl From<Ticket> for Run {
     }
 }
 
+/// Arguments of `ls`.
+#[derive(Args, Debug)]
+#[command(after_help = help::LS_HELP)]
+pub(crate) struct Ls {
+    /// List only the locks whose names start with this text. It is not a pattern, and does not include --key-prefix
+    pub(crate) prefix: Option<String>,
+    /// List only the locks that have been held for longer than this
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    pub(crate) held_over: Option<Duration>,
+    /// Order of the locks: waiters (most first), wait (longest wait first), held (longest held first) or name
+    #[arg(
+        long,
+        value_name = "ORDER",
+        default_value = "waiters",
+        hide_possible_values = true
+    )]
+    pub(crate) sort: Sort,
+    /// Show only the first N locks. 0 shows all locks [default: 20 for a table on a terminal, otherwise 0]
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<usize>,
+    /// Print JSON. With --watch, print one line per scan
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Scan repeatedly. On a terminal, refresh the window in place. Otherwise, print one snapshot per scan
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// With --watch, the pause between two scans
+    #[arg(long, value_name = "TIME", requires = "watch", value_parser = duration::parse, default_value = "2s")]
+    pub(crate) interval: Duration,
+    /// With --watch, exit after this many scans [default: run until interrupted]
+    #[arg(long, value_name = "N", requires = "watch", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) count: Option<u64>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+/// The values of `ls --sort`.
+#[derive(ValueEnum, Clone, Copy, Debug)]
+pub(crate) enum Sort {
+    Waiters,
+    Wait,
+    Held,
+    Name,
+}
+
+/// Arguments of `break`.
+#[derive(Args, Debug)]
+#[command(after_help = help::BREAK_HELP)]
+pub(crate) struct Break {
+    /// Name of the lock, as shown by `quorlock ls`
+    pub(crate) name: String,
+    /// Why you break the lock, in at most 200 bytes. The holder's error and `quorlock ls` show this text
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: String,
+    /// Break only this holder. Pass the leading fields of a holder in `quorlock ls`, such as web-3 or web-3/4711
+    /// [default: all holders]
+    #[arg(long, value_name = "HOLDER")]
+    pub(crate) holder: Option<String>,
+    /// Break only the semaphore permit in this slot, as shown by `quorlock ls`
+    #[arg(long, value_name = "N")]
+    pub(crate) slot: Option<u32>,
+    /// Maximum time to wait until the lock is free. If the lock has more time left than this, nothing is changed
+    /// [default: 30s]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    pub(crate) wait: Option<Duration>,
+    /// Delete the lock immediately. If the holder is still running, the lock can then have two holders
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Who breaks the lock. The holder's error shows this text with the host and process ID [default: your user name]
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) label: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
 /// Arguments of `inspect`.
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
@@ -363,8 +447,8 @@ mod tests {
         );
         let variables: BTreeMap<String, Option<String>> = Arguments::command()
             .get_subcommands()
-            // `health --wait` is not the client's `wait`, and must not read QUORLOCK_WAIT.
-            .filter(|command| command.get_name() != "health")
+            // The `--wait` and `--label` of these subcommands must not read the variables of an application.
+            .filter(|command| !["health", "break"].contains(&command.get_name()))
             .flat_map(|command| command.get_arguments())
             .filter_map(|option| {
                 let variable = option.get_env().map(|name| name.to_string_lossy().into());

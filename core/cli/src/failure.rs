@@ -41,6 +41,11 @@ impl Failure {
         self.code
     }
 
+    /// Returns the message, or an empty string for a silent failure.
+    pub(crate) fn message(&self) -> &str {
+        self.message.as_deref().unwrap_or_default()
+    }
+
     /// Removes the message if `quiet` is set and the failure concerns only this lock, such as contention.
     ///
     /// Configuration, quorum and internal errors keep their message. Otherwise a cron job could fail forever unnoticed.
@@ -151,6 +156,10 @@ pub(crate) fn flag(field: &str) -> String {
         "retention_ms" => "--once",
         "window_ms" => "--scheduled",
         "due" => "--due",
+        "prefix" => "PREFIX",
+        "reason" => "--reason",
+        "holder" => "--holder",
+        "slot" => "--slot",
         "permits" => "--limit",
         "tls_ca_pem" | "tls_ca_file" => "--tls-ca-file",
         "tls_cert_pem" | "tls_cert_file" => "--tls-cert-file",

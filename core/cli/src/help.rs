@@ -10,6 +10,7 @@ use clap::{Arg, Command};
 use humantime::format_duration;
 use quorlock::option_schema::{Constant, DEFAULT_NODE_TIMEOUT_MAX};
 
+use crate::frame::wrap;
 use crate::nodes::client_default;
 
 /// The maximum length of a line.
@@ -34,7 +35,9 @@ Exit codes:
   69     no quorum: too few nodes are available
   70     unexpected failure
   75     lock not acquired: another client held it until --wait expired
+         (`break`: the lock is broken, but not free yet)
   77     the ticket's job is already completed or running elsewhere
+         (`break`: the lock was not held)
   78     the ticket has expired or its command failed: acquire the lock again
   80     the lock was lost while the command ran
   126    the command could not be executed
@@ -82,6 +85,38 @@ A ticket is a secret string that transfers a held lock to another process withou
 Example:
   ticket=$(quorlock ticket invoice:42 --ticket-ttl 10m)  # acquire the lock in one process
   QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42       # and take it over in another";
+
+pub(crate) const LS_HELP: &str = "\
+Examples:
+  quorlock ls                               # the locks with the most waiters first
+  quorlock ls --held-over 5m --sort held    # find a stuck lock
+  quorlock ls invoice: --watch              # refresh in place, like top
+
+A holder is shown as host/pid/language/label. Waiters are counted per client. A lock that an older
+version of Quorlock acquired has no \"held for\" time. These marks can precede a holder:
+  [ticket]          the lock is held for a queued job that no worker has started
+  [broken]          `quorlock break` took the lock, and the lock is not free yet
+  [unconfirmed]     the holder is stored on fewer than a majority of the nodes
+  [nodes disagree]  the nodes store different holders
+
+Each listing scans all keys of every node. The Redis user needs the ACL rules +scan +getrange.
+Exits with 69 if fewer than a majority of the nodes can be scanned.";
+
+pub(crate) const BREAK_HELP: &str = "\
+Examples:
+  quorlock break invoice:42 --reason 'worker hangs'
+  quorlock break customer:7 --reason 'import hangs' --holder web-3/4711
+
+The holder loses the lock at its next renewal, and its error shows who broke the lock and why. The
+lock is free when that holder releases it, or when its TTL expires. A lock that is held for a queued
+job (a ticket) is free immediately. Breaking a lock does not terminate the holder's process.
+
+Exit codes:
+  0   the lock was broken and freed
+  2   invalid argument, or the lock has more time left than --wait. Nothing was changed
+  69  no quorum: too few nodes are available. Run the command again
+  75  the lock was broken, but was not free when --wait expired
+  77  the lock was not held, or no holder matched. Nothing was changed";
 
 pub(crate) const HEALTH_HELP: &str = "\
 Exits with 0 if a quorum of nodes can grant locks, or with --all if every node can. Otherwise exits
@@ -197,21 +232,6 @@ fn default_of(argument: &Arg) -> Option<String> {
         Constant::Text("") | Constant::Ttl => None,
         Constant::Text(text) => Some(text.to_owned()),
     }
-}
-
-/// Breaks ASCII `text` at spaces into lines of at most `width` characters.
-fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.len() + 1 + word.len() <= width => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
 }
 
 #[cfg(test)]

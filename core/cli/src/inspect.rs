@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::arguments::Inspect;
 use crate::duration::{as_millis, format_short};
+use crate::escape;
 use crate::exit;
 use crate::failure::{Failure, with_flags};
 use crate::output::{self, row, table};
@@ -77,8 +78,8 @@ fn render(all: &FullInspection) -> String {
     };
     format!(
         "{}: {}{}\n\n{}{note}",
-        all.lock.resource,
-        summary(all),
+        escape::name(&all.lock.resource),
+        escape::text(&summary(all)),
         waiting_suffix(all),
         table(&rows)
     )

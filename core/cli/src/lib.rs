@@ -10,16 +10,20 @@
 mod admit;
 mod arguments;
 mod bench;
+mod break_lock;
 mod certificates;
 mod duration;
 mod env_file;
+mod escape;
 mod exit;
 mod failure;
+mod frame;
 mod health;
 mod help;
 mod input;
 mod inspect;
 mod locked_command;
+mod ls;
 mod nodes;
 mod nodes_file;
 mod output;
@@ -60,6 +64,8 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
             match command {
                 Command::Run(arguments) => run::run(arguments).await,
                 Command::Ticket(arguments) => run::run(arguments.into()).await,
+                Command::Ls(arguments) => interruptible(ls::run(arguments)).await,
+                Command::Break(arguments) => interruptible(break_lock::run(arguments)).await,
                 Command::Inspect(arguments) => interruptible(inspect::run(arguments)).await,
                 Command::Health(arguments) => interruptible(health::run(arguments)).await,
                 Command::Admit(arguments) => interruptible(admit::run(arguments)).await,

@@ -133,7 +133,11 @@ impl<'a> HeldLock<'a> {
 
     /// Explains why the lock was lost, including node errors. The result continues the phrase `the lock on "KEY"`.
     pub(crate) fn loss_reason(&self, loss: Loss) -> String {
-        let reason = crate::failure::with_flags(&loss.to_string());
+        if let (Loss::Broken, Err(error)) = (loss, self.guard.check()) {
+            // The message names who broke the lock and why. That text is another user's, so it is not renamed.
+            return format!("was lost ({})", crate::escape::text(error.message()));
+        }
+        let reason = with_flags(&loss.to_string());
         format!("was lost ({reason}{})", self.node_errors())
     }
 

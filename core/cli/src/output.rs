@@ -2,10 +2,11 @@
 //!
 //! `println!` is not used, because it panics if the pipe is closed or the disk is full.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
 
+use crate::escape;
 use crate::failure::Failure;
 
 /// Writes `text` to standard output and flushes it. A closed pipe, as with `| head`, becomes a silent exit with code 0.
@@ -22,7 +23,9 @@ pub(crate) fn try_write(text: &str) -> io::Result<()> {
 
 /// Writes `quorlock: MESSAGE` to standard error. Ignores write errors, which must not change the exit code.
 pub(crate) fn log(message: &str) {
-    let _ = writeln!(io::stderr(), "quorlock: {message}");
+    // A message can contain the label of another process.
+    let lines: Vec<String> = message.split('\n').map(escape::text).collect();
+    let _ = writeln!(io::stderr(), "quorlock: {}", lines.join("\n"));
 }
 
 /// Writes `value` as JSON followed by a newline. The JSON is indented unless `on_one_line` is set.
@@ -33,27 +36,65 @@ pub(crate) fn write_json(value: &impl Serialize, on_one_line: bool) -> Result<()
         serde_json::to_string_pretty(value)
     };
     let text = text.map_err(|error| Failure::system(error.into()))?;
-    write(&format!("{text}\n"))
+    write(&format!("{}\n", escape::json(&text)))
 }
 
-/// Formats `rows` as left-aligned columns. Each column is as wide as its widest cell.
+/// Returns true if `stream` is a terminal on which text can be overwritten.
+pub(crate) fn can_redraw(stream: &impl IsTerminal) -> bool {
+    stream.is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
+}
+
+/// Formats `rows` as left-aligned columns, and escapes control characters. Each column is as wide as its widest cell.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
+    table_with_max_width(rows, usize::MAX)
+}
+
+/// Like [`table`], but a cell that is wider than `max_width` does not widen its column.
+pub(crate) fn table_with_max_width(rows: &[Vec<String>], max_width: usize) -> String {
+    let measure = |cell: &String| {
+        let cell = escape::text(cell);
+        let width: usize = cell.chars().map(character_width).sum();
+        (cell, width)
     };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
+    let rows: Vec<Vec<(String, usize)>> = rows
+        .iter()
+        .map(|row| row.iter().map(measure).collect())
+        .collect();
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let column_width = |column: usize| {
+        let widths = rows.iter().filter_map(|row| Some(row.get(column)?.1));
+        widths
+            .filter(|width| *width <= max_width)
+            .max()
+            .unwrap_or(0)
+    };
+    let column_widths: Vec<usize> = (0..columns).map(column_width).collect();
     let mut text = String::new();
-    for row in rows {
+    for row in &rows {
         let mut line = String::new();
-        for (cell, &width) in row.iter().zip(&widths) {
-            line.push_str(&format!("{cell:<width$}  "));
+        for ((cell, width), column_width) in row.iter().zip(&column_widths) {
+            line.push_str(cell);
+            line.push_str(&" ".repeat(column_width.saturating_sub(*width) + 2));
         }
         text.push_str(line.trim_end());
         text.push('\n');
     }
     text
+}
+
+/// Estimates the columns that `character` occupies: 0 for a combining mark, and 2 for East Asian scripts and emoji.
+pub(crate) fn character_width(character: char) -> usize {
+    match u32::from(character) {
+        0x300..=0x36f | 0xfe00..=0xfe0f => 0,
+        0x1100..=0x115f
+        | 0x2e80..=0xa4cf
+        | 0xac00..=0xd7a3
+        | 0xf900..=0xfaff
+        | 0xff00..=0xff60
+        | 0x1f300..=0x1faff
+        | 0x20000..=0x3fffd => 2,
+        _ => 1,
+    }
 }
 
 /// Converts string slices to a row for [`table`].
@@ -69,5 +110,12 @@ mod tests {
     fn columns_line_up() {
         let text = table(&[row(["a", "bb", "c"]), row(["aaa", "ü", ""])]);
         assert_eq!(text, "a    bb  c\naaa  ü\n");
+    }
+
+    #[test]
+    fn wide_characters_count_twice_and_an_overlong_cell_shifts_only_its_row() {
+        let rows = [row(["請求", "a"]), row(["b", "c"]), row(["overlong", "d"])];
+        let text = table_with_max_width(&rows, 5);
+        assert_eq!(text, "請求  a\nb     c\noverlong  d\n");
     }
 }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::arguments::Watch;
 use crate::duration::format_short;
+use crate::escape;
 use crate::exit;
 use crate::failure::Failure;
 use crate::inspect::{InspectionJson, fencing_token};
@@ -22,13 +23,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Polls until `--count` is reached or the process is interrupted.
 pub(crate) async fn run(arguments: Watch) -> Result<u8, Failure> {
-    if arguments.interval < INTERVAL_MIN {
-        let message = format!(
-            "--interval: must be at least {}",
-            format_short(INTERVAL_MIN)
-        );
-        return Err(Failure::new(exit::USAGE, message));
-    }
+    check_interval(arguments.interval)?;
     let client = arguments.nodes.connect(|builder| builder)?;
     let mut locks: Vec<WatchedLock> = arguments
         .keys
@@ -56,6 +51,16 @@ pub(crate) async fn run(arguments: Watch) -> Result<u8, Failure> {
         polls += 1;
     }
     Ok(exit::OK)
+}
+
+/// Fails if the value of `--interval` is too short.
+pub(crate) fn check_interval(interval: Duration) -> Result<(), Failure> {
+    if interval < INTERVAL_MIN {
+        let minimum = format_short(INTERVAL_MIN);
+        let message = format!("--interval: must be at least {minimum}");
+        return Err(Failure::new(exit::USAGE, message));
+    }
+    Ok(())
 }
 
 /// A watched lock and the result of its latest poll.
@@ -157,8 +162,8 @@ fn render_lines(started: Instant, locks: &[WatchedLock]) -> String {
         format!(
             "{:8.1}s  {}: {}{seen_for}{}\n",
             started.elapsed().as_secs_f64(),
-            watched.key,
-            watched.state(),
+            escape::name(&watched.key),
+            escape::text(&watched.state()),
             watched
                 .latest
                 .as_ref()

@@ -4,7 +4,9 @@
 
 pub(crate) mod child;
 mod job;
+pub(crate) mod screen;
 pub(crate) mod shell;
 pub(crate) mod signals;
 pub(crate) mod supervisor;
 pub(crate) mod terminal;
+pub(crate) mod user;

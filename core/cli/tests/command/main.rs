@@ -1,11 +1,14 @@
 //! The real `quorlock` binary against real servers.
 
 mod admitting;
+mod breaking;
 mod docs;
 mod docs_installation;
 mod env_file;
 mod holding;
 mod limits;
+mod listing;
+mod listing_terminal;
 mod lock_kinds;
 mod looking;
 mod losing;

@@ -1,0 +1,97 @@
+//! Escapes text that other processes wrote, such as lock names, labels and reasons, before it is printed.
+//!
+//! Unescaped text could move the cursor, change the terminal's settings, add lines or reorder the rest of a line.
+
+use std::fmt::Write;
+
+/// Replaces each control or invisible character with an escape sequence such as `\n`, `\x1b` or `\u202e`.
+pub(crate) fn text(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        let code = u32::from(character);
+        // Writing to a string cannot fail.
+        let _ = match character {
+            '\n' => escaped.write_str("\\n"),
+            '\r' => escaped.write_str("\\r"),
+            '\t' => escaped.write_str("\\t"),
+            _ if !needs_escape(character) => escaped.write_char(character),
+            ..='\x7f' => write!(escaped, "\\x{code:02x}"),
+            ..='\u{ffff}' => write!(escaped, "\\u{code:04x}"),
+            _ => write!(escaped, "\\U{code:08x}"),
+        };
+    }
+    escaped
+}
+
+/// Formats a lock name. An unusual name is quoted as `$'...'`, so that it can be pasted into Bash or Zsh.
+pub(crate) fn name(name: &str) -> String {
+    let is_plain = !name.contains(needs_escape) && name.trim() == name && !name.starts_with("$'");
+    if is_plain {
+        return name.to_owned();
+    }
+    let quoted = name.replace('\\', "\\\\").replace('\'', "\\'");
+    format!("$'{}'", text(&quoted))
+}
+
+/// Escapes the control and invisible characters that JSON allows in strings. The decoded values do not change.
+pub(crate) fn json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        // In valid JSON, a character below the space is whitespace between values.
+        if character > ' ' && needs_escape(character) {
+            for unit in character.encode_utf16(&mut [0; 2]) {
+                let _ = write!(escaped, "\\u{unit:04x}");
+            }
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+/// Returns true for C0 and C1 controls, bidirectional controls, line separators and zero-width characters.
+fn needs_escape(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{ad}'
+                | '\u{61c}'
+                | '\u{200b}'..='\u{200f}'
+                | '\u{2028}'..='\u{202e}'
+                | '\u{2060}'..='\u{206f}'
+                | '\u{feff}'
+                | '\u{fff9}'..='\u{fffb}'
+                | '\u{e0000}'..='\u{e007f}'
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONTROLS: &str = "a\n\x1b[2J\x7f\u{9b}\u{202e}\u{2066}\u{e0041}ü";
+
+    #[test]
+    fn control_characters_become_escape_sequences() {
+        assert_eq!(
+            text(CONTROLS),
+            r"a\n\x1b[2J\x7f\u009b\u202e\u2066\U000e0041ü"
+        );
+    }
+
+    #[test]
+    fn only_unusual_names_are_quoted() {
+        assert_eq!(name(r"it's a\n 請求"), r"it's a\n 請求");
+        assert_eq!(name("it's\\\n"), r"$'it\'s\\\n'");
+        assert_eq!(name("job "), "$'job '");
+        assert_eq!(name(r"$'a\n'"), r"$'$\'a\\n\''");
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let escaped = json(&serde_json::to_string_pretty(&[CONTROLS]).expect("JSON"));
+        assert!(escaped.replace('ü', "").is_ascii() && !escaped.contains('\x7f'));
+        let decoded: Vec<String> = serde_json::from_str(&escaped).expect("JSON");
+        assert_eq!(decoded, [CONTROLS]);
+    }
+}

@@ -1,0 +1,148 @@
+//! Implements `quorlock ls`, which lists the locks that are held or waited for.
+//!
+//! This module scans, sorts and limits. `table` and `json` format the result, and `watch` repeats the scan.
+
+pub(crate) mod json;
+pub(crate) mod table;
+mod watch;
+
+use std::cmp::Reverse;
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorlock::{Client, ListOptions, ListProgress, Listing};
+use tokio::time::{Instant, sleep_until};
+
+use crate::arguments::{Ls, Sort};
+use crate::exit;
+use crate::failure::Failure;
+use crate::output;
+
+/// The default of `--limit` for a table on a terminal. In a longer table, the most contended locks scroll out of view.
+const TERMINAL_LIMIT: usize = 20;
+
+/// The time after which a scan starts to show its progress.
+const PROGRESS_DELAY: Duration = Duration::from_millis(500);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Prints the locks once, or repeatedly with `--watch`.
+pub(crate) async fn run(arguments: Ls) -> Result<u8, Failure> {
+    crate::watch::check_interval(arguments.interval)?;
+    let client = arguments.nodes.connect(|builder| builder)?;
+    if arguments.watch {
+        return watch::run(&client, &arguments).await;
+    }
+    let listing = scan_with_progress(&client, &arguments).await?;
+    if arguments.json {
+        output::write_json(&json::ListingJson::new(&listing, limit(&arguments)), false)?;
+    } else {
+        let is_short = arguments.limit.is_none() && io::stdout().is_terminal();
+        let limit = if is_short {
+            TERMINAL_LIMIT
+        } else {
+            limit(&arguments)
+        };
+        print_table(&listing, &arguments, limit)?;
+    }
+    Ok(exit::OK)
+}
+
+/// Returns the maximum number of locks to print, as set by `--limit`.
+fn limit(arguments: &Ls) -> usize {
+    let limit = arguments.limit.filter(|limit| *limit > 0);
+    limit.unwrap_or(usize::MAX)
+}
+
+/// Prints the first `limit` locks and the footer.
+fn print_table(listing: &Listing, arguments: &Ls, limit: usize) -> Result<(), Failure> {
+    let shown = &listing.locks[..limit.min(listing.locks.len())];
+    let mut footer = vec![table::total(listing, arguments)];
+    if shown.len() < listing.locks.len() {
+        footer[0] += &format!(
+            "; showing the first {}. To show all, pass --limit 0",
+            shown.len()
+        );
+    }
+    footer.extend(table::legend(shown));
+    footer.extend(table::warnings(listing));
+    let separator = if shown.is_empty() { "" } else { "\n" };
+    let (rows, footer) = (table::rows(shown), footer.join("\n"));
+    output::write(&format!("{rows}{separator}{footer}\n"))
+}
+
+/// Lists the locks in the order of `--sort`.
+async fn scan(
+    client: &Client,
+    arguments: &Ls,
+    on_progress: impl Fn(ListProgress) + Send + Sync + 'static,
+) -> Result<Listing, Failure> {
+    let mut options = ListOptions::new().on_progress(on_progress);
+    if let Some(held_over) = arguments.held_over {
+        options = options.held_over(held_over);
+    }
+    let prefix = arguments.prefix.as_deref().unwrap_or_default();
+    let mut listing = client.locks(prefix, options).await?;
+    // The sorts are stable, so the engine's order breaks ties.
+    let locks = &mut listing.locks;
+    match arguments.sort {
+        Sort::Waiters => {}
+        Sort::Wait => locks.sort_by_key(|lock| Reverse(lock.longest_wait)),
+        Sort::Held => locks.sort_by_key(|lock| Reverse(lock.held_for())),
+        Sort::Name => locks.sort_by(|left, right| left.resource.cmp(&right.resource)),
+    }
+    Ok(listing)
+}
+
+/// Like [`scan`], but shows the progress of a long scan if standard error is a terminal.
+async fn scan_with_progress(client: &Client, arguments: &Ls) -> Result<Listing, Failure> {
+    let progress = Progress::default();
+    let mut scanning = std::pin::pin!(scan(client, arguments, progress.recorder()));
+    if !output::can_redraw(&io::stderr()) {
+        return scanning.await;
+    }
+    // The line is overwritten with spaces, because a Windows console may not interpret escape sequences.
+    let mut width = 0;
+    let mut next_update = Instant::now() + PROGRESS_DELAY;
+    let result = loop {
+        tokio::select! {
+            result = &mut scanning => break result,
+            () = sleep_until(next_update) => {
+                let line = progress.describe();
+                width = line.len().max(width);
+                let _ = write!(io::stderr(), "\r{line:width$}");
+                next_update = Instant::now() + PROGRESS_INTERVAL;
+            }
+        }
+    };
+    if width > 0 {
+        let _ = write!(io::stderr(), "\r{:width$}\r", "");
+    }
+    result
+}
+
+/// The latest progress of a scan. The engine's thread only stores it, so a slow terminal cannot block the engine.
+#[derive(Default)]
+struct Progress(Arc<Mutex<Option<ListProgress>>>);
+
+impl Progress {
+    fn recorder(&self) -> impl Fn(ListProgress) + Send + Sync + 'static {
+        let latest = Arc::clone(&self.0);
+        move |progress| {
+            if let Ok(mut latest) = latest.lock() {
+                *latest = Some(progress);
+            }
+        }
+    }
+
+    fn describe(&self) -> String {
+        match self.0.lock().as_deref() {
+            Ok(Some(progress)) => format!(
+                "scanning: about {} keys read, {} locks found",
+                progress.keys_scanned, progress.locks_found
+            ),
+            _ => "scanning: waiting for the nodes".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Formats a listing for people: a table with one row per holder, and the lines of its footer.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use quorlock::{HolderState, ListedHolder, ListedLock, Listing};
+
+use crate::arguments::Ls;
+use crate::duration::format_short;
+use crate::escape;
+use crate::failure::with_flags;
+use crate::output::{row, table_with_max_width};
+
+/// The maximum number of holders that are shown for one lock. A semaphore can have 1,000.
+const HOLDERS_MAX: usize = 5;
+
+/// The maximum width of a column. A longer name shifts only its own row.
+const COLUMN_WIDTH_MAX: usize = 48;
+
+/// Formats `locks` as a table with a heading. Returns an empty string if there are no locks.
+pub(super) fn rows(locks: &[ListedLock]) -> String {
+    if locks.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![row([
+        "name",
+        "type",
+        "waiters",
+        "max wait",
+        "held for",
+        "time left",
+        "holder",
+    ])];
+    rows.extend(locks.iter().flat_map(rows_of));
+    table_with_max_width(&rows, COLUMN_WIDTH_MAX)
+}
+
+/// Returns the rows of one lock, longest holder first. Every row repeats the name, so that `grep` finds all holders.
+fn rows_of(lock: &ListedLock) -> Vec<Vec<String>> {
+    let mut holders: Vec<&ListedHolder> = lock.holders.iter().collect();
+    holders.sort_by_key(|holder| Reverse(holder.held_for));
+    let shown = holders.iter().take(HOLDERS_MAX);
+    let mut endings: Vec<[String; 3]> = shown
+        .map(|holder| {
+            [
+                time(holder.held_for),
+                time(holder.remaining),
+                describe(holder),
+            ]
+        })
+        .collect();
+    if holders.is_empty() {
+        endings.push([time(None), time(None), "no holder".to_owned()]);
+    } else if holders.len() > HOLDERS_MAX {
+        let more = format!("and {} more (see --json)", holders.len() - HOLDERS_MAX);
+        endings.push([String::new(), String::new(), more]);
+    }
+    if lock.nodes_disagree {
+        endings[0][2].insert_str(0, "[nodes disagree] ");
+    }
+    let mut waiting = [lock.waiters.to_string(), time(lock.longest_wait)];
+    let complete = |ending: [String; 3]| {
+        let start = [escape::name(&lock.resource), lock.kind.name().to_owned()];
+        // Only the first row shows the waiters.
+        [&start[..], &std::mem::take(&mut waiting), &ending].concat()
+    };
+    endings.into_iter().map(complete).collect()
+}
+
+fn time(duration: Option<Duration>) -> String {
+    duration.map_or_else(|| "-".to_owned(), format_short)
+}
+
+/// Returns a holder's owner with its marks, such as `[ticket] web-3/4711/python/billing`. The text is escaped.
+pub(crate) fn describe(holder: &ListedHolder) -> String {
+    let mut text = match holder.state {
+        HolderState::Held => String::new(),
+        HolderState::Broken => "[broken] by ".to_owned(),
+        state => format!("[{}] ", state.name()),
+    };
+    text += &holder.owner;
+    if let Some(slot) = holder.slot {
+        text += &format!(" (slot {slot})");
+    }
+    if let Some(mode) = holder.mode {
+        text += &format!(" ({})", mode.name());
+    }
+    if let Some(reason) = &holder.reason {
+        text += &format!(": {reason}");
+    }
+    escape::text(&text)
+}
+
+/// Returns the number of locks and the filters that selected them, such as `3 locks held for over 5m`.
+pub(super) fn total(listing: &Listing, arguments: &Ls) -> String {
+    let mut text = match listing.locks.len() {
+        0 => "no locks".to_owned(),
+        1 => "1 lock".to_owned(),
+        count => format!("{count} locks"),
+    };
+    if let Some(prefix) = arguments.prefix.as_ref().filter(|text| !text.is_empty()) {
+        text += &format!(" starting with {prefix:?}");
+    }
+    if let Some(held_over) = arguments.held_over {
+        text += &format!(" held for over {}", humantime::format_duration(held_over));
+    }
+    let has_wildcard = arguments
+        .prefix
+        .as_ref()
+        .is_some_and(|text| text.contains('*'));
+    if listing.locks.is_empty() && has_wildcard {
+        text += ". PREFIX is not a pattern, so * matches only itself";
+    }
+    text
+}
+
+/// Returns an explanation of each mark that `locks` have.
+pub(super) fn legend(locks: &[ListedLock]) -> Vec<String> {
+    let has = |state| {
+        let mut holders = locks.iter().flat_map(|lock| &lock.holders);
+        holders.any(|holder| holder.state == state)
+    };
+    let marks = [
+        (
+            has(HolderState::Ticket),
+            "[ticket]: held for a queued job that no worker has started",
+        ),
+        (
+            has(HolderState::Broken),
+            "[broken]: free when the old holder releases it, or when no time is left",
+        ),
+        (
+            has(HolderState::Unconfirmed),
+            "[unconfirmed]: stored on fewer than a majority of the nodes",
+        ),
+        (
+            locks.iter().any(|lock| lock.nodes_disagree),
+            "[nodes disagree]: `quorlock inspect NAME` shows each node",
+        ),
+    ];
+    let used = marks.into_iter().filter(|(is_used, _)| *is_used);
+    used.map(|(_, text)| text.to_owned()).collect()
+}
+
+/// Returns a warning for each node that could not be scanned, and notes about locks that may be missing.
+pub(super) fn warnings(listing: &Listing) -> Vec<String> {
+    let failed = listing.nodes.iter().filter_map(|node| {
+        let fault = with_flags(&node.fault.as_ref()?.to_string());
+        Some(format!("warning: {} was not scanned: {fault}", node.node))
+    });
+    let other_prefix = listing.other_key_prefix.iter().map(|prefix| {
+        format!("note: the nodes also have Quorlock data under --key-prefix {prefix:?}")
+    });
+    let omitted = (listing.omitted_without_age > 0).then(|| {
+        format!(
+            "note: --held-over omitted locks of unknown age, such as those of older clients: {}",
+            listing.omitted_without_age
+        )
+    });
+    let lines = failed.chain(omitted).chain(other_prefix);
+    lines.map(|line| escape::text(&line)).collect()
+}

@@ -1,0 +1,219 @@
+//! Tests `quorlock ls` without a terminal.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use quorlock::blocking::Client;
+use quorlock_test_support::{ServerKind, Servers, eventually};
+use serde_json::Value;
+
+use crate::rig::{LONG, Running, quorlock, ran, run, servers, wait_for_waiters};
+
+/// Connects a client whose locks outlast a test on a busy machine.
+pub(crate) fn client(label: &str) -> Client {
+    let builder = quorlock::Client::builder().label(label).ttl(LONG);
+    Client::from(builder.connect(servers().urls()).expect("valid"))
+}
+
+/// Runs `quorlock ls --json` with `args`, and returns the parsed output.
+pub(crate) fn list(args: &[&str]) -> Value {
+    let ran = run(&[&["ls", "--json"], args].concat());
+    assert_eq!((ran.code, &*ran.err), (Some(0), ""), "{ran:?}");
+    serde_json::from_str(&ran.out).expect("JSON")
+}
+
+fn names(args: &[&str]) -> Vec<String> {
+    let listing = list(args);
+    let locks = listing["locks"].as_array().expect("a list").iter();
+    locks
+        .map(|lock| lock["resource"].as_str().expect("text").to_owned())
+        .collect()
+}
+
+/// Returns the first row of `table` for the lock `name`.
+#[track_caller]
+fn row<'a>(table: &'a str, name: &str) -> &'a str {
+    let found = table
+        .lines()
+        .find(|line| line.starts_with(&format!("{name} ")));
+    found.unwrap_or_else(|| panic!("{name} is not in {table}"))
+}
+
+#[test]
+fn the_table_shows_every_lock_type_and_no_secret() {
+    let client = client("billing");
+    let _mutex = client.mutex("ls:types:mutex").acquire(()).expect("free");
+    let _reader = client
+        .rwlock("ls:types:shared")
+        .read()
+        .acquire(())
+        .expect("free");
+    let semaphore = client.semaphore("ls:types:permits", 7);
+    let _permits: Vec<_> = (0..7)
+        .map(|_| semaphore.acquire(()).expect("free"))
+        .collect();
+    let ticket = run(&["ticket", "ls:types:queued", "--ticket-ttl", "5m"]).out;
+
+    let ran = run(&["ls", "ls:types:"]);
+    assert_eq!((ran.code, &*ran.err), (Some(0), ""), "{ran:?}");
+    let owner = format!("/{}/rust/billing", std::process::id());
+    assert!(row(&ran.out, "ls:types:mutex").ends_with(&owner), "{ran:?}");
+    assert!(
+        row(&ran.out, "ls:types:shared").ends_with("(read)"),
+        "{ran:?}"
+    );
+    assert!(
+        row(&ran.out, "ls:types:queued").contains("[ticket] "),
+        "{ran:?}"
+    );
+    assert_eq!(ran.out.matches("(slot ").count(), 5, "{ran:?}");
+    assert!(ran.out.contains("and 2 more"), "{ran:?}");
+    assert!(
+        ran.out
+            .contains("\n4 locks starting with \"ls:types:\"\n[ticket]: "),
+        "{ran:?}"
+    );
+
+    let output = ran.out + &list(&["ls:types:"]).to_string();
+    // An owner token starts with `q1.`.
+    assert!(!output.contains("q1.") && !output.contains(ticket.trim()));
+}
+
+#[test]
+fn locks_can_be_sorted_filtered_and_limited() {
+    let client = client("sorted");
+    let _guards = ["c", "a", "b"].map(|name| {
+        let guard = client.mutex(format!("ls:sort:{name}")).acquire(());
+        // The time held has a resolution of 0.1 s.
+        std::thread::sleep(Duration::from_millis(250));
+        guard.expect("free")
+    });
+    let _waiter = Running::start(&["run", "ls:sort:b", "--wait", "5m", "--", "true"]);
+    wait_for_waiters("ls:sort:b", 1);
+    for (order, expected) in [
+        ("waiters", "bca"),
+        ("wait", "bca"),
+        ("held", "cab"),
+        ("name", "abc"),
+    ] {
+        let names = names(&["ls:sort:", "--sort", order]);
+        assert_eq!(names.concat().replace("ls:sort:", ""), expected, "{order}");
+    }
+    assert_eq!(names(&["ls:sort:", "--held-over", "100ms"]).len(), 3);
+    assert_eq!(names(&["ls:sort:", "--held-over", "1h"]).len(), 0);
+    assert_eq!(
+        names(&["ls:sort:", "--sort=held", "--limit=1"]),
+        ["ls:sort:c"]
+    );
+
+    let first = list(&["ls:sort:", "--limit", "1"]);
+    assert_eq!(
+        (&first["total"], &first["locks"][0]["waiters"]),
+        (&3.into(), &1.into())
+    );
+    assert!(first["locks"][0]["longest_wait_ms"].is_u64(), "{first}");
+    let table = run(&["ls", "ls:sort:", "--limit", "1"]).out;
+    assert!(
+        table.contains("showing the first 1") && !table.contains("ls:sort:c"),
+        "{table}"
+    );
+    assert!(run(&["ls", "ls:sort:*"]).out.contains("not a pattern"));
+}
+
+#[test]
+fn control_characters_are_escaped() {
+    let name = "ls:escape:\u{1b}[2J\n\u{9b}\u{202e}";
+    let client = client("a\u{202e}b");
+    let _guard = client.mutex(name).acquire(()).expect("free");
+    let table = run(&["ls", "ls:escape:"]).out;
+    row(&table, r"$'ls:escape:\x1b[2J\n\u009b\u202e'");
+    assert_eq!(names(&["ls:escape:"]), [name]);
+    for output in [
+        table,
+        run(&["ls", "ls:escape:", "--json"]).out,
+        run(&["inspect", name]).out,
+        run(&["watch", name, "--count", "1"]).out,
+    ] {
+        assert!(output.contains(r"\u202e"), "{output:?}");
+        assert!(
+            !output.contains(['\u{1b}', '\u{9b}', '\u{202e}']),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn a_closed_pipe_is_not_an_error() {
+    for args in [&["ls"][..], &["ls", "--json"], &["ls", "--watch"]] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = quorlock();
+        command.args(args).stdout(writer).stderr(Stdio::piped());
+        let ran = ran(command.output().expect("it starts"));
+        assert_eq!((ran.code, &*ran.err), (Some(0), ""), "{args:?}");
+    }
+}
+
+#[test]
+fn watch_prints_successive_snapshots() {
+    let args = ["ls", "ls:none:", "--watch", "--interval=10ms", "--count=3"];
+    let text = run(&args);
+    assert_eq!(text.code, Some(0), "{text:?}");
+    assert_eq!(text.out.matches("Z\nno locks").count(), 3, "{text:?}");
+    assert!(!text.out.contains('\u{1b}'), "{text:?}");
+    let json = run(&[&args[..], &["--json"]].concat()).out;
+    let parse = |line| serde_json::from_str(line).expect("JSON");
+    let snapshots: Vec<Value> = json.lines().map(parse).collect();
+    assert_eq!(snapshots.len(), 3, "{json}");
+    assert!(
+        snapshots[2]["time"].is_string() && snapshots[2]["total"] == 0,
+        "{json}"
+    );
+}
+
+#[test]
+fn the_footer_reports_another_key_prefix_and_unreachable_nodes() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let nodes = format!("--nodes={}", servers.urls().join(","));
+    let ticket = run(&[
+        "ticket",
+        "job",
+        "--key-prefix=app:",
+        "--ticket-ttl=5m",
+        &nodes,
+    ]);
+    assert_eq!(ticket.code, Some(0), "{ticket:?}");
+    let other = run(&["ls", &nodes]);
+    assert!(other.out.contains("--key-prefix \"app:\""), "{other:?}");
+
+    servers[2].kill();
+    let minority = run(&["ls", "--key-prefix=app:", &nodes]);
+    assert_eq!(minority.code, Some(0), "{minority:?}");
+    row(&minority.out, "job");
+    let warning = format!("warning: {} was not scanned", servers[2].url());
+    assert!(minority.out.contains(&warning), "{minority:?}");
+
+    servers[1].kill();
+    let majority = run(&["ls", &nodes]);
+    assert_eq!(
+        (majority.code, &*majority.out),
+        (Some(69), ""),
+        "{majority:?}"
+    );
+    let watched = run(&["ls", "--watch", "--interval=10ms", "--count=2", &nodes]);
+    assert_eq!(watched.code, Some(69), "{watched:?}");
+    assert_eq!(watched.err.matches("quorlock: ").count(), 2, "{watched:?}");
+}
+
+#[test]
+fn a_lock_on_which_the_nodes_disagree_is_marked() {
+    let name = "ls:disagree:job";
+    assert_eq!(run(&["ticket", name, "--ticket-ttl=5m"]).code, Some(0));
+    eventually(LONG, "the key on the first node", || {
+        servers()[0]
+            .command(&["SET", name, "other", "XX", "PX", "300000"])
+            .is_ok()
+    });
+    let table = run(&["ls", name]).out;
+    assert!(row(&table, name).contains("[nodes disagree] "), "{table}");
+}
