@@ -13,7 +13,6 @@
 use std::time::Duration;
 
 use crate::protocol::marker::MarkerUpdate;
-use crate::protocol::scan::Scan;
 use crate::types::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
 
 /// One operation on one node. A node runs the commands of a connection in the order in which they were submitted.
@@ -224,6 +223,26 @@ pub enum Command {
     },
     /// Reads and updates the restart marker, which reveals whether the node has lost its data.
     Marker(MarkerUpdate),
+}
+
+/// One step of a search for locks on one server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Scan {
+    /// Returns the next page of key names.
+    Page {
+        /// The glob pattern that the names must match.
+        pattern: String,
+        /// The cursor of the previous page, or `0` for the first page.
+        cursor: String,
+    },
+    /// Returns the keys whose value starts like an owner token.
+    Filter {
+        /// The keys to check.
+        keys: Vec<String>,
+        /// True for the first filter on a connection. It asks the server not to count the reads as accesses, which
+        /// would change the eviction order of a cache.
+        is_first: bool,
+    },
 }
 
 /// An event in the line of requeued jobs for a lock.

@@ -21,8 +21,8 @@ mod trial;
 
 pub use capabilities::{Capabilities, CompareDelete, max_proposal};
 pub use command::{
-    Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, TurnAction, WaiterId,
-    Wake,
+    Claim, ClientId, Command, QueuePosition, Release, Renewal, Scan, SpentTicket, TurnAction,
+    WaiterId, Wake,
 };
 pub use encode::Request;
 #[cfg(feature = "testing")]
@@ -37,7 +37,7 @@ pub use reply::{
     RwLockHolder, RwLockView, ServerInfo, TurnStatus,
 };
 pub use resp::{Encoded, Frame, RespValue};
-pub use scan::{SCAN_COUNT, SCAN_DENIED, Scan};
+pub use scan::{SCAN_COUNT, SCAN_DENIED};
 #[cfg(any(test, feature = "testing"))]
 pub use script::SCRIPTS;
 pub use script::Script;

@@ -4,6 +4,7 @@
 //! bytes of a value, which are enough to recognize an owner token.
 
 use crate::error::{Fault, FaultClass};
+use crate::protocol::command::Scan;
 use crate::protocol::error_reply::{to_fault, unexpected_reply};
 use crate::protocol::reply::Reply;
 use crate::protocol::resp::{Encoded, RespValue};
@@ -15,26 +16,6 @@ pub const SCAN_COUNT: u64 = 500;
 /// The message of the fault for an ACL that does not allow the search.
 pub const SCAN_DENIED: &str =
     "the ACL does not allow listing locks. Add the rules +scan +getrange to this user";
-
-/// One step of a search for locks on one server.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Scan {
-    /// Returns the next page of key names.
-    Page {
-        /// The glob pattern that the names must match.
-        pattern: String,
-        /// The cursor of the previous page, or `0` for the first page.
-        cursor: String,
-    },
-    /// Returns the keys whose value starts like an owner token.
-    Filter {
-        /// The keys to check.
-        keys: Vec<String>,
-        /// True for the first filter on a connection. It asks the server not to count the reads as accesses, which
-        /// would change the eviction order of a cache.
-        is_first: bool,
-    },
-}
 
 pub(super) fn encode(out: &mut Encoded, scan: &Scan) {
     match scan {
