@@ -180,8 +180,8 @@ test('an unreachable node is counted, with the class of its errors', async (t) =
   t.mock.method(process, 'emitWarning', () => undefined)
   prometheus.instrument(client, { registry })
   await assert.rejects(client.mutex('a').tryAcquire())
-  while (!/node_lost"} 1/.test(await registry.metrics())) await later(5)
-  while (!/QuorumUnavailable"} 1/.test(await registry.metrics())) await later(5)
+  while (!(await registry.metrics()).includes('node_lost"} 1')) await later(5)
+  while (!(await registry.metrics()).includes('QuorumUnavailable"} 1')) await later(5)
   assert.match(await registry.metrics(), /^quorlock_node_fault_total{class="\w+"} 1$/m)
 })
 

@@ -13,7 +13,7 @@ import { median } from './figures.mjs'
 
 const ROUNDS = 21
 const WARM_UP_ROUNDS = 4
-const PAIRS = 500
+const SLICE_MS = 100
 
 class IdleReader extends MetricReader {
   async onForceFlush() {}
@@ -44,9 +44,14 @@ const VARIANTS = {
 /** Returns the CPU time of one acquire and release, in microseconds. */
 async function measure(mutex) {
   const before = process.cpuUsage()
-  for (let pair = 0; pair < PAIRS; pair++) await (await mutex.acquire()).release()
+  const until = performance.now() + SLICE_MS
+  let pairs = 0
+  do {
+    await (await mutex.acquire()).release()
+    pairs++
+  } while (performance.now() < until)
   const { user, system } = process.cpuUsage(before)
-  return (user + system) / PAIRS
+  return (user + system) / pairs
 }
 
 export async function telemetry(figures, ports) {
