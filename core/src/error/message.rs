@@ -10,11 +10,13 @@ use std::time::Duration;
 use crate::error::{Error, Result};
 
 /// The prefixes that an error field can have in front of the argument's name.
-const FIELD_PREFIXES: [&str; 7] = [
+const FIELD_PREFIXES: [&str; 9] = [
     "acquire.",
+    "break.",
     "close.",
     "detach.",
     "extend.",
+    "locks.",
     "once.",
     "options.",
     "schedule.",
