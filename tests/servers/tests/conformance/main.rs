@@ -5,6 +5,7 @@ mod clock;
 mod marker;
 mod multi;
 mod newer;
+mod operator;
 mod random;
 mod rig;
 mod shared;

@@ -24,6 +24,7 @@ mod jobs;
 mod late_renewal;
 mod leaders;
 mod leftovers;
+mod listing;
 mod logins;
 mod lua54;
 mod marks;
