@@ -1,12 +1,17 @@
 //! What the command line asks for.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::listing;
 use crate::relay::Leg;
 
 /// The most seconds per contender; a typing error shall not run for a day.
 const SECONDS_MAX: f64 = 600.0;
+
+/// The valid values of `--keys`.
+const KEYS: RangeInclusive<usize> = 1_000..=10_000_000;
 
 /// A run of benchmarks.
 pub(crate) struct Arguments {
@@ -17,6 +22,8 @@ pub(crate) struct Arguments {
     who: Vec<String>,
     /// What the titles of the cases that are measured contain.
     pub(crate) case: String,
+    /// The number of other keys in the listing benchmark.
+    pub(crate) keys: usize,
     /// Where the figures go besides the terminal.
     pub(crate) json: Option<PathBuf>,
 }
@@ -27,6 +34,8 @@ pub(crate) enum Request {
     Run(Arguments),
     /// Be one of several processes that contend: how a run starts its helpers.
     Relay(Leg),
+    /// List the locks of one server, as a child process of the listing benchmark.
+    List { url: String, key_prefix: String },
     /// Explain.
     Help,
 }
@@ -42,6 +51,7 @@ impl Arguments {
             span: Duration::from_secs(2),
             who: Vec::new(),
             case: String::new(),
+            keys: 1_000_000,
             json: None,
         };
         while let Some(word) = words.next() {
@@ -49,6 +59,15 @@ impl Arguments {
             match word.as_str() {
                 "--help" | "-h" => return Ok(Request::Help),
                 Leg::FLAG => return Leg::decode(&value()?).map(Request::Relay),
+                listing::FLAG => {
+                    let (url, key_prefix) = (value()?, value()?);
+                    return Ok(Request::List { url, key_prefix });
+                }
+                "--keys" => {
+                    let keys = value()?.parse().ok().filter(|keys| KEYS.contains(keys));
+                    let (min, max) = KEYS.into_inner();
+                    arguments.keys = keys.ok_or(format!("--keys: must be from {min} to {max}"))?;
+                }
                 "--who" => arguments.who.push(value()?),
                 "--case" => arguments.case = value()?,
                 "--json" => arguments.json = Some(value()?.into()),

@@ -14,6 +14,7 @@ mod floor;
 mod guard;
 mod handover;
 mod json;
+mod listing;
 mod machine;
 mod multi;
 mod plain;
@@ -36,7 +37,7 @@ use figure::Figures;
 type Bench = (&'static str, &'static str, fn(&Arguments, &mut Figures));
 
 /// Every benchmark, in the order they run.
-const BENCHES: [Bench; 8] = [
+const BENCHES: [Bench; 9] = [
     (
         "uncontended",
         "acquire + release of a free lock",
@@ -57,6 +58,7 @@ const BENCHES: [Bench; 8] = [
     ),
     ("rwlock", "many who read and few who write", rwlock::run),
     ("guard", "what a holder asks its guard", guard::run),
+    ("listing", "list locks among many other keys", listing::run),
 ];
 
 fn main() -> ExitCode {
@@ -65,6 +67,10 @@ fn main() -> ExitCode {
             Ok(Request::Run(arguments)) => arguments,
             Ok(Request::Relay(leg)) => {
                 relay::run_leg(&leg);
+                return ExitCode::SUCCESS;
+            }
+            Ok(Request::List { url, key_prefix }) => {
+                listing::run_child(&url, &key_prefix);
                 return ExitCode::SUCCESS;
             }
             Ok(Request::Help) => {
@@ -99,7 +105,7 @@ fn main() -> ExitCode {
 
 fn help() {
     println!(
-        "usage: quorlock-bench [name…] [--seconds S] [--who NAME]… [--case TEXT] [--json FILE]\n"
+        "usage: quorlock-bench [name…] [--seconds S] [--who NAME]… [--case TEXT] [--keys N] [--json FILE]\n"
     );
     for (name, about, _) in BENCHES {
         println!("  {name:<12} {about}");
@@ -109,5 +115,8 @@ fn help() {
         "  --who NAME   only these contenders of `uncontended`, as its table names them: for a profile"
     );
     println!("  --case TEXT  only its cases with this in their titles");
+    println!(
+        "  --keys N     the number of other keys in `listing`, with one lock per 100 keys (1000000)"
+    );
     println!("  --json FILE  all figures as JSON, for tests/bench/plot.py");
 }
