@@ -94,7 +94,7 @@ def test_each_lock_event_is_counted(backend: Backend, client: Client) -> None:
             lock.acquire(wait=0.01)
     client.adopt(lock.acquire().detach()).release()
     guard = lock.acquire()
-    client._native.simulate_loss("secret-name")
+    client.simulate_loss("secret-name")
     until(lambda: backend.value("lost_total", reason="majority") == 1)
 
     assert backend.value("acquire_total", outcome="acquired") == 3

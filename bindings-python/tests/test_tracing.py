@@ -182,7 +182,7 @@ def test_a_loss_ends_the_span_before_the_block_ends(traces: Traces, client: Clie
         pytest.raises(LeaseLostError),
         client.mutex("a"),
     ):
-        client._native.simulate_loss("a")
+        client.simulate_loss("a")
         deadline = time.monotonic() + 30
         while len(traces.spans) < 2:
             assert time.monotonic() < deadline
@@ -197,6 +197,7 @@ def test_a_loss_is_recorded_if_its_notification_is_late(
     async def main() -> None:
         with traces.expect("acquire acquired", "hold lost"):
             guard = await async_client.mutex("a").acquire()
+            # Unlike the public method, this call does not let the event loop deliver the notification.
             async_client._native.simulate_loss("a")
             guard.abandon()
 

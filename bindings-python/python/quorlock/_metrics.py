@@ -9,7 +9,7 @@ import _thread
 import os
 import sys
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, get_args
+from typing import TYPE_CHECKING, Any, Literal, get_args
 from weakref import WeakSet, ref
 
 from quorlock import _events
@@ -322,7 +322,7 @@ class Recorder:
         return group
 
 
-def check_arguments(client: object, group: object) -> None:
+def check_arguments(client: object, group: Any) -> None:
     """Raises `InvalidArgumentError` if an argument that both `instrument` functions take is invalid."""
     if not isinstance(client, (Client, AsyncClient)):
         raise invalid("client", f"must be a Client or AsyncClient, but is a {type(client).__name__}")

@@ -20,12 +20,12 @@ from quorlock.errors import invalid
 try:
     from opentelemetry.metrics import MeterProvider, NoOpMeterProvider, Observation, get_meter_provider
     from opentelemetry.trace import NoOpTracerProvider, TracerProvider, get_tracer_provider
-except ModuleNotFoundError as error:
+except ModuleNotFoundError:
     raise ModuleNotFoundError(
         "quorlock.opentelemetry requires the opentelemetry-api package. "
         "Install it with: pip install 'quorlock[opentelemetry]'",
-        name=error.name,
-    ) from error
+        name="opentelemetry",
+    ) from None
 
 from quorlock._spans import LockTracer
 

@@ -18,12 +18,12 @@ from quorlock.errors import invalid
 
 try:
     from prometheus_client import REGISTRY, CollectorRegistry, Counter, Gauge, Histogram
-except ModuleNotFoundError as error:
+except ModuleNotFoundError:
     raise ModuleNotFoundError(
         "quorlock.prometheus requires the prometheus-client package. "
         "Install it with: pip install 'quorlock[prometheus]'",
-        name=error.name,
-    ) from error
+        name="prometheus_client",
+    ) from None
 
 if TYPE_CHECKING:
     from collections.abc import Callable
