@@ -12,12 +12,13 @@ import { bridge, call, listen } from './bridge.js'
 import { provideCredentials, type CredentialsProvider } from './credentials.js'
 import { Election, type ElectOptions } from './election.js'
 import { errorOf } from './errors.js'
-import { callToAcquire, unpinGuardsOf, guardOf, type Guard } from './guard.js'
+import { callToAcquire, unpinGuardsOf, guardOf, notifyLostGuardsOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { Multi } from './multi.js'
 import { Mutex } from './mutex.js'
 import { nameOf, namesOf } from './names.js'
 import { Once } from './once.js'
+import { BREAK_LOCK_OPTIONS, LOCKS_OPTIONS, type BreakLockOptions, type LocksOptions } from './operator-options.js'
 import { DEFAULT_CLOSE_TIMEOUT_MS } from './option-types.js'
 import {
   acquireCall,
@@ -28,7 +29,7 @@ import {
   type AdoptOptions,
   type ClientOptions,
 } from './options.js'
-import type { Health, Inspection, LockEvent, Stats } from './reports.js'
+import type { BreakReport, Health, Inspection, Listing, LockEvent, Stats } from './reports.js'
 import { RwLock } from './rwlock.js'
 import { Schedule, SCHEDULE_OPTIONS, type ScheduleOptions } from './schedule.js'
 import { Semaphore } from './semaphore.js'
@@ -250,6 +251,89 @@ export class Client {
     return call((id) => {
       this.#native.inspect(id, checked)
     })
+  }
+
+  /**
+   * Lists the locks of all clients, with their holders and waiters. The locks with the most waiters come first.
+   *
+   * The call scans every node on separate connections, and changes nothing. Its duration grows with the number of keys
+   * on the servers, so do not call it for each request.
+   *
+   * ```ts
+   * const { locks } = await client.locks('invoice:', { heldOverMs: 60_000 })
+   * for (const { resource, holders } of locks) console.log(resource, holders[0]?.owner)
+   * ```
+   *
+   * @param prefix lists only the locks whose names start with this string. It is not a pattern. Default: all locks.
+   * @throws {QuorumUnavailableError} if fewer than a majority of the nodes can be scanned
+   * @throws {AbortError | InvalidArgumentError | ClientClosedError}
+   */
+  async locks(prefix = '', options?: LocksOptions): Promise<Listing> {
+    const checked = input.string('prefix', prefix)
+    const given = input.options('locks', options, LOCKS_OPTIONS)
+    const heldOver = input.optionalNumber('held_over_ms', given.heldOverMs)
+    const signal = input.optionalSignal('locks.signal', given.signal)
+    return call(
+      (id) => {
+        this.#native.locks(id, checked, heldOver)
+      },
+      { signal, operation: 'locks' },
+    )
+  }
+
+  /**
+   * Takes the lock called `name` away from its holders, and waits until the lock is free. Unless you set `force`, this
+   * never creates a second holder.
+   *
+   * Each holder loses the lock at its next renewal, with the loss reason `broken`. The lock is free when the holder
+   * releases it, or when its lease expires. A lock that waits in a job queue as a ticket is freed immediately.
+   *
+   * ```ts
+   * const { outcome } = await client.breakLock('invoice:42', { reason: 'worker hangs' })
+   * ```
+   *
+   * @returns a report. Its `outcome` is `freed`, `expiring` if the lock is broken but not yet free, or `not_held` if no
+   *   holder matched.
+   * @throws {InvalidArgumentError} if a holder has more time left than `waitMs`, or the key belongs to another program.
+   *   Nothing was changed.
+   * @throws {QuorumUnavailableError | AbortError | ClientClosedError}
+   */
+  async breakLock(name: string, options: BreakLockOptions): Promise<BreakReport> {
+    const checked = input.string('name', name)
+    const given = input.options('break_lock', options, BREAK_LOCK_OPTIONS)
+    const reason = input.string('reason', given.reason)
+    const wait = input.optionalNumber('wait_ms', given.waitMs)
+    const holder = input.optionalString('holder', given.holder)
+    const slot = input.optionalNumber('slot', given.slot)
+    const force = input.optionalBoolean('force', given.force)
+    const signal = input.optionalSignal('break_lock.signal', given.signal)
+    const report = await call<BreakReport>(
+      (id) => {
+        this.#native.breakLock(id, checked, reason, wait, holder, slot, force)
+      },
+      { signal, operation: 'break_lock', resource: checked },
+    )
+    const code = 'QUORLOCK_BREAK_FORCED'
+    if (report.warning !== null) this.#warnings.warn(code, code, report.warning, 0)
+    return report
+  }
+
+  /**
+   * Makes this client lose the lock called `name`, so that you can test how your code handles a lost lock.
+   *
+   * When the promise resolves, each guard of the lock has the loss reason `majority`, its `signal` is aborted, and the
+   * signal's listeners have run. The lock's keys are removed as if they had expired, so another caller can acquire it.
+   *
+   * @returns the number of locks that were lost, such as 2 if this client held two permits of a semaphore separately
+   * @throws {NotHeldError} if this client holds no lock called `name`
+   * @throws {InvalidArgumentError | ClientClosedError}
+   */
+  // eslint-disable-next-line @typescript-eslint/require-await -- Errors must reject the promise.
+  async simulateLoss(name: string): Promise<number> {
+    const count = this.#native.simulateLoss(input.string('name', name))
+    if (typeof count !== 'number') throw errorOf(count)
+    notifyLostGuardsOf(this)
+    return count
   }
 
   /** Checks the connection and configuration of each node. Problems are reported in the result, not as errors. */

@@ -477,6 +477,8 @@ export class Guard {
   /** @internal Handles the engine's notification that the lock was lost. */
   handleEvent(): void {
     unpin(this)
+    // After a simulated loss, the engine's notification is the second one.
+    if (this.#controller?.signal.aborted === true) return
     this.#context?.runInAsyncScope(() => {
       this.#controller?.abort(this.#error())
       for (const listener of this.#lossListeners ?? []) listener()
@@ -524,6 +526,12 @@ export function guardOf(
   owner?: object,
 ): Guard {
   return make(native, client, resource, owner)
+}
+
+/** Aborts the signals of the lost guards of `client` now, without waiting for the engine's notifications. */
+export function notifyLostGuardsOf(client: Client): void {
+  for (const guard of pinned.keys())
+    if (guard instanceof Guard && guard.client === client && guard.loss !== null) guard.handleEvent()
 }
 
 /** Allows the guards of a closing client to be garbage-collected. */

@@ -26,6 +26,7 @@ export { Lock, type InspectOptions, type Work } from './lock.js'
 export { Multi } from './multi.js'
 export { Mutex } from './mutex.js'
 export { Once } from './once.js'
+export type { BreakLockOptions, LocksOptions } from './operator-options.js'
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js'
 export type {
   Fault,

@@ -3,11 +3,10 @@
 import { Module, type DynamicModule } from '@nestjs/common'
 
 import type { ClientOptions } from '../options.js'
+import { testNodes } from '../testing/index.js'
 import { ClientRegistry, testToken } from './application.js'
 import { QuorlockModule } from './module.js'
 import type { QuorlockNaming } from './options.js'
-
-let lastId = 0
 
 /**
  * A replacement for {@link QuorlockModule} in tests. Its client uses a new in-memory node, so tests need no server and
@@ -20,13 +19,15 @@ let lastId = 0
  * }).compile()
  * ```
  *
- * Import it once more for each named client: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
+ * To test a lost lock, call `app.get(Client).simulateLoss(name)` while the locked method runs.
+ *
+ * Import the module once more for each named client: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
  */
 @Module({})
 export class QuorlockTestingModule {
   /** Registers an in-memory client with the given options. */
   static forRoot(options: ClientOptions & QuorlockNaming = {}): DynamicModule {
-    const nodes = [`memory://quorlock-testing-${process.pid}-${++lastId}`]
+    const nodes = testNodes()
     const { name, isGlobal, ...rest } = options
     const module = QuorlockModule.forRootAsync({
       name,
