@@ -80,7 +80,9 @@ test('waitMs, holder and slot limit what is broken', async (t) => {
   await using first = await worker.semaphore('pool', 2).acquire()
   await using second = await worker.semaphore('pool', 2).acquire()
 
-  await assert.rejects(operator.breakLock('pool', { reason, waitMs: 1 }), { argument: 'waitMs' })
+  await assert.rejects(operator.breakLock('pool', { reason, waitMs: 1 }), {
+    field: 'break.wait_ms',
+  })
   const other = await operator.breakLock('pool', { reason, holder: 'another-host' })
   assert.equal(other.outcome, 'not_held')
   await operator.breakLock('pool', { reason, slot: first.slots[0], force: true })
@@ -126,23 +128,23 @@ test('an invalid argument is named, and nothing is broken', async (t) => {
   const breakWith = (options: object) => () => client.breakLock('a', { reason, ...options })
   const cases: [string, () => Promise<unknown>][] = [
     ['prefix', () => client.locks({ heldOverMs: 1 } as never)],
-    ['heldOverMs', () => client.locks('', { heldOverMs: -1 })],
-    ['heldOverMs', () => client.locks('', { heldOverMs: '1' as never })],
-    ['heldOver', () => client.locks('', { heldOver: 1 } as never)],
+    ['locks.held_over_ms', () => client.locks('', { heldOverMs: -1 })],
+    ['locks.held_over_ms', () => client.locks('', { heldOverMs: '1' as never })],
+    ['locks.heldOver', () => client.locks('', { heldOver: 1 } as never)],
     ['name', () => client.breakLock(7 as never, { reason })],
-    ['reason', () => client.breakLock('a', undefined as never)],
-    ['reason', breakWith({ reason: '' })],
-    ['reason', breakWith({ reason: 'x'.repeat(201) })],
-    ['waitMs', breakWith({ waitMs: NaN })],
-    ['holder', breakWith({ holder: 4711 })],
-    ['slot', breakWith({ slot: -1 })],
-    ['slot', breakWith({ slot: 0.5 })],
-    ['slot', breakWith({ slot: NaN })],
-    ['force', breakWith({ force: 'no' })],
+    ['break.reason', () => client.breakLock('a', undefined as never)],
+    ['break.reason', breakWith({ reason: '' })],
+    ['break.reason', breakWith({ reason: 'x'.repeat(201) })],
+    ['break.wait_ms', breakWith({ waitMs: NaN })],
+    ['break.holder', breakWith({ holder: 4711 })],
+    ['break.slot', breakWith({ slot: -1 })],
+    ['break.slot', breakWith({ slot: 0.5 })],
+    ['break.slot', breakWith({ slot: NaN })],
+    ['break.force', breakWith({ force: 'no' })],
     ['name', () => client.simulateLoss(undefined as never)],
   ]
-  for (const [argument, call] of cases) {
-    await assert.rejects(call, { name: InvalidArgumentError.name, argument })
+  for (const [field, call] of cases) {
+    await assert.rejects(call, { name: InvalidArgumentError.name, field })
   }
   assert.equal(guard.isHeld, true)
 })

@@ -67,6 +67,14 @@ test('the listeners have run when simulateLoss resolves, even with fake timers',
   assert.deepEqual([next.isHeld, unrelated.isHeld, calls.length], [true, true, 2])
 })
 
+test('onEvent has received the loss when simulateLoss resolves', async (t) => {
+  const kinds: string[] = []
+  const client = testClient(t, { onEvent: ({ kind }) => kinds.push(kind) })
+  await using _ = await client.mutex('a').acquire()
+  await client.simulateLoss('a')
+  assert.ok(kinds.includes('lost'))
+})
+
 test('simulateLoss rejects if the client does not hold the lock', async (t) => {
   await using guard = await testClient(t).mutex('a').acquire()
   await assert.rejects(testClient(t).simulateLoss('a'), NotHeldError)

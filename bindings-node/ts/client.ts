@@ -18,7 +18,12 @@ import { Multi } from './multi.js'
 import { Mutex } from './mutex.js'
 import { nameOf, namesOf } from './names.js'
 import { Once } from './once.js'
-import { BREAK_LOCK_OPTIONS, LOCKS_OPTIONS, type BreakLockOptions, type LocksOptions } from './operator-options.js'
+import {
+  BREAK_LOCK_OPTIONS,
+  LOCKS_OPTIONS,
+  type BreakLockOptions,
+  type LocksOptions,
+} from './operator-options.js'
 import { DEFAULT_CLOSE_TIMEOUT_MS } from './option-types.js'
 import {
   acquireCall,
@@ -271,7 +276,7 @@ export class Client {
   async locks(prefix = '', options?: LocksOptions): Promise<Listing> {
     const checked = input.string('prefix', prefix)
     const given = input.options('locks', options, LOCKS_OPTIONS)
-    const heldOver = input.optionalNumber('held_over_ms', given.heldOverMs)
+    const heldOver = input.optionalNumber('locks.held_over_ms', given.heldOverMs)
     const signal = input.optionalSignal('locks.signal', given.signal)
     return call(
       (id) => {
@@ -300,13 +305,13 @@ export class Client {
    */
   async breakLock(name: string, options: BreakLockOptions): Promise<BreakReport> {
     const checked = input.string('name', name)
-    const given = input.options('break_lock', options, BREAK_LOCK_OPTIONS)
-    const reason = input.string('reason', given.reason)
-    const wait = input.optionalNumber('wait_ms', given.waitMs)
-    const holder = input.optionalString('holder', given.holder)
-    const slot = input.optionalNumber('slot', given.slot)
-    const force = input.optionalBoolean('force', given.force)
-    const signal = input.optionalSignal('break_lock.signal', given.signal)
+    const given = input.options('break', options, BREAK_LOCK_OPTIONS)
+    const reason = input.string('break.reason', given.reason)
+    const wait = input.optionalNumber('break.wait_ms', given.waitMs)
+    const holder = input.optionalString('break.holder', given.holder)
+    const slot = input.optionalNumber('break.slot', given.slot)
+    const force = input.optionalBoolean('break.force', given.force)
+    const signal = input.optionalSignal('break.signal', given.signal)
     const report = await call<BreakReport>(
       (id) => {
         this.#native.breakLock(id, checked, reason, wait, holder, slot, force)
@@ -324,15 +329,18 @@ export class Client {
    * When the promise resolves, each guard of the lock has the loss reason `majority`, its `signal` is aborted, and the
    * signal's listeners have run. The lock's keys are removed as if they had expired, so another caller can acquire it.
    *
+   * **Use this method only in tests.** It frees the lock while the holder's code is still running.
+   *
    * @returns the number of locks that were lost, such as 2 if this client held two permits of a semaphore separately
    * @throws {NotHeldError} if this client holds no lock called `name`
    * @throws {InvalidArgumentError | ClientClosedError}
    */
-  // eslint-disable-next-line @typescript-eslint/require-await -- Errors must reject the promise.
   async simulateLoss(name: string): Promise<number> {
     const count = this.#native.simulateLoss(input.string('name', name))
     if (typeof count !== 'number') throw errorOf(count)
     notifyLostGuardsOf(this)
+    // The nodes answer this call after they have removed the keys. It fails only if a listener has closed the client.
+    await this.inspect(name).catch(() => undefined)
     return count
   }
 

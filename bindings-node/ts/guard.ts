@@ -531,7 +531,8 @@ export function guardOf(
 /** Aborts the signals of the lost guards of `client` now, without waiting for the engine's notifications. */
 export function notifyLostGuardsOf(client: Client): void {
   for (const guard of pinned.keys())
-    if (guard instanceof Guard && guard.client === client && guard.loss !== null) guard.handleEvent()
+    if (guard instanceof Guard && guard.client === client && guard.loss !== null)
+      guard.handleEvent()
 }
 
 /** Allows the guards of a closing client to be garbage-collected. */

@@ -29,12 +29,17 @@ export { Once } from './once.js'
 export type { BreakLockOptions, LocksOptions } from './operator-options.js'
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js'
 export type {
+  BreakReport,
   Fault,
   FaultClass,
   Health,
   HealthWarning,
   HeldSlot,
   Inspection,
+  ListedHolder,
+  ListedLock,
+  ListedNode,
+  Listing,
   LockEvent,
   LossReason,
   Mode,

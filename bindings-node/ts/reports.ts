@@ -91,9 +91,17 @@ export interface Fault {
  * - `host_silent`: the event loop was blocked for `hostSilenceMaxMs`.
  * - `resigned`: the leader resigned.
  * - `closed`: the client was closed.
+ * - `broken`: a client broke the lock with `breakLock` or `quorlock break`. The error's message says who and why.
  */
 export type LossReason =
-  'majority' | 'expired' | 'hold_limit' | 'renewal_limit' | 'host_silent' | 'resigned' | 'closed'
+  | 'majority'
+  | 'expired'
+  | 'hold_limit'
+  | 'renewal_limit'
+  | 'host_silent'
+  | 'resigned'
+  | 'closed'
+  | 'broken'
 
 /**
  * The mode in which a read/write lock is held.
@@ -476,11 +484,7 @@ export interface ListedLock {
    * multi-resource lock is listed separately, as `multi` if the scan found another of its
    * names.
    */
-  readonly kind:
-    | 'mutex'
-    | 'multi'
-    | 'semaphore'
-    | 'rwlock'
+  readonly kind: 'mutex' | 'multi' | 'semaphore' | 'rwlock'
   /** The holders. A semaphore has one entry for each held permit. */
   readonly holders: readonly ListedHolder[]
   /**
@@ -523,11 +527,7 @@ export interface ListedHolder {
    * - `broken`: the lock was broken and is not free yet. The owner is the client that broke it.
    * - `unconfirmed`: fewer than a majority of nodes confirm the holder.
    */
-  readonly state:
-    | 'held'
-    | 'ticket'
-    | 'broken'
-    | 'unconfirmed'
+  readonly state: 'held' | 'ticket' | 'broken' | 'unconfirmed'
   /** The mode in which a read/write lock is held. `null` for other locks. */
   readonly mode: Mode | null
   /** The number of the semaphore permit. `null` for other locks. */
