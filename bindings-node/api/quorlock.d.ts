@@ -366,8 +366,9 @@ import { type Guard } from './guard.js';
 import { Multi } from './multi.js';
 import { Mutex } from './mutex.js';
 import { Once } from './once.js';
+import { type BreakLockOptions, type LocksOptions } from './operator-options.js';
 import { type AdoptOptions, type ClientOptions } from './options.js';
-import type { Health, Inspection, Stats } from './reports.js';
+import type { BreakReport, Health, Inspection, Listing, Stats } from './reports.js';
 import { RwLock } from './rwlock.js';
 import { Schedule, type ScheduleOptions } from './schedule.js';
 import { Semaphore } from './semaphore.js';
@@ -478,6 +479,53 @@ export declare class Client {
      * @throws {InvalidArgumentError | ClientClosedError}
      */
     inspect(name: string): Promise<Inspection>;
+    /**
+     * Lists the locks of all clients, with their holders and waiters. The locks with the most waiters come first.
+     *
+     * The call scans every node on separate connections, and changes nothing. Its duration grows with the number of keys
+     * on the servers, so do not call it for each request.
+     *
+     * ```ts
+     * const { locks } = await client.locks('invoice:', { heldOverMs: 60_000 })
+     * for (const { resource, holders } of locks) console.log(resource, holders[0]?.owner)
+     * ```
+     *
+     * @param prefix lists only the locks whose names start with this string. It is not a pattern. Default: all locks.
+     * @throws {QuorumUnavailableError} if fewer than a majority of the nodes can be scanned
+     * @throws {AbortError | InvalidArgumentError | ClientClosedError}
+     */
+    locks(prefix?: string, options?: LocksOptions): Promise<Listing>;
+    /**
+     * Takes the lock called `name` away from its holders, and waits until the lock is free. Unless you set `force`, this
+     * never creates a second holder.
+     *
+     * Each holder loses the lock at its next renewal, with the loss reason `broken`. The lock is free when the holder
+     * releases it, or when its lease expires. A lock that waits in a job queue as a ticket is freed immediately.
+     *
+     * ```ts
+     * const { outcome } = await client.breakLock('invoice:42', { reason: 'worker hangs' })
+     * ```
+     *
+     * @returns a report. Its `outcome` is `freed`, `expiring` if the lock is broken but not yet free, or `not_held` if no
+     *   holder matched.
+     * @throws {InvalidArgumentError} if a holder has more time left than `waitMs`, or the key belongs to another program.
+     *   Nothing was changed.
+     * @throws {QuorumUnavailableError | AbortError | ClientClosedError}
+     */
+    breakLock(name: string, options: BreakLockOptions): Promise<BreakReport>;
+    /**
+     * Makes this client lose the lock called `name`, so that you can test how your code handles a lost lock.
+     *
+     * When the promise resolves, each guard of the lock has the loss reason `majority`, its `signal` is aborted, and the
+     * signal's listeners have run. The lock's keys are removed as if they had expired, so another caller can acquire it.
+     *
+     * **Use this method only in tests.** It frees the lock while the holder's code is still running.
+     *
+     * @returns the number of locks that were lost, such as 2 if this client held two permits of a semaphore separately
+     * @throws {NotHeldError} if this client holds no lock called `name`
+     * @throws {InvalidArgumentError | ClientClosedError}
+     */
+    simulateLoss(name: string): Promise<number>;
     /** Checks the connection and configuration of each node. Problems are reported in the result, not as errors. */
     health(): Promise<Health>;
     /**
@@ -1007,6 +1055,8 @@ export declare class Guard {
 }
 /** Wraps a guard from the engine. `owner` is kept alive for as long as the guard. */
 export declare function guardOf(native: NativeGuard, client: Client, resource: string, owner?: object): Guard;
+/** Aborts the signals of the lost guards of `client` now, without waiting for the engine's notifications. */
+export declare function notifyLostGuardsOf(client: Client): void;
 /** Allows the guards of a closing client to be garbage-collected. */
 export declare function unpinGuardsOf(client: Client): void;
 
@@ -1025,8 +1075,9 @@ export { Lock, type InspectOptions, type Work } from './lock.js';
 export { Multi } from './multi.js';
 export { Mutex } from './mutex.js';
 export { Once } from './once.js';
+export type { BreakLockOptions, LocksOptions } from './operator-options.js';
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js';
-export type { Fault, FaultClass, Health, HealthWarning, HeldSlot, Inspection, LockEvent, LossReason, Mode, NodeHealth, NodeOutcome, NodeStatus, NodeView, Released, Sharer, Stats, } from './reports.js';
+export type { BreakReport, Fault, FaultClass, Health, HealthWarning, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockEvent, LossReason, Mode, NodeHealth, NodeOutcome, NodeStatus, NodeView, Released, Sharer, Stats, } from './reports.js';
 export { ModeLock, RwLock } from './rwlock.js';
 export { Schedule, type FiringOptions, type ScheduledWork, type ScheduleOptions, } from './schedule.js';
 export { Semaphore } from './semaphore.js';
@@ -1627,7 +1678,9 @@ import type { QuorlockNaming } from './options.js';
  * }).compile()
  * ```
  *
- * Import it once more for each named client: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
+ * To test a lost lock, call `app.get(Client).simulateLoss(name)` while the locked method runs.
+ *
+ * Import the module once more for each named client: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
  */
 export declare class QuorlockTestingModule {
     /** Registers an in-memory client with the given options. */
@@ -1722,6 +1775,34 @@ export interface OpenTelemetryOptions extends MetricsOptions {
  * @throws {InvalidArgumentError} if an argument is invalid, or the client is already instrumented
  */
 export declare function instrument(client: Client, options?: OpenTelemetryOptions): Instrumentation;
+
+// operator-options.d.ts
+/** Declares the options of the methods that list and break locks. */
+/** Options of {@link Client.locks}. */
+export interface LocksOptions {
+    /** Lists only the locks that have been held for longer than this many milliseconds. Default: all locks. */
+    readonly heldOverMs?: number | undefined;
+    /** Stops the scan when aborted. */
+    readonly signal?: AbortSignal | undefined;
+}
+/** Options of {@link Client.breakLock}. */
+export interface BreakLockOptions {
+    /** Why you break the lock, in 1 to 200 bytes. The holder's `LeaseLostError` includes the reason. */
+    readonly reason: string;
+    /** The maximum time to wait until the lock is free, in milliseconds. Default: 30,000. */
+    readonly waitMs?: number | undefined;
+    /** Breaks only the holders whose owner starts with these fields, such as `web-3` or `web-3/4711`. Default: all. */
+    readonly holder?: string | undefined;
+    /** Breaks only this slot of a semaphore. Default: all slots. */
+    readonly slot?: number | undefined;
+    /**
+     * Deletes the lock's keys immediately, and emits the warning `QUORLOCK_BREAK_FORCED`. **The lock can then have two
+     * holders**, until the old holder notices the loss. Default: `false`.
+     */
+    readonly force?: boolean | undefined;
+    /** Stops waiting when aborted. A lock that is already broken stays broken. */
+    readonly signal?: AbortSignal | undefined;
+}
 
 // option-types.d.ts
 /** The engine's options for a client. */
@@ -2283,8 +2364,9 @@ export interface Fault {
  * - `host_silent`: the event loop was blocked for `hostSilenceMaxMs`.
  * - `resigned`: the leader resigned.
  * - `closed`: the client was closed.
+ * - `broken`: a client broke the lock with `breakLock` or `quorlock break`. The error's message says who and why.
  */
-export type LossReason = 'majority' | 'expired' | 'hold_limit' | 'renewal_limit' | 'host_silent' | 'resigned' | 'closed';
+export type LossReason = 'majority' | 'expired' | 'hold_limit' | 'renewal_limit' | 'host_silent' | 'resigned' | 'closed' | 'broken';
 /**
  * The mode in which a read/write lock is held.
  *
@@ -2870,6 +2952,45 @@ export declare class Semaphore extends Lock<PermitOptions> {
      */
     inspect(): Promise<Inspection>;
 }
+
+// testing/index.d.ts
+/**
+ * Clients for tests, which need no server. They work with Jest, Vitest, `node:test` and other test runners.
+ *
+ * @packageDocumentation
+ */
+import { Client } from '../client.js';
+import type { ClientOptions } from '../options.js';
+/** The argument that `node:test` or Vitest passes to a test function. */
+export type TestContext = {
+    after(cleanup: () => Promise<void>): unknown;
+} | {
+    onTestFinished(cleanup: () => Promise<void>): unknown;
+};
+/**
+ * Returns the URL of a new in-memory node, as a list for `new Client(nodes)`. Clients that use the same list share their
+ * locks.
+ */
+export declare function testNodes(): string[];
+/**
+ * Returns a client with a new in-memory node, so that no other test sees its locks. Close the client after the test, or
+ * pass the test's context.
+ */
+export declare function testClient(options?: ClientOptions): Client;
+/**
+ * Returns a client with a new in-memory node, and closes the client when the test finishes.
+ *
+ * ```ts
+ * test('stops if the lock is lost', async (t) => {
+ *   const client = testClient(t)
+ *   const work = client.mutex('invoice:42').using(() => client.simulateLoss('invoice:42'))
+ *   await assert.rejects(work, LeaseLostError)
+ * })
+ * ```
+ *
+ * @param context the argument that `node:test` or Vitest passes to the test function
+ */
+export declare function testClient(context: TestContext, options?: ClientOptions): Client;
 
 // ticket.d.ts
 /** Wraps a ticket so that its secret cannot reach a log by accident. The engine encodes and decodes tickets. */

@@ -3,6 +3,7 @@ import 'reflect-metadata'
 
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { EventEmitter, once } from 'node:events'
 import { test } from 'node:test'
 
 import { Injectable } from '@nestjs/common'
@@ -67,12 +68,17 @@ test('the listeners have run when simulateLoss resolves, even with fake timers',
   assert.deepEqual([next.isHeld, unrelated.isHeld, calls.length], [true, true, 2])
 })
 
-test('onEvent has received the loss when simulateLoss resolves', async (t) => {
-  const kinds: string[] = []
-  const client = testClient(t, { onEvent: ({ kind }) => kinds.push(kind) })
-  await using _ = await client.mutex('a').acquire()
-  await client.simulateLoss('a')
-  assert.ok(kinds.includes('lost'))
+test('simulateLoss resolves before using rejects, so the rejection is not unhandled', async (t) => {
+  const client = testClient(t)
+  const steps = new EventEmitter()
+  const work = client.mutex('a').using((_, signal) => {
+    steps.emit('started')
+    return once(signal, 'abort')
+  })
+  await once(steps, 'started')
+  const first = await Promise.race([client.simulateLoss('a'), work.catch(() => 'rejected')])
+  assert.equal(first, 1)
+  await assert.rejects(work, LOST)
 })
 
 test('simulateLoss rejects if the client does not hold the lock', async (t) => {

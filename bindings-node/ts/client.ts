@@ -335,12 +335,12 @@ export class Client {
    * @throws {NotHeldError} if this client holds no lock called `name`
    * @throws {InvalidArgumentError | ClientClosedError}
    */
+  // eslint-disable-next-line @typescript-eslint/require-await -- Errors must reject the promise.
   async simulateLoss(name: string): Promise<number> {
     const count = this.#native.simulateLoss(input.string('name', name))
     if (typeof count !== 'number') throw errorOf(count)
+    // Do not wait for the engine. A `using` call could reject meanwhile, before the test has attached a handler to it.
     notifyLostGuardsOf(this)
-    // The nodes answer this call after they have removed the keys. It fails only if a listener has closed the client.
-    await this.inspect(name).catch(() => undefined)
     return count
   }
 
