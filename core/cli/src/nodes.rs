@@ -32,7 +32,7 @@ pub(crate) struct Nodes {
     nodes_file: Option<PathBuf>,
     /// Prefix of every key. Clients share locks only if they use the same prefix
     #[arg(long, value_name = "PREFIX", env = "QUORLOCK_KEY_PREFIX", default_value = "", help_heading = help::NODES)]
-    key_prefix: String,
+    pub(crate) key_prefix: String,
     /// Maximum time to wait for a node's reply
     #[arg(long, value_name = "TIME", env = "QUORLOCK_NODE_TIMEOUT", value_parser = duration::parse, help_heading = help::NODES)]
     node_timeout: Option<Duration>,

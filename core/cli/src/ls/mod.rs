@@ -67,6 +67,7 @@ fn print_table(listing: &Listing, arguments: &Ls, limit: usize) -> Result<(), Fa
     }
     footer.extend(table::legend(shown));
     footer.extend(table::warnings(listing));
+    footer.extend(table::tip(listing, arguments));
     let separator = if shown.is_empty() { "" } else { "\n" };
     let (rows, footer) = (table::rows(shown), footer.join("\n"));
     output::write(&format!("{rows}{separator}{footer}\n"))

@@ -104,14 +104,23 @@ pub(super) fn total(listing: &Listing, arguments: &Ls) -> String {
     if let Some(held_over) = arguments.held_over {
         text += &format!(" held for over {}", humantime::format_duration(held_over));
     }
-    let has_wildcard = arguments
-        .prefix
-        .as_ref()
-        .is_some_and(|text| text.contains('*'));
-    if listing.locks.is_empty() && has_wildcard {
-        text += ". PREFIX is not a pattern, so * matches only itself";
-    }
     text
+}
+
+/// Returns a likely reason why no lock was found, if the arguments suggest one.
+pub(super) fn tip(listing: &Listing, arguments: &Ls) -> Option<String> {
+    let prefix = arguments.prefix.as_deref().unwrap_or_default();
+    let is_partial_scan = !prefix.is_empty() || !arguments.nodes.key_prefix.is_empty();
+    let tip = if !listing.locks.is_empty() || arguments.held_over.is_some() {
+        return None;
+    } else if prefix.contains('*') {
+        "PREFIX is not a pattern, so * matches only itself"
+    } else if is_partial_scan && listing.other_key_prefix.is_none() {
+        "to check whether another key prefix is in use, run `quorlock ls --key-prefix=`"
+    } else {
+        return None;
+    };
+    Some(format!("tip: {tip}"))
 }
 
 /// Returns an explanation of each mark that `locks` have.
