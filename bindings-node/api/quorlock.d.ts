@@ -2364,7 +2364,7 @@ export interface Fault {
  * - `host_silent`: the event loop was blocked for `hostSilenceMaxMs`.
  * - `resigned`: the leader resigned.
  * - `closed`: the client was closed.
- * - `broken`: a client broke the lock with `breakLock` or `quorlock break`. The error's message says who and why.
+ * - `broken`: a client broke the lock with `breakLock` or `quorlock break`. The error's message names that client and its reason.
  */
 export type LossReason = 'majority' | 'expired' | 'hold_limit' | 'renewal_limit' | 'host_silent' | 'resigned' | 'closed' | 'broken';
 /**

@@ -91,7 +91,7 @@ export interface Fault {
  * - `host_silent`: the event loop was blocked for `hostSilenceMaxMs`.
  * - `resigned`: the leader resigned.
  * - `closed`: the client was closed.
- * - `broken`: a client broke the lock with `breakLock` or `quorlock break`. The error's message says who and why.
+ * - `broken`: a client broke the lock with `breakLock` or `quorlock break`. The error's message names that client and its reason.
  */
 export type LossReason =
   | 'majority'
