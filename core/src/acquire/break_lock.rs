@@ -86,7 +86,13 @@ pub(crate) async fn break_lock(
         )
         .await;
         for (holder, ticket) in reading.holders.iter().zip(notes) {
-            let listed = ListedHolder::new(&nodes, nodes.not_guarded(), holder, ticket.is_some());
+            let listed = ListedHolder::new(
+                &nodes,
+                nodes.not_guarded(),
+                holder,
+                ticket.is_some(),
+                nodes.env.clock.wall_micros(),
+            );
             if ticket.is_none() && !options.force {
                 breaker.check_expires_in_time(listed.remaining)?;
             }

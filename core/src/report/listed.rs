@@ -219,8 +219,14 @@ impl ListedLock {
 }
 
 impl ListedHolder {
-    /// Describes `holder`. `voters` has one bit for each of the `nodes` whose entry counts.
-    pub(crate) fn new(nodes: &NodeSet, voters: u32, holder: &Holder, is_ticket: bool) -> Self {
+    /// Describes `holder` at the Unix time `wall_micros`. `voters` has one bit for each of the `nodes` whose entry counts.
+    pub(crate) fn new(
+        nodes: &NodeSet,
+        voters: u32,
+        holder: &Holder,
+        is_ticket: bool,
+        wall_micros: u64,
+    ) -> Self {
         let node_count = (holder.nodes() & voters).count_ones() as usize;
         let is_broken =
             holder.owner().is_none() || holder.placeholder_count() >= nodes.blocking_count();
@@ -247,7 +253,7 @@ impl ListedHolder {
             },
             mode: holder.mode,
             slot: holder.slot().map(u64::from),
-            held_for: token.and_then(|token| token.age(nodes.env.clock.wall_micros())),
+            held_for: token.and_then(|token| token.age(wall_micros)),
             remaining: holder.remaining(nodes),
             node_count,
             reason: notice.map(|notice| notice.reason),

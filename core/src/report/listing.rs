@@ -39,6 +39,7 @@ pub(crate) async fn list_locks(
     let reader = Reader {
         nodes: readers,
         voters: nodes.not_guarded(),
+        wall_micros: nodes.env.clock.wall_micros(),
     };
     let mut locks = reader.read_all(scanned.locks).await?;
     mark_multi_resource_locks(&mut locks);
@@ -49,9 +50,14 @@ pub(crate) async fn list_locks(
         omitted_without_age = locks.iter().filter(has_no_age).count();
         locks.retain(|lock| lock.held_for() >= Some(minimum));
     }
-    locks.sort_by_cached_key(|lock| Reverse((lock.waiters, lock.longest_wait, lock.held_for())));
-    let listed_node = |(node, fault): (_, _)| ListedNode {
-        node: nodes.all[node as usize].address().to_owned(),
+    let contention = |lock: &ListedLock| (lock.waiters, lock.longest_wait, lock.held_for());
+    locks.sort_by(|one, other| {
+        contention(other)
+            .cmp(&contention(one))
+            .then_with(|| one.resource.cmp(&other.resource))
+    });
+    let listed_node = |(node, fault): (usize, _)| ListedNode {
+        node: nodes.all[node].address().to_owned(),
         fault,
     };
     Ok(Listing {
@@ -116,6 +122,8 @@ struct Reader<'a> {
     nodes: &'a NodeSet,
     /// The nodes whose data counts, one bit for each.
     voters: u32,
+    /// The Unix time at which reading began. All times held and waited refer to it, so that they are comparable.
+    wall_micros: u64,
 }
 
 impl Reader<'_> {
@@ -207,9 +215,17 @@ impl Reader<'_> {
             0 => None,
             _ => read_longest_wait(self.nodes, keys, queue_node).await,
         };
+        let elapsed = self
+            .nodes
+            .env
+            .clock
+            .wall_micros()
+            .saturating_sub(self.wall_micros);
+        let longest_wait =
+            longest_wait.map(|wait| wait.saturating_sub(Duration::from_micros(elapsed)));
         let listed = reading.holders.iter().map(|holder| async move {
             let is_ticket = read_ticket_note(self.nodes, holder).await.is_some();
-            ListedHolder::new(self.nodes, self.voters, holder, is_ticket)
+            ListedHolder::new(self.nodes, self.voters, holder, is_ticket, self.wall_micros)
         });
         let mut holders = join_all(listed).await;
         holders.sort_by_key(|holder| (holder.slot, Reverse((holder.node_count, holder.held_for))));
