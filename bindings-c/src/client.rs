@@ -15,6 +15,7 @@ use crate::handle::{Live, Table};
 use crate::options::{ClientOptions, optional_span};
 use crate::out_params::Out;
 use crate::panic_hook::install_panic_hook;
+use crate::prometheus::before_creating_client;
 use crate::pulse::Watchdog;
 use crate::report_fields::OwnedReport;
 use crate::report_structs::CEvent;
@@ -128,6 +129,7 @@ pub unsafe extern "C" fn quorlock_client_connect(
         // string in it is NULL or NUL-terminated.
         let (builder, callbacks) = unsafe { ClientOptions::read(options) }?;
         install_panic_hook();
+        before_creating_client();
         // C programs may close the library's descriptors. See `docs/guides/c-threads-and-fork.md`.
         engine::enable_fd_guard();
         let client = builder.connect(urls)?;

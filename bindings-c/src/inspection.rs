@@ -14,7 +14,7 @@ use crate::client::{ClientHandle, client_of};
 use crate::convert::read_str;
 use crate::handle::{Live, Table};
 use crate::out_params::{Out, OutStruct};
-use crate::report_fields::OwnedReport;
+use crate::report_fields::{OwnedReport, entry_at};
 use crate::report_structs::{CInspectionInfo, CNodeView, CSharerView, CSlotView};
 use crate::status::Status;
 use crate::wait::wait;
@@ -122,10 +122,7 @@ pub unsafe extern "C" fn quorlock_inspection_node(
     let out = unsafe { OutStruct::new("node_out", node_out) };
     boundary(out, |out| {
         let report = inspection_of(inspection)?;
-        let entry = report.nodes.get(index);
-        let entry = entry
-            .ok_or_else(|| CallError::invalid_argument("index", "must be less than node_count"))?;
-        out.set(entry.get());
+        out.set(entry_at(&report.nodes, "index", index, "node_count")?.get());
         Ok(())
     })
 }
@@ -146,10 +143,7 @@ pub unsafe extern "C" fn quorlock_inspection_slot(
     let out = unsafe { OutStruct::new("slot_out", slot_out) };
     boundary(out, |out| {
         let report = inspection_of(inspection)?;
-        let entry = report.slots.get(index);
-        let entry = entry
-            .ok_or_else(|| CallError::invalid_argument("index", "must be less than slot_count"))?;
-        out.set(entry.get());
+        out.set(entry_at(&report.slots, "index", index, "slot_count")?.get());
         Ok(())
     })
 }
@@ -173,14 +167,8 @@ pub unsafe extern "C" fn quorlock_inspection_sharer(
     let out = unsafe { OutStruct::new("sharer_out", sharer_out) };
     boundary(out, |out| {
         let report = inspection_of(inspection)?;
-        let sharers = report.sharers.get(node);
-        let sharers = sharers
-            .ok_or_else(|| CallError::invalid_argument("node", "must be less than node_count"))?;
-        let entry = sharers.get(index);
-        let entry = entry.ok_or_else(|| {
-            CallError::invalid_argument("index", "must be less than sharer_count")
-        })?;
-        out.set(entry.get());
+        let sharers = entry_at(&report.sharers, "node", node, "node_count")?;
+        out.set(entry_at(sharers, "index", index, "sharer_count")?.get());
         Ok(())
     })
 }

@@ -15,6 +15,7 @@
 //! `lib_for_tests.rs` is a symbolic link to this file. `Cargo.toml` explains why.
 
 mod boundary;
+mod breaking;
 mod call_error;
 mod callback;
 mod canceller;
@@ -27,6 +28,7 @@ mod handle;
 mod health;
 mod inspection;
 mod last_error;
+mod listing;
 mod lock;
 mod loss;
 mod mutex;
@@ -37,6 +39,7 @@ mod option_structs;
 mod options;
 mod out_params;
 mod panic_hook;
+mod prometheus;
 mod pulse;
 mod release;
 mod report_fields;

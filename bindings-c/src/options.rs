@@ -219,12 +219,17 @@ pub(crate) fn reject_zeroed(
     if !is_zeroed {
         return Ok(());
     }
+    Err(zeroed_error(name))
+}
+
+/// Returns the error for a struct `quorlock_<name>` that was zero-initialized.
+pub(crate) fn zeroed_error(name: &str) -> Error {
     let message = format!(
         "0 does not mean \"default\". A designated initializer or memset sets omitted fields to 0. Instead, start \
          from QUORLOCK_{}_INIT or call quorlock_{name}_init(), then assign the fields",
         name.to_uppercase()
     );
-    Err(Error::invalid("options", message))
+    Error::invalid("options", message)
 }
 
 /// Converts a duration argument in milliseconds. Returns `None` for `QUORLOCK_UNSET`.
@@ -235,6 +240,15 @@ pub(crate) fn optional_span(
     match ms {
         UNSET => Ok(None),
         ms => Ok(Some(span_from_ms(field, ms as f64)?)),
+    }
+}
+
+/// Converts a flag in a hand-written options struct. Returns `None` for `QUORLOCK_UNSET_FLAG`.
+pub(crate) fn optional_flag(field: &'static str, flag: i32) -> Result<Option<bool>, Error> {
+    match flag {
+        UNSET_FLAG => Ok(None),
+        0 | 1 => Ok(Some(flag == 1)),
+        _ => Err(Error::invalid(field, "must be 0, 1 or QUORLOCK_UNSET_FLAG")),
     }
 }
 

@@ -8,7 +8,7 @@ use std::ptr;
 
 use engine::report_schema::{self, Fields, Value};
 
-use crate::call_error::to_c_message;
+use crate::call_error::{CallError, to_c_message};
 use crate::convert::{micros, millis, to_c_string};
 use crate::options::UNSET;
 use crate::rwlock::Mode;
@@ -54,6 +54,19 @@ impl<T: ReportStruct> OwnedReport<T> {
     pub(crate) fn get(&self) -> T {
         self.value
     }
+}
+
+/// Returns `entries[index]`, or an error that names `argument` and the member with the number of entries.
+pub(crate) fn entry_at<'a, T>(
+    entries: &'a [T],
+    argument: &'static str,
+    index: usize,
+    count_member: &str,
+) -> Result<&'a T, Box<CallError>> {
+    let message = || format!("must be less than {count_member}");
+    entries
+        .get(index)
+        .ok_or_else(|| engine::Error::invalid(argument, message()).into())
 }
 
 /// Returns a report's fields as C values, and keeps the strings that it returns alive.

@@ -10,7 +10,7 @@ use crate::rwlock::Mode;
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 13;
+pub(crate) const ABI_VERSION: u32 = 14;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -508,6 +508,255 @@ impl ReportStruct for CSharerView {
             owner: fields.text("owner"),
             remaining_ms: fields.millis("remaining"),
             mode: fields.mode("mode"),
+        }
+    }
+}
+
+/// The locks that are held or waited for.
+///
+/// Initialize it with `QUORLOCK_LISTING_INFO_INIT`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct CListingInfo {
+    /// `sizeof(quorlock_listing_info)`.
+    pub size: usize,
+    /// The locks, sorted by the number of waiters, then by the longest wait, then by the time held.
+    ///
+    /// This field is only the number of entries. Read each entry with `quorlock_listing_lock`.
+    pub lock_count: usize,
+    /// The nodes that were scanned, in the configured order.
+    ///
+    /// This field is only the number of entries. Read each entry with `quorlock_listing_node`.
+    pub node_count: usize,
+    /// The number of locks that the filter on the time held has omitted because that time is unknown.
+    pub omitted_without_age: usize,
+    /// A different key prefix under which the scan found Quorlock's data. If locks seem to be missing, the
+    /// application may use that prefix. NULL if the scan found none.
+    pub other_key_prefix: *const c_char,
+}
+
+// SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
+unsafe impl Versioned for CListingInfo {
+    const SIZE_MIN: usize = size_of::<Self>();
+}
+
+impl ReportStruct for CListingInfo {
+    type Source = engine::Listing;
+
+    fn read(fields: &mut FieldReader) -> Self {
+        Self {
+            size: size_of::<Self>(),
+            lock_count: fields.count("locks"),
+            node_count: fields.count("nodes"),
+            omitted_without_age: fields.integer("omitted_without_age"),
+            other_key_prefix: fields.text("other_key_prefix"),
+        }
+    }
+}
+
+/// A lock that is held or waited for.
+///
+/// Initialize it with `QUORLOCK_LISTED_LOCK_INIT`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct CListedLock {
+    /// `sizeof(quorlock_listed_lock)`.
+    pub size: usize,
+    /// The name of the lock.
+    pub resource: *const c_char,
+    /// The type of the lock. Elections, run-once jobs and schedules use a `mutex`. Each name of a
+    /// multi-resource lock is listed separately, as `multi` if the scan found another of its names.
+    ///
+    /// Possible values: `mutex`, `multi`, `semaphore`, `rwlock`.
+    pub kind: *const c_char,
+    /// The holders. A semaphore has one entry for each held permit.
+    ///
+    /// This field is only the number of entries. Read each entry with `quorlock_listing_holder`.
+    pub holder_count: usize,
+    /// The number of waiters in the lock's queue. Calls of one client that wait for the same mutex count as
+    /// one.
+    pub waiters: u64,
+    /// How long the first waiter has waited, in milliseconds. -1 if there is no waiter.
+    pub longest_wait_ms: i64,
+    /// The longest time for which one of the holders has held the lock, in milliseconds. -1 if unknown.
+    pub held_for_ms: i64,
+    /// True if a holder was missing on some of the voting nodes in two consecutive reads.
+    pub nodes_disagree: bool,
+}
+
+// SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
+unsafe impl Versioned for CListedLock {
+    const SIZE_MIN: usize = size_of::<Self>();
+}
+
+impl ReportStruct for CListedLock {
+    type Source = engine::ListedLock;
+
+    fn read(fields: &mut FieldReader) -> Self {
+        Self {
+            size: size_of::<Self>(),
+            resource: fields.text("resource"),
+            kind: fields.text("kind"),
+            holder_count: fields.count("holders"),
+            waiters: fields.integer("waiters"),
+            longest_wait_ms: fields.optional_millis("longest_wait"),
+            held_for_ms: fields.optional_millis("held_for"),
+            nodes_disagree: fields.flag("nodes_disagree"),
+        }
+    }
+}
+
+/// One holder of a lock.
+///
+/// Initialize it with `QUORLOCK_LISTED_HOLDER_INIT`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct CListedHolder {
+    /// `sizeof(quorlock_listed_holder)`.
+    pub size: usize,
+    /// The owner, as `host/pid/language/label`. The value is `foreign` if another library wrote the key,
+    /// and `newer` if only a newer version of Quorlock can read it.
+    pub owner: *const c_char,
+    /// The owner's host name. Empty if unknown.
+    pub host: *const c_char,
+    /// The owner's process ID. -1 if unknown.
+    pub pid: i64,
+    /// The owner's language, such as `python`. Empty if unknown.
+    pub language: *const c_char,
+    /// The label of the owner's client. Empty if it has none.
+    pub label: *const c_char,
+    /// The holder's state:
+    ///
+    /// - `held`: a majority of nodes confirms the holder.
+    /// - `ticket`: the owner detached the lock into a ticket, which no worker has adopted yet. Tickets of
+    ///   Quorlock versions that cannot list locks are shown as `held`.
+    /// - `broken`: the lock was broken and is not free yet. The owner is the client that broke it.
+    /// - `unconfirmed`: fewer than a majority of nodes confirm the holder.
+    ///
+    /// Possible values: `held`, `ticket`, `broken`, `unconfirmed`.
+    pub state: *const c_char,
+    /// Why the lock was broken. NULL unless the state is `broken`.
+    pub reason: *const c_char,
+    /// The number of the semaphore permit. -1 for other locks.
+    pub slot: i64,
+    /// The time since the owner acquired or adopted the lock, in milliseconds. It compares the clocks of
+    /// two machines. -1 for a broken lock, and if the owner runs a Quorlock version that cannot list locks.
+    pub held_for_ms: i64,
+    /// The time until the lock expires unless it is renewed, in milliseconds. -1 if the key never expires.
+    pub remaining_ms: i64,
+    /// The number of voting nodes that store this holder.
+    pub node_count: usize,
+    /// The mode in which a read/write lock is held. `QUORLOCK_MODE_NONE` for other locks.
+    pub mode: Mode,
+}
+
+// SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
+unsafe impl Versioned for CListedHolder {
+    const SIZE_MIN: usize = size_of::<Self>();
+}
+
+impl ReportStruct for CListedHolder {
+    type Source = engine::ListedHolder;
+
+    fn read(fields: &mut FieldReader) -> Self {
+        Self {
+            size: size_of::<Self>(),
+            owner: fields.text("owner"),
+            host: fields.text("host"),
+            pid: fields.optional_integer("pid"),
+            language: fields.text("language"),
+            label: fields.text("label"),
+            state: fields.text("state"),
+            reason: fields.text("reason"),
+            slot: fields.optional_integer("slot"),
+            held_for_ms: fields.optional_millis("held_for"),
+            remaining_ms: fields.optional_millis("remaining"),
+            node_count: fields.integer("node_count"),
+            mode: fields.mode("mode"),
+        }
+    }
+}
+
+/// A node that was scanned for locks.
+///
+/// Initialize it with `QUORLOCK_LISTED_NODE_INIT`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct CListedNode {
+    /// `sizeof(quorlock_listed_node)`.
+    pub size: usize,
+    /// The node's address, without credentials.
+    pub node: *const c_char,
+    /// The error that prevented a complete scan of this node. NULL if no error occurred.
+    ///
+    /// The value is the error's class, such as `timeout`.
+    pub fault: *const c_char,
+    /// A description of `fault` for people to read. NULL if `fault` is NULL.
+    pub detail: *const c_char,
+}
+
+// SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
+unsafe impl Versioned for CListedNode {
+    const SIZE_MIN: usize = size_of::<Self>();
+}
+
+impl ReportStruct for CListedNode {
+    type Source = engine::ListedNode;
+
+    fn read(fields: &mut FieldReader) -> Self {
+        Self {
+            size: size_of::<Self>(),
+            node: fields.text("node"),
+            fault: fields.fault_class("fault"),
+            detail: fields.fault_detail("fault"),
+        }
+    }
+}
+
+/// The result of breaking a lock.
+///
+/// Initialize it with `QUORLOCK_BREAK_INFO_INIT`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct CBreakInfo {
+    /// `sizeof(quorlock_break_info)`.
+    pub size: usize,
+    /// The name of the lock.
+    pub resource: *const c_char,
+    /// What happened:
+    ///
+    /// - `freed`: the holders no longer block the lock. A waiter may already have acquired it.
+    /// - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
+    /// - `not_held`: no holder matched, and nothing was changed.
+    ///
+    /// Possible values: `freed`, `expiring`, `not_held`.
+    pub outcome: *const c_char,
+    /// The holders that were broken, as they were before the call.
+    ///
+    /// This field is only the number of entries. Read each entry with `quorlock_break_report_holder`.
+    pub holder_count: usize,
+    /// The time until the lock is free at the latest, in milliseconds. -1 unless the outcome is `expiring`.
+    pub remaining_ms: i64,
+    /// A warning that the lock may now have two holders. NULL unless keys were deleted by force.
+    pub warning: *const c_char,
+}
+
+// SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
+unsafe impl Versioned for CBreakInfo {
+    const SIZE_MIN: usize = size_of::<Self>();
+}
+
+impl ReportStruct for CBreakInfo {
+    type Source = engine::BreakReport;
+
+    fn read(fields: &mut FieldReader) -> Self {
+        Self {
+            size: size_of::<Self>(),
+            resource: fields.text("resource"),
+            outcome: fields.text("outcome"),
+            holder_count: fields.count("holders"),
+            remaining_ms: fields.optional_millis("remaining"),
+            warning: fields.text("warning"),
         }
     }
 }

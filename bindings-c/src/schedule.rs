@@ -14,7 +14,9 @@ use crate::client::{ClientHandle, client_of};
 use crate::convert::{millis, read_str};
 use crate::guard::{GuardHandle, guard_handle};
 use crate::handle::{Live, Table};
-use crate::options::{AcquireOptionsGiven, UNSET, UNSET_FLAG, optional_span, reject_zeroed};
+use crate::options::{
+    AcquireOptionsGiven, UNSET, UNSET_FLAG, optional_flag, optional_span, reject_zeroed,
+};
 use crate::out_params::Out;
 use crate::status::Status;
 use crate::versioned::{Versioned, initialize, read_options};
@@ -77,14 +79,10 @@ impl ScheduleOptions {
         if let Some(retention) = optional_span("schedule.retention_ms", self.retention_ms)? {
             schedule = schedule.retention(retention);
         }
-        match self.takeover {
-            UNSET_FLAG => Ok(schedule),
-            flag @ (0 | 1) => Ok(schedule.takeover(flag == 1)),
-            _ => Err(CallError::invalid_argument(
-                "schedule.takeover",
-                "must be 0, 1 or QUORLOCK_UNSET_FLAG",
-            )),
+        if let Some(takeover) = optional_flag("schedule.takeover", self.takeover)? {
+            schedule = schedule.takeover(takeover);
         }
+        Ok(schedule)
     }
 }
 

@@ -10,6 +10,7 @@ use super::completion::Output;
 use super::queue::CallResult;
 use super::queue_handle::QueueHandle;
 use super::submission::submit;
+use crate::breaking::{CBreakOptions, break_report_handle};
 use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
@@ -17,6 +18,7 @@ use crate::convert::{read_str, read_str_array};
 use crate::election::{ElectionHandle, election_of};
 use crate::health::health_handle;
 use crate::inspection::inspection_handle;
+use crate::listing::{list_options, listing_handle};
 use crate::once::once;
 use crate::options::optional_span;
 use crate::schedule::{ScheduleHandle, schedule_of};
@@ -133,6 +135,66 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect_async(
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let semaphore = unsafe { semaphore(&entry.client, name, limit) }?;
         call.start(|| semaphore.start_inspect(), inspected)
+    })
+}
+
+/// Starts `quorlock_client_locks` without blocking.
+/// The result is in the completion's `listing` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_client_locks_async(
+    client: *const ClientHandle,
+    prefix: *const c_char,
+    held_over_ms: u64,
+    canceller: *const CancellerHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let (entry, options) = (client_of(client)?, list_options(held_over_ms)?);
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let prefix = unsafe { read_str("prefix", prefix) }?;
+        call.cancellable(Canceller::of(canceller)?)?.start(
+            || entry.client.start_locks(prefix, options),
+            |listing| {
+                Ok(Output::with(move |completion| {
+                    completion.listing = listing_handle(&listing)?;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_client_break_lock` without blocking.
+/// The result is in the completion's `report` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_client_break_lock_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    reason: *const c_char,
+    options: *const CBreakOptions,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let entry = client_of(client)?;
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let name = unsafe { read_str("name", name) }?;
+        // SAFETY: as above.
+        let (options, canceller) = unsafe { CBreakOptions::read(reason, options) }?;
+        call.cancellable(canceller)?.start(
+            || entry.client.start_break_lock(name, options),
+            |report| {
+                Ok(Output::with(move |completion| {
+                    completion.report = break_report_handle(&report)?;
+                    Ok(())
+                }))
+            },
+        )
     })
 }
 

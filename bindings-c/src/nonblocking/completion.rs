@@ -5,10 +5,12 @@ use std::ptr;
 
 use engine::{Client, ErrorKind, Guard};
 
+use crate::breaking::BreakReportHandle;
 use crate::call_error::CallError;
 use crate::guard::{GuardHandle, guard_handle};
 use crate::health::HealthHandle;
 use crate::inspection::InspectionHandle;
+use crate::listing::ListingHandle;
 use crate::loss::Loss;
 use crate::release::ReleaseResult;
 use crate::status::Status;
@@ -50,11 +52,15 @@ pub struct Completion {
     pub done: bool,
     /// Whether all calls and releases finished in time, from `quorlock_client_close_async`.
     pub finished: bool,
+    /// The listing from `quorlock_client_locks_async`.
+    pub listing: *mut ListingHandle,
+    /// The report from `quorlock_client_break_lock_async`.
+    pub report: *mut BreakReportHandle,
 }
 
 // SAFETY: `repr(C)`, `size` is first, and zero is a valid value of every field.
 unsafe impl Versioned for Completion {
-    const SIZE_MIN: usize = size_of::<Self>();
+    const SIZE_MIN: usize = std::mem::offset_of!(Self, listing);
 }
 
 impl Completion {
@@ -73,6 +79,8 @@ impl Completion {
             loss: Loss::None,
             done: false,
             finished: false,
+            listing: ptr::null_mut(),
+            report: ptr::null_mut(),
         }
     }
 }

@@ -18,6 +18,8 @@ typedef struct {
     quorlock_inspection *inspection;
     /* Of the semaphore. */
     quorlock_inspection *slots;
+    quorlock_listing *listing;
+    quorlock_break_report *break_report;
     quorlock_health *health;
     quorlock_election *election;
     quorlock_schedule *schedule;
@@ -28,6 +30,25 @@ typedef struct {
 } world;
 
 static world dead;
+
+/* Listings and break reports are slow to create and never change, so worlds share them until a call frees them. */
+static void add_reports(world *made) {
+    static quorlock_listing *listing;
+    static quorlock_break_report *report;
+    if (quorlock_listing_read(listing, &(quorlock_listing_info)QUORLOCK_LISTING_INFO_INIT) != QUORLOCK_OK) {
+        OK(quorlock_client_locks(made->client, "held", QUORLOCK_UNSET, NULL, &listing));
+    }
+    if (quorlock_break_report_read(report, &(quorlock_break_info)QUORLOCK_BREAK_INFO_INIT) != QUORLOCK_OK) {
+        quorlock_guard *broken;
+        OK(quorlock_mutex_acquire(made->client, "broken", NULL, &broken));
+        quorlock_break_options force = QUORLOCK_BREAK_OPTIONS_INIT;
+        force.force = 1;
+        OK(quorlock_client_break_lock(made->client, "broken", "test", &force, &report));
+        OK(quorlock_guard_free(broken));
+    }
+    made->listing = listing;
+    made->break_report = report;
+}
 
 static world make_world(void) {
     static int count;
@@ -48,6 +69,7 @@ static world make_world(void) {
     OK(quorlock_canceller_new(&made.canceller));
     OK(quorlock_client_inspect(made.client, "shared", &made.inspection));
     OK(quorlock_semaphore_inspect(made.client, "shared", 1, &made.slots));
+    add_reports(&made);
     OK(quorlock_client_health(made.client, &made.health));
     OK(quorlock_client_elect(made.client, "led", NULL, &made.election));
     OK(quorlock_client_schedule(made.client, "timed", NULL, &made.schedule));
@@ -64,6 +86,10 @@ static void end_world(world *made) {
     quorlock_canceller_free(made->canceller);
     quorlock_inspection_free(made->inspection);
     quorlock_inspection_free(made->slots);
+    if (made == &dead) {
+        quorlock_listing_free(made->listing);
+        quorlock_break_report_free(made->break_report);
+    }
     quorlock_health_free(made->health);
     quorlock_election_free(made->election);
     quorlock_schedule_free(made->schedule);

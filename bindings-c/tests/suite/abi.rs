@@ -10,10 +10,11 @@ use crate::program::{binding, compile, compiler, folder, library, succeed};
 
 /// The structs of the interface and their sizes on 64-bit targets: they may grow, and then
 /// `QUORLOCK_ABI_VERSION` grows, and `SIZE_MIN` keeps the size that is here.
-const SIZES: [(&str, usize); 16] = [
+const SIZES: [(&str, usize); 22] = [
     ("client_options", 264),
     ("acquire_options", 64),
     ("schedule_options", 32),
+    ("break_options", 48),
     ("error", 88),
     ("outcome", 48),
     ("ticket_info", 40),
@@ -21,11 +22,16 @@ const SIZES: [(&str, usize); 16] = [
     ("node_view", 96),
     ("slot_view", 24),
     ("sharer_view", 32),
+    ("listing_info", 40),
+    ("listed_lock", 64),
+    ("listed_holder", 104),
+    ("listed_node", 32),
+    ("break_info", 48),
     ("health_info", 40),
     ("node_health", 112),
     ("warning", 24),
     ("stats", 136),
-    ("completion", 72),
+    ("completion", 88),
     ("event", 56),
 ];
 
@@ -95,7 +101,12 @@ fn structs_have_the_sizes_that_programs_were_built_with() {
 fn options_begin_with_everything_unset() {
     let mut source = String::from("#include <quorlock.h>\n#include <assert.h>\n\n");
     source.push_str("int main(void) {\n");
-    for name in ["client_options", "acquire_options", "schedule_options"] {
+    for name in [
+        "client_options",
+        "acquire_options",
+        "schedule_options",
+        "break_options",
+    ] {
         let init = format!("QUORLOCK_{}_INIT", name.to_uppercase());
         source.push_str(&format!("    quorlock_{name} {name} = {init};\n"));
         for field in fields(name).iter().skip(1) {

@@ -6,7 +6,14 @@ use crate::program::run;
 
 /// What every client sees: the mutex, the other locks, and what stands on them.
 fn run_all(nodes: Option<&str>) {
-    for program in ["behaviour", "locks", "leaders", "schedules", "nonblocking"] {
+    for program in [
+        "behaviour",
+        "locks",
+        "leaders",
+        "schedules",
+        "breaking",
+        "nonblocking",
+    ] {
         run(program, nodes);
     }
 }
@@ -31,6 +38,11 @@ fn over_three_older_servers() {
 #[test]
 fn options_and_errors_work_without_macros() {
     run("foreign", None);
+}
+
+#[test]
+fn metrics_are_exact_across_threads_and_forks() {
+    run("metrics", None);
 }
 
 #[test]

@@ -15,16 +15,23 @@ const FAILS_ANYHOW: [&str; 4] = [
     "quorlock_election_resign_outcome",
 ];
 /// Out-parameters that may be NULL.
-const OPTIONAL: [&str; 2] = ["finished_out", "result_out"];
+const OPTIONAL: [&str; 3] = ["finished_out", "lost_out", "result_out"];
 /// Structs that are read.
-const OPTIONS: [&str; 3] = ["client_options", "acquire_options", "schedule_options"];
+const OPTIONS: [&str; 4] = [
+    "client_options",
+    "acquire_options",
+    "schedule_options",
+    "break_options",
+];
 /// The handles, and the member of the world that is one.
-const HANDLES: [&str; 9] = [
+const HANDLES: [&str; 11] = [
     "client",
     "guard",
     "canceller",
     "ticket",
     "inspection",
+    "listing",
+    "break_report",
     "health",
     "election",
     "schedule",
@@ -93,6 +100,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Handle("inspection") if function.name.ends_with("_slot") => "made.slots".to_owned(),
         Class::Handle(kind) => format!("made.{kind}"),
         Class::Text if name == "text" => "made.text".to_owned(),
+        Class::Text if function.name.ends_with("_simulate_loss") => "\"held\"".to_owned(),
         Class::Text => "\"free\"".to_owned(),
         Class::Texts => "made.nodes".to_owned(),
         Class::OptionsOut(options) => format!("&(quorlock_{options}){{ 0 }}"),
@@ -131,11 +139,17 @@ fn good(function: &Function, parameter: &Parameter) -> String {
 fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Option<&'static str>)> {
     let (name, kind) = (&parameter.name, &parameter.kind);
     let case = |what: &str, value: String, status| (what.to_owned(), value, status);
+    // `quorlock_client_simulate_loss` only looks the name up among the held locks.
+    let bad_name = match function.name.ends_with("_simulate_loss") {
+        true => "QUORLOCK_NOT_HELD",
+        false => INVALID,
+    };
     match class(parameter) {
         Class::Handle(handle) => {
             let may_lack = handle == "canceller"
                 && (function.name.starts_with("quorlock_election")
-                    || function.name.contains("_change_nodes"));
+                    || function.name.contains("_change_nodes")
+                    || function.name.contains("_client_locks"));
             let null = if function.name.ends_with("_free") || may_lack {
                 OK
             } else {
@@ -173,7 +187,11 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
         }
         Class::Text => vec![
             case("NULL", "NULL".to_owned(), Some(INVALID)),
-            case("empty", "\"\"".to_owned(), Some(INVALID)),
+            case(
+                "empty",
+                "\"\"".to_owned(),
+                Some(if name == "prefix" { OK } else { bad_name }),
+            ),
             case("not UTF-8", "\"\\xff\\xfe\"".to_owned(), Some(INVALID)),
             case("half a character", "\"a\\xc3\"".to_owned(), Some(INVALID)),
             case(
@@ -181,7 +199,7 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
                 "\"\\xed\\xa0\\x80\"".to_owned(),
                 Some(INVALID),
             ),
-            case("too long", "long_text()".to_owned(), Some(INVALID)),
+            case("too long", "long_text()".to_owned(), Some(bad_name)),
         ],
         Class::Texts => vec![
             case("NULL", "NULL".to_owned(), Some(INVALID)),
@@ -381,6 +399,7 @@ fn first_size(kind: &str) -> String {
     match kind {
         "node_health" | "node_view" => format!("offsetof(quorlock_{kind}, guarded_ms)"),
         "error" => "offsetof(quorlock_error, ticket_state)".to_owned(),
+        "completion" => "offsetof(quorlock_completion, listing)".to_owned(),
         "stats" => "offsetof(quorlock_stats, nodes_lost)".to_owned(),
         "inspection_info" => format!("offsetof(quorlock_{kind}, slot_count)"),
         _ => format!("sizeof(quorlock_{kind})"),
@@ -455,6 +474,7 @@ static const char *const *misaligned_nodes(const char *node) {
 ODD_OPTIONS(client_options, QUORLOCK_CLIENT_OPTIONS_INIT)
 ODD_OPTIONS(acquire_options, QUORLOCK_ACQUIRE_OPTIONS_INIT)
 ODD_OPTIONS(schedule_options, QUORLOCK_SCHEDULE_OPTIONS_INIT)
+ODD_OPTIONS(break_options, QUORLOCK_BREAK_OPTIONS_INIT)
 "#;
 
 /// A C program with one test per function.
@@ -470,13 +490,13 @@ fn program(name: &str, body: impl Fn(&Function) -> String) -> String {
         );
     }
     source.push_str(
-        "\nint main(int argc, char **argv) {\n    dead = make_world();\n    end_world(&dead);\n    \
+        "\nint main(int argc, char **argv) {\n    quorlock_metrics_enable();\n    dead = make_world();\n    end_world(&dead);\n    \
          static const test tests[] = {\n",
     );
     for function in &functions {
         let _ = writeln!(source, "        {{ \"{0}\", of_{0} }},", function.name);
     }
-    source.push_str("    };\n    (void)on_loss;\n    (void)long_text;\n    (void)misaligned_nodes;\n    (void)misaligned_client_options;\n    (void)sized_client_options;\n    (void)misaligned_acquire_options;\n    (void)sized_acquire_options;\n    (void)misaligned_schedule_options;\n    (void)sized_schedule_options;\n    (void)check_out;\n    return RUN(tests);\n}\n");
+    source.push_str("    };\n    (void)on_loss;\n    (void)long_text;\n    (void)misaligned_nodes;\n    (void)misaligned_client_options;\n    (void)sized_client_options;\n    (void)misaligned_acquire_options;\n    (void)sized_acquire_options;\n    (void)misaligned_schedule_options;\n    (void)sized_schedule_options;\n    (void)misaligned_break_options;\n    (void)sized_break_options;\n    (void)check_out;\n    return RUN(tests);\n}\n");
     let path = folder(&format!("{name}-source")).join(format!("{name}.c"));
     std::fs::write(&path, source).expect("an empty folder");
     let said = succeed(&mut command(&compile(name, &path)));

@@ -12,6 +12,7 @@ fn nothing_is_leaked_and_nothing_is_read_after_it_is_freed() {
         "behaviour",
         "locks",
         "leaders",
+        "breaking",
         "handles",
         "nonblocking",
         "foreign",

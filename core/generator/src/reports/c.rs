@@ -4,7 +4,8 @@
 
 use quorlock::report_schema::{Field, Kind, Report, Schema};
 use quorlock::{
-    Event, Health, HeldSlot, Inspection, NodeHealth, NodeView, SharerView, Stats, Warning,
+    BreakReport, Event, Health, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode,
+    Listing, NodeHealth, NodeView, SharerView, Stats, Warning,
 };
 
 use super::{Docs, prefixed};
@@ -12,7 +13,7 @@ use crate::text::NOTICE;
 
 /// The base of `QUORLOCK_ABI_VERSION`. Raise it when you add a C function or constant. Each member that [`STRUCTS`]
 /// does not list adds 1 automatically.
-const ABI_VERSION_BASE: usize = 10;
+const ABI_VERSION_BASE: usize = 11;
 
 const COMMENT_WIDTH: usize = 100;
 
@@ -29,7 +30,7 @@ struct Struct {
     later: &'static str,
 }
 
-const STRUCTS: [Struct; 9] = [
+const STRUCTS: [Struct; 14] = [
     Struct {
         schema: Stats::SCHEMA,
         rust_name: "CStats",
@@ -92,6 +93,41 @@ const STRUCTS: [Struct; 9] = [
         rust_name: "CSharerView",
         c_name: "sharer_view",
         first: "owner remaining_ms mode",
+        later: "",
+    },
+    Struct {
+        schema: Listing::SCHEMA,
+        rust_name: "CListingInfo",
+        c_name: "listing_info",
+        first: "lock_count node_count omitted_without_age other_key_prefix",
+        later: "",
+    },
+    Struct {
+        schema: ListedLock::SCHEMA,
+        rust_name: "CListedLock",
+        c_name: "listed_lock",
+        first: "resource kind holder_count waiters longest_wait_ms held_for_ms nodes_disagree",
+        later: "",
+    },
+    Struct {
+        schema: ListedHolder::SCHEMA,
+        rust_name: "CListedHolder",
+        c_name: "listed_holder",
+        first: "owner host pid language label state reason slot held_for_ms remaining_ms node_count mode",
+        later: "",
+    },
+    Struct {
+        schema: ListedNode::SCHEMA,
+        rust_name: "CListedNode",
+        c_name: "listed_node",
+        first: "node fault detail",
+        later: "",
+    },
+    Struct {
+        schema: BreakReport::SCHEMA,
+        rust_name: "CBreakInfo",
+        c_name: "break_info",
+        first: "resource outcome holder_count remaining_ms warning",
         later: "",
     },
 ];
@@ -262,10 +298,11 @@ impl Struct {
                 docs.with_paragraph("The value is the error's class, such as `timeout`.".to_owned())
             }
             Kind::List(_) => {
-                let handle = if self.schema.name == Health::SCHEMA.name {
-                    "health"
-                } else {
-                    "inspection"
+                let handle = match self.c_name {
+                    "health_info" => "health",
+                    "listing_info" | "listed_lock" => "listing",
+                    "break_info" => "break_report",
+                    _ => "inspection",
                 };
                 let function = format!("quorlock_{handle}_{}", singular(field));
                 docs.with_paragraph(format!(
