@@ -20,14 +20,14 @@ pub(crate) fn past_ms() -> u64 {
 pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<String>) {
     let several = fields.get("kind").is_some_and(|kind| kind == "multi");
     let names: &[&str] = match call {
-        "connect" | "health" | "stats" | "close" => &["client"],
+        "connect" | "health" | "stats" | "locks" | "close" => &["client"],
         "ticket" | "block" | "exit" | "cancel" => &[],
         "acquire" | "try_acquire" if several => &["client", "guard"],
         "acquire" | "try_acquire" | "begin_once" | "begin_firing" | "begin_limited" => {
             &["client", "resource", "guard"]
         }
         "adopt" => &["client", "guard"],
-        "inspect" | "is_done" => &["client", "resource"],
+        "inspect" | "break_lock" | "is_done" => &["client", "resource"],
         "elect" => &["client", "resource", "election"],
         "won" => &["election", "guard"],
         "is_leader" | "leader" | "resign" => &["election"],
@@ -45,6 +45,7 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
             default("nodes", nodes.into());
             default("options", json!({}));
         }
+        "locks" => default("prefix", "".into()),
         "close" => default("limit_ms", 5000.into()),
         "begin_once" | "is_done" => default("retention_ms", RETENTION_MS.into()),
         _ => {}

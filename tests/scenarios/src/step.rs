@@ -133,7 +133,7 @@ pub(crate) enum Nodes {
 }
 
 /// Fields of a request that a scenario may set; what else stands in a step is a mistake.
-const REQUEST_FIELDS: [&str; 20] = [
+const REQUEST_FIELDS: [&str; 24] = [
     "client",
     "nodes",
     "options",
@@ -145,6 +145,10 @@ const REQUEST_FIELDS: [&str; 20] = [
     "due_ms",
     "window_ms",
     "takeover",
+    "prefix",
+    "held_over_ms",
+    "reason",
+    "wait_ms",
     "guard",
     "as",
     "election",

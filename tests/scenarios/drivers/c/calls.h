@@ -46,6 +46,10 @@ quorlock_status is_leader(call_of *call);
 quorlock_status leader(call_of *call);
 quorlock_status resign(call_of *call);
 
+/* Listing and breaking locks (listing.c). */
+quorlock_status list_locks(call_of *call);
+quorlock_status break_lock(call_of *call);
+
 /* What is to be read (reports.c). */
 quorlock_status read_ticket(call_of *call);
 quorlock_status inspect(call_of *call);

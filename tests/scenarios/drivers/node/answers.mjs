@@ -53,6 +53,30 @@ export const inspectionOf = ({ holder, quorum, nodes, slots }) => ({
   })),
 })
 
+const wholeMs = (ms) => (ms === null ? null : Math.floor(ms))
+
+const holderOf = (holder) => ({
+  owner: holder.owner,
+  pid: holder.pid,
+  label: holder.label,
+  state: holder.state,
+  mode: holder.mode,
+  slot: holder.slot,
+  held_for_ms: wholeMs(holder.heldForMs),
+  remaining_ms: wholeMs(holder.remainingMs),
+  reason: holder.reason,
+})
+
+export const listingOf = ({ locks }) =>
+  locks.map(({ resource, kind, waiters, holders }) => ({
+    resource,
+    kind,
+    waiters,
+    holders: holders.map(holderOf),
+  }))
+
+export const breakReportOf = ({ outcome, holders }) => ({ outcome, holders: holders.map(holderOf) })
+
 export const healthOf = ({ engine, hasQuorum, quorum, nodes, warnings }) => ({
   engine,
   has_quorum: hasQuorum,

@@ -5,10 +5,12 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Client, QuorlockError, Ticket } from 'quorlock'
 
 import {
+  breakReportOf,
   errorOf,
   guardOf,
   healthOf,
   inspectionOf,
+  listingOf,
   releasedOf,
   statsOf,
   ticketOf,
@@ -147,6 +149,14 @@ const requests = {
         ? client.inspect(resource)
         : client.semaphore(resource, permits).inspect()
     return inspectionOf(await looking)
+  },
+  async locks(request) {
+    const options = { heldOverMs: request.held_over_ms }
+    return listingOf(await clientOf(request).locks(request.prefix, options))
+  },
+  async break_lock(request) {
+    const options = { reason: request.reason, waitMs: request.wait_ms }
+    return breakReportOf(await clientOf(request).breakLock(request.resource, options))
   },
   health: async (request) => healthOf(await clientOf(request).health()),
   stats: (request) => statsOf(clientOf(request).stats()),

@@ -224,6 +224,15 @@ class AsyncActor:
             return wire.inspection(await semaphore.inspect())
         return wire.inspection(await client.inspect(request["resource"]))
 
+    async def _do_locks(self, request: dict[str, Any]) -> Any:
+        client, held_over = self._clients[request["client"]], wire.seconds(request.get("held_over_ms"))
+        return wire.listing(await client.locks(request["prefix"], held_over=held_over))
+
+    async def _do_break_lock(self, request: dict[str, Any]) -> Any:
+        client, limit = self._clients[request["client"]], wire.seconds(request.get("wait_ms"))
+        report = await client.break_lock(request["resource"], reason=request["reason"], wait=limit)
+        return wire.break_report(report)
+
     async def _do_health(self, request: dict[str, Any]) -> Any:
         return wire.health(await self._clients[request["client"]].health())
 

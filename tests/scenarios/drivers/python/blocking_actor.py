@@ -235,6 +235,15 @@ class BlockingActor:
             return wire.inspection(client.semaphore(request["resource"], request["permits"]).inspect())
         return wire.inspection(client.inspect(request["resource"]))
 
+    def _do_locks(self, request: dict[str, Any]) -> Any:
+        client, held_over = self._clients[request["client"]], wire.seconds(request.get("held_over_ms"))
+        return wire.listing(client.locks(request["prefix"], held_over=held_over))
+
+    def _do_break_lock(self, request: dict[str, Any]) -> Any:
+        client, limit = self._clients[request["client"]], wire.seconds(request.get("wait_ms"))
+        report = client.break_lock(request["resource"], reason=request["reason"], wait=limit)
+        return wire.break_report(report)
+
     def _do_health(self, request: dict[str, Any]) -> Any:
         return wire.health(self._clients[request["client"]].health())
 

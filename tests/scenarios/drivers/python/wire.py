@@ -10,9 +10,12 @@ from typing import Any
 
 from quorlock import (
     AsyncGuard,
+    BreakReport,
     Guard,
     Health,
     Inspection,
+    ListedHolder,
+    Listing,
     NodeOutcome,
     NodeView,
     QuorlockError,
@@ -158,6 +161,30 @@ def inspection(shown: Inspection) -> Json:
     nodes = [view(node) for node in shown.nodes]
     slots = [{"slot": held.slot, "holder": held.holder} for held in shown.slots]
     return {"holder": shown.holder, "quorum": shown.quorum, "nodes": nodes, "slots": slots}
+
+
+def listing(found: Listing) -> Json:
+    """Returns the reply to `locks`."""
+    return [
+        {
+            "resource": one.resource,
+            "kind": one.kind,
+            "waiters": one.waiters,
+            "holders": [_holder(holder) for holder in one.holders],
+        }
+        for one in found.locks
+    ]
+
+
+def break_report(report: BreakReport) -> Json:
+    """Returns the reply to `break_lock`."""
+    return {"outcome": report.outcome, "holders": [_holder(holder) for holder in report.holders]}
+
+
+def _holder(holder: ListedHolder) -> Json:
+    names = ["owner", "pid", "label", "state", "mode", "slot", "reason"]
+    times = {"held_for_ms": whole_ms(holder.held_for), "remaining_ms": whole_ms(holder.remaining)}
+    return {name: getattr(holder, name) for name in names} | times
 
 
 def health(report: Health) -> Json:

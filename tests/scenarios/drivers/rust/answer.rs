@@ -4,7 +4,8 @@ use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorlock::{
-    Error, ErrorKind, FencingToken, Health, Inspection, Mode, NodeStatus, Released, Stats, Ticket,
+    BreakReport, Error, ErrorKind, FencingToken, Health, Inspection, ListedHolder, Listing, Mode,
+    NodeStatus, Released, Stats, Ticket,
 };
 use serde_json::{Value, json};
 
@@ -125,6 +126,39 @@ pub(crate) fn inspection(seen: &Inspection) -> Value {
         "nodes": nodes.collect::<Vec<_>>(),
         "slots": slots.collect::<Vec<_>>(),
     })
+}
+
+pub(crate) fn listing(listing: &Listing) -> Value {
+    let locks = listing.locks.iter().map(|lock| {
+        json!({
+            "resource": lock.resource,
+            "kind": lock.kind.name(),
+            "waiters": lock.waiters,
+            "holders": holders(&lock.holders),
+        })
+    });
+    locks.collect()
+}
+
+pub(crate) fn break_report(report: &BreakReport) -> Value {
+    json!({ "outcome": report.outcome.name(), "holders": holders(&report.holders) })
+}
+
+fn holders(holders: &[ListedHolder]) -> Value {
+    let holders = holders.iter().map(|holder| {
+        json!({
+            "owner": holder.owner,
+            "pid": holder.pid,
+            "label": holder.label,
+            "state": holder.state.name(),
+            "mode": holder.mode.map(Mode::name),
+            "slot": holder.slot,
+            "held_for_ms": holder.held_for.map(ms),
+            "remaining_ms": holder.remaining.map(ms),
+            "reason": holder.reason,
+        })
+    });
+    holders.collect()
 }
 
 pub(crate) fn health(health: &Health) -> Value {

@@ -203,6 +203,18 @@ impl Actor {
                 };
                 Ok(answer::inspection(&seen))
             }
+            "locks" => {
+                let (client, prefix) = (self.client(request)?, request.text("prefix")?);
+                Ok(answer::listing(
+                    &client.locks(prefix, request.list_options()?).await?,
+                ))
+            }
+            "break_lock" => {
+                let (client, name) = (self.client(request)?, request.text("resource")?);
+                Ok(answer::break_report(
+                    &client.break_lock(name, request.break_options()?).await?,
+                ))
+            }
             "health" => Ok(answer::health(&self.client(request)?.health().await?)),
             "stats" => Ok(answer::stats(&self.client(request)?.stats()?)),
             "close" => {

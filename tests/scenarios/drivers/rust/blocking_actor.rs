@@ -168,6 +168,18 @@ impl Actor {
                 };
                 Ok(answer::inspection(&seen))
             }
+            "locks" => {
+                let (client, prefix) = (self.client(request)?, request.text("prefix")?);
+                Ok(answer::listing(
+                    &client.locks(prefix, request.list_options()?)?,
+                ))
+            }
+            "break_lock" => {
+                let (client, name) = (self.client(request)?, request.text("resource")?);
+                Ok(answer::break_report(
+                    &client.break_lock(name, request.break_options()?)?,
+                ))
+            }
             "health" => Ok(answer::health(&self.client(request)?.health()?)),
             "stats" => Ok(answer::stats(&self.client(request)?.stats()?)),
             "close" => {

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorlock::{AcquireOptions, Client, ClientBuilder, Error, Mode, Ticket};
+use quorlock::{
+    AcquireOptions, BreakOptions, Client, ClientBuilder, Error, ListOptions, Mode, Ticket,
+};
 use serde_json::{Map, Value};
 
 use crate::answer::Failure;
@@ -99,6 +101,23 @@ impl Request {
             window: self.span("window_ms")?,
             takeover: takeover.map(|value| flag("takeover", value)).transpose()?,
             due: self.span("due_ms")?.map(|due| UNIX_EPOCH + due),
+        })
+    }
+
+    /// Returns the options of `locks`.
+    pub(crate) fn list_options(&self) -> Result<ListOptions, Failure> {
+        Ok(match self.span("held_over_ms")? {
+            Some(held_over) => ListOptions::new().held_over(held_over),
+            None => ListOptions::new(),
+        })
+    }
+
+    /// Returns the options of `break_lock`.
+    pub(crate) fn break_options(&self) -> Result<BreakOptions, Failure> {
+        let options = BreakOptions::new(self.text("reason")?);
+        Ok(match self.span("wait_ms")? {
+            Some(wait) => options.wait(wait),
+            None => options,
         })
     }
 
