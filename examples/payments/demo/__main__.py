@@ -25,6 +25,7 @@ from generate import generate
 from orders import Order, OrdersError, read
 from run import Run, Runner
 from servers import ServerError, Servers, ping
+from targets import Targets
 from timeline import Timeline
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -85,6 +86,7 @@ def parse() -> argparse.Namespace:
         default=ROOT / "target/payments",
         help="directory for timeline.svg [default: target/payments]",
     )
+    add("--targets", type=Path, metavar="FILE", help="write the metrics addresses to FILE, for Prometheus")
     return parser.parse_args()
 
 
@@ -119,6 +121,10 @@ def check(arguments: argparse.Namespace) -> None:
         raise UsageError("--queue: no server responded. Pass redis://host:port, without a password")
     if arguments.ledger is not None:
         check_ledger(arguments.ledger)
+    try:
+        arguments.scrape_targets = Targets(arguments.targets) if arguments.targets else None
+    except (OSError, ValueError) as error:
+        raise UsageError(f"--targets: cannot write {arguments.targets}: {error}") from error
 
 
 def check_ledger(url: str) -> None:
@@ -165,7 +171,12 @@ def run_once(
         ledger = arguments.ledger or str(folder / "ledger.sqlite")
         cluster = Cluster(ROOT, sys.executable, folder / "logs", servers, ledger, locks)
         try:
+            if locks:
+                cluster.targets = arguments.scrape_targets
             cluster.start()
+            if locks:
+                print("To see the locks during this run, use another terminal. Add --watch to refresh:")
+                print(f"\n  {cluster.list_command()}\n", flush=True)
             return Runner(title, orders, pace, cluster, servers).run()
         finally:
             cluster.close()

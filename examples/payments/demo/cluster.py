@@ -6,6 +6,7 @@ import http.client
 import json
 import queue
 import secrets
+import shlex
 import time
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from limits import LIMIT
 from process import Process
 from servers import Servers
 from settlements import PERIOD_SECONDS
+from targets import Targets
 
 TTL_MS = 2_000
 TICKET_TTL_MS = 5_000
@@ -32,6 +34,7 @@ class Cluster:
         self, root: Path, python: str, folder: Path, servers: Servers, ledger: str, locks: bool
     ) -> None:
         self.events: queue.Queue[tuple[str, dict]] = queue.Queue()
+        self.targets: Targets | None = None
         self.publisher_port = 0
         self._ledger_port = 0
         here = root / "examples/payments"
@@ -57,7 +60,7 @@ class Cluster:
         }
         publisher = ["node", str(here / "nestjs/dist/publisher.js")]
         ledger_command = [python, str(here / "demo/ledger.py"), ledger]
-        self._folder = folder
+        self._root, self._folder = root, folder
         self.ledger = self._process("ledger", ledger_command)
         self.publisher = self._process("publisher", publisher)
         self.workers = {name: self._process(name, commands[name.split("-")[0]]) for name in WORKERS}
@@ -81,6 +84,21 @@ class Cluster:
         self._start([self.publisher])
         self._start(list(self.workers.values()))
 
+    def next_event(self, seconds: float) -> tuple[str, dict]:
+        """Returns the next event and the name of its process. Raises queue.Empty after `seconds`."""
+        name, message = self.events.get(timeout=seconds)
+        if message["e"] == "metrics" and self.targets:
+            self.targets.add(name, message["port"])
+        return name, message
+
+    def list_command(self) -> str:
+        """Returns a shell command that lists the locks of this run, from any directory."""
+        # The URLs can contain passwords, so they go into a file in the demo's private directory.
+        nodes = self._folder / "nodes"
+        nodes.write_text(self._env["QUORLOCK_NODES"].replace(",", "\n") + "\n")
+        program, prefix = self._root / "target/debug/quorlock", self._env["QUORLOCK_KEY_PREFIX"]
+        return shlex.join([str(program), "ls", "--nodes-file", str(nodes), "--key-prefix", prefix])
+
     def start_settlers(self, first_firing: int, kill_firing: int) -> None:
         """Starts the settlement replicas without waiting. The firings are in Unix seconds."""
         env = {"PAYMENTS_FIRST_FIRING": str(first_firing), "PAYMENTS_KILL_FIRING": str(kill_firing)}
@@ -99,7 +117,7 @@ class Cluster:
                 if not process.is_running or time.monotonic() > until:
                     raise ClusterError(f"{process.name} failed to start:\n{process.log_tail()}")
             try:
-                name, message = self.events.get(timeout=0.1)
+                name, message = self.next_event(0.1)
             except queue.Empty:
                 continue
             if message["e"] == "ready":

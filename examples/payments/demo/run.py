@@ -136,7 +136,7 @@ class Runner:
 
     def _step(self) -> None:
         try:
-            worker, message = self._cluster.events.get(timeout=0.02)
+            worker, message = self._cluster.next_event(0.02)
             self._record(worker, message)
         except queue.Empty:
             pass

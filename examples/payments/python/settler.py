@@ -12,6 +12,7 @@ from quorlock import Client, Guard, QuorlockError
 
 from events import emit, now_ms
 from ledger_client import Ledger
+from metrics import serve_metrics
 
 NAME = os.environ["PAYMENTS_WORKER"]
 LOCKS = os.environ["PAYMENTS_LOCKS"] == "on"
@@ -45,6 +46,7 @@ def main() -> None:
     nodes = os.environ["QUORLOCK_NODES"].split(",")
     prefix = os.environ["QUORLOCK_KEY_PREFIX"]
     with Client(nodes, ttl=TTL_SECONDS, key_prefix=prefix, label=NAME, fencing="required") as client:
+        serve_metrics(client)
         schedule = client.schedule("settlement", retention=3600)
         for firing in itertools.count(FIRST_FIRING, PERIOD_SECONDS):
             time.sleep(max(0, firing - time.time()))

@@ -18,6 +18,7 @@ from quorlock import Client, Guard, LeaseLostError, LockTimeoutError, NotHeldErr
 
 from events import emit, now_ms
 from ledger_client import Ledger
+from metrics import serve_metrics
 
 NAME = os.environ["PAYMENTS_WORKER"]
 LOCKS = os.environ["PAYMENTS_LOCKS"] == "on"
@@ -153,6 +154,7 @@ def main() -> None:
     queue = redis.Redis.from_url(os.environ["PAYMENTS_QUEUE"], decode_responses=True, protocol=2)
     prefix = os.environ["QUORLOCK_KEY_PREFIX"]
     with Client(nodes, ttl=TTL_SECONDS, key_prefix=prefix, label=NAME, fencing="required") as client:
+        serve_metrics(client)
         threads = [
             threading.Thread(target=consume, args=(queue, Payments(client), number))
             for number in range(THREADS)

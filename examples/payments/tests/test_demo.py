@@ -1,15 +1,19 @@
 """End-to-end tests of the demo: invalid input, a short run, and termination by a signal."""
 
+import json
 import os
 import re
 import signal
 import subprocess
 import sys
 import time
+import urllib.request
 import xml.etree.ElementTree as ET
+from pathlib import Path
 
 import pytest
 
+from cluster import SETTLERS, WORKERS
 from conftest import DEMO
 
 
@@ -48,6 +52,7 @@ def test_bad_orders_are_named_by_their_line(bad_orders):
         (["--ledger", "mysql://root:hunter2@db"], "--ledger: must be a postgresql:// URL"),
         (["--ledger", "postgresql://u:hunter2@127.0.0.1:1/x"], "--ledger: "),
         (["--orders", str(DEMO.parent / "orders.jsonl"), "--seed", "1"], "--orders and --seed"),
+        (["--targets", "/no/such/directory/targets.json"], "--targets: cannot write"),
         (["--seed", "many"], "--seed"),
         (["--sped", "1"], "--sped"),
     ],
@@ -60,10 +65,55 @@ def test_bad_arguments_are_named_and_nothing_is_charged(arguments, expected):
     assert "Traceback" not in done.stderr
 
 
+def wait_for(what: str, running: subprocess.Popen, probe):
+    """Polls until `probe` returns a true value, and returns that value. Fails if the demo exits first."""
+    deadline = time.monotonic() + 120
+    while not (found := probe()):
+        assert running.poll() is None, f"the demo exited without {what}"
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.3)
+    return found
+
+
+def run_in_new_terminal(command: str) -> str:
+    done = subprocess.run(command, shell=True, cwd="/", env={}, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def acquired_count(targets: Path, instance: str) -> float:
+    """Scrapes a process, and returns the number of locks that it has acquired."""
+    groups = {group["labels"]["instance"]: group["targets"][0] for group in json.loads(targets.read_text())}
+    if instance not in groups:
+        return 0
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://{groups[instance]}/metrics", timeout=60) as response:
+        text = response.read().decode()
+    return float(re.search(r'^quorlock_acquire_total{outcome="acquired"} (\S+)', text, re.MULTILINE)[1])
+
+
+def watch_short_run(directory: Path) -> str:
+    """Runs the demo, lists its locks and scrapes its metrics while it runs, and returns its output."""
+    log, targets = directory / "output", directory / "targets.json"
+    arguments = [sys.executable, str(DEMO), "--quick", "--out", str(directory), "--targets", str(targets)]
+    with log.open("w") as output, subprocess.Popen(arguments, stdout=output) as running:
+        try:
+            command = wait_for(
+                "a command", running, lambda: re.search(r".*quorlock'? ls .*\n", log.read_text())
+            )
+            wait_for("a listed payment", running, lambda: "payment:" in run_in_new_terminal(command[0]))
+            # Scrape the publisher, because the demo can kill any worker.
+            wait_for("metrics from Node.js", running, lambda: acquired_count(targets, "publisher"))
+            assert running.wait(280) == 0, log.read_text()
+        finally:
+            running.terminate()
+    served = {group["labels"]["instance"] for group in json.loads(targets.read_text())}
+    assert served >= {"publisher", *SETTLERS, *WORKERS} - {"c-1"}
+    return log.read_text()
+
+
 def test_a_short_run_charges_every_payment_once(tmp_path):
-    done = demo("--quick", "--out", str(tmp_path), seconds=280)
-    assert done.returncode == 0, done.stdout + done.stderr
-    locked, unlocked = done.stdout.split("Results without locks")
+    locked, unlocked = watch_short_run(tmp_path).split("Results without locks")
 
     def number(text: str, name: str) -> int:
         return int(re.search(rf"{name} +([\d,]+)", text)[1].replace(",", ""))

@@ -4,10 +4,12 @@ import 'reflect-metadata'
 import { BullModule } from '@nestjs/bullmq'
 import { Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
+import { Client } from 'quorlock'
 import { QuorlockModule } from 'quorlock/nestjs'
 
 import { Ledger } from './ledger.js'
 import { processorEvents } from './lock-events.js'
+import { serveMetrics } from './metrics.js'
 import { PaymentsProcessor, UnlockedProcessor } from './payments.processor.js'
 import { Payments } from './payments.js'
 import { connection, settings } from './settings.js'
@@ -34,4 +36,5 @@ const app = await NestFactory.createApplicationContext(ProcessorModule, {
   logger: ['error', 'warn'],
 })
 app.enableShutdownHooks()
+serveMetrics(app.get(Client))
 emit('ready')

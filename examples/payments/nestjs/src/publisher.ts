@@ -6,9 +6,11 @@ import { Module, type OnApplicationShutdown } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Queue } from 'bullmq'
 import { Redis } from 'ioredis'
+import { Client } from 'quorlock'
 import { QuorlockModule } from 'quorlock/nestjs'
 
 import { emitPublisherEvent } from './lock-events.js'
+import { serveMetrics } from './metrics.js'
 import { OrdersController } from './orders.controller.js'
 import { Scheduler } from './scheduler.js'
 import { GROUP, connection, settings } from './settings.js'
@@ -51,6 +53,7 @@ class PublisherModule implements OnApplicationShutdown {
 
 const app = await NestFactory.create(PublisherModule, { logger: ['error', 'warn'] })
 app.enableShutdownHooks()
+serveMetrics(app.get(Client))
 await app.get(Redis).xgroup('CREATE', settings.stream, GROUP, '0', 'MKSTREAM')
 await app.listen(0, '127.0.0.1')
 const address = app.getHttpServer().address() as { port: number }

@@ -5,6 +5,7 @@ import { Client, type Guard, QuorlockError } from 'quorlock'
 
 import { emit } from './emit.js'
 import { Ledger } from './ledger.js'
+import { serveMetrics } from './metrics.js'
 import { setting, settings } from './settings.js'
 
 const PERIOD_SECONDS = Number(setting('PAYMENTS_PERIOD_SECONDS'))
@@ -35,6 +36,7 @@ const client = new Client(settings.nodes, {
   label: settings.worker,
   fencing: 'required',
 })
+serveMetrics(client)
 const schedule = client.schedule('settlement', { retentionMs: 3_600_000 })
 for (let firing = FIRST_FIRING; ; firing += PERIOD_SECONDS) {
   const due = new Date(firing * 1000)
