@@ -192,6 +192,7 @@ include tests/scenarios/rules.mk
 include tests/bench/rules.mk
 include tests/quick-start/rules.mk
 include examples/payments/rules.mk
+include examples/monitoring/rules.mk
 include scripts/release/rules.mk
 include scripts/docs/rules.mk
 

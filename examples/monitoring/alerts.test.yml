@@ -1,0 +1,295 @@
+# Unit tests of alerts.yml. Run them with `make test-alerts`.
+#
+# In each test, the alert must fire for the job `shop` and for no other job. Samples are one minute apart.
+rule_files:
+  - alerts.yml
+evaluation_interval: 1m
+tests:
+  - name: Many calls fail without a quorum
+    interval: 1m
+    input_series:
+      - series: 'quorlock_acquire_total{job="shop", outcome="acquired"}'
+        values: 0+50x30
+      - series: 'quorlock_acquire_total{job="shop", outcome="QuorumUnavailable"}'
+        values: 0+50x10 500x20
+      - series: 'quorlock_acquire_total{job="rare", outcome="acquired"}'
+        values: 0+99x30
+      - series: 'quorlock_acquire_total{job="rare", outcome="QuorumUnavailable"}'
+        values: 0+1x30
+      - series: 'quorlock_acquire_total{job="contended", outcome="Timeout"}'
+        values: 0+50x30
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuorlockQuorumUnavailable
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: QuorlockQuorumUnavailable
+        exp_alerts:
+          - exp_labels: { job: shop, severity: critical }
+            exp_annotations:
+              summary: "shop cannot reach a majority of the lock servers"
+              description: "50% of acquire calls fail. Run `quorlock health --all`."
+      - eval_time: 20m
+        alertname: QuorlockQuorumUnavailable
+        exp_alerts: []
+
+  - name: A lock is lost
+    interval: 1m
+    input_series:
+      - series: 'quorlock_lost_total{job="shop", reason="expired"}'
+        values: 0x20 1x20
+      - series: 'quorlock_lost_total{job="planned", reason="broken"}'
+        values: 0+1x40
+      - series: 'quorlock_lost_total{job="planned", reason="closed"}'
+        values: 0+1x40
+      - series: 'quorlock_lost_total{job="planned", reason="resigned"}'
+        values: 0+1x40
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorlockLockLost
+        exp_alerts: []
+      - eval_time: 22m
+        alertname: QuorlockLockLost
+        exp_alerts:
+          - exp_labels: { job: shop, reason: expired, severity: warning }
+            exp_annotations:
+              summary: "shop lost a lock that it held (expired)"
+              description: "Another process may have run the same work. The `lost` event has the lock's name."
+      - eval_time: 35m
+        alertname: QuorlockLockLost
+        exp_alerts: []
+
+  - name: The first loss creates the series
+    interval: 1m
+    input_series:
+      - series: 'quorlock_lost_total{job="shop", reason="majority"}'
+        values: _x20 1x20
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: QuorlockLockLost
+        exp_alerts: []
+      - eval_time: 21m
+        alertname: QuorlockLockLost
+        exp_alerts:
+          - exp_labels: { job: shop, reason: majority, severity: warning }
+            exp_annotations:
+              summary: "shop lost a lock that it held (majority)"
+              description: "Another process may have run the same work. The `lost` event has the lock's name."
+      - eval_time: 35m
+        alertname: QuorlockLockLost
+        exp_alerts: []
+
+  - name: A gap in scraping does not repeat an old loss
+    interval: 1m
+    input_series:
+      - series: 'quorlock_lost_total{job="shop", reason="expired"}'
+        values: 1x20 stale _x15 1x20
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: QuorlockLockLost
+        exp_alerts: []
+
+  - name: A lock is broken
+    interval: 1m
+    input_series:
+      - series: 'quorlock_lost_total{job="shop", reason="broken"}'
+        values: 0x20 1x20
+      - series: 'quorlock_lost_total{job="other", reason="expired"}'
+        values: 0+1x40
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorlockLockBroken
+        exp_alerts: []
+      - eval_time: 22m
+        alertname: QuorlockLockBroken
+        exp_alerts:
+          - exp_labels: { job: shop, severity: info }
+            exp_annotations:
+              summary: "An operator broke a lock that shop held"
+              description: "The `lost` event shows who broke the lock and why."
+      - eval_time: 35m
+        alertname: QuorlockLockBroken
+        exp_alerts: []
+
+  - name: Callers wait, and none acquires a lock
+    interval: 1m
+    input_series:
+      - series: 'quorlock_waiters{job="shop", instance="a"}'
+        values: 3x20 0x10
+      - series: 'quorlock_acquire_total{job="shop", instance="a", outcome="acquired"}'
+        values: 7x30
+      - series: 'quorlock_waiters{job="busy", instance="b"}'
+        values: 3x30
+      - series: 'quorlock_acquire_total{job="busy", instance="b", outcome="acquired"}'
+        values: 0+5x30
+      - series: 'quorlock_waiters{job="idle", instance="c"}'
+        values: 0x30
+      - series: 'quorlock_acquire_total{job="idle", instance="c", outcome="acquired"}'
+        values: 7x30
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: QuorlockWaitersStalled
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: QuorlockWaitersStalled
+        exp_alerts:
+          - exp_labels: { job: shop, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a is waiting for locks and acquires none"
+              description: "A lock may be stuck. Run `quorlock ls --held-over 5m`."
+      - eval_time: 25m
+        alertname: QuorlockWaitersStalled
+        exp_alerts: []
+
+  - name: Many calls time out
+    interval: 1m
+    input_series:
+      - series: 'quorlock_acquire_total{job="shop", outcome="acquired"}'
+        values: 0+75x30
+      - series: 'quorlock_acquire_total{job="shop", outcome="Timeout"}'
+        values: 0+25x20 500x10
+      - series: 'quorlock_acquire_total{job="rare", outcome="acquired"}'
+        values: 0+95x30
+      - series: 'quorlock_acquire_total{job="rare", outcome="Timeout"}'
+        values: 0+5x30
+      - series: 'quorlock_acquire_total{job="polling", outcome="contended"}'
+        values: 0+95x30
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: QuorlockAcquireTimeouts
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: QuorlockAcquireTimeouts
+        exp_alerts:
+          - exp_labels: { job: shop, severity: warning }
+            exp_annotations:
+              summary: "shop times out while it waits for locks"
+              description: "25% of acquire calls time out. Run `quorlock ls`."
+      - eval_time: 30m
+        alertname: QuorlockAcquireTimeouts
+        exp_alerts: []
+
+  - name: Renewals are late
+    interval: 1m
+    input_series:
+      - series: 'quorlock_renew_margin_seconds_bucket{job="shop", le="0.5"}'
+        values: 0+10x20 200x10
+      - series: 'quorlock_renew_margin_seconds_count{job="shop"}'
+        values: 0+100x30
+      - series: 'quorlock_renew_margin_seconds_bucket{job="timely", le="0.5"}'
+        values: 0x30
+      - series: 'quorlock_renew_margin_seconds_bucket{job="timely", le="10"}'
+        values: 0+100x30
+      - series: 'quorlock_renew_margin_seconds_count{job="timely"}'
+        values: 0+100x30
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: QuorlockRenewalsLate
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: QuorlockRenewalsLate
+        exp_alerts:
+          - exp_labels: { job: shop, severity: warning }
+            exp_annotations:
+              summary: "shop renews locks shortly before they expire"
+              description: "10% of renewals had at most 0.5 s left. Check for slow servers, or increase `ttl`."
+      - eval_time: 30m
+        alertname: QuorlockRenewalsLate
+        exp_alerts: []
+
+  - name: A server stays unavailable
+    interval: 1m
+    input_series:
+      - series: 'quorlock_node_total{job="shop", change="node_lost"}'
+        values: 0x70 1x90
+      - series: 'quorlock_node_total{job="shop", change="node_back"}'
+        values: 0x90 1x70
+      - series: 'quorlock_node_total{job="brief", change="node_lost"}'
+        values: 0x70 1x90
+      - series: 'quorlock_node_total{job="brief", change="node_back"}'
+        values: 0x72 1x88
+      - series: 'quorlock_node_total{job="slow", change="node_slow"}'
+        values: 0x70 1x90
+    alert_rule_test:
+      - eval_time: 74m
+        alertname: QuorlockNodeUnavailable
+        exp_alerts: []
+      - eval_time: 80m
+        alertname: QuorlockNodeUnavailable
+        exp_alerts:
+          - exp_labels: { job: shop, severity: warning }
+            exp_annotations:
+              summary: "A lock server of shop is unavailable"
+              description: "Locks fail if a majority of the servers is unavailable. Run `quorlock health --all`."
+      - eval_time: 92m
+        alertname: QuorlockNodeUnavailable
+        exp_alerts: []
+      - eval_time: 140m
+        alertname: QuorlockNodeUnavailable
+        exp_alerts: []
+
+  - name: The first outage creates the series
+    interval: 1m
+    input_series:
+      - series: 'quorlock_node_total{job="shop", change="node_lost"}'
+        values: _x10 1x90
+      - series: 'quorlock_node_total{job="shop", change="node_back"}'
+        values: _x30 1x70
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorlockNodeUnavailable
+        exp_alerts:
+          - exp_labels: { job: shop, severity: warning }
+            exp_annotations:
+              summary: "A lock server of shop is unavailable"
+              description: "Locks fail if a majority of the servers is unavailable. Run `quorlock health --all`."
+      - eval_time: 31m
+        alertname: QuorlockNodeUnavailable
+        exp_alerts: []
+      - eval_time: 80m
+        alertname: QuorlockNodeUnavailable
+        exp_alerts: []
+
+  - name: A server rejects requests
+    interval: 1m
+    input_series:
+      - series: 'quorlock_node_fault_total{job="shop", class="permission"}'
+        values: _x20 3x20
+      - series: 'quorlock_node_fault_total{job="network", class="timeout"}'
+        values: 0+1x40
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: QuorlockNodeRejectsRequests
+        exp_alerts: []
+      - eval_time: 22m
+        alertname: QuorlockNodeRejectsRequests
+        exp_alerts:
+          - exp_labels: { job: shop, class: permission, severity: warning }
+            exp_annotations:
+              summary: "A lock server rejects requests from shop (permission)"
+              description: "Retrying will not help. Run `quorlock health --all` with the application's credentials."
+      - eval_time: 35m
+        alertname: QuorlockNodeRejectsRequests
+        exp_alerts: []
+
+  - name: A server restarts without its data
+    interval: 1m
+    input_series:
+      - series: 'quorlock_node_guard_total{job="shop", change="guarded"}'
+        values: 0x20 1x20
+      - series: 'quorlock_node_guard_total{job="other", change="admitted"}'
+        values: 0+1x40
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorlockNodeLostData
+        exp_alerts: []
+      - eval_time: 22m
+        alertname: QuorlockNodeLostData
+        exp_alerts:
+          - exp_labels: { job: shop, severity: info }
+            exp_annotations:
+              summary: "A lock server of shop is new or restarted without its data"
+              description: "The server does not vote until its earlier locks have expired. Do not restart another server yet."
+      - eval_time: 35m
+        alertname: QuorlockNodeLostData
+        exp_alerts: []

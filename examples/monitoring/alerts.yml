@@ -1,0 +1,125 @@
+# Prometheus alert rules for programs that export Quorlock's metrics. See docs/operations/alerts.md.
+#
+# `increase()` misses the first event of a counter that did not start at 0. Rules for rare events therefore have the form
+# `(counter unless counter existed before the window) or increase(counter)`, which counts a new series in full.
+groups:
+  - name: quorlock
+    rules:
+      - alert: QuorlockQuorumUnavailable
+        expr: |
+          sum by (job) (rate(quorlock_acquire_total{outcome="QuorumUnavailable"}[5m]))
+            / sum by (job) (rate(quorlock_acquire_total[5m]))
+            > 0.05
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} cannot reach a majority of the lock servers"
+          description: "{{ $value | humanizePercentage }} of acquire calls fail. Run `quorlock health --all`."
+
+      - alert: QuorlockLockLost
+        expr: |
+          sum by (job, reason) (
+            (
+              quorlock_lost_total{reason!~"broken|closed|resigned"}
+                unless last_over_time(quorlock_lost_total[1h] offset 10m)
+            )
+            or increase(quorlock_lost_total{reason!~"broken|closed|resigned"}[10m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} lost a lock that it held ({{ $labels.reason }})"
+          description: "Another process may have run the same work. The `lost` event has the lock's name."
+
+      - alert: QuorlockLockBroken
+        expr: |
+          sum by (job) (
+            (quorlock_lost_total{reason="broken"} unless last_over_time(quorlock_lost_total[1h] offset 10m))
+            or increase(quorlock_lost_total{reason="broken"}[10m])
+          ) > 0
+        labels:
+          severity: info
+        annotations:
+          summary: "An operator broke a lock that {{ $labels.job }} held"
+          description: "The `lost` event shows who broke the lock and why."
+
+      - alert: QuorlockWaitersStalled
+        expr: |
+          sum by (job, instance) (min_over_time(quorlock_waiters[5m])) > 0
+            unless sum by (job, instance) (increase(quorlock_acquire_total{outcome="acquired"}[5m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is waiting for locks and acquires none"
+          description: "A lock may be stuck. Run `quorlock ls --held-over 5m`."
+
+      - alert: QuorlockAcquireTimeouts
+        expr: |
+          sum by (job) (rate(quorlock_acquire_total{outcome="Timeout"}[5m]))
+            / sum by (job) (rate(quorlock_acquire_total[5m]))
+            > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} times out while it waits for locks"
+          description: "{{ $value | humanizePercentage }} of acquire calls time out. Run `quorlock ls`."
+
+      - alert: QuorlockRenewalsLate
+        expr: |
+          sum by (job) (rate(quorlock_renew_margin_seconds_bucket{le="0.5"}[5m]))
+            / sum by (job) (rate(quorlock_renew_margin_seconds_count[5m]))
+            > 0.01
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} renews locks shortly before they expire"
+          description: "{{ $value | humanizePercentage }} of renewals had at most 0.5 s left. Check for slow servers, or increase `ttl`."
+
+      # The sum counts each recovery as -1. The threshold allows for the extrapolation in `increase()`.
+      - alert: QuorlockNodeUnavailable
+        expr: |
+          max by (job) (
+            sum by (job, instance) (
+              (quorlock_node_total{change="node_lost"} unless last_over_time(quorlock_node_total[1h] offset 1h))
+              or increase(quorlock_node_total{change="node_lost"}[1h])
+              or -(quorlock_node_total{change="node_back"} unless last_over_time(quorlock_node_total[1h] offset 1h))
+              or -increase(quorlock_node_total{change="node_back"}[1h])
+            )
+          ) > 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A lock server of {{ $labels.job }} is unavailable"
+          description: "Locks fail if a majority of the servers is unavailable. Run `quorlock health --all`."
+
+      - alert: QuorlockNodeRejectsRequests
+        expr: |
+          sum by (job, class) (
+            (
+              quorlock_node_fault_total{class=~"operator|permission|topology"}
+                unless last_over_time(quorlock_node_fault_total[1h] offset 10m)
+            )
+            or increase(quorlock_node_fault_total{class=~"operator|permission|topology"}[10m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A lock server rejects requests from {{ $labels.job }} ({{ $labels.class }})"
+          description: "Retrying will not help. Run `quorlock health --all` with the application's credentials."
+
+      - alert: QuorlockNodeLostData
+        expr: |
+          sum by (job) (
+            (quorlock_node_guard_total{change="guarded"} unless last_over_time(quorlock_node_guard_total[1h] offset 10m))
+            or increase(quorlock_node_guard_total{change="guarded"}[10m])
+          ) > 0
+        labels:
+          severity: info
+        annotations:
+          summary: "A lock server of {{ $labels.job }} is new or restarted without its data"
+          description: "The server does not vote until its earlier locks have expired. Do not restart another server yet."

@@ -1,0 +1,25 @@
+# Rules for the alert rules and the dashboard, included by the root Makefile after the payments example.
+
+MONITORING := examples/monitoring
+
+checks: check-monitoring
+
+.PHONY: check-monitoring
+check-monitoring: $(PYTHON_TOOLS)
+	.venv/bin/ruff check --config $(PAYMENTS)/ruff.toml $(MONITORING)
+	.venv/bin/ruff format --check --config $(PAYMENTS)/ruff.toml $(MONITORING)
+
+# Fails with an installation hint unless the program $(1) is on PATH.
+needs-prometheus = @command -v $(1) >/dev/null || \
+	{ echo '$(1) is not on PATH. Install Prometheus, for example with `apt-get install prometheus`.' >&2; exit 1; }
+
+.PHONY: test-alerts
+test-alerts:
+	$(call needs-prometheus,promtool)
+	promtool check rules $(MONITORING)/alerts.yml
+	promtool test rules $(MONITORING)/alerts.test.yml
+
+.PHONY: test-dashboard
+test-dashboard: build-payments
+	$(call needs-prometheus,prometheus)
+	.venv/bin/python3 $(MONITORING)/check_queries.py
