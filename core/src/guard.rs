@@ -211,6 +211,7 @@ impl Guard {
         match self.share.leave() {
             (LeaveOutcome::Shared, _) => Pending::ready(Ok(Released::StillHeld)),
             (LeaveOutcome::PassedOn, _) => Pending::ready(Ok(Released::Released)),
+            (LeaveOutcome::LostWithOthers, _) => Pending::ready(Ok(Released::AlreadyExpired)),
             (LeaveOutcome::Parked(parked), _) => {
                 let parked = Arc::clone(parked);
                 let releasing = self
@@ -334,7 +335,9 @@ impl Guard {
         }
         let calls = &self.engine.calls;
         match self.share.leave() {
-            (LeaveOutcome::Shared | LeaveOutcome::PassedOn, _) => Pending::ready(Ok(())),
+            (LeaveOutcome::Shared | LeaveOutcome::PassedOn | LeaveOutcome::LostWithOthers, _) => {
+                Pending::ready(Ok(()))
+            }
             (LeaveOutcome::Parked(parked), _) => {
                 let parked = Arc::clone(parked);
                 calls.run_deferred(async move {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::config::{AcquireOptions, BreakOptions};
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeStatus, Result};
 use crate::quorum::{
     Holder, LockReading, NodeSet, delete_holder, free_ticket, no_quorum_message, read_lock,
     read_ticket_note, swap_owner,
@@ -137,9 +137,20 @@ struct Breaker<'a> {
 }
 
 impl Breaker<'_> {
+    /// Reads the lock. A node that the restart guard holds back does not count as having replied, because it may have
+    /// lost the key of a valid lease.
     async fn read(&self, keys: &Keys) -> LockReading {
         let settings = &self.nodes.env.settings;
-        read_lock(self.nodes, keys, settings.node_timeout(settings.ttl)).await
+        let mut reading = read_lock(self.nodes, keys, settings.node_timeout(settings.ttl)).await;
+        let guarded = reading.replied & !self.nodes.not_guarded();
+        reading.replied &= !guarded;
+        for (node, outcome) in reading.outcomes.iter_mut().enumerate() {
+            if guarded & (1 << node) != 0 {
+                let reason = "the node may have lost data and does not vote yet";
+                outcome.status = NodeStatus::Faulted(Fault::refused(FaultClass::Guarded, reason));
+            }
+        }
+        reading
     }
 
     /// Returns true if `nodes`, given as one bit for each, are a majority.

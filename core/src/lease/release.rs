@@ -44,8 +44,18 @@ pub(crate) enum LeaveOutcome {
     /// A local caller wants the lock but has not registered for it yet. This placeholder share holds the lease
     /// meanwhile. Release it after that caller's task has had a chance to run.
     Parked(Arc<Share>),
+    /// The lease was lost before its deadline. Its keys stay until the other guards are released, because their users
+    /// may still rely on that deadline.
+    LostWithOthers,
     /// The lease must be released on the nodes.
     Last,
+}
+
+impl LeaveOutcome {
+    /// Returns true if the lease does not continue for other guards or callers.
+    fn ends_lease(&self) -> bool {
+        matches!(self, LeaveOutcome::Last | LeaveOutcome::LostWithOthers)
+    }
 }
 
 impl Share {
@@ -74,7 +84,7 @@ impl Share {
     pub(crate) fn has_left(&self) -> bool {
         self.outcome
             .get()
-            .is_some_and(|outcome| !matches!(outcome, LeaveOutcome::Last))
+            .is_some_and(|outcome| !outcome.ends_lease())
     }
 
     /// Gives up this share, without I/O. Returns the effect on the lease, and true on the first call only.
@@ -86,13 +96,14 @@ impl Share {
             return (outcome, false);
         }
         state.guards -= 1;
-        let outcome = match state.guards {
-            0 => self.lease.hand_to_next_caller(&mut state),
-            _ if state.lease.status() == LeaseStatus::Held => LeaveOutcome::Shared,
+        let outcome = match (state.guards, state.lease.status()) {
+            (0, _) => self.lease.hand_to_next_caller(&mut state),
+            (_, LeaseStatus::Held) => LeaveOutcome::Shared,
+            (_, LeaseStatus::Lost(Loss::Broken | Loss::Majority)) => LeaveOutcome::LostWithOthers,
             _ => LeaveOutcome::Last,
         };
         let outcome = self.outcome.get_or_init(|| outcome);
-        if !matches!(outcome, LeaveOutcome::Last) {
+        if !outcome.ends_lease() {
             let is_own = |(id, _): &mut (u32, _)| *id == self.id;
             let callbacks: Vec<_> = state.on_lost.extract_if(.., is_own).collect();
             drop(state);
@@ -107,6 +118,7 @@ impl Share {
         match self.leave().0 {
             LeaveOutcome::Shared => Ok(Released::StillHeld),
             LeaveOutcome::PassedOn => Ok(Released::Released),
+            LeaveOutcome::LostWithOthers => Ok(Released::AlreadyExpired),
             LeaveOutcome::Parked(parked) => Box::pin(parked.release()).await,
             LeaveOutcome::Last => self.lease.release(false).await,
         }
@@ -115,7 +127,7 @@ impl Share {
     /// Gives up this share without marking its job as done. Waits up to one node timeout for the nodes' replies.
     pub(crate) async fn abandon_and_wait(&self) {
         match self.leave() {
-            (LeaveOutcome::Shared | LeaveOutcome::PassedOn, _) => {}
+            (LeaveOutcome::Shared | LeaveOutcome::PassedOn | LeaveOutcome::LostWithOthers, _) => {}
             (LeaveOutcome::Parked(parked), _) => Box::pin(parked.abandon_and_wait()).await,
             (LeaveOutcome::Last, is_new) => {
                 let pending_release = is_new.then(|| self.lease.abandon()).flatten();

@@ -61,8 +61,10 @@ impl BreakNotice {
 }
 
 /// Returns the ID of every placeholder for `owner`, whichever client wrote it.
+///
+/// It depends on the whole token, because `quorlock/redlock` passes a lock on by appending to the token.
 pub fn placeholder_id(owner: &OwnerToken) -> String {
-    let digest = sha1_smol::Sha1::from(owner.id()).hexdigest();
+    let digest = sha1_smol::Sha1::from(owner.as_bytes()).hexdigest();
     [&digest[ID_SUFFIX.len()..], ID_SUFFIX].concat()
 }
 
@@ -91,6 +93,8 @@ mod tests {
         );
         assert_eq!(placeholder.id(), placeholder_id(&owner));
         assert_eq!(BreakNotice::of(&placeholder).as_ref(), Some(&notice));
+        let successor = OwnerToken::parse(&format!("{}+", owner.expose())).expect("valid");
+        assert_ne!(placeholder_id(&successor), placeholder_id(&owner));
         assert!(!notice.describe().contains(char::is_control));
     }
 }
