@@ -1,6 +1,7 @@
 //! The public API over embedded nodes. One program, since each would link the whole engine; what counts the threads and
 //! files of its process (`../lifetimes.rs`) has one of its own.
 
+mod breaking;
 mod bridge;
 mod callbacks;
 #[cfg(feature = "testing")]
@@ -13,6 +14,7 @@ mod formats;
 #[cfg(feature = "testing")]
 mod interleavings;
 mod kinds;
+mod listing;
 mod multi;
 mod mutex;
 #[cfg(feature = "testing")]
@@ -28,6 +30,7 @@ mod schedule;
 mod semaphore;
 #[cfg(feature = "testing")]
 mod slow_nodes;
+mod telemetry;
 mod terms;
 mod tickets;
 #[cfg(feature = "testing")]
