@@ -29,6 +29,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         SlotsPickedPerNode => 19,
         RenewalSequenceIgnored => 20,
         OneTtlForAllReaders => 24,
+        BreakByPttlAndSet => 26,
         CountBeforeSet => 28,
         NodesChangedTogether => 31,
         FenceFromGrantsOnly => 43,
@@ -219,8 +220,19 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         },
         FiringStartsAfterLoss => Scenario::schedules_without_takeover(),
         TurnSkipsPermit | TurnNumberLost => Scenario::calm_turns(),
-        BreakByDelete | BreakByPttlAndSet | BreakFreedBeforeRelease | BreakLeavesNoTombstone => {
-            Scenario::calm_turns()
-        }
+        BreakByDelete | BreakFreedBeforeRelease => Scenario::broken_locks(),
+        // A renewal must run between the read and the swap.
+        BreakByPttlAndSet => Scenario {
+            nodes: (1, 1),
+            delay_micros: (1000, 30_000),
+            patient: 1000,
+            ..Scenario::broken_locks()
+        },
+        // The swap must reach one node long before the others.
+        BreakLeavesNoTombstone => Scenario {
+            nodes: (3, 3),
+            cuts: (6, 12),
+            ..Scenario::broken_rwlocks()
+        },
     }
 }

@@ -61,6 +61,8 @@ counts! {
     TakenOver = "takeovers from a killed runner",
     Requeued = "jobs requeued for their turn",
     HintDamaged = "turn hints damaged",
+    HolderBroken = "holders broken",
+    TicketBroken = "tickets broken",
     Left = "keys left by dead processes",
     Relisted = "changes of a client's list of servers",
     Handshake = "handshakes",

@@ -1,6 +1,7 @@
 //! The real engine in a simulated world: virtual time, faulty network, clocks that drift, frozen
 //! processes, all drawn from a seed; and oracles that see whether a promise is broken.
 
+mod breaker;
 pub mod bugs;
 pub mod campaign;
 mod clock;

@@ -8,11 +8,12 @@ use quorlock::testing::Parts;
 use quorlock::testing::node::Node;
 use quorlock::testing::protocol::Capabilities;
 use quorlock::testing::quorum::Spawn;
-use quorlock::testing::types::{InjectedBugs, OwnerLabel, OwnerToken};
+use quorlock::testing::types::{BreakNotice, InjectedBugs, OwnerLabel, OwnerToken};
 use quorlock::{AcquireOptions, Client};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::breaker::start_breakers;
 use crate::clock::ClientClock;
 use crate::counts::{Count, Counts};
 use crate::judge::{Oracle, Violation};
@@ -99,6 +100,7 @@ async fn play(order: &Order) -> Outcome {
         Workload::Schedule(scenario) => start_replicas(&stage, scenario, order.seed),
         Workload::Queue(scenario) => start_queue(&stage, scenario, order.seed),
     }
+    start_breakers(&stage, order.seed);
     close_one(&stage);
     let operating = match world.plan.relists {
         0 => order
@@ -407,7 +409,10 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
         let text = String::from_utf8_lossy(&lock.value);
         // A server that was taken off the list may not have heard of the last releases.
         let is_excused = is_excused || retired.contains(&node);
-        let is_stale = OwnerToken::parse(&text).is_some_and(|owner| stale.contains(&owner));
+        let token = OwnerToken::parse(&text);
+        // A placeholder expires with the lease unless its holder notices the break.
+        let is_excused = is_excused || token.as_ref().and_then(BreakNotice::of).is_some();
+        let is_stale = token.is_some_and(|owner| stale.contains(&owner));
         if all || !(is_stale || is_excused || excused.contains(&owner)) {
             let what = format!(
                 "{} is left on node {node} {when}, by client {owner}, for {:?} ms",

@@ -42,7 +42,8 @@ impl World {
         faults::enter_all(&mut net, &plan, order.seed);
         net.calendar.enter(0, Event::Look);
         let fenced = plan.fencing != quorlock::Fencing::Off;
-        let judge = Judge::new(net.processes.clone(), names, &trace, fenced);
+        let mut judge = Judge::new(net.processes.clone(), names, &trace, fenced);
+        judge.checks_deadlines = plan.scenario.lock_breaks.1 > 0;
         Arc::new(World {
             began,
             users: Mutex::new(vec![0; plan.clients + 1]),
@@ -130,6 +131,11 @@ impl World {
                     .objection
                     .take()
                     .map(|what| (Oracle::Adoption, what))
+                    .or(net
+                        .broken_owners
+                        .objection
+                        .take()
+                        .map(|what| (Oracle::Break, what)))
                     .or(net.sockets.violation.take());
                 self.tell(net);
                 let mut judge = self.judge();

@@ -64,6 +64,7 @@ impl Judge {
                 kind,
                 None | Some(Timeout | NotHeld | Contended | QuorumUnavailable | Closed)
             ),
+            "break_lock" => matches!(kind, None | Some(QuorumUnavailable | Closed)),
             "change_nodes" => matches!(
                 kind,
                 None | Some(Timeout | QuorumUnavailable | Config | Closed)

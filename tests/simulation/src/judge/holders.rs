@@ -6,6 +6,7 @@ use quorlock::testing::owner_of;
 use quorlock::{Guard, Loss, Mode};
 
 use crate::counts::Count;
+use crate::judge::breaks::Promise;
 use crate::judge::sharing::together;
 use crate::judge::{Judge, Oracle};
 
@@ -24,7 +25,8 @@ pub(crate) struct Holder {
     /// Seen not held: when, and how long its process had run by then.
     ended: Option<(u64, u64)>,
     /// The holder gave it back, or is about to.
-    is_given_up: bool,
+    pub(crate) is_given_up: bool,
+    pub(crate) promise: Option<Promise>,
     signals: u32,
 }
 
@@ -85,7 +87,9 @@ impl Judge {
         if let Some(what) = objection {
             self.object(now, Oracle::Fencing, what);
         }
-        if !is_held && !self.closing.contains(&client) {
+        // A break can end the lease between the grant and the moment at which the caller's task runs.
+        let is_broken = guard.loss() == Some(Loss::Broken);
+        if !is_held && !is_broken && !self.closing.contains(&client) {
             let what = format!("client {client} was given a lock whose validity was over");
             self.object(now, Oracle::Honesty, what);
         }
@@ -98,6 +102,7 @@ impl Judge {
             token: token.filter(|_| mode.is_none_or(|mode| mode == Mode::Write)),
             ended: None,
             is_given_up: self.closing.contains(&client),
+            promise: None,
             signals: 0,
         });
         self.look_at_holders(now);
@@ -137,6 +142,7 @@ impl Judge {
         if let Some(holder) = self.holder(number) {
             holder.is_given_up = is_given_up || closing.contains(&holder.client);
             holder.ended = None;
+            holder.promise = None;
         }
     }
 
@@ -244,6 +250,7 @@ impl Judge {
         for (oracle, what) in objections {
             self.object(now, oracle, what);
         }
+        self.look_at_deadlines(now);
     }
 
     pub(crate) fn holder(&mut self, number: u64) -> Option<&mut Holder> {

@@ -1,5 +1,6 @@
 //! The oracles: they see every guard of every client, and the truth about time.
 
+pub(crate) mod breaks;
 pub(crate) mod calls;
 pub(crate) mod firings;
 pub(crate) mod holders;
@@ -68,6 +69,10 @@ pub enum Oracle {
     Schedule,
     /// Jobs never exceed their limit, and every job runs.
     Limit,
+    /// A holder whose lock is broken has no successor before its last deadline or its release.
+    Deadline,
+    /// No holder survives a break that reports the lock as free.
+    Break,
 }
 
 /// What an oracle saw.
@@ -127,6 +132,8 @@ pub(crate) struct Judge {
     pub(crate) counts: Counts,
     pub(crate) trace: Arc<Trace>,
     pub(crate) fenced: bool,
+    /// True if the Deadline oracle applies.
+    pub(crate) checks_deadlines: bool,
     pub(crate) numbered: u64,
     pub(crate) calls_looked_at: u64,
 }
@@ -160,6 +167,7 @@ impl Judge {
             counts: Counts::default(),
             trace: Arc::clone(trace),
             fenced,
+            checks_deadlines: false,
             numbered: 0,
             calls_looked_at: 0,
         }

@@ -23,6 +23,7 @@ use quorlock::{Fault, FaultClass};
 
 use crate::clock::Pace;
 use crate::counts::{Count, Counts};
+use crate::judge::breaks::BrokenOwners;
 use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
 use crate::net::server::{Health, Server};
@@ -52,6 +53,7 @@ pub(crate) struct Net {
     pub(crate) terms: Vec<Option<MarkerConfig>>,
     pub(crate) counts: Counts,
     pub(crate) old_owners: OldOwners,
+    pub(crate) broken_owners: BrokenOwners,
     /// Owners of whom something may be left for one ttl: their claim was run after their clean-up
     /// had ended with the ttl, because the server hung for longer; or the renewal of a detach was
     /// run after its connection and set the key again, which no tombstone stops.
@@ -102,6 +104,7 @@ impl Net {
             terms: (0..=plan.clients).map(|one| plan.guard(one)).collect(),
             counts: Counts::default(),
             old_owners: OldOwners::new(plan.servers()),
+            broken_owners: BrokenOwners::default(),
             stale: BTreeSet::new(),
             stale_after: micros(plan.ttl) * 9 / 10,
             trace: Arc::clone(trace),
@@ -272,6 +275,11 @@ impl Net {
             // What comes so late speaks for nobody any more.
             if !is_old {
                 self.old_owners.see(node, &arrival.command, result);
+            }
+            if let Ok(reply) = result
+                && !self.plan.forgets()
+            {
+                self.broken_owners.see(at, node, &arrival.command, reply);
             }
         }
         for (wire, number) in called {

@@ -1,5 +1,6 @@
 //! What a run may be drawn from: ranges and chances. Presets weigh them towards one kind of trouble.
 
+mod breaks;
 mod faults;
 mod lock_types;
 mod ordering;
@@ -148,6 +149,8 @@ pub struct Scenario {
     pub once: u64,
     /// Locks that are a leadership.
     pub elect: u64,
+    /// Calls of `break_lock`.
+    pub lock_breaks: Span,
     /// Who calls the engine.
     pub workload: Workload,
     /// Selects the socket mode, and has its additional faults. `None` selects the message mode.
@@ -223,6 +226,7 @@ impl Scenario {
             shared: 0,
             once: 0,
             elect: 0,
+            lock_breaks: (0, 0),
             workload: Workload::Users,
             sockets: None,
         }
@@ -299,6 +303,15 @@ impl Scenario {
             ),
             ("turns", Scenario::turns()),
             ("calm-turns", Scenario::calm_turns()),
+            ("broken-locks", Scenario::broken_locks()),
+            ("broken-rwlocks", Scenario::broken_rwlocks()),
+            ("broken-tickets", Scenario::broken_tickets()),
+            ("broken-handovers", Scenario::broken_handovers()),
+            ("broken-while-relisting", Scenario::broken_while_relisting()),
+            (
+                "broken-while-restarting",
+                Scenario::broken_while_restarting(),
+            ),
         ]
     }
 

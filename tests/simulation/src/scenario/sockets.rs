@@ -222,6 +222,7 @@ impl Scenario {
             ("sockets-queueing", Scenario::queueing()),
             ("sockets-schedules", Scenario::schedules()),
             ("sockets-turns", Scenario::turns()),
+            ("sockets-broken-locks", Scenario::broken_locks()),
         ];
         let mut all = Vec::from(converted.map(|(name, scenario)| (name, scenario.over_sockets())));
         all.extend([
