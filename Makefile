@@ -172,6 +172,14 @@ test-upgrade: | $(SERVERS) ## A rolling upgrade from the release before, whose s
 		if target/debug/upgrade "$$before" --rounds 5 --plant $$plant; then echo 'nobody noticed' >&2; exit 1; fi; \
 	done
 
+# RELEASES adds holders of earlier releases. docs/internals/testing.md shows how to install them.
+.PHONY: test-breaks
+test-breaks: | $(SERVERS) ## Break 5,000 locks under faults, and show that DEL causes overlaps (RELEASES="NAME=DIRECTORY ...")
+	$(CARGO) build $(TESTED) --bin breaks --test layering
+	target/debug/breaks $(RELEASES:%=--release %) $(ARGS)
+	@echo 'injected bug: DEL instead of break_lock'
+	{ target/debug/breaks $(RELEASES:%=--release %) --breaks 500 --plant delete || true; } | grep -E ' [1-9][0-9]* overlaps'
+
 # What a change in the core needs, or one of its tests: make quick ARGS="--test api mutex"
 QUICK := $(CARGO) test --profile quick --all-features --locked -p quorlock
 .PHONY: quick

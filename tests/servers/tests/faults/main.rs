@@ -5,6 +5,7 @@
 
 mod abandoned;
 mod awaiting;
+mod breaks;
 mod calling;
 mod campaign;
 mod closing;
