@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 
 import { PrometheusExporter, PrometheusSerializer } from '@opentelemetry/exporter-prometheus'
 import { MeterProvider } from '@opentelemetry/sdk-metrics'
-import { Registry } from 'prom-client'
+import { Registry, type Counter } from 'prom-client'
 import { Client, type ClientOptions } from 'quorlock'
 import * as opentelemetry from 'quorlock/opentelemetry'
 import * as prometheus from 'quorlock/prometheus'
@@ -209,4 +209,19 @@ test('an ES module with an instrumented client and a held lock exits', async () 
   const options = { cwd: __dirname, timeout: 60_000 }
   const { stdout } = await promisify(execFile)(process.execPath, args, options)
   assert.match(stdout, /^quorlock_locks_held 1$/m)
+})
+
+test('an exception from the metrics library becomes one warning', async (t) => {
+  const registry = new Registry()
+  const kinds: string[] = []
+  const client = clientOf(t, { onEvent: ({ kind }) => kinds.push(kind) })
+  const warn = t.mock.method(process, 'emitWarning', () => undefined)
+  prometheus.instrument(client, { registry })
+  const counter = registry.getSingleMetric('quorlock_acquire_total') as Counter
+  const inc = t.mock.method(counter, 'inc', () => assert.fail())
+  for (const name of ['a', 'b']) await client.mutex(name).using(() => undefined)
+  while (kinds.filter((kind) => kind === 'released').length < 2) await later(5)
+  assert.equal(inc.mock.callCount(), 2)
+  assert.equal(warn.mock.callCount(), 1)
+  assert.match(String(warn.mock.calls[0]?.arguments[0]), /could not record a metric/)
 })

@@ -1,5 +1,7 @@
 /** Turns clients' events into the metrics that `core/src/report/events.rs` defines, for any metrics library. */
 
+import { inspect } from 'node:util'
+
 import type { Client } from './client.js'
 import { invalid } from './errors.js'
 import * as input from './input.js'
@@ -96,6 +98,7 @@ export class Metrics {
   readonly #margin: Write
   readonly #held: Write
   #hasWarned = false
+  #hasFailed = false
 
   constructor(backend: Backend) {
     const counters: CounterTable = { ...LOCK_COUNTERS, ...NODE_COUNTERS }
@@ -127,7 +130,15 @@ export class Metrics {
     this.#collected.register(client, reference)
     client.observe(this, (event) => {
       const isGrouped = group !== undefined && event.resource !== ''
-      this.#record(event, isGrouped ? this.#labelsOf(group, event.resource) : {})
+      try {
+        this.#record(event, isGrouped ? this.#labelsOf(group, event.resource) : {})
+      } catch (error) {
+        // An uncaught exception would terminate a process that holds locks.
+        if (this.#hasFailed) return
+        this.#hasFailed = true
+        const message = `could not record a metric. Locks are not affected, and further failures are not reported: ${inspect(error)}`
+        process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_METRIC_FAILED' })
+      }
     })
     return () => {
       if (this.#clients.delete(reference)) reference.deref()?.observe(this, undefined)

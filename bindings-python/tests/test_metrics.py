@@ -324,3 +324,23 @@ def test_the_last_export_at_exit_has_every_event() -> None:
             client.mutex("a").acquire().release()
     """)
     assert (code, out) == (0, "3"), err
+
+
+def test_a_failing_metrics_library_does_not_affect_locks_or_callbacks(
+    memory: list[str], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError("the disk is full")
+
+    kinds: list[str] = []
+    client = Client(memory, on_event=lambda event: kinds.append(event.kind))
+    prometheus.instrument(client, registry=CollectorRegistry())
+    monkeypatch.setattr(_events.suppress_metric_errors, "_has_logged", False)
+    for method in ("add", "read_gauges"):
+        monkeypatch.setattr(_metrics.Metrics, method, fail)
+    monkeypatch.setattr(_metrics.Recorder, "prepare", fail)
+    _events.dispatch([("dropped", 0, 1)])
+    client.mutex("a").acquire().release()
+    until(lambda: "released" in kinds)
+    assert client.close()
+    assert caplog.text.count("could not record a metric") == 1

@@ -16,7 +16,7 @@ from celery import Celery
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from opentelemetry.metrics import NoOpMeterProvider
-from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace import Span, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
@@ -307,3 +307,37 @@ def test_a_job_with_a_ticket_and_a_permit_has_spans_for_both(traces: Traces, cli
     with adopt_with_permit(ticket, client.semaphore("b", 2), policy, Delivery()):
         assert sorted(traces.outcomes) == ["acquire acquired", "adopt adopted"]
     assert traces.outcomes[2:] == ["hold released"] * 2
+
+
+@pytest.mark.usefixtures("traces")
+@pytest.mark.parametrize("method", ["start", "end"])
+@pytest.mark.parametrize("span_name", ["quorlock.acquire", "quorlock.hold"])
+def test_a_failing_tracer_does_not_affect_locks(
+    client: Client,
+    async_client: AsyncClient,
+    monkeypatch: pytest.MonkeyPatch,
+    method: str,
+    span_name: str,
+) -> None:
+    failures = []
+    original = getattr(Span, method)
+
+    def fail(span: Span, **options: Any) -> None:
+        if span.name == span_name:
+            failures.append(span)
+            raise OSError("the tracer failed")
+        original(span, **options)
+
+    monkeypatch.setattr(Span, method, fail)
+    lock = client.mutex("a")
+    with lock, pytest.raises(LockContendedError):
+        lock.acquire(wait=0)
+    client.adopt(lock.acquire().detach()).release()
+
+    async def main() -> None:
+        async with async_client.mutex("a") as guard:
+            guard.check()
+
+    asyncio.run(main())
+    assert failures
+    lock.acquire(wait=0).release()

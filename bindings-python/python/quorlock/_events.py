@@ -6,6 +6,7 @@ The references are weak, so a callback that refers to its own guard or client do
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import logging
 import traceback
@@ -44,6 +45,37 @@ class Listener(Protocol):
         """Handles a notification: a loss reason, an event or a credential request."""
 
 
+class _ErrorBoundary:
+    """Suppresses exceptions from a monitoring library, and logs the first exception.
+
+    Such an exception must not fail a lock operation or stop the callback thread.
+    """
+
+    def __init__(self, subject: str) -> None:
+        self._subject = subject
+        self._has_logged = False
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> bool:
+        if not isinstance(error, Exception):
+            return False
+        if not self._has_logged:
+            self._has_logged = True
+            # Logging itself can raise, for example in a filter.
+            with contextlib.suppress(Exception):
+                logger.error(
+                    "could not record %s. Locks are not affected, and further failures are not logged",
+                    self._subject,
+                    exc_info=error,
+                )
+        return True
+
+
+suppress_metric_errors = _ErrorBoundary("a metric")
+suppress_span_errors = _ErrorBoundary("a span")
+
 _keys = itertools.count(1)
 _listeners: WeakValueDictionary[int, Listener] = WeakValueDictionary()
 # The metrics of every registry and meter provider that is in use, by their `id`.
@@ -64,7 +96,8 @@ def dispatch(notifications: Iterable[tuple[str, int, Any]]) -> None:
             logger.warning("%d events were dropped because they were not handled fast enough", payload)
             for reference in all_metrics.valuerefs():
                 if (metrics := reference()) is not None:
-                    metrics.count_dropped(payload)
+                    with suppress_metric_errors:
+                        metrics.count_dropped(payload)
             continue
         listener = _listeners.get(key)
         if listener is None:
@@ -131,7 +164,8 @@ class Reporter:
         """Prepares the recorders, or passes the logger's level to the engine, since it can change."""
         if self.is_observed:
             for recorder in self.recorders:
-                recorder.prepare()
+                with suppress_metric_errors:
+                    recorder.prepare()
         else:
             wanted = _DEBUG if logger.isEnabledFor(_DEBUG) else _INFO
             if wanted != self.level_min:
@@ -147,7 +181,8 @@ class Reporter:
         fields, level, message = told
         event = Event._from_native(fields)
         for recorder in self.recorders:
-            recorder.record(event)
+            with suppress_metric_errors:
+                recorder.record(event)
         if event.kind not in self.unlogged and logger.isEnabledFor(level):
             attributes = {"quorlock_event": event.kind, "quorlock_resource": event.resource}
             logger.log(level, "%s", message, extra=attributes)

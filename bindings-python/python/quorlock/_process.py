@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NoReturn
 from weakref import WeakSet
 
 from quorlock import _quorlock
-from quorlock._events import all_metrics, dispatch
+from quorlock._events import all_metrics, dispatch, suppress_metric_errors
 from quorlock._greenlets import until_readable
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
 from quorlock._platform import after_fork
@@ -168,7 +168,8 @@ def flush_events() -> None:
     if in_use and (current_inbox := _inboxes.get(os.getpid())) is not None:
         current_inbox.flush()
     for metrics in in_use:
-        metrics.write_gauges()
+        with suppress_metric_errors:
+            metrics.write_gauges()
 
 
 def _after_fork() -> None:

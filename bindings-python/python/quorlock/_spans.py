@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 from weakref import ref
 
 from opentelemetry.context import get_current
-from opentelemetry.trace import StatusCode
+from opentelemetry.trace import INVALID_SPAN, StatusCode
 
-from quorlock._events import register_listener
+from quorlock._events import register_listener, suppress_span_errors
 from quorlock._quorlock import ERROR_TABLE, NativeGuard
 from quorlock.errors import LockContendedError, QuorlockError
 from quorlock.ticket import Ticket
@@ -51,10 +51,12 @@ class LockTracer:
         try:
             return self._succeeded(span, parent, subject, name, call())
         except BaseException as error:
-            _record_error(span, error)
+            with suppress_span_errors:
+                _record_error(span, error)
             raise
         finally:
-            span.end()
+            with suppress_span_errors:
+                span.end()
 
     async def trace_async(self, subject: Any, call: Callable[[], Awaitable[Any]]) -> Any:
         """Awaits a call in a span, and returns its result."""
@@ -63,19 +65,30 @@ class LockTracer:
         try:
             return self._succeeded(span, parent, subject, name, await call())
         except BaseException as error:
-            _record_error(span, error)
+            with suppress_span_errors:
+                _record_error(span, error)
             raise
         finally:
-            span.end()
+            with suppress_span_errors:
+                span.end()
 
     def _start(self, subject: Any, parent: Context) -> tuple[Span, str]:
         if isinstance(subject, Ticket):
             operation, name = "quorlock.adopt", subject.resource
         else:
             operation, name = "quorlock.acquire", subject.name
-        return self._tracer.start_span(operation, parent, attributes={_NAME: name}), name
+        span: Span = INVALID_SPAN
+        with suppress_span_errors:
+            span = self._tracer.start_span(operation, parent, attributes={_NAME: name})
+        return span, name
 
     def _succeeded(self, span: Span, parent: Context, subject: Any, name: str, result: Any) -> Any:
+        """Returns the call's result, which is untraced if the tracer raises an exception."""
+        with suppress_span_errors:
+            return self._record_result(span, parent, subject, name, result)
+        return result
+
+    def _record_result(self, span: Span, parent: Context, subject: Any, name: str, result: Any) -> Any:
         """Records the outcome. If `result` is a guard, starts its span and returns a wrapper."""
         if not isinstance(result, NativeGuard):
             # A run-once job or a schedule returns no guard only if the work is already done.
@@ -129,11 +142,12 @@ class _HoldSpan:
             span = self._open.pop()
         except IndexError:
             return
-        span.set_attribute(_OUTCOME, outcome if loss is None else "lost")
-        if loss is not None:
-            span.set_attributes({_LOSS: loss, "error.type": "QUORLOCK_LEASE_LOST"})
-            span.set_status(StatusCode.ERROR, f"the lock was lost: {loss}")
-        span.end()
+        with suppress_span_errors:
+            span.set_attribute(_OUTCOME, outcome if loss is None else "lost")
+            if loss is not None:
+                span.set_attributes({_LOSS: loss, "error.type": "QUORLOCK_LEASE_LOST"})
+                span.set_status(StatusCode.ERROR, f"the lock was lost: {loss}")
+            span.end()
 
 
 class _TracedGuard:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary
 
 from quorlock import _metrics
+from quorlock._events import suppress_metric_errors
 from quorlock._instrumentation import Instrumentation
 from quorlock._process import flush_events
 from quorlock.errors import invalid
@@ -149,7 +150,8 @@ class _RegistryMetrics(_metrics.Metrics):
         pid = os.getpid()
         while pid == os.getpid():
             with _metrics.writing:
-                self.write_gauges()
+                with suppress_metric_errors:
+                    self.write_gauges()
                 if not self.recorders:
                     self._writer_pid = 0
                     return
