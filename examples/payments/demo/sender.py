@@ -85,20 +85,24 @@ class Sender:
         drill = self._drill_of(order)
         if drill:
             body["drill"] = drill
-        for _ in range(TRIES_MAX):
+        is_duplicate = False
+        for attempt in range(TRIES_MAX):
             try:
                 headers = {"Content-Type": "application/json"}
                 connection.request("POST", "/orders", json.dumps(body), headers)
                 answer = connection.getresponse()
                 content = answer.read()
-                if answer.status in (200, 202):
+                is_duplicate = answer.status == 200
+                # After an error, the lock may be left over from the failed request, which queued no job.
+                if answer.status == 202 or (is_duplicate and attempt == 0):
                     return True
                 self.last_error = f"order {order.id}: {answer.status} {content[:200]!r}"
             except (OSError, http.client.HTTPException) as error:
                 connection.close()
+                is_duplicate = False
                 self.last_error = f"order {order.id}: {error!r}"
             with self._count:
-                self.retried += 1
+                self.retried += not is_duplicate
             if self._stop.wait(PAUSE_SECONDS):
                 return False
-        return False
+        return is_duplicate
