@@ -12,6 +12,7 @@
 #include <time.h>
 
 #include "ledger.h"
+#include "metrics.h"
 
 #define GROUP "workers"
 #define REDELIVER_AFTER_MS "3000"
@@ -282,6 +283,14 @@ int main(void) {
         .queue = connect_queue(setting("PAYMENTS_QUEUE")),
         .ledger = {.address = setting("PAYMENTS_LEDGER"), .socket = -1},
     };
+    int metrics_port = metrics_serve();
+    if (metrics_port < 0) {
+        fprintf(stderr, "%s: cannot serve metrics\n", self.name);
+        return 1;
+    }
+    char port[32];
+    snprintf(port, sizeof port, ",\"port\":%d", metrics_port);
+    emit("metrics", "", port);
     char *nodes = strdup(setting("QUORLOCK_NODES"));
     self.client = connect_nodes(&self, nodes);
     free(nodes);

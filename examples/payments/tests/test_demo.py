@@ -108,7 +108,7 @@ def watch_short_run(directory: Path) -> str:
         finally:
             running.terminate()
     served = {group["labels"]["instance"] for group in json.loads(targets.read_text())}
-    assert served >= {"publisher", *SETTLERS, *WORKERS} - {"c-1"}
+    assert served >= {"publisher", *SETTLERS, *WORKERS}
     return log.read_text()
 
 
