@@ -14,8 +14,8 @@ use crate::config::{AcquireOptions, BreakOptions};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeStatus, Result};
 use crate::quorum::{
-    Holder, LockReading, NodeSet, delete_holder, free_ticket, no_quorum_message, read_lock,
-    read_ticket_note, swap_owner,
+    Holder, LockReading, NodeSet, delete_holder, failures, free_ticket, no_quorum_message,
+    read_lock, read_ticket_note, swap_owner,
 };
 use crate::report::{BreakOutcome, BreakReport, ListedHolder};
 use crate::types::{BreakNotice, Keys, PERMITS_MAX, Ticket};
@@ -177,8 +177,9 @@ impl Breaker<'_> {
         let message = match remaining {
             Some(remaining) if remaining <= self.options.wait => return Ok(()),
             Some(remaining) => format!(
-                "is too short: the lock can stay blocked for {} seconds, until its holder's lease or ticket expires. \
-                 Nothing was changed. Wait at least that long, or break the lock by force if its holder has stopped",
+                "is too short: the lock can stay blocked for {}s, until its holder's lease or ticket expires. \
+                 Nothing was changed. Wait at least that long, or break the lock by force if its holder has stopped. \
+                 If the lock is a ticket, first check that this client has the application's key prefix",
                 remaining.as_secs() + 1
             ),
             None => "cannot be long enough, because the lock's key never expires. Nothing was changed. Break the \
@@ -266,6 +267,6 @@ impl Breaker<'_> {
     fn no_quorum_error(&self, reading: &LockReading, advice: &str) -> Error {
         let cause = no_quorum_message("break the lock", self.nodes.size(), &reading.outcomes);
         Error::new(ErrorKind::QuorumUnavailable, format!("{cause}. {advice}"))
-            .with_outcomes(reading.outcomes.clone())
+            .with_outcomes(failures(reading.outcomes.clone()))
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::{FaultClass, NodeOutcome};
+use crate::error::{FaultClass, NodeOutcome, NodeStatus};
 use crate::protocol::{Command, Reply, Request};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::{Round, Sent};
@@ -197,6 +197,12 @@ pub async fn read_ticket_note(nodes: &NodeSet, holder: &Holder) -> Option<Ticket
         }
     }
     None
+}
+
+/// Removes the nodes that replied from the `outcomes` of a read. An error would describe them as having granted a lock.
+pub fn failures(mut outcomes: Vec<NodeOutcome>) -> Vec<NodeOutcome> {
+    outcomes.retain(|outcome| outcome.status != NodeStatus::Granted);
+    outcomes
 }
 
 /// Sends `command` to every node. The round waits up to `timeout` for a majority, and then briefly for the rest.

@@ -59,7 +59,9 @@ pub use environment::{
 };
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
-pub use holders::{Holder, LockReading, ask_all, read_lock, read_longest_wait, read_ticket_note};
+pub use holders::{
+    Holder, LockReading, ask_all, failures, read_lock, read_longest_wait, read_ticket_note,
+};
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
 #[cfg(feature = "testing")]
 pub use node_set::NodeRanking;

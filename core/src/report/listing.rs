@@ -15,7 +15,8 @@ use crate::config::ListOptions;
 use crate::error::{Error, ErrorKind, Fault, NodeStatus, Result};
 use crate::protocol::SCAN_DENIED;
 use crate::quorum::{
-    Holder, LockReading, NodeSet, no_quorum_message, read_lock, read_longest_wait, read_ticket_note,
+    Holder, LockReading, NodeSet, failures, no_quorum_message, read_lock, read_longest_wait,
+    read_ticket_note,
 };
 use crate::report::listed::{ListedHolder, ListedLock, ListedNode, Listing, LockKind};
 use crate::report::scan::scan;
@@ -93,7 +94,7 @@ fn check_scanned(nodes: &NodeSet, faults: &[Option<Fault>]) -> Result<()> {
         true => SCAN_DENIED.to_owned(),
         false => no_quorum_message("list the locks", nodes.size(), &outcomes),
     };
-    Err(Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(outcomes))
+    Err(Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(failures(outcomes)))
 }
 
 /// A listed lock with the identities of its holders.
@@ -176,7 +177,8 @@ impl Reader<'_> {
             return Ok(reading);
         }
         let message = no_quorum_message("list the locks", self.nodes.size(), &reading.outcomes);
-        Err(Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(reading.outcomes))
+        Err(Error::new(ErrorKind::QuorumUnavailable, message)
+            .with_outcomes(failures(reading.outcomes)))
     }
 
     /// Reads a lock on which the nodes disagreed. A holder that was not among the `earlier` ones may still be

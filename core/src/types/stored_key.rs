@@ -2,8 +2,10 @@
 
 use crate::types::keys::{PERMITS_MAX, RESERVED_PREFIX};
 
-/// What can follow [`RESERVED_PREFIX`] in a key that Quorlock wrote.
-const INTERNAL_KEYS: [&str; 7] = ["{", "=", "%", "fence", "marker", "trial", "identity:"];
+/// What can follow [`RESERVED_PREFIX`] in a key that was written for a user's lock.
+const LOCK_DATA: [&str; 4] = ["{", "=", "%", "fence"];
+/// What can follow it in a key that any client may write, even an operator's client with a mistyped key prefix.
+const CLIENT_DATA: [&str; 3] = ["marker", "trial", "identity:"];
 
 /// The way in which a lock is stored. Each name of a multi-resource lock is stored like a mutex.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,13 +44,12 @@ impl<'a> StoredKey<'a> {
         if let Some(companion) = name.strip_prefix(RESERVED_PREFIX) {
             return Self::parse_companion(prefix, companion);
         }
-        let is_internal = |rest: &str| INTERNAL_KEYS.iter().any(|start| rest.starts_with(start));
-        Some(match name.split_once(RESERVED_PREFIX) {
-            Some((more, rest)) if is_internal(rest) => {
-                StoredKey::OtherPrefix(&key[..prefix.len() + more.len()])
-            }
-            _ => StoredKey::MaybeMutex(name),
-        })
+        let (more, rest) = name.split_once(RESERVED_PREFIX).unwrap_or_default();
+        let starts_with_any = |starts: &[&str]| starts.iter().any(|start| rest.starts_with(start));
+        if starts_with_any(&LOCK_DATA) {
+            return Some(StoredKey::OtherPrefix(&key[..prefix.len() + more.len()]));
+        }
+        (!starts_with_any(&CLIENT_DATA)).then_some(StoredKey::MaybeMutex(name))
     }
 
     fn parse_companion(prefix: &str, companion: &'a str) -> Option<Self> {
@@ -148,6 +149,11 @@ mod tests {
                 Some(StoredKey::OtherPrefix("app:"))
             );
         }
+    }
+
+    #[test]
+    fn marker_of_a_mistyped_prefix_is_ignored() {
+        assert_eq!(StoredKey::parse("", &crate::types::marker_key("ap:")), None);
     }
 
     #[test]
