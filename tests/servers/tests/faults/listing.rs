@@ -10,7 +10,7 @@ use quorlock_test_support::{
 };
 
 use crate::cluster::Cluster;
-use crate::rig::{LONG, owner, patient, within};
+use crate::rig::{LONG, in_use, owner, patient, within};
 
 /// The minimum permissions for all lock features, from the page about ACLs.
 const LOCK_COMMANDS: &str = "-@all +client|info +client|kill +config|get +del +eval +evalsha +exists +get +info +mget \
@@ -133,7 +133,14 @@ fn every_shard_of_a_cluster_is_scanned() {
 #[test]
 fn a_minority_can_be_down_or_hung() {
     let servers = Servers::start(5, ServerKind::Valkey);
+    in_use(&servers);
     let client = connect(&servers.urls(), "");
+    // A node that does not vote is not counted for a holder.
+    eventually(LONG, "five voting nodes", || {
+        let nodes = client.health().expect("a report").nodes;
+        let mut nodes = nodes.iter();
+        nodes.all(|node| node.fault.is_none() && node.not_voting().is_none())
+    });
     for server in &servers {
         set_older_lock(server, "stuck", &"5a".repeat(20));
     }
