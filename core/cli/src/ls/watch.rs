@@ -19,7 +19,7 @@ use crate::frame::{self, ScreenEvent, Size};
 use crate::os::child::exit_code_for;
 use crate::os::screen::{EXIT_KEYS, Screen};
 use crate::os::signals::reraise;
-use crate::{exit, output, password_command};
+use crate::{escape, exit, output, password_command};
 
 /// Scans until `--count` is reached or the process is interrupted. Exits with 69 if the last scan had no quorum.
 pub(super) async fn run(client: &Client, arguments: &Ls) -> Result<u8, Failure> {
@@ -161,7 +161,7 @@ impl View {
         let height = size.rows.saturating_sub(1);
         let errors = self.outage.iter().flat_map(|message| message.lines());
         let mut lines: Vec<String> = errors
-            .flat_map(|line| frame::wrap(line, size.columns))
+            .flat_map(|line| frame::wrap(&escape::text(line), size.columns))
             .collect();
         let Some((listing, time)) = &self.latest else {
             return lines;

@@ -183,14 +183,14 @@ fn the_footer_reports_another_key_prefix_and_unreachable_nodes() {
         &nodes,
     ]);
     assert_eq!(ticket.code, Some(0), "{ticket:?}");
-    let other = run(&["ls", "--key-prefix=", &nodes]);
-    assert!(other.out.contains("--key-prefix \"app:\""), "{other:?}");
-    // Connecting stores data under the mistyped prefix, so this must follow the check above.
     let mistyped = run(&["ls", "--key-prefix=ap:", &nodes]);
     assert!(
         mistyped.out.contains("`quorlock ls --key-prefix=`"),
         "{mistyped:?}"
     );
+    // The previous call has stored a restart marker under the mistyped prefix, which must not be suggested.
+    let other = run(&["ls", "--key-prefix=", &nodes]);
+    assert!(other.out.contains("--key-prefix \"app:\""), "{other:?}");
 
     servers[2].kill();
     let minority = run(&["ls", "--key-prefix=app:", &nodes]);
