@@ -13,6 +13,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | LossNeverSignalled
         | LeaderByFlag
         | RelockAsksAnyMajority
+        | RelockChecksTooEarly
         | WorkerLockIgnored
         | FaultCountsAsGrant
         | RenewFirstOfMulti
@@ -23,7 +24,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         UnchangedCounterCounts => 4,
         NotVotingAnswersCount | SentinelFailoverIgnored => 5,
         ReleaseFirstOfMulti | NoMarkBeforeStart => 6,
-        ShortenedTooLate | RelockChecksTooEarly | WorkerLockNotRenewed => 7,
+        ShortenedTooLate | WorkerLockNotRenewed => 7,
         OnceAsksAnyMajority | BlankByMajority => 17,
         OnceAsksOneNode => 18,
         SlotsPickedPerNode => 19,
@@ -31,18 +32,19 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         OneTtlForAllReaders => 24,
         BreakByPttlAndSet => 26,
         CountBeforeSet => 28,
-        NodesChangedTogether => 31,
+        NodesChangedTogether => 93,
         FenceFromGrantsOnly => 43,
         QueueNodeTrustedAlone => 45,
         OperationNumberIgnored => 46,
         FiringStartsAfterLoss => 48,
-        CountVotesTwice | VoteOfAnyRun => 58,
+        CountVotesTwice => 58,
+        VoteOfAnyRun => 64,
         RaiseFirstOfMulti => 61,
-        AdoptWithOneToken => 68,
+        AdoptWithOneToken => 81,
         TokensNotReserved => 82,
         MarkerOfAnyRun => 85,
         NoValidityCheck => 108,
-        AdoptFirstOfMulti => 130,
+        AdoptFirstOfMulti => 222,
         RenewalIgnoresOwner => 183,
         ExtendByOne => 195,
         ReleaseOnlyWhereGranted | NoCleanUp => 233,
@@ -50,7 +52,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         RenewalShortens => 324,
         NotVotingForOwnTtl => 337,
         ExtendBySet => 504,
-        TicketAdoptedTwice => 543,
+        TicketAdoptedTwice => 634,
         ExtendFromReply => 564,
         MarkerForgetsTooEarly => 940,
         ChangedBeforeMigration => 955,
