@@ -5,17 +5,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 package=$1 program=$2
-commit=$(grep -v '^#' tests/servers/release-before)
-source=target/before/$commit
-if [[ ! -e $source/Cargo.lock ]]; then
-    if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
-        printf 'the release before, commit %s, is not in this clone: git fetch --unshallow\n' "$commit" >&2
-        exit 1
-    fi
-    rm -rf "$source"
-    mkdir -p "$source"
-    git archive "$commit" | tar -x -C "$source"
-fi
+source=$(bash scripts/extract-commit.sh "$(grep -v '^#' tests/servers/release-before)")
 CARGO_TARGET_DIR=$PWD/target/before/target ${CARGO:-cargo} build --quiet --locked \
     --manifest-path "$source/Cargo.toml" --package "$package" --bin "$program"
 echo "$PWD/target/before/target/debug/$program"
