@@ -1,9 +1,5 @@
 //! Where the figures come from.
 
-use std::process::Command;
-
-use quorlock_test_support::ServerKind;
-
 use crate::rig;
 
 /// The machine and the server, as far as they matter to a reader of the figures.
@@ -29,7 +25,7 @@ impl Machine {
             .split(' ')
             .next()
             .and_then(|l| l.parse::<f64>().ok());
-        let servers: Vec<String> = rig::kinds().filter_map(named).collect();
+        let servers: Vec<String> = rig::kinds().filter_map(rig::version).collect();
         Machine {
             processor: read("/proc/cpuinfo")
                 .lines()
@@ -41,14 +37,4 @@ impl Machine {
             load: load.unwrap_or(0.0) / cores as f64,
         }
     }
-}
-
-/// A server's product and version, as its binary tells it.
-fn named(kind: ServerKind) -> Option<String> {
-    let path = kind.binary().ok()?;
-    let said = Command::new(path).arg("--version").output().ok()?.stdout;
-    let said = String::from_utf8(said).ok()?;
-    let version = said.split(" v=").nth(1)?.split(' ').next()?;
-    let (product, _) = rig::name(kind).split_once(' ')?;
-    Some(format!("{product} {version}"))
 }

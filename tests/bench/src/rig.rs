@@ -1,16 +1,26 @@
 //! The servers under every benchmark.
 
 use std::io;
+use std::process::Command;
 use std::time::Duration;
 
 use quorlock_test_support::{Flow, Proxy, ServerKind, ServerOptions, Servers};
 
 use crate::cores::{Side, keep_to};
 
-/// The kinds of server there are, Valkey first.
+/// Returns whether `BENCH_SERVER` selected one binary, which then replaces the default kind.
+fn is_server_selected() -> bool {
+    std::env::var_os("QUORLOCK_SERVER_UNDER_TEST").is_some()
+}
+
+/// Returns the installed kinds of server with the default first, or only the selected server.
 pub(crate) fn kinds() -> impl Iterator<Item = ServerKind> {
     let kinds = [ServerKind::Valkey, ServerKind::Redis82, ServerKind::Redis62];
-    kinds.into_iter().filter(|kind| kind.binary().is_ok())
+    let count = if is_server_selected() { 1 } else { kinds.len() };
+    kinds
+        .into_iter()
+        .take(count)
+        .filter(|kind| kind.binary().is_ok())
 }
 
 /// The kind that is measured against where one is enough.
@@ -31,13 +41,28 @@ pub(crate) fn in_words(count: usize) -> String {
     }
 }
 
-/// A kind in words.
-pub(crate) fn name(kind: ServerKind) -> &'static str {
-    match kind {
-        ServerKind::Valkey | ServerKind::Valkey9 => "Valkey 9",
-        ServerKind::Redis82 => "Redis 8",
-        ServerKind::Redis62 => "Redis 6.2",
-    }
+/// Returns the product and version that a kind's binary reports, such as `Redis 7.0.15`.
+pub(crate) fn version(kind: ServerKind) -> Option<String> {
+    let output = Command::new(kind.binary().ok()?)
+        .arg("--version")
+        .output()
+        .ok()?;
+    let line = String::from_utf8(output.stdout).ok()?;
+    let version = line.split(" v=").nth(1)?.split(' ').next()?;
+    // Valkey 7.2 calls itself "Server".
+    let product = if line.starts_with("Redis") {
+        "Redis"
+    } else {
+        "Valkey"
+    };
+    Some(format!("{product} {version}"))
+}
+
+/// Returns the label of a kind in tables, such as `Redis 7.0`.
+pub(crate) fn name(kind: ServerKind) -> String {
+    let version = version(kind).unwrap_or_default();
+    let label = version.rsplit_once('.').map(|(label, _patch)| label);
+    label.unwrap_or("unknown server").to_owned()
 }
 
 /// Starts `count` servers.

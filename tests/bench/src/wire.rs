@@ -7,7 +7,6 @@ use quorlock::testing::protocol::{
     Capabilities, Claim, Command, CompareDelete, Release, Wake, encode,
 };
 use quorlock::testing::types::{Keys, OwnerToken, Ttl};
-use quorlock_test_support::ServerKind;
 use redis::{Cmd, Pipeline, Value};
 
 use crate::rig;
@@ -136,9 +135,10 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// What the servers of the rig can do; none of it is probed here.
 fn abilities() -> Capabilities {
     // Finding the server searches folders, which takes longer than a cycle.
-    static IS_VALKEY: LazyLock<bool> =
-        LazyLock::new(|| rig::kind().is_ok_and(|kind| kind == ServerKind::Valkey));
-    let valkey = *IS_VALKEY;
+    static NAME: LazyLock<String> =
+        LazyLock::new(|| rig::kind().map(rig::name).unwrap_or_default());
+    let valkey = NAME.starts_with("Valkey 9");
+    let is_redis_6 = NAME.starts_with("Redis 6");
     Capabilities {
         scripts: true,
         time: true,
@@ -148,9 +148,9 @@ fn abilities() -> Capabilities {
         wake: true,
         dedicated_subscriber: false,
         plain: true,
-        set_nx_get: true,
+        set_nx_get: !is_redis_6,
         msetex: valkey,
-        pexpire_gt: true,
+        pexpire_gt: !is_redis_6,
         mget_in_scripts: true,
         compare_delete: valkey.then_some(CompareDelete::DelIfEq),
         sharded: false,
