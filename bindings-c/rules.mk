@@ -69,12 +69,6 @@ package-c: release-c
 		target/release/libquorlock.so target/release/libquorlock.a
 	bash bindings-c/install/use.sh $(C_BUILT)/prefix
 
-.PHONY: bench-c
-bench-c: release-c | $(SERVERS) # The C binding beside the Rust client in one run (ARGS="--seconds 4")
-	$(CC) -std=gnu11 -O2 -Wall -Wextra -Wpedantic -Ibindings-c/include tests/bench/c/bench.c -o $(C_BUILT)/bench \
-		target/release/libquorlock.a -lgcc_s -lutil -lrt -lpthread -lm -ldl
-	$(CARGO) run --release --locked -p quorlock-bench-c -- $(C_BUILT)/bench $(ARGS)
-
 # The tests in C with the library instrumented too: `make sanitize-c` runs all three.
 C_HOST := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 C_SUITE := $(CARGO) test -q --locked -p quorlock-c --all-features --test suite --

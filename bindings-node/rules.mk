@@ -85,8 +85,3 @@ package-node: release-node wasm
 .PHONY: test-bundlers
 test-bundlers: package-node | $(SERVERS) ## Take a lock with each tool of the table in docs/install.md (ARGS="Next.js Deno")
 	node tests/release/bundlers.mjs target/npm $(ARGS)
-
-.PHONY: bench-node
-bench-node: release-node wasm | $(SERVERS)
-	node --expose-gc tests/bench/node/main.mjs $(ARGS)
-	$(IN_NODE) node scripts/native.mjs

@@ -6,7 +6,7 @@ ready: $(PYTHON_TOOLS)
 IN_PYTHON := cd bindings-python && VIRTUAL_ENV=$(CURDIR)/.venv PATH=$(CURDIR)/.venv/bin:$$PATH
 
 # All Python that is kept by the binding's rules, as seen from bindings-python.
-PYTHON_SOURCES := . ../tests/scenarios/drivers/python ../examples/python ../tests/bench/python ../tests/release ../tests/servers/src ../scripts
+PYTHON_SOURCES := . ../tests/scenarios/drivers/python ../examples/python ../tests/bench/python ../tests/bench/compare ../tests/release ../tests/servers/src ../scripts
 
 checks: check-python
 suites: test-python
@@ -35,6 +35,7 @@ check-python: build-python $(PYTHON_TOOLS)
 	$(IN_PYTHON) mypy ../tests/scenarios/drivers/python
 	$(IN_PYTHON) mypy --scripts-are-modules ../examples/python/nodes.py ../examples/python/[01]*.py
 	$(IN_PYTHON) mypy ../tests/bench/python
+	$(IN_PYTHON) MYPYPATH=../tests/bench/compare mypy ../tests/bench/compare
 	$(IN_PYTHON) mypy ../scripts/messages.py
 	$(IN_PYTHON) basedpyright --level error
 	cd bindings-python/python && $(CURDIR)/.venv/bin/python3 -m mypy.stubtest quorlock --allowlist ../stubtest-allowlist.txt --mypy-config-file ../pyproject.toml
@@ -47,20 +48,6 @@ fix-python: $(PYTHON_TOOLS)
 .PHONY: test-python
 test-python: build-python $(PYTHON_TOOLS)
 	$(IN_PYTHON) python3 tests/each_file.py
-
-# The peers want an older redis than the tests, so they stand apart.
-PYTHON_PEERS := target/python-peers/.ready
-
-$(PYTHON_PEERS): tests/bench/python/peers.txt | $(PYTHON_TOOLS)
-	.venv/bin/python3 -m pip install --quiet --upgrade --target $(@D) --requirement $<
-	@touch $@
-
-# Beside the other Redlock libraries of Python (BENCH="--seconds 5 --json FILE"). Built as released.
-.PHONY: bench-python
-bench-python: $(PYTHON_TOOLS) $(PYTHON_PEERS)
-	$(IN_PYTHON) maturin develop --release --quiet --locked
-	PYTHONPATH=$(CURDIR)/target/python-peers .venv/bin/python3 tests/bench/python/bench.py $(BENCH)
-	$(MAKE) build-python
 
 # The artefacts, into target/python-dist, and each of them used from a clean folder.
 .PHONY: package-python

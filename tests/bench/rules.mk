@@ -1,4 +1,77 @@
-# Rules of the benchmarks that need more than one language, included by the Makefile after the rules of the languages.
+# Rules of the benchmarks, included by the Makefile after the rules of the languages.
+
+# The server for all benchmarks, as a path or a name on PATH. Default: the pinned servers.
+BENCH_SERVER ?=
+# A directory with packages of the current version, such as target/release-packages. Default: build the packages.
+BENCH_PACKAGES ?=
+# Earlier releases in addition to the previous release. Each is a commit, or NAME=DIRECTORY for built packages.
+BENCH_EARLIER ?=
+BENCH_PREVIOUS ?= $(shell grep -v '^\#' tests/servers/release-before)
+
+ifneq ($(and $(BENCH_SERVER),$(filter bench bench-%,$(MAKECMDGOALS))),)
+export QUORLOCK_SERVER_UNDER_TEST := $(or $(shell command -v '$(BENCH_SERVER)'),$(error BENCH_SERVER: $(BENCH_SERVER) not found))
+export QUORLOCK_VALKEY_SERVER := $(QUORLOCK_SERVER_UNDER_TEST)
+$(info server: $(shell '$(QUORLOCK_SERVER_UNDER_TEST)' --version))
+endif
+
+.PHONY: bench-engine
+bench-engine: | $(SERVERS)
+	$(CARGO) run --release --locked -p quorlock-bench -- $(ARGS)
+
+# Compares the packages of a language with earlier releases and peers: $(call COMPARE,LANGUAGE,PACKAGES).
+COMPARE = .venv/bin/python3 tests/bench/compare/main.py $(1) --packages '$(or $(BENCH_PACKAGES),$(2))' \
+	$(addprefix --earlier ,$(BENCH_EARLIER) $(BENCH_PREVIOUS)) $(ARGS)
+UNLESS_PACKAGES = $(if $(BENCH_PACKAGES),,$(1))
+
+.PHONY: bench-node
+bench-node: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS)
+	$(call COMPARE,node,target/npm)
+
+# The peers need an older redis-py than the tests, so they are not installed in .venv.
+PYTHON_PEERS := target/python-peers/.ready
+
+$(PYTHON_PEERS): tests/bench/python/peers.txt | $(PYTHON_TOOLS)
+	.venv/bin/python3 -m pip install --quiet --upgrade --target $(@D) --requirement $<
+	@touch $@
+
+.PHONY: bench-wheel
+bench-wheel: $(PYTHON_TOOLS)
+	rm -rf target/bench/wheel
+	$(IN_PYTHON) maturin build --release --locked --quiet --out ../target/bench/wheel
+
+.PHONY: bench-python
+bench-python: $(PYTHON_TOOLS) $(PYTHON_PEERS) $(call UNLESS_PACKAGES,bench-wheel)
+	$(call COMPARE,python,target/bench/wheel)
+
+.PHONY: bench-c
+bench-c: $(call UNLESS_PACKAGES,package-c) | $(SERVERS)
+	$(call COMPARE,c,$(C_BUILT)/prefix)
+
+# The cost of each binding itself, and of metrics and spans.
+.PHONY: bench-overhead bench-overhead-node bench-overhead-python bench-overhead-c
+bench-overhead: bench-overhead-node bench-overhead-python bench-overhead-c
+
+bench-overhead-node: release-node | $(SERVERS)
+	$(IN_NODE) node scripts/native.mjs release
+	node --expose-gc tests/bench/node/overhead.mjs
+	$(IN_NODE) node scripts/native.mjs
+
+bench-overhead-python: bench-wheel
+	.venv/bin/python3 -m pip install --quiet --no-deps --target target/bench/wheel/site target/bench/wheel/*.whl
+	PYTHONPATH=target/bench/wheel/site .venv/bin/python3 tests/bench/python/overhead.py
+
+# Compares the C binding with the Rust client (ARGS="--seconds 4").
+bench-overhead-c: release-c | $(SERVERS)
+	@mkdir -p $(C_BUILT)
+	$(CC) -std=gnu11 -O2 -Wall -Wextra -Wpedantic -Ibindings-c/include tests/bench/c/bench.c -o $(C_BUILT)/bench \
+		target/release/libquorlock.a -lgcc_s -lutil -lrt -lpthread -lm -ldl
+	$(CARGO) run --release --locked -p quorlock-bench-c -- $(C_BUILT)/bench $(ARGS)
+
+suites: test-bench-compare
+
+.PHONY: test-bench-compare
+test-bench-compare: build-python $(PYTHON_TOOLS)
+	.venv/bin/python3 -m pytest -q -p no:valkey -p no:cacheprovider tests/bench/compare
 
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 

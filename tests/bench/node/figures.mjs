@@ -1,6 +1,4 @@
 // Figures, medians, and how they are shown.
-import { readFileSync, writeFileSync } from 'node:fs'
-import { cpus, loadavg } from 'node:os'
 
 export const median = (values) => {
   const sorted = [...values].sort((a, b) => a - b)
@@ -13,11 +11,6 @@ export class Figures {
 
   add(bench, who, measure, value, unit) {
     this.#rows.push({ bench, who, measure, value: Number(value.toPrecision(4)), unit })
-  }
-
-  of(bench, measure) {
-    const rows = this.#rows.filter((row) => row.bench === bench && row.measure === measure)
-    return new Map(rows.map((row) => [row.who, row.value]))
   }
 
   /** One table per benchmark: a line for each contender. */
@@ -38,18 +31,5 @@ export class Figures {
       }
       console.table(table)
     }
-  }
-
-  write(file, extra) {
-    const processor = /model name\s*: (.+)/.exec(readFileSync('/proc/cpuinfo', 'utf8'))?.[1]
-    const machine = {
-      processor: processor ?? 'unknown',
-      cores: cpus().length,
-      node: process.version,
-      load_per_core: Number((loadavg()[0] / cpus().length).toFixed(2)),
-    }
-    const lines = this.#rows.map((row) => JSON.stringify(row)).join(',\n')
-    const head = `{\n"machine": ${JSON.stringify(machine)},\n"ratios": ${JSON.stringify(extra)},\n`
-    writeFileSync(file, `${head}"figures": [\n${lines}\n]\n}\n`)
   }
 }

@@ -1,128 +1,94 @@
-"""Quorlock and its peers behind one face: ``with hold(name)`` and ``async with hold(name)``."""
+"""Quorlock and its peers behind one interface. Each process imports only its own library."""
 
 from __future__ import annotations
 
 import contextlib
-import logging
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 
-import aioredlock
-import pottery
-import redis
-import redis.asyncio
-import redlock
-from quorlock import AsyncClient, Client
-
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
+    from collections.abc import AsyncIterator, Callable
 
 TTL = 10.0
-PATIENCE = 600
-
-logging.getLogger("pottery").setLevel(logging.CRITICAL)
-# aioredlock leaves tasks behind when its loop ends.
-logging.getLogger("asyncio").setLevel(logging.CRITICAL)
-logging.getLogger("aioredlock").setLevel(logging.CRITICAL)
-logging.getLogger("aioredis").setLevel(logging.CRITICAL)
+TIMEOUT = 600
+# redlock-ng's default of 0.1 s is too short under load.
+SOCKET_TIMEOUT = 5.0
 
 
-class Blocking:
-    """One library over some nodes, for threads."""
+class Contestant(NamedTuple):
+    """A client. `lock(name)` returns a context manager, and `closers` close the connections."""
 
-    peers = ("pottery", "redlock-ng")
-
-    def __init__(self, library: str, urls: list[str]) -> None:
-        self._library = library
-        match library:
-            case "quorlock":
-                self._client: Any = Client(urls, ttl=TTL, timeout=PATIENCE)
-            case "pottery":
-                self._client = {redis.Redis.from_url(url) for url in urls}
-            case "redlock-ng":
-                # Its default of 0.1 s per socket gives up under load.
-                config = redlock.RedlockConfig(masters=urls, socket_timeout=5.0)
-                self._client = redlock.Redlock(config)
-            case "redis-py":
-                (url,) = urls
-                self._client = redis.Redis.from_url(url)
-
-    @contextlib.contextmanager
-    def hold(self, name: str) -> Iterator[None]:
-        """Holds the lock of this name, however long it takes to get it."""
-        match self._library:
-            case "quorlock":
-                with self._client.mutex(name):
-                    yield
-            case "pottery":
-                with pottery.Redlock(key=name, masters=self._client, auto_release_time=TTL):
-                    yield
-            case "redlock-ng":
-                with self._client.lock(name, int(TTL * 1000), blocking=True):
-                    yield
-            case "redis-py":
-                with self._client.lock(name, timeout=TTL):
-                    yield
+    lock: Callable[..., Any]
+    closers: list[Callable[[], Any]]
 
 
-class Async:
-    """One library over some nodes, for an event loop."""
+def connect_blocking(library: str, urls: list[str]) -> Contestant:
+    """Returns a client for threads."""
+    if library == "quorlock":
+        from quorlock import Client
 
-    peers = ("pottery", "redlock-ng", "aioredlock")
+        client = Client(urls, ttl=TTL, timeout=TIMEOUT)
+        return Contestant(client.mutex, [client.close])
+    if library == "redlock-ng":
+        import redlock
 
-    def __init__(self, library: str, urls: list[str]) -> None:
-        self._library = library
-        match library:
-            case "quorlock":
-                self._client: Any = AsyncClient(urls, ttl=TTL, timeout=PATIENCE)
-            case "pottery":
-                self._client = {redis.asyncio.Redis.from_url(url) for url in urls}
-            case "redlock-ng":
-                config = redlock.RedlockConfig(masters=urls, socket_timeout=5.0)
-                self._client = redlock.AsyncRedlock(config)
-            case "aioredlock":
-                hosts = [urlsplit(url) for url in urls]
-                nodes = [{"host": host.hostname, "port": host.port} for host in hosts]
-                self._client = aioredlock.Aioredlock(
-                    nodes, retry_count=10_000, internal_lock_timeout=TTL
-                )
-            case "redis-py":
-                (url,) = urls
-                self._client = redis.asyncio.Redis.from_url(url)
+        manager = redlock.Redlock(redlock.RedlockConfig(masters=urls, socket_timeout=SOCKET_TIMEOUT))
+        closers = [one.close for one in manager.client.instances]
+        return Contestant(lambda name: manager.lock(name, int(TTL * 1000), blocking=True), closers)
+    import redis
+
+    servers = [redis.Redis.from_url(url) for url in urls]
+    closers = [server.close for server in servers]
+    if library == "redis-py":
+        return Contestant(lambda name: servers[0].lock(name, timeout=TTL), closers)
+    import pottery
+
+    masters = set(servers)
+    return Contestant(
+        lambda name: pottery.Redlock(key=name, masters=masters, auto_release_time=TTL), closers
+    )
+
+
+def connect_async(library: str, urls: list[str]) -> Contestant:
+    """Returns a client for the running event loop."""
+    if library == "quorlock":
+        from quorlock import AsyncClient
+
+        client = AsyncClient(urls, ttl=TTL, timeout=TIMEOUT)
+        return Contestant(client.mutex, [client.close])
+    if library == "aioredlock":
+        return _connect_aioredlock(urls)
+    if library == "redlock-ng":
+        import redlock
+
+        manager = redlock.AsyncRedlock(
+            redlock.RedlockConfig(masters=urls, socket_timeout=SOCKET_TIMEOUT)
+        )
+        closers = [one.aclose for one in manager.client.instances]
+        return Contestant(lambda name: manager.lock(name, int(TTL * 1000), blocking=True), closers)
+    import redis.asyncio
+
+    servers = [redis.asyncio.Redis.from_url(url) for url in urls]
+    closers = [server.aclose for server in servers]
+    if library == "redis-py":
+        return Contestant(lambda name: servers[0].lock(name, timeout=TTL), closers)
+    import pottery
+
+    masters = set(servers)
+    return Contestant(
+        lambda name: pottery.AIORedlock(key=name, masters=masters, auto_release_time=TTL), closers
+    )
+
+
+def _connect_aioredlock(urls: list[str]) -> Contestant:
+    import aioredlock
+
+    nodes = [{"host": url.hostname, "port": url.port} for url in map(urlsplit, urls)]
+    manager = aioredlock.Aioredlock(nodes, retry_count=10_000, internal_lock_timeout=TTL)
 
     @contextlib.asynccontextmanager
-    async def hold(self, name: str) -> AsyncIterator[None]:
-        """Holds the lock of this name, however long it takes to get it."""
-        match self._library:
-            case "quorlock":
-                async with self._client.mutex(name):
-                    yield
-            case "pottery":
-                lock = pottery.AIORedlock(key=name, masters=self._client, auto_release_time=TTL)
-                async with lock:
-                    yield
-            case "redlock-ng":
-                async with self._client.lock(name, int(TTL * 1000), blocking=True):
-                    yield
-            case "aioredlock":
-                async with await self._client.lock(name):
-                    yield
-            case "redis-py":
-                async with self._client.lock(name, timeout=TTL):
-                    yield
+    async def lock(name: str) -> AsyncIterator[None]:
+        async with await manager.lock(name):
+            yield
 
-    async def close(self) -> None:
-        """Ends its connections."""
-        match self._library:
-            case "quorlock":
-                await self._client.close()
-            case "aioredlock":
-                await self._client.destroy()
-            case "redlock-ng":
-                for one in self._client.client.instances:
-                    await one.aclose()
-            case "pottery":
-                for one in self._client:
-                    await one.aclose()
-            case _:
-                await self._client.aclose()
+    return Contestant(lock, [manager.destroy])

@@ -1,0 +1,79 @@
+"""The releases and peers of each row, and the command lines of their workers."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import dataclass
+from functools import cache
+from typing import TYPE_CHECKING, Literal
+
+from packages import ROOT, SCRATCH, compile_c
+from processes import Program
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from rows import Row
+
+CURRENT = "current"
+_BENCH = ROOT / "tests/bench"
+_PEERS = {
+    "node": ["redlock", "redis-semaphore", "redlock-universal", "@sesamecare-oss/redlock"],
+    "threads": ["pottery", "redlock-ng", "redis-py"],
+    "asyncio": ["pottery", "redlock-ng", "redis-py", "aioredlock"],
+    "c": [],
+}
+
+
+@dataclass(frozen=True)
+class Contender:
+    """A library in one version. A variant is the current version with another engine."""
+
+    name: str
+    role: Literal["current", "earlier", "variant", "peer"]
+    program: Program
+
+
+def contenders_of(row: Row, releases: dict[str, Path]) -> list[Contender]:
+    """Returns the contenders of a row. `releases` has the installation of each Quorlock release."""
+    found = [
+        Contender(
+            name, "current" if name == CURRENT else "earlier", _program(row.api, "quorlock", path)
+        )
+        for name, path in releases.items()
+    ]
+    if row.workload == "renew":
+        return found
+    current = releases[CURRENT]
+    if (current / "native/quorlock.wasm").exists() and not row.round_trip_ms:
+        program = Program(found[0].program.command, {"QUORLOCK_ENGINE": "webassembly"})
+        found.append(Contender("WebAssembly", "variant", program))
+    for peer in _PEERS[row.api]:
+        # redis-py locks only one server. aioredlock's waiters in several processes block for minutes.
+        if not (
+            (peer == "redis-py" and row.servers > 1) or (peer == "aioredlock" and row.processes > 1)
+        ):
+            found.append(Contender(peer, "peer", _program(row.api, peer, current)))
+    return found
+
+
+@cache
+def _program(api: str, library: str, installation: Path) -> Program:
+    command: tuple[str, ...]
+    if api == "node":
+        command = ("node", str(_BENCH / "node/worker.mjs"), library, str(installation))
+        # Without the variable, a package whose addon fails to load would fall back to WebAssembly.
+        return Program(command, {"QUORLOCK_ENGINE": "native"})
+    if api == "c":
+        lib = installation / "lib"
+        flags = [
+            f"-I{installation}/include",
+            f"-L{lib}",
+            f"-Wl,-rpath,{lib}",
+            "-lquorlock",
+            "-lpthread",
+        ]
+        program = SCRATCH / f"worker-{installation.name}"
+        return Program((compile_c(_BENCH / "c/worker.c", program, *flags),))
+    command = (sys.executable, str(_BENCH / "python/worker.py"), api, library, str(installation))
+    return Program(command, {"PYTHONPATH": str(ROOT / "target/python-peers")})

@@ -1,0 +1,194 @@
+"""Compares Quorlock's packages with earlier releases and with other lock libraries.
+
+Exits with status 1 if a row is more than 5% slower than an earlier release, and with status 2 if the
+benchmark cannot run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import platform
+import re
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+sys.path.append(str(Path(__file__).resolve().parents[3] / "bindings-python/tests"))
+
+from contenders import CURRENT, contenders_of
+from network import Network
+from packages import ROOT, install
+from processes import BenchmarkError
+from rows import Row, rows_of
+from runner import Runner
+
+if TYPE_CHECKING:
+    from results import Result
+
+#: The default duration of a run with all rows.
+SECONDS = {"node": 220, "python": 220, "c": 52}
+#: The share of the duration for all contenders. The rest is for unclear comparisons of releases.
+FIRST_PASS = 0.65
+EXTRA_SECONDS = 3
+EXTRA_ROUNDS_MAX = 150
+
+
+def parse_arguments() -> argparse.Namespace:
+    """Parses the command line."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("language", choices=SECONDS)
+    add("--packages", type=Path, required=True, help="directory with the current version's packages")
+    add(
+        "--earlier",
+        action="append",
+        default=[],
+        metavar="COMMIT|NAME=DIRECTORY",
+        help="an earlier release to build from a commit, or its packages (repeatable)",
+    )
+    add("--server", help="path or name of the server binary (default: the pinned Valkey)")
+    add(
+        "--row",
+        action="append",
+        help="only rows with all these comma-separated parts, as in '1 server, loopback' (repeatable)",
+    )
+    add("--no-peers", action="store_true", help="measure only Quorlock's native releases")
+    add("--seconds", type=float, help="approximate duration. Each row runs at least five rounds.")
+    add("--json", type=Path, help="file for the results, which tests/bench/tables.py reads")
+    return parser.parse_args()
+
+
+def select_rows(rows: list[Row], patterns: list[str] | None) -> list[Row]:
+    """Returns the rows that match one of the patterns, or all rows if there are no patterns."""
+    selected = set() if patterns else set(rows)
+    for pattern in patterns or []:
+        parts = {part.strip() for part in pattern.split(",")}
+        matches = {row for row in rows if parts <= set(row.title.split(", "))}
+        if not matches:
+            titles = "".join(f"\n  {row.title}" for row in rows)
+            raise BenchmarkError(f"no row matches {pattern!r}. The rows are:{titles}")
+        selected |= matches
+    return [row for row in rows if row in selected]
+
+
+def install_releases(options: argparse.Namespace) -> dict[str, Path]:
+    """Installs the current and the earlier releases. Commits are built once and then cached."""
+    releases = {CURRENT: install(options.language, options.packages)}
+    for earlier in options.earlier:
+        name, _, directory = earlier.partition("=")
+        if not directory:
+            command = ["bash", str(ROOT / "scripts/package-commit.sh"), name, options.language]
+            directory = subprocess.check_output(command, text=True).strip()
+            name = name[:7] if re.fullmatch("[0-9a-f]{40}", name) else name
+        if name in releases or len(name.split()) != 1:
+            raise BenchmarkError(f"--earlier {earlier}: the name must be unique and have no spaces")
+        releases[name] = install(options.language, Path(directory))
+    return releases
+
+
+def describe_machine(language: str, server: str) -> dict[str, Any]:
+    """Returns the hardware, the software and the load before the run."""
+    processor = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())
+    cores = len(os.sched_getaffinity(0))
+    runtime = f"Python {platform.python_version()}" if language == "python" else "C"
+    if language == "node":
+        runtime = (
+            f"Node.js {subprocess.check_output(['node', '--version'], text=True).strip('v').strip()}"
+        )
+    return {
+        "processor": processor[1] if processor else "unknown",
+        "cores": cores,
+        "runtime": runtime,
+        "server": server,
+        "load_per_core": round(os.getloadavg()[0] / cores, 2),
+    }
+
+
+def show(result: Result) -> None:
+    """Prints a row, with one line per contender."""
+    row = result.to_json()
+    unit = "% CPU" if row["workload"] == "renew" else "/s"
+    print(f"\n{row['title']} (PING takes {row['round_trip_ms']:.2f} ms)")
+    for name, contender in row["contenders"].items():
+        cpu = f"{contender['cpu_us']:,.0f} µs CPU" if contender["cpu_us"] else ""
+        line = f"  {name:24}{contender['value']:10,.{0 if unit == '/s' else 1}f} {unit:6}{cpu:>13}"
+        if name != CURRENT:
+            ratio = "   current is {median:.2f} x ({low:.2f} to {high:.2f}, {rounds} rounds)"
+            line += ratio.format(**contender["ratio"])
+        if name == row["best_peer"] and row["target"]:
+            met = contender["ratio"]["median"] >= row["target"]
+            line += f"  target {row['target']} {'met' if met else 'MISSED'}"
+        print(line.rstrip() + ("  SLOWER" if name in row["regressions"] else ""), flush=True)
+
+
+def measure(
+    runner: Runner, rows: list[Row], releases: dict[str, Path], seconds: float, has_peers: bool
+) -> list[Result]:
+    """Measures all rows, and then spends the remaining time on the rows closest to the bound."""
+    start, results = time.monotonic(), []
+    for index, row in enumerate(rows):
+        contenders = contenders_of(row, releases)
+        contenders = [one for one in contenders if has_peers or one.name in releases]
+        now = time.monotonic()
+        share = row.weight / sum(later.weight for later in rows[index:])
+        deadline = now + (start + seconds * FIRST_PASS - now) * share
+        results.append(runner.measure(row, contenders, deadline))
+        show(results[-1])
+    while time.monotonic() + EXTRA_SECONDS < start + seconds:
+        unclear = [
+            one for one in results if one.certainty() <= 1 and len(one.extra_rounds) < EXTRA_ROUNDS_MAX
+        ]
+        if not unclear:
+            break
+        # Rows that would fail the run come first, but a row loses priority with each repetition.
+        chosen = min(
+            unclear,
+            key=lambda one: (len(one.extra_rounds) // 40, not one.regressions(), one.certainty()),
+        )
+        runner.add_rounds(chosen, EXTRA_SECONDS)
+    if repeated := [result for result in results if result.extra_rounds]:
+        print("\nRows with extra rounds:")
+        for result in repeated:
+            show(result)
+    return results
+
+
+def main() -> int:
+    """Runs the benchmark, and returns the exit status."""
+    options = parse_arguments()
+    all_rows = rows_of(options.language)
+    rows = select_rows(all_rows, options.row)
+    share = sum(row.weight for row in rows) / sum(row.weight for row in all_rows)
+    seconds = options.seconds or max(10, SECONDS[options.language] * share)
+    releases = install_releases(options)
+    with ExitStack() as stack:
+        network = Network(stack, options.server)
+        machine = describe_machine(options.language, network.server_version)
+        print("{runtime}, {server}, {cores} cores, load per core {load_per_core}".format(**machine))
+        runner = stack.enter_context(closing(Runner(network)))
+        results = measure(runner, rows, releases, seconds, not options.no_peers)
+    if options.json:
+        lines = ",\n".join(json.dumps(result.to_json()) for result in results)
+        options.json.write_text(f'{{\n"machine": {json.dumps(machine)},\n"rows": [\n{lines}\n]\n}}\n')
+    print()
+    slower = [(result, name) for result in results for name in result.regressions()]
+    for result, name in slower:
+        ratio = result.ratio(name)
+        note = "" if ratio.certainty > 1 else ". The result is within noise: repeat it with --row."
+        print(f"REGRESSION: {result.row.title}: {ratio.median:.3f} of the speed of {name}{note}")
+    if not slower and len(releases) > 1:
+        print("No row is more than 5% slower than an earlier release.")
+    return 1 if slower else 0
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except (BenchmarkError, subprocess.CalledProcessError, BrokenPipeError) as error:
+        print(f"benchmark failed: {error}", file=sys.stderr)
+        sys.exit(2)

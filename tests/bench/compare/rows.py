@@ -1,0 +1,78 @@
+"""The rows of each language's table, and the project's targets for them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import product
+
+LEASES = 2_000
+WAITERS = 20
+
+#: The minimum speed relative to the fastest peer, by API, servers, callers and round trip.
+_TARGETS = {
+    ("node", 1, 100, 0.0): 1.1,
+    ("node", 3, 1, 0.0): 1.2,
+    ("node", 5, 1, 0.0): 1.2,
+    ("node", 1, 1, 0.0): 0.8,
+    ("node", 1, 1, 0.5): 0.95,
+    ("threads", 1, 1, 0.0): 1.4,
+    ("asyncio", 1, 1, 0.0): 1.4,
+}
+_APIS = {"node": ["node"], "python": ["threads", "asyncio"], "c": ["c"]}
+
+
+@dataclass(frozen=True)
+class Row:
+    """One workload. `workload` is the name of a worker command."""
+
+    api: str
+    workload: str
+    servers: int
+    callers: int
+    round_trip_ms: float = 0.0
+    processes: int = 1
+
+    @property
+    def title(self) -> str:
+        """Returns the label in tables, such as `asyncio, 3 servers, 1 caller, 0.5 ms`."""
+        parts = [] if self.api in {"node", "c"} else [self.api]
+        servers = _count(self.servers, "server", "servers")
+        if self.workload == "cycles":
+            network = f"{self.round_trip_ms:g} ms" if self.round_trip_ms else "loopback"
+            parts += [servers, _count(self.callers, "caller", "callers"), network]
+        elif self.workload == "handover":
+            processes = _count(self.processes, "process", "processes")
+            parts += ["handover", servers, f"{self.callers} waiters", processes]
+        else:
+            parts += ["renewal", servers, f"{self.callers} leases"]
+        return ", ".join(parts)
+
+    @property
+    def target(self) -> float | None:
+        """Returns the minimum speed relative to the fastest peer, if the row has a target."""
+        return _TARGETS.get((self.api, self.servers, self.callers, self.round_trip_ms))
+
+    @property
+    def weight(self) -> float:
+        """Returns the row's share of the time. Rows with latency vary less and need fewer rounds."""
+        if self.workload == "cycles":
+            return 2 if not self.round_trip_ms or self.target else 1
+        return 3
+
+
+def _count(count: int, singular: str, plural: str) -> str:
+    return f"{count} {singular if count == 1 else plural}"
+
+
+def rows_of(language: str) -> list[Row]:
+    """Returns all rows of a language. Handover and renewal use the language's last API."""
+    apis = _APIS[language]
+    return [
+        *(
+            Row(api, "cycles", servers, callers, round_trip_ms)
+            for api, round_trip_ms, servers, callers in product(apis, (0, 0.5, 2), (1, 3, 5), (1, 100))
+            if not (round_trip_ms and servers == 3 and callers == 100)
+        ),
+        *(Row(apis[-1], "handover", 5, WAITERS, processes=processes) for processes in (1, 4)),
+        Row(apis[-1], "renew", 5, LEASES),
+    ]

@@ -1,0 +1,126 @@
+"""Measures rows in interleaved rounds, with separate worker processes for each contender."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from typing import TYPE_CHECKING
+
+from contenders import CURRENT
+from processes import BenchmarkError, Process
+from results import Result, Sample
+
+if TYPE_CHECKING:
+    from contenders import Contender
+    from network import Network
+    from rows import Row
+
+#: The length of one sample. Short samples keep the contenders of a round close together in time.
+SAMPLE_MS = {"cycles": 50, "handover": 200, "renew": 1_000}
+#: A renewal sample covers two renewals of each lease.
+RENEWAL_TTL_MS = 1_500
+#: V8 needs this long to optimize a new process.
+WARM_UP_MS = 400
+ROUNDS_MIN = 5
+SCREENING_ROUNDS = 3
+
+
+class Runner:
+    """Owns the workers. Only one contender runs at a time, while the other workers wait for input."""
+
+    def __init__(self, network: Network) -> None:
+        self._network = network
+        self._workers: dict[Contender, list[Process]] = {}
+        self._keys = (f"bench:{number}" for number in itertools.count())
+
+    def measure(self, row: Row, contenders: list[Contender], deadline: float) -> Result:
+        """Measures all contenders until `deadline` on the monotonic clock."""
+        result = Result(row, contenders, self._connect(row, contenders))
+        while len(result.rounds) < ROUNDS_MIN or time.monotonic() < deadline:
+            result.rounds.append(self._round(row, contenders, len(result.rounds)))
+            if len(result.rounds) == SCREENING_ROUNDS:
+                contenders = [one for one in contenders if _needs_more_rounds(result, one)]
+        return result
+
+    def add_rounds(self, result: Result, seconds: float) -> None:
+        """Measures the releases again. New workers rule out effects of one process's memory layout."""
+        self.close()
+        releases = [one for one in result.contenders if one.role in {"current", "earlier"}]
+        self._connect(result.row, releases)
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            result.extra_rounds.append(self._round(result.row, releases, len(result.extra_rounds)))
+
+    def close(self) -> None:
+        """Kills all workers."""
+        while self._workers:
+            for worker in self._workers.popitem()[1]:
+                worker.close()
+
+    def _connect(self, row: Row, contenders: list[Contender]) -> float:
+        urls, round_trip_ms = self._network.prepare(row.servers, row.round_trip_ms)
+        new, active = [], []
+        for contender in contenders:
+            workers = self._workers.setdefault(contender, [])
+            while len(workers) < row.processes:
+                workers.append(Process(contender.name, contender.program))
+                new.append(workers[-1])
+            active += workers[: row.processes]
+        for worker in active:
+            worker.send(f"connect {' '.join(urls)}")
+        for worker in active:
+            worker.receive()
+        for worker in new:
+            worker.send(f"cycles {next(self._keys)} 10 {WARM_UP_MS}")
+            if row.processes == 1:
+                worker.receive()
+        for worker in new if row.processes > 1 else []:
+            worker.receive()
+        if row.workload != "renew":
+            # The first round opens pooled connections and loads scripts.
+            self._round(row, contenders, 0)
+        return round_trip_ms
+
+    def _round(self, row: Row, contenders: list[Contender], number: int) -> dict[str, Sample]:
+        # Rotation varies a contender's position, and reversal varies its predecessor.
+        first = number // 2 % len(contenders)
+        order = contenders[first:] + contenders[:first]
+        return {one.name: self._sample(row, one) for one in (order[::-1] if number % 2 else order)}
+
+    def _sample(self, row: Row, contender: Contender) -> Sample:
+        workers, ms = self._workers[contender][: row.processes], SAMPLE_MS[row.workload]
+        # Like an application, a caller reuses its lock. A peer may leave a contended lock held.
+        key = f"bench:{contender.name}" if row.workload == "cycles" else next(self._keys)
+        for worker in workers:
+            ttl = f" {RENEWAL_TTL_MS}" if row.workload == "renew" else ""
+            worker.send(f"{row.workload} {key} {row.callers // row.processes} {ms}{ttl}")
+        replies = [worker.receive() for worker in workers]
+        if row.workload == "handover":
+            return Sample(count_handovers(replies) / ms * 1000)
+        count, elapsed_us, cpu_us = replies[0]
+        if row.workload == "cycles":
+            return Sample(count / elapsed_us * 1e6, cpu_us / max(count, 1))
+        if count:
+            raise BenchmarkError(
+                f"{contender.name} lost {count:.0f} leases. Is the machine overloaded?"
+            )
+        return Sample(100 * cpu_us / elapsed_us)
+
+
+def count_handovers(replies: list[list[float]]) -> int:
+    """Counts the acquisitions by a waiter other than the previous holder."""
+    grants = sorted(
+        (time_us, (process, waiter))
+        for process, reply in enumerate(replies)
+        for time_us, waiter in zip(reply[::2], reply[1::2], strict=True)
+    )
+    return sum(one != other for (_, one), (_, other) in itertools.pairwise(grants))
+
+
+def _needs_more_rounds(result: Result, contender: Contender) -> bool:
+    """Returns `False` for a peer that is far slower than another peer or the current version."""
+    if contender.role != "peer":
+        return True
+    best_sample = max(sample.value for sample in result.samples(contender.name))
+    best_peer = max(result.value(name) for name in result.names("peer"))
+    return best_sample >= max(0.85 * best_peer, result.value(CURRENT) / 2.5)

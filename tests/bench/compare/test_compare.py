@@ -1,0 +1,110 @@
+"""Tests of the regression guard's verdicts and of the relay."""
+
+from __future__ import annotations
+
+import json
+import random
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import main
+import pytest
+from contenders import CURRENT, Contender
+from network import Network
+from processes import BenchmarkError, Program
+from results import Result, Sample
+from rows import Row, rows_of
+from runner import count_handovers
+
+#: A package whose locks take a fixed time on a clock that only the package advances.
+FAKE_PACKAGE = """
+import contextlib, time
+now = 0.0
+time.perf_counter = lambda: now
+class Client:
+    def __init__(self, *_, **__): pass
+    def close(self): pass
+    def mutex(self, name):
+        global now
+        now += {seconds}
+        return contextlib.nullcontext()
+"""
+
+
+def result_of(workload: str, pairs: list[tuple[float, float]]) -> Result:
+    """Returns a result from pairs of the current and the earlier release's values."""
+    contenders = [Contender(CURRENT, "current", Program(())), Contender("old", "earlier", Program(()))]
+    rounds = [{CURRENT: Sample(current), "old": Sample(old)} for current, old in pairs]
+    return Result(Row("c", workload, 1, 1), contenders, rounds=rounds)
+
+
+@pytest.mark.parametrize(("speed", "regressions"), [(0.94, ["old"]), (0.96, [])])
+def test_changing_machine_load_does_not_change_the_verdict(
+    speed: float, regressions: list[str]
+) -> None:
+    """The load changes between rounds, and every fifth round has an outlier."""
+    loads = [random.Random(seed).uniform(1, 6) for seed in range(40)]
+    pairs = [(speed * load, load * (1 if number % 5 else 10)) for number, load in enumerate(loads)]
+    assert result_of("cycles", pairs).regressions() == regressions
+
+
+def test_higher_renewal_cost_is_a_regression() -> None:
+    """Renewal measures CPU time, so lower is better."""
+    assert result_of("renew", [(11, 10)] * 5).regressions() == ["old"]
+    assert result_of("renew", [(9, 10)] * 5).regressions() == []
+
+
+def test_only_rows_near_the_bound_need_more_rounds() -> None:
+    """Both rows have the same noise."""
+    noise = [0.9, 0.95, 1, 1.05, 1.1] * 2
+    assert result_of("cycles", [(0.96 * one, 1) for one in noise]).certainty() < 1
+    assert result_of("cycles", [(1.2 * one, 1) for one in noise]).certainty() > 1
+
+
+def test_reacquiring_is_not_a_handover() -> None:
+    """Waiter 0 of the first process acquires twice before waiter 0 of the second process."""
+    assert count_handovers([[1, 0, 2, 0, 4, 1], [3, 0]]) == 2
+
+
+def test_row_patterns_match_whole_parts() -> None:
+    """A pattern without a match is an error, because an empty run would pass."""
+    rows = main.select_rows(rows_of("c"), ["1 caller, 2 ms"])
+    assert [row.servers for row in rows] == [1, 3, 5]
+    with pytest.raises(BenchmarkError, match="no row matches"):
+        main.select_rows(rows_of("c"), ["5 ms"])
+
+
+def test_relay_delays_replies() -> None:
+    """A busy machine can only add to a fixed delay."""
+    with ExitStack() as stack:
+        network = Network(stack, None)
+        network._delays_us[2] = 2_000
+        assert network.prepare(1, 2)[1] >= 2
+
+
+@pytest.mark.parametrize(("seconds", "status"), [(0.00104, 0), (0.00107, 1)])
+def test_exit_status_reports_a_regression(tmp_path: Path, seconds: float, status: int) -> None:
+    """The earlier release takes 1 ms per cycle."""
+    for name, cycle_seconds in (("new", seconds), ("old", 0.001)):
+        (tmp_path / name / "quorlock").mkdir(parents=True)
+        (tmp_path / name / "quorlock/__init__.py").write_text(
+            FAKE_PACKAGE.format(seconds=cycle_seconds)
+        )
+    command = [
+        sys.executable,
+        str(Path(main.__file__)),
+        "python",
+        "--packages=new",
+        "--earlier=old=old",
+    ]
+    command += [
+        "--no-peers",
+        "--row=threads, 1 server, 1 caller, loopback",
+        "--seconds=0.1",
+        "--json=out",
+    ]
+    run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (run.returncode, "REGRESSION" in run.stdout) == (status, bool(status)), run.stderr
+    assert json.loads((tmp_path / "out").read_text())["rows"][0]["regressions"] == ["old"] * status

@@ -1,0 +1,86 @@
+// Runs one lock library for tests/bench/compare: `worker.mjs LIBRARY QUORLOCK_DIRECTORY`.
+// tests/bench/compare/processes.py describes the commands.
+import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import { contenders } from './contenders.mjs'
+
+/** The number of concurrent calls that acquire or release the leases of `renew`. */
+const BATCH = 200
+
+const [, , library, directory] = process.argv
+const nowUs = () => Number(process.hrtime.bigint() / 1_000n)
+const concurrently = (count, run) => Promise.all(Array.from({ length: count }, (_, i) => run(i)))
+let client
+
+/** Returns the elapsed time and the CPU time of `work` in microseconds. */
+async function timed(work) {
+  const [start, cpu] = [nowUs(), process.cpuUsage()]
+  await work()
+  const { user, system } = process.cpuUsage(cpu)
+  return [nowUs() - start, user + system]
+}
+
+async function cycleUntil(key, deadline) {
+  let count = 0
+  for (; performance.now() < deadline; count++) {
+    const release = await client.acquire(key)
+    await release()
+  }
+  return count
+}
+
+const commands = {
+  async connect(...urls) {
+    await client?.close()
+    client = await contenders[library](urls, directory)
+    return []
+  },
+
+  async cycles(key, callers, ms) {
+    const deadline = performance.now() + Number(ms)
+    let counts
+    const times = await timed(async () => {
+      counts = await concurrently(Number(callers), (i) => cycleUntil(`${key}:${i}`, deadline))
+    })
+    return [counts.reduce((sum, count) => sum + count), ...times]
+  },
+
+  async handover(key, waiters, ms) {
+    const [deadlineUs, grants] = [nowUs() + ms * 1_000, []]
+    // Some peers reject a call if another waiter holds the key on a few servers.
+    const ignoreForPeers = (error) => {
+      if (library === 'quorlock') throw error
+    }
+    await concurrently(Number(waiters), async (waiter) => {
+      while (nowUs() < deadlineUs) {
+        const release = await client.acquire(key).catch(ignoreForPeers)
+        if (release === undefined) continue
+        const grantedUs = nowUs()
+        if (grantedUs < deadlineUs) grants.push(grantedUs, waiter)
+        await Promise.resolve(release()).catch(ignoreForPeers)
+      }
+    })
+    return grants
+  },
+
+  async renew(key, leases, ms, ttlMs) {
+    const guards = []
+    while (guards.length < Number(leases)) {
+      const hold = (i) => client.hold(`${key}:${guards.length + i}`, Number(ttlMs))
+      guards.push(...(await concurrently(Math.min(BATCH, leases - guards.length), hold)))
+    }
+    const times = await timed(() => sleep(Number(ms)))
+    const lost = guards.filter((guard) => !guard.isHeld).length
+    while (guards.length > 0) {
+      await Promise.allSettled(guards.splice(0, BATCH).map((guard) => guard.release()))
+    }
+    return [lost, ...times]
+  },
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const [command, ...words] = line.split(' ')
+  console.log((await commands[command](...words)).join(' '))
+}
+process.exit()
