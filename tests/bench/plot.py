@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Draws docs/internals/benchmarks.svg from tests/bench/results/engine.json. Standard library only.
+"""Draws docs/internals/benchmarks.svg from the files in tests/bench/results. Standard library only.
 
-usage: plot.py [results.json] [picture.svg]
+usage: plot.py [engine.json] [picture.svg]; the other result files must be in the directory of engine.json.
 """
 
 import json
@@ -9,8 +9,10 @@ import sys
 from html import escape
 from pathlib import Path
 
+from tables import LANGUAGES, cases_of, in_words, read_comparison
+
 ROOT = Path(__file__).resolve().parents[2]
-WIDTH, LEFT, BAR, GAP = 860, 270, 15, 5
+WIDTH, LEFT, BAR, GAP = 900, 320, 15, 5
 INK, FAINT, GOOD, BAD, FLOOR, GRID = "#1f2328", "#656d76", "#2f7d4f", "#b4432f", "#9aa4af", "#d8dee4"
 
 
@@ -71,7 +73,37 @@ class Picture:
         )
 
 
-def draw(results):
+def draw_binding(picture: Picture, language: str, results: dict) -> None:
+    """Draws the rows that have a target, and the slowest row relative to each earlier release."""
+    server, bars, slowest = results["machine"]["server"], [], {}
+    for row in results["rows"]:
+        ratios = {name: one["ratio"]["median"] for name, one in row["contenders"].items()}
+        if row["target"] and row["best_peer"]:
+            value = ratios[row["best_peer"]]
+            bars.append((row["title"], value, GOOD if value >= row["target"] else BAD, f"target {row['target']:g}"))
+        for name, one in row["contenders"].items():
+            if one["role"] == "earlier" and (name not in slowest or ratios[name] < slowest[name][1]):
+                slowest[name] = (row["title"], ratios[name], BAD if name in row["regressions"] else GOOD, name)
+    if bars:
+        picture.bars(f"{language}, {server}: speed relative to the fastest other library", bars, "×", 1.0, "other library = 1")
+    if slowest:
+        title = f"{language}, {server}: lowest speed relative to each earlier release"
+        picture.bars(title, list(slowest.values()), "×", 0.95, "target: at least 0.95")
+
+
+def draw_other_server(picture: Picture, results: dict) -> None:
+    """Draws the rows that have a target in a Rust run with a selected server."""
+    targets = {target["what"]: target for target in results["targets"]}
+    bars = [
+        (in_words(name.partition(", ")[2]), target["value"], GOOD if target["met"] else BAD, f"target {target['at_least']:g}")
+        for name in cases_of(results)["uncontended"]
+        if (target := targets.get(f"{name}, async"))
+    ]
+    if bars:
+        picture.bars(f"Rust, {results['machine']['server']}: speed relative to rslock", bars, "×", 1.0, "rslock = 1")
+
+
+def draw(results, folder):
     table = {}
     for figure in results["figures"]:
         key = (figure["bench"], figure["case"], figure["who"])
@@ -79,7 +111,7 @@ def draw(results):
     machine = results["machine"]
     picture = Picture()
     picture.y = 30
-    picture.text(20, picture.y, "Quorlock compared with rslock", 18, weight="bold")
+    picture.text(20, picture.y, "Quorlock compared with other lock libraries", 18, weight="bold")
     picture.y += 20
     where = f"{machine['cores']} cores of {machine['processor']}, {machine['server']}, all on one machine"
     picture.text(20, picture.y, where, 12, FAINT)
@@ -148,13 +180,17 @@ def draw(results):
     if multi:
         title = "Ten resources, acquire + release: median time relative to one lock"
         picture.bars(title, multi, "×", 1.5, "target: at most 1.5")
+    for path in sorted(folder.glob("engine-*.json")):
+        draw_other_server(picture, json.loads(path.read_text()))
+    for language, title in LANGUAGES.items():
+        draw_binding(picture, title, read_comparison(folder / f"{language}.json"))
     return picture.svg()
 
 
 def main():
     source = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "tests/bench/results/engine.json"
     target = Path(sys.argv[2]) if len(sys.argv) > 2 else ROOT / "docs/internals/benchmarks.svg"
-    target.write_text(draw(json.loads(source.read_text())))
+    target.write_text(draw(json.loads(source.read_text()), source.parent))
     print(target)
 
 

@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
 """Writes the tables of docs/internals/benchmarks.md from the files in tests/bench/results. Standard library only.
 
-usage: tables.py [engine.json] [page.md]; node.json and python.json must be in the directory of engine.json.
+usage: tables.py [engine.json] [page.md]
+
+node.json, python.json and c.json must be in the directory of engine.json. Each engine-*.json in that
+directory adds a table for a run with another server. Every table comes from one file, and so from one run.
 """
 
 import json
@@ -19,13 +22,13 @@ ENGINE = {
     "blocking": "Quorlock, blocking calls",
 }
 OTHERS = {"rslock": "`rslock`", "floor": "Bare client"}
+LANGUAGES = {"node": "Node.js", "python": "Python", "c": "C"}
+TIMES = "\N{MULTIPLICATION SIGN}"
 
 # The names of the workloads in the result files, and on the page.
 WORKLOADS = {
     "one after the other": "1 caller",
-    "serial": "1 caller",
     "100 at once": "100 callers",
-    "hand-over": "Handover",
 }
 
 # The measurements of one case, by library and then by name.
@@ -79,61 +82,90 @@ def in_words(case: str) -> str:
     """Converts the name of a case to its label on the page."""
     for name, label in WORKLOADS.items():
         case = case.replace(name, label)
-    case = case.replace("1 process(es)", "1 process").replace("(es)", "es")
-    return re.sub(r"(\d) node(\(s\)|s)?", lambda n: f"{n[1]} server{'s' * (n[1] != '1')}", case)
+    return re.sub(r"(\d) nodes?", lambda n: f"{n[1]} server{'s' * (n[1] != '1')}", case)
 
 
-def compare_with_fastest(rates: dict[str, float]) -> list[str]:
-    """Returns the cells for the fastest other library and for Quorlock."""
-    best = max((who for who in rates if not who.startswith("quorlock")), key=lambda who: rates[who])
-    ratio = f"{rates['quorlock'] / rates[best]:.2f} \N{MULTIPLICATION SIGN}"
-    return [f"{round_to(rates[best])} (`{best}`)", f"{round_to(rates['quorlock'])} ({ratio})"]
+def verdict(ratio: float, target: float | None) -> str:
+    """Formats a target and whether the ratio meets it."""
+    return "" if target is None else f"{target:g} {TIMES}, {'met' if ratio >= target else '**missed**'}"
 
 
-def node(results: dict[str, Any]) -> str:
-    """Returns the table for the native and WebAssembly engines of the npm package."""
-    cases: dict[str, dict[str, float]] = {}
-    for figure in results["figures"]:
-        if figure["measure"] in {"throughput", "to another"} and figure["bench"] in results["ratios"]:
-            cases.setdefault(figure["bench"], {})[figure["who"]] = figure["value"]
-    table = [["Case", "Fastest other library", "Quorlock", "WebAssembly (% of native)"], ["---"] * 4]
-    for name, rates in cases.items():
-        wasm = rates["quorlock, WebAssembly"]
-        share = f"{round_to(wasm)} ({100 * wasm / rates['quorlock']:.0f} %)"
-        table.append([in_words(name), *compare_with_fastest(rates), share])
-    return rows(table)
+def cell(row: dict[str, Any], name: str | None) -> str:
+    """Formats a contender's result, followed by the current version's ratio to that result."""
+    contender = row["contenders"].get(name)
+    if contender is None:
+        return ""
+    value = contender["value"]
+    text = f"{value:.1f} % of a core" if row["workload"] == "renew" else round_to(value)
+    if contender["role"] == "current":
+        return text
+    ratio = f"{contender['ratio']['median']:.2f} {TIMES}"
+    return f"{text} (**{ratio}, slower**)" if name in row["regressions"] else f"{text} ({ratio})"
 
 
-def python(results: dict[str, dict[str, float]]) -> str:
-    """Returns the table for Python with threads and with asyncio."""
-    table = [
-        ["Case", "Threads: fastest other", "Threads: Quorlock", "asyncio: fastest other", "asyncio: Quorlock"],
-        ["---"] * 5,
-    ]
-    for name, rates in results.items():
-        if ", threads," in name:
-            shown = in_words(name.replace(" threads,", ""))
-            on_loop = results[name.replace("threads", "asyncio")]
-            table.append([shown, *compare_with_fastest(rates), *compare_with_fastest(on_loop)])
-    return rows(table)
+def comparison(results: list[dict[str, Any]]) -> str:
+    """Returns the table of one run of tests/bench/compare, without empty columns."""
+    roles = {name: one["role"] for row in results for name, one in row["contenders"].items()}
+    earlier = [name for name, role in roles.items() if role == "earlier"]
+    variants = [name for name, role in roles.items() if role == "variant"]
+    head = ["Case", "Quorlock", "Fastest other library", "Target"]
+    head += [*(f"Quorlock {name}" for name in earlier), *variants]
+    body = []
+    for row in results:
+        peer, against = row["best_peer"], ["", ""]
+        if peer is not None:
+            ratio = row["contenders"][peer]["ratio"]["median"]
+            against = [f"`{peer}`: {cell(row, peer)}", verdict(ratio, row["target"])]
+        others = [cell(row, name) for name in earlier + variants]
+        body.append([row["title"], cell(row, "current"), *against, *others])
+    used = [index for index in range(len(head)) if any(line[index] for line in body)]
+    return rows([line[index] for index in used] for line in [head, ["---"] * len(head), *body])
+
+
+def read_comparison(path: Path) -> dict[str, Any]:
+    """Reads the results of a binding, or exits with the command that records them."""
+    results: dict[str, Any] = json.loads(path.read_text()) if path.exists() else {}
+    if "rows" not in results:
+        sys.exit(f'{path} has no results. Run: make bench-{path.stem} ARGS="--json {path}"')
+    return results
 
 
 def bindings(folder: Path) -> str:
-    """Returns the sections for Node.js and Python."""
-    return f"""### Node.js
+    """Returns the sections for Node.js, Python and C."""
+    text = ""
+    for language, title in LANGUAGES.items():
+        results = read_comparison(folder / f"{language}.json")
+        text += f"""### {title}
 
-The table shows acquire-and-release cycles per second. The "Handover" rows show how many times per second
-a lock passes from its holder to a waiter. Each row compares Quorlock with the fastest of `redlock`,
-`redis-semaphore`, `redlock-universal` and `@sesamecare-oss/redlock`.
+The table shows cycles per second, handovers per second, or the client's CPU time for renewal, with {results["machine"]["server"]}.
+A time in the first column is the network round trip. A number in parentheses is the current version's speed relative to
+that column, so higher is better.
 
-{node(json.loads((folder / "node.json").read_text()))}
-### Python
+{comparison(results["rows"])}
+"""
+    return text
 
-The table shows acquire-and-release cycles per second.
-Each row compares Quorlock with the fastest of `pottery`, `redlock-ng`
-and `aioredlock`. The rows for one server also include `redis-py`.
 
-{python(json.loads((folder / "python.json").read_text()))}
+def other_server(results: dict[str, Any]) -> str:
+    """Returns the section for a Rust run with a selected server."""
+    targets = {target["what"]: target.get("at_least") for target in results["targets"]}
+    head = ["Case", "Quorlock", "`rslock`", "Target", "Bare client"]
+    table = [head, ["---"] * len(head)]
+    for name, case in cases_of(results)["uncontended"].items():
+        ours = case["async"]
+        theirs = {
+            who: f"{round_to(case[who]['throughput'])} ({ours[f'speed to {who}']:.2f} {TIMES})"
+            for who in OTHERS
+        }
+        target = verdict(ours["speed to rslock"], targets.get(f"{name}, async"))
+        label = in_words(name.partition(", ")[2])
+        table.append([label, round_to(ours["throughput"]), theirs["rslock"], target, theirs["floor"]])
+    return f"""### Rust: {results["machine"]["server"]}
+
+The table shows cycles per second. A number in parentheses is Quorlock's speed relative to that column.
+With one caller, that number compares the median times of a cycle.
+
+{rows(table)}
 """
 
 
@@ -149,12 +181,18 @@ def renewal(cases: dict[str, Case]) -> str:
     return rows(table)
 
 
-def tables(results: dict[str, list[dict[str, str | float]]]) -> str:
-    """Returns the sections for Rust."""
+def cases_of(results: dict[str, Any]) -> dict[str, dict[str, Case]]:
+    """Groups the figures of a Rust run by benchmark and case."""
     cases: dict[str, dict[str, Case]] = {"uncontended": {}, "renewal": {}}
     for figure in results["figures"]:
-        case = cases.get(str(figure["bench"]), {}).setdefault(str(figure["case"]), {})
-        case.setdefault(str(figure["who"]), {})[str(figure["measure"])] = float(figure["value"] or 0)
+        case = cases.get(figure["bench"], {}).setdefault(figure["case"], {})
+        case.setdefault(figure["who"], {})[figure["measure"]] = float(figure["value"] or 0)
+    return cases
+
+
+def tables(results: dict[str, Any]) -> str:
+    """Returns the sections for Rust."""
+    cases = cases_of(results)
     free = cases["uncontended"]
     return f"""
 ### Rust: one caller
@@ -188,7 +226,9 @@ def main() -> None:
     """Replaces the generated part of the page."""
     source = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "tests/bench/results/engine.json"
     page = Path(sys.argv[2]) if len(sys.argv) > 2 else ROOT / "docs/internals/benchmarks.md"
-    written = BEGIN + tables(json.loads(source.read_text())) + bindings(source.parent) + END
+    others = [json.loads(path.read_text()) for path in sorted(source.parent.glob("engine-*.json"))]
+    rust = tables(json.loads(source.read_text())) + "".join(map(other_server, others))
+    written = BEGIN + rust + bindings(source.parent) + END
     text, count = re.subn(f"{BEGIN}.*?{END}", lambda _: written, page.read_text(), flags=re.DOTALL)
     if count != 1:
         sys.exit(f"{page}: expected exactly one pair of the markers {BEGIN.strip()} and {END.strip()}")

@@ -18,7 +18,13 @@ if TYPE_CHECKING:
 CURRENT = "current"
 _BENCH = ROOT / "tests/bench"
 _PEERS = {
-    "node": ["redlock", "redis-semaphore", "redlock-universal", "@sesamecare-oss/redlock"],
+    "node": [
+        "redlock 4",
+        "redlock 5",
+        "redis-semaphore",
+        "redlock-universal",
+        "@sesamecare-oss/redlock",
+    ],
     "threads": ["pottery", "redlock-ng", "redis-py"],
     "asyncio": ["pottery", "redlock-ng", "redis-py", "aioredlock"],
     "c": [],

@@ -34,8 +34,7 @@ if TYPE_CHECKING:
 SECONDS = {"node": 220, "python": 220, "c": 52}
 #: The share of the duration for all contenders. The rest is for unclear comparisons of releases.
 FIRST_PASS = 0.65
-EXTRA_SECONDS = 3
-EXTRA_ROUNDS_MAX = 150
+EXTRA_SECONDS = 2
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -131,31 +130,36 @@ def measure(
 ) -> list[Result]:
     """Measures all rows, and then spends the remaining time on the rows closest to the bound."""
     start, results = time.monotonic(), []
-    for index, row in enumerate(rows):
+    # If the minimum rounds exceed a row's share of the time, the least important rows get less time.
+    ordered = sorted(rows, key=lambda row: (row.target is None, -row.weight))
+    for index, row in enumerate(ordered):
         contenders = contenders_of(row, releases)
         contenders = [one for one in contenders if has_peers or one.name in releases]
         now = time.monotonic()
-        share = row.weight / sum(later.weight for later in rows[index:])
+        share = row.weight / sum(later.weight for later in ordered[index:])
         deadline = now + (start + seconds * FIRST_PASS - now) * share
         results.append(runner.measure(row, contenders, deadline))
         show(results[-1])
     while time.monotonic() + EXTRA_SECONDS < start + seconds:
-        unclear = [
-            one for one in results if one.certainty() <= 1 and len(one.extra_rounds) < EXTRA_ROUNDS_MAX
-        ]
+        unclear = [result for result in results if result.needs_extra_rounds()]
         if not unclear:
             break
         # Rows that would fail the run come first, but a row loses priority with each repetition.
         chosen = min(
             unclear,
-            key=lambda one: (len(one.extra_rounds) // 40, not one.regressions(), one.certainty()),
+            key=lambda one: (
+                len(one.extra_rounds) // 60,
+                not one.regressions(),
+                len(one.extra_rounds) > 0,
+                one.certainty(),
+            ),
         )
         runner.add_rounds(chosen, EXTRA_SECONDS)
     if repeated := [result for result in results if result.extra_rounds]:
         print("\nRows with extra rounds:")
         for result in repeated:
             show(result)
-    return results
+    return sorted(results, key=lambda result: rows.index(result.row))
 
 
 def main() -> int:

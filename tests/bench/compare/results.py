@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 #: The current version regressed if its speed relative to an earlier release is below this bound.
 BOUND = 0.95
+EXTRA_ROUNDS_MAX = 300
 
 
 class Sample(NamedTuple):
@@ -61,7 +62,7 @@ class Result:
         return [contender.name for contender in self.contenders if contender.role == role]
 
     def samples(self, name: str) -> list[Sample]:
-        """Returns a contender's samples, without those of the extra rounds."""
+        """Returns a contender's samples, excluding the extra rounds."""
         return [samples[name] for samples in self.rounds if name in samples]
 
     def value(self, name: str) -> float:
@@ -85,6 +86,12 @@ class Result:
     def certainty(self) -> float:
         """Returns the lowest certainty of the comparisons with earlier releases."""
         return min((self.ratio(name).certainty for name in self.names("earlier")), default=math.inf)
+
+    def needs_extra_rounds(self) -> bool:
+        """Returns whether a verdict is unclear, or a regression is not yet confirmed by new workers."""
+        if self.regressions() and not self.extra_rounds:
+            return True
+        return self.certainty() <= 1 and len(self.extra_rounds) < EXTRA_ROUNDS_MAX
 
     def to_json(self) -> dict[str, Any]:
         """Returns the row as stored in a result file."""

@@ -55,9 +55,9 @@ class Row:
     @property
     def weight(self) -> float:
         """Returns the row's share of the time. Rows with latency vary less and need fewer rounds."""
-        if self.workload == "cycles":
-            return 2 if not self.round_trip_ms or self.target else 1
-        return 3
+        if self.target or self.workload != "cycles":
+            return 4
+        return 1 if self.round_trip_ms else 2
 
 
 def _count(count: int, singular: str, plural: str) -> str:

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 #: The length of one sample. Short samples keep the contenders of a round close together in time.
 SAMPLE_MS = {"cycles": 50, "handover": 200, "renew": 1_000}
+#: Peers retry after a sleep, so their handovers need longer samples to reach a steady rate.
+PEER_HANDOVER_MS = {"node": 300, "asyncio": 1_200}
 #: A renewal sample covers two renewals of each lease.
 RENEWAL_TTL_MS = 1_500
-#: V8 needs this long to optimize a new process.
-WARM_UP_MS = 400
 ROUNDS_MIN = 5
 SCREENING_ROUNDS = 3
 
@@ -70,15 +70,18 @@ class Runner:
             worker.send(f"connect {' '.join(urls)}")
         for worker in active:
             worker.receive()
+        # V8 needs thousands of cycles to optimize a new process.
+        callers, ms = (100, 400) if row.api == "node" else (1, 50)
         for worker in new:
-            worker.send(f"cycles {next(self._keys)} 10 {WARM_UP_MS}")
+            worker.send(f"cycles {next(self._keys)} {callers} {ms}")
             if row.processes == 1:
                 worker.receive()
         for worker in new if row.processes > 1 else []:
             worker.receive()
-        if row.workload != "renew":
-            # The first round opens pooled connections and loads scripts.
-            self._round(row, contenders, 0)
+        # An uncounted sample opens pooled connections and loads scripts.
+        for contender in contenders:
+            if row.workload == "cycles" or (row.workload == "handover" and contender.role != "peer"):
+                self._sample(row, contender)
         return round_trip_ms
 
     def _round(self, row: Row, contenders: list[Contender], number: int) -> dict[str, Sample]:
@@ -89,8 +92,12 @@ class Runner:
 
     def _sample(self, row: Row, contender: Contender) -> Sample:
         workers, ms = self._workers[contender][: row.processes], SAMPLE_MS[row.workload]
+        if row.workload == "handover" and contender.role == "peer":
+            ms = PEER_HANDOVER_MS[row.api]
         # Like an application, a caller reuses its lock. A peer may leave a contended lock held.
-        key = f"bench:{contender.name}" if row.workload == "cycles" else next(self._keys)
+        key = (
+            f"bench:{contender.name.replace(' ', '')}" if row.workload == "cycles" else next(self._keys)
+        )
         for worker in workers:
             ttl = f" {RENEWAL_TTL_MS}" if row.workload == "renew" else ""
             worker.send(f"{row.workload} {key} {row.callers // row.processes} {ms}{ttl}")

@@ -59,8 +59,16 @@ def test_higher_renewal_cost_is_a_regression() -> None:
 def test_only_rows_near_the_bound_need_more_rounds() -> None:
     """Both rows have the same noise."""
     noise = [0.9, 0.95, 1, 1.05, 1.1] * 2
-    assert result_of("cycles", [(0.96 * one, 1) for one in noise]).certainty() < 1
-    assert result_of("cycles", [(1.2 * one, 1) for one in noise]).certainty() > 1
+    assert result_of("cycles", [(0.96 * one, 1) for one in noise]).needs_extra_rounds()
+    assert not result_of("cycles", [(1.2 * one, 1) for one in noise]).needs_extra_rounds()
+
+
+def test_extra_rounds_can_clear_a_regression() -> None:
+    """Even five clear rounds may all come from one slow process."""
+    result = result_of("cycles", [(0.9, 1)] * 5)
+    assert result.needs_extra_rounds()
+    result.extra_rounds = result_of("cycles", [(1, 1)] * 20).rounds
+    assert (result.regressions(), result.needs_extra_rounds()) == ([], False)
 
 
 def test_reacquiring_is_not_a_handover() -> None:

@@ -36,13 +36,25 @@ export const contenders = {
     }
   },
 
-  redlock: peer((redis) => {
+  'redlock 4': peer((redis) => {
     const Redlock = require('redlock')
     const redlock = new Redlock(redis, RETRIES)
     redlock.on('clientError', () => undefined)
     return async (key) => {
       const lock = await redlock.lock(key, TTL_MS)
       return () => lock.unlock()
+    }
+  }),
+
+  'redlock 5': peer((redis) => {
+    // The binding's compatibility tests install this version under an alias.
+    const binding = createRequire(new URL('../../../bindings-node/', import.meta.url))
+    const Redlock = binding('redlock5').default
+    const redlock = new Redlock(redis, RETRIES)
+    redlock.on('error', () => undefined)
+    return async (key) => {
+      const lock = await redlock.acquire([key], TTL_MS)
+      return () => lock.release()
     }
   }),
 
