@@ -34,25 +34,28 @@ class Network:
         ports = [str(one.port) for one in self._servers]
         self._relay = stack.enter_context(closing(Process("the relay", Program((program, *ports)))))
         self._relay_ports = [int(port) for port in self._relay.receive()]
-        self._delays_us: dict[float, float] = {}
 
     def prepare(self, servers: int, round_trip_ms: float) -> tuple[list[str], float]:
         """Sets the latency, and returns the URLs and the measured time of a `PING` in milliseconds."""
-        ports = [server.port for server in self._servers]
         if round_trip_ms:
-            ports = self._relay_ports
-            if round_trip_ms not in self._delays_us:
-                self._delays_us[round_trip_ms] = self._calibrate(round_trip_ms * 1000)
-            self._set_delay(self._delays_us[round_trip_ms])
-        return [f"redis://127.0.0.1:{port}" for port in ports[:servers]], _ping_us(ports[0]) / 1000
+            ports, ping_us = self._relay_ports, self._calibrate(round_trip_ms * 1000)
+        else:
+            ports = [server.port for server in self._servers]
+            ping_us = _ping_us(ports[0])
+        return [f"redis://127.0.0.1:{port}" for port in ports[:servers]], ping_us / 1000
 
     def _calibrate(self, round_trip_us: float) -> float:
-        """Returns the delay for a round trip that includes the time spent in the relay and server."""
+        """Adjusts the delay until a `PING` takes the round trip within 3%, and returns its time."""
         delay_us = round_trip_us
-        for _ in range(4):
+        for _ in range(10):
             self._set_delay(delay_us)
-            delay_us = max(0.0, delay_us + round_trip_us - _ping_us(self._relay_ports[0]))
-        return delay_us
+            ping_us = _ping_us(self._relay_ports[0])
+            if abs(ping_us - round_trip_us) <= 0.03 * round_trip_us:
+                return ping_us
+            # The lower limit keeps a load peak from removing the delay.
+            delay_us = max(round_trip_us / 2, delay_us + round_trip_us - ping_us)
+        print(f"warning: the round trip is {ping_us:.0f} µs instead of {round_trip_us:.0f} µs")
+        return ping_us
 
     def _set_delay(self, delay_us: float) -> None:
         self._relay.send(f"{delay_us:.0f}")

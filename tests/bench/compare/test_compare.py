@@ -85,11 +85,9 @@ def test_row_patterns_match_whole_parts() -> None:
 
 
 def test_relay_delays_replies() -> None:
-    """A busy machine can only add to a fixed delay."""
+    """The relay adds at least half of the round trip, and a busy machine can only add more."""
     with ExitStack() as stack:
-        network = Network(stack, None)
-        network._delays_us[2] = 2_000
-        assert network.prepare(1, 2)[1] >= 2
+        assert Network(stack, None).prepare(1, 2)[1] >= 1
 
 
 @pytest.mark.parametrize(("seconds", "status"), [(0.00104, 0), (0.00107, 1)])
