@@ -141,6 +141,8 @@ impl ToNapiValue for Answer {
                 Answer::Nothing => ToNapiValue::to_napi_value(env, ()),
                 Answer::Yes(yes) => ToNapiValue::to_napi_value(env, yes),
                 Answer::Guard(guard) => ToNapiValue::to_napi_value(env, NativeGuard::new(guard)),
+                // Creating an object through Node-API is slow, so JavaScript creates the common result itself.
+                Answer::Released(Released::Released) => ToNapiValue::to_napi_value(env, ()),
                 Answer::Released(released) => {
                     ToNapiValue::to_napi_value(env, ReleaseReport::from(&released))
                 }

@@ -97,14 +97,26 @@ pub fn connect(
 #[napi]
 impl NativeClient {
     #[napi]
-    pub fn acquire(&self, env: Env, id: i64, lock: NativeLock, terms: Option<NativeTerms>) {
+    pub fn acquire(
+        &self,
+        env: Env,
+        id: i64,
+        lock: Either<String, NativeLock>,
+        terms: Option<NativeTerms>,
+    ) {
         let pending = self.prepare(lock, terms);
         let pending = pending.map(|(lock, options)| lock.start_acquire(options));
         self.link.begin_checked(&env, id, pending, Answer::Guard);
     }
 
     #[napi]
-    pub fn try_acquire(&self, env: Env, id: i64, lock: NativeLock, terms: Option<NativeTerms>) {
+    pub fn try_acquire(
+        &self,
+        env: Env,
+        id: i64,
+        lock: Either<String, NativeLock>,
+        terms: Option<NativeTerms>,
+    ) {
         let pending = self.prepare(lock, terms);
         let pending = pending.map(|(lock, options)| lock.start_try_acquire(options));
         self.link.begin_checked(&env, id, pending, Answer::maybe);
@@ -116,7 +128,7 @@ impl NativeClient {
         &self,
         env: Env,
         id: i64,
-        lock: NativeLock,
+        lock: Either<String, NativeLock>,
         turn: Option<f64>,
         terms: Option<NativeTerms>,
     ) {
@@ -127,12 +139,17 @@ impl NativeClient {
         self.link.begin_checked(&env, id, pending, Answer::turn);
     }
 
+    /// `lock` is the name of a mutex, which is faster to read than an object, or the description of any lock.
     fn prepare(
         &self,
-        lock: NativeLock,
+        lock: Either<String, NativeLock>,
         terms: Option<NativeTerms>,
     ) -> Result<(Lock, AcquireOptions)> {
-        Ok((lock.of(&self.client)?, acquire_options(terms)?))
+        let lock = match lock {
+            Either::A(name) => self.client.mutex(name).into_any(),
+            Either::B(lock) => lock.of(&self.client)?,
+        };
+        Ok((lock, acquire_options(terms)?))
     }
 
     #[napi]

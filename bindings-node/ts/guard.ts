@@ -81,6 +81,11 @@ const openGuards = new FinalizationRegistry<FinalizerData>(({ native, resource, 
   process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_GUARD_NOT_KEPT' })
 })
 
+/** Completes the result of a release. The engine omits the usual result, which is faster to create here. */
+function releasedOf(report: Released | undefined): Released {
+  return report ?? { result: 'released', nodes: [] }
+}
+
 let make: (native: NativeGuard, client: Client, resource: string, owner?: object) => Guard
 
 /**
@@ -377,9 +382,9 @@ export class Guard {
    */
   release(): Promise<Released> {
     this.#end()
-    return this.#call((id) => {
+    return this.#call<Released | undefined>((id) => {
       this.#native.release(bridge, id)
-    })
+    }).then(releasedOf)
   }
 
   /**

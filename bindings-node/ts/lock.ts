@@ -58,15 +58,17 @@ export function workOf<O extends AcquireOptions, W extends (...args: never[]) =>
 export abstract class Lock<Options extends AcquireOptions> {
   readonly #native: NativeClient
   readonly #client: Client
-  readonly #lock: NativeLock
+  /** The name of a mutex, or the description of another lock. */
+  readonly #lock: string | NativeLock
   readonly #resource: string
 
   /** @internal */
-  constructor(native: NativeClient, client: Client, lock: NativeLock) {
+  constructor(native: NativeClient, client: Client, lock: string | NativeLock) {
     this.#native = native
     this.#client = client
     this.#lock = lock
-    this.#resource = typeof lock.name === 'string' ? lock.name : lock.name.join(', ')
+    const name = typeof lock === 'string' ? lock : lock.name
+    this.#resource = typeof name === 'string' ? name : name.join(', ')
   }
 
   /**

@@ -22,7 +22,7 @@ export class Mutex extends Lock<AcquireOptions> {
 
   /** @internal */
   constructor(native: NativeClient, client: Client, name: string) {
-    super(native, client, { name })
+    super(native, client, name)
     this.name = name
   }
 }

@@ -41,6 +41,9 @@ const SUSPICIOUS_PATTERNS: readonly Rule[] = [
   { pattern: /([^\p{L}\p{N}])(undefined|null|NaN)(\1|$)/u, ...MISSING },
 ]
 
+/** Matches every name that one of the patterns above matches, so that an ordinary name needs only one test. */
+const MAY_MATCH = /\[object | GMT|Invalid Date|undefined|null|NaN/
+
 /**
  * Patterns that are rejected in the result of a `key` function. Its input comes from callers, so the rules are
  * stricter.
@@ -78,6 +81,7 @@ let isWarned = false
 
 /** Throws if `name` is certainly a mistake. Warns, once per process, if it may be one. */
 function checkName(field: string, name: string): string {
+  if (!MAY_MATCH.test(name)) return name
   const rule = findMatch(INVALID_PATTERNS, name)
   if (rule !== undefined) throw invalid(field, describe(rule, name))
   const suspicious = isWarned ? undefined : findMatch(SUSPICIOUS_PATTERNS, name)
