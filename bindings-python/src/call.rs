@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use quorlock::{Canceller, Pending, Result};
+use quorlock::{Canceller, Pending, Result, turns};
 
 use crate::errors::raised;
 use crate::exit::Detached;
@@ -25,7 +25,7 @@ trait PendingCall: Send {
 
 impl<T: Into<CallResult> + Send + 'static> PendingCall for Pending<T> {
     fn wait_for(&mut self, limit: Duration) -> Option<Result<CallResult>> {
-        Pending::wait_for(self, limit).map(|done| done.map(Into::into))
+        turns::wait_for(self, limit).map(|done| done.map(Into::into))
     }
 
     fn deliver(self: Box<Self>, sink: Sink) -> Canceller {

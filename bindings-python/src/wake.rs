@@ -76,7 +76,7 @@ impl Wake {
     }
 
     #[cfg(target_os = "linux")]
-    fn read_end(&self) -> BorrowedFd<'_> {
+    pub(crate) fn read_end(&self) -> BorrowedFd<'_> {
         self.event.as_fd()
     }
 

@@ -3,19 +3,22 @@
 //!
 //! All clients of a process share one engine thread (`thread.rs`). Each public call becomes a task (`calls.rs`) whose
 //! result the caller receives through a [`Pending`]. After a fork, inherited state is leaked and recreated
-//! (`process.rs`). This module has no distributed locking logic.
+//! (`process.rs`). A binding's thread can temporarily run the tasks instead (`lending.rs`). This module has no distributed locking logic.
 //!
 //! This file has two helpers: [`locked`] ignores mutex poisoning, and [`run_user_callback`] catches a callback's panic.
 
 mod caller_poll;
 mod calls;
 mod fd_guard;
+mod lender;
+mod lending;
 mod pending;
 mod process;
 #[cfg(feature = "testing")]
 mod simulated;
 mod system;
 mod thread;
+pub mod turns;
 mod watchdog;
 
 pub(crate) use caller_poll::return_to_engine;
