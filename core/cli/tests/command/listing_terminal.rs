@@ -98,10 +98,8 @@ impl Session {
     fn resize(&self, columns: u16, rows: u16) {
         let descriptor = std::os::fd::AsRawFd::as_raw_fd(&self.device);
         // SAFETY: TIOCSWINSZ reads one `winsize` from the pointer.
-        assert_eq!(
-            unsafe { libc::ioctl(descriptor, libc::TIOCSWINSZ, &size(columns, rows)) },
-            0
-        );
+        let status = unsafe { libc::ioctl(descriptor, libc::TIOCSWINSZ, &size(columns, rows)) };
+        assert_eq!(status, 0);
         signal(self.child.id(), "WINCH");
     }
 
