@@ -136,7 +136,7 @@ class Holding:
     @property
     def loss(self) -> LossReason | None:
         """The reason why the lock was lost, or `None`."""
-        return cast("LossReason | None", self._native.loss())
+        return self._native.loss()
 
     def check(self) -> None:
         """Raises unless the lock is held. Call it before each step that needs the lock. Does no I/O.

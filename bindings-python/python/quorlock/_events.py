@@ -132,6 +132,8 @@ class Reporter:
         # The kinds of events that are not logged.
         self.unlogged: frozenset[str] = frozenset()
         self._fetcher = None if credentials is None else CredentialsFetcher(credentials)
+        # Whether connections get their credentials from a function.
+        self.has_credentials = credentials is not None
         # The client's `ttl` option. Queue adapters wait this long for a dead worker's lease.
         self.ttl: Span | None = None
         self.key = register_listener(self)
@@ -146,11 +148,6 @@ class Reporter:
         return NativeClient(
             nodes, dict(options), self.key, self.level_min, silence_max, self.has_credentials
         )
-
-    @property
-    def has_credentials(self) -> bool:
-        """Whether connections get their credentials from a function."""
-        return self._fetcher is not None
 
     def set_recorders(self, recorders: tuple[Recorder, ...], native: NativeClient) -> None:
         """Replaces the recorders of metrics."""

@@ -42,17 +42,17 @@ class LoopBridge:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.native = NativeBridge()
-        self._loop = ref(loop)
+        self.loop = ref(loop)
         self._process_marker = _threads
         watch(loop, self.native, self._drain)
 
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
         """Returns whether this is the bridge of `loop`, and was not inherited through a fork."""
-        return self._loop() is loop and self._process_marker is _threads
+        return self.loop() is loop and self._process_marker is _threads
 
     def has_ended(self) -> bool:
         """Returns whether the loop was closed or garbage-collected."""
-        loop = self._loop()
+        loop = self.loop()
         return loop is None or loop.is_closed()
 
     def close(self) -> None:
@@ -81,7 +81,7 @@ class LoopBridge:
         """
         if tracer is not None:
             return await tracer.trace_async(subject, partial(self.run, call))
-        future: asyncio.Future[Any] = asyncio.Future(loop=self._loop())
+        future: asyncio.Future[Any] = asyncio.Future(loop=self.loop())
         number = self.native.begin(call, future)
         try:
             return await future

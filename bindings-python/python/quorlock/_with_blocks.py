@@ -32,7 +32,7 @@ def enter(entered: Entered[G], owner: object, guard: G) -> None:
     """Records the block that is calling `__enter__`. `owner` identifies its thread or task."""
     frame = sys._getframe(2)
     # Keep the frame and not its ID, because a new frame can reuse the address of a finished one.
-    block = (frame, None if _is_pool(frame) else owner, guard)
+    block = (frame, owner, guard)
     try:
         _open_blocks.opened(guard, frame)
         entered.append(block)
@@ -83,7 +83,7 @@ def _find_block(
     if not _is_pool(frame):
         caller = get_owner()
         for block in last_first:
-            if block[1] == caller:
+            if block[1] == caller and not _is_pool(block[0]):
                 return block
     raise invalid(
         "lock",

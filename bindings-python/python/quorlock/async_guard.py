@@ -195,7 +195,8 @@ class AsyncGuard(Holding):
             self._schedule_recheck()
             raise
         finally:
-            self._wake_waiters()
+            if self._endings:
+                self._wake_waiters()
 
     def _schedule_recheck(self) -> None:
         """Schedules one more check for waiters. A cancelled call can end the hold without a result."""
@@ -260,9 +261,11 @@ class AsyncGuard(Holding):
             ending = native.abandon()
         else:
             ending = native.complete() if native.is_once else native.release()
-        # A forked child can leave the block without an error. It releases nothing.
-        with contextlib.suppress(ForkedProcessError):
+        try:  # noqa: SIM105 - `contextlib.suppress` would add three calls to every block.
             await self._end_by(ending)
+        except ForkedProcessError:
+            # A forked child can leave the block without an error. It releases nothing.
+            pass
         if is_lost and error is None:
             raise lost_in_block(self)
 

@@ -132,7 +132,7 @@ class AsyncLock(Described):
         bridge = self._client._ready()
         native = await bridge.run(self._native.acquire(), self._client._tracer, self)
         guard = AsyncGuard(self._client, native)
-        enter(self._entered, asyncio.current_task(), guard)
+        enter(self._entered, asyncio.current_task(bridge.loop()), guard)
         return guard
 
     async def __aexit__(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
 import sys
 import time
@@ -211,10 +210,12 @@ class Guard(Holding):
             if error is None:
                 raise lost_in_block(self)
             return
-        # A forked child can leave the block without an error. It releases nothing.
         native = self._native
-        with contextlib.suppress(ForkedProcessError):
+        try:
             self._run(native.complete if native.is_once else native.release)
+        except ForkedProcessError:
+            # A forked child can leave the block without an error. It releases nothing.
+            return
 
 
 class LostEvent:

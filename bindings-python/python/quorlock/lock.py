@@ -64,6 +64,9 @@ class Lock(Described):
             ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
+        if wait is timeout is ttl is hold_max is None and renew is None and on_lost is None:
+            # Every `with lock:` takes this path, which avoids passing and parsing unused options.
+            return Guard(self._client, self._client._run(self._native.acquire, subject=self))
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.acquire,

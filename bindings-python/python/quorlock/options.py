@@ -108,7 +108,9 @@ def ticket_of(ticket: Any) -> Any:
 
 def callback_of(name: str, callback: Any) -> Any:
     """Returns the argument ``name`` after checking that it is ``None`` or a synchronous callable."""
-    if callback is not None and not callable(callback):
+    if callback is None:
+        return None
+    if not callable(callback):
         raise invalid(name, f"must be callable, not {type(callback).__name__}")
     if inspect.iscoroutinefunction(callback):
         raise invalid(name, "must be a plain function, because a coroutine would never be awaited")

@@ -77,7 +77,7 @@ class Released:
     @classmethod
     def _from_native(cls, parts: Any) -> Released:
         result, outcomes = parts
-        return cls(result, outcomes_of(outcomes))
+        return cls(result, outcomes_of(outcomes) if outcomes else ())
 
 
 # `make api` generates the rest of this file from core/src/report. Do not edit it.
