@@ -165,3 +165,70 @@ impl Drop for Turn<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+    use std::sync::Arc;
+    use std::thread;
+
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    /// Returns a runtime and its lender, in the state in which the engine thread has just stopped.
+    fn lent() -> (Runtime, Arc<Lender>) {
+        let lender = Arc::<Lender>::default();
+        lender.state().lending.leave();
+        lender.is_lent.store(true, Ordering::SeqCst);
+        (
+            Builder::new_current_thread().build().expect("a runtime"),
+            lender,
+        )
+    }
+
+    #[test]
+    fn turn_runs_tasks_on_the_callers_thread_and_counts_as_progress() {
+        let (runtime, lender) = lent();
+        let task = runtime.spawn(async { thread::current().id() });
+        let ran_on = lender.take_turn(&runtime, task).expect("lent");
+        assert_eq!(ran_on.expect("no panic"), thread::current().id());
+        lender.state().lending.check(Instant::now());
+        assert!(!lender.state().lending.is_recalled());
+    }
+
+    #[test]
+    fn turn_with_a_ready_result_does_not_count_as_progress() {
+        let (runtime, lender) = lent();
+        assert_eq!(lender.take_turn(&runtime, ready(1)), Some(1));
+        lender.state().lending.check(Instant::now());
+        assert!(lender.state().lending.is_recalled());
+    }
+
+    /// The caller waits for a reply that never arrives, or takes no turn at all. Only the periodic check ends either wait.
+    #[test]
+    fn engine_thread_takes_the_runtime_back_from_a_stalled_caller() {
+        for round in 0..20 {
+            let (runtime, lender) = lent();
+            // Two quick calls make the engine thread leave. A turn waits until it has stopped.
+            let (now, mut lending) = (Instant::now(), Lending::default());
+            for _ in 0..2 {
+                lending.begin_call(now);
+                lending.offer();
+                lending.end_call(now, true);
+            }
+            assert_eq!(lending.runner(), Runner::EngineLeaving);
+            lender.state().lending = lending;
+            let engine = {
+                let lender = Arc::clone(&lender);
+                thread::spawn(move || lender.wait_for_return())
+            };
+            if round % 2 == 0 {
+                assert_eq!(lender.take_turn(&runtime, pending::<()>()), None);
+            }
+            engine.join().expect("no panic");
+            assert_eq!(lender.state().lending.runner(), Runner::Engine);
+            assert_eq!(lender.take_turn(&runtime, ready(1)), None);
+        }
+    }
+}

@@ -144,3 +144,123 @@ impl Lending {
         may_run
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a state in which a call has just ended at `now`, and the caller of a second call has offered to take turns.
+    fn in_second_call(now: Instant) -> Lending {
+        let mut lending = Lending::default();
+        lending.begin_call(now);
+        assert!(!lending.end_call(now, true));
+        lending.begin_call(now);
+        assert!(!lending.offer());
+        lending
+    }
+
+    fn lent(now: Instant) -> Lending {
+        let mut lending = in_second_call(now);
+        assert!(lending.end_call(now, true));
+        assert!(!lending.begin_turn(), "the engine thread has not stopped");
+        lending.leave();
+        lending
+    }
+
+    /// Makes two quick calls at `now`. Returns true if the runtime is lent afterwards.
+    fn lends_at(lending: &mut Lending, now: Instant) -> bool {
+        for _ in 0..2 {
+            lending.begin_call(now);
+            lending.offer();
+            lending.end_call(now, true);
+        }
+        lending.runner() == Runner::EngineLeaving
+    }
+
+    #[test]
+    fn slow_or_concurrent_call_does_not_lend() {
+        let now = Instant::now();
+        assert!(!in_second_call(now).end_call(now + CHECK_INTERVAL, true));
+        let mut lending = in_second_call(now);
+        lending.begin_call(now);
+        assert!(!lending.end_call(now, true));
+        assert!(!lending.end_call(now, true));
+    }
+
+    #[test]
+    fn call_that_ends_outside_a_task_does_not_lend() {
+        let now = Instant::now();
+        assert!(!in_second_call(now).end_call(now, false));
+    }
+
+    #[test]
+    fn offer_is_valid_for_one_more_call() {
+        let now = Instant::now();
+        for (later_calls, lends) in [(1, true), (2, false)] {
+            let mut lending = in_second_call(now);
+            for _ in 0..later_calls {
+                lending.end_call(now, false);
+                lending.begin_call(now);
+            }
+            assert_eq!(lending.end_call(now, true), lends);
+        }
+    }
+
+    #[test]
+    fn second_check_after_the_last_turn_recalls() {
+        let now = Instant::now();
+        let mut lending = lent(now);
+        assert!(lending.begin_turn());
+        lending.end_turn(true);
+        lending.check(now);
+        assert!(!lending.take_back());
+        lending.check(now);
+        assert!(lending.take_back());
+        assert!(!lending.begin_turn());
+    }
+
+    #[test]
+    fn turn_that_ran_no_task_is_not_progress() {
+        let now = Instant::now();
+        let mut lending = lent(now);
+        assert!(lending.begin_turn());
+        lending.end_turn(false);
+        lending.check(now);
+        assert!(lending.take_back());
+    }
+
+    #[test]
+    fn only_one_thread_runs_the_tasks() {
+        let mut lending = lent(Instant::now());
+        assert!(lending.begin_turn());
+        assert!(!lending.begin_turn());
+        assert!(lending.recall());
+        assert!(!lending.take_back(), "the turn has not ended");
+        lending.end_turn(true);
+        assert!(!lending.begin_turn(), "the runtime is recalled");
+        assert!(lending.take_back());
+    }
+
+    #[test]
+    fn concurrent_call_recalls() {
+        let now = Instant::now();
+        let mut lending = lent(now);
+        assert!(!lending.begin_call(now));
+        assert!(lending.offer());
+        assert!(lending.begin_call(now));
+        assert!(!lending.offer());
+        assert!(lending.take_back());
+    }
+
+    #[test]
+    fn stall_during_a_call_pauses_lending() {
+        let now = Instant::now();
+        let mut lending = lent(now);
+        lending.begin_call(now);
+        lending.check(now);
+        assert!(lending.take_back());
+        lending.end_call(now, true);
+        assert!(!lends_at(&mut lending, now + PAUSE_AFTER_STALL / 2));
+        assert!(lends_at(&mut lending, now + PAUSE_AFTER_STALL));
+    }
+}

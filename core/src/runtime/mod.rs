@@ -16,6 +16,8 @@ mod pending;
 mod process;
 #[cfg(feature = "testing")]
 mod simulated;
+#[cfg(feature = "testing")]
+mod simulated_lender;
 mod system;
 mod thread;
 pub mod turns;
@@ -31,6 +33,8 @@ pub use process::Process;
 pub(crate) use process::{ProcessEpoch, ProcessLocal, current_epoch};
 #[cfg(feature = "testing")]
 pub use simulated::SimulatedRuntime;
+#[cfg(feature = "testing")]
+pub use simulated_lender::{LendingEvent, LendingProcess, SimulatedLender};
 pub(crate) use system::{Executor, SystemClock, SystemEntropy};
 pub(crate) use thread::OnRuntimeLost;
 pub use watchdog::Pulse;

@@ -210,6 +210,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         | EagerStartOvertakes
         | CallOvertakesRelease
         | BlockedCallNotReclaimed => Scenario::concurrent_callers(),
+        LentRuntimeNotTakenBack | EmptyTurnCountsAsProgress => Scenario::lending(),
         OneMarkForAllFirings
         | FiringMarkExpiresEarly
         | NoMarkBeforeStart

@@ -132,6 +132,7 @@ fn presets() -> impl Iterator<Item = (&'static str, Scenario)> {
     Scenario::all()
         .into_iter()
         .chain(Scenario::all_over_sockets())
+        .chain([("lending", Scenario::lending())])
 }
 
 fn list() {
