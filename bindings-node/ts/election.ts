@@ -4,7 +4,7 @@ import type { NativeElection, NativeGuard } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
 import { errorOf, type QuorlockError } from './errors.js'
-import { guardOf, type Guard } from './guard.js'
+import { guardOf, releasedOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import type { Released } from './reports.js'
 
@@ -134,9 +134,9 @@ export class Election {
    * lost with the reason `resigned`. If this candidate is not the leader, the result is `already_expired`.
    */
   resign(): Promise<Released> {
-    return call((id) => {
+    return call<Released | undefined>((id) => {
       this.#native.resign(bridge, id)
-    })
+    }).then(releasedOf)
   }
 
   /** Resigns at the end of an `await using` block. */

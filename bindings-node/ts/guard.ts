@@ -81,8 +81,12 @@ const openGuards = new FinalizationRegistry<FinalizerData>(({ native, resource, 
   process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_GUARD_NOT_KEPT' })
 })
 
-/** Completes the result of a release. The engine omits the usual result, which is faster to create here. */
-function releasedOf(report: Released | undefined): Released {
+/**
+ * Completes the result of a release. The engine omits the usual result, which is faster to create here.
+ *
+ * @internal
+ */
+export function releasedOf(report: Released | undefined): Released {
   return report ?? { result: 'released', nodes: [] }
 }
 

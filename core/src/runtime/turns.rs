@@ -32,7 +32,7 @@ pub fn wait_for<T>(pending: &mut Pending<T>, limit: Duration) -> Option<Result<T
 /// Declares that an event loop can read the replies to the call that it has just started.
 ///
 /// If this returns a descriptor, the loop must call [`run_ready_tasks`] whenever the descriptor is readable. The
-/// descriptor changes only in a forked child.
+/// descriptor changes only if the engine is restarted, as in a forked child.
 #[cfg(target_os = "linux")]
 pub fn offer() -> Option<std::os::fd::BorrowedFd<'static>> {
     let descriptor = readiness_descriptor()?;
