@@ -203,8 +203,10 @@ fn locks(server: &Server) -> Vec<String> {
     let mut found: Vec<String> = keys.items().iter().filter_map(Reply::text).collect();
     found.retain(|key| {
         let stays = key.contains("quorlock:fence") || key.ends_with("quorlock:marker");
-        let goes =
-            key.contains(":tomb:") || key.contains(":spent:") || key.ends_with(":operations");
+        let goes = [":tomb:", ":spent:", ":ticket:"]
+            .iter()
+            .any(|mark| key.contains(mark))
+            || key.ends_with(":operations");
         !stays && !goes
     });
     found

@@ -16,7 +16,7 @@ pub fn leftovers(server: &Server) -> Vec<String> {
 /// The locks themselves: [`leftovers`] without what stands beside a lock.
 pub fn locks(server: &Server) -> Vec<String> {
     let mut found = leftovers(server);
-    let beside = [":tomb:", ":spent:"];
+    let beside = [":tomb:", ":spent:", ":ticket:"];
     found.retain(|key| !beside.iter().any(|mark| key.contains(mark)));
     let waiting = [
         ":queue",
