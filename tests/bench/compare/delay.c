@@ -1,8 +1,11 @@
-/* A TCP relay that simulates network latency on loopback: `delay PORT…`
+/* A TCP relay that simulates network latency on loopback: `delay direct|proxy PORT…`
  *
  * Prints one line with a listening port for each server port. Each line on stdin sets the delay in microseconds, and
  * the relay exits when stdin closes. Only replies are delayed, by the whole round trip, which needs half as many timers
- * as delaying both directions. The relay never polls: it sleeps until data arrives or a reply is due. */
+ * as delaying both directions. The relay never polls: it sleeps until data arrives or a reply is due.
+ *
+ * With `direct`, the server sees the client's own address, as it does on a network without proxies or NAT. With `proxy`,
+ * it sees another port, so Quorlock checks after each batch of acquires that the server is still the same. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/tcp.h>
@@ -18,6 +21,9 @@
 
 #define SOCKETS_MAX 16384
 #define NS_PER_SECOND 1000000000
+#ifndef IP_LOCAL_PORT_RANGE
+#define IP_LOCAL_PORT_RANGE 51
+#endif
 
 /* Data for a client. A length of 0 closes the client's socket. */
 typedef struct reply {
@@ -36,7 +42,7 @@ static struct {
 /* All replies have the same delay, so the queue is ordered by due time. */
 static reply *first, *last;
 static int64_t delay_ns;
-static int events;
+static int events, is_direct;
 
 static int must(int result, const char *call) {
     if (result < 0 || result >= SOCKETS_MAX) {
@@ -80,11 +86,29 @@ static int listen_for(int server_port) {
     return ntohs(address.sin_port);
 }
 
+/* Connects from local_port, or from any port if it is 0. Returns -1 on failure. Unlike bind(), a port range lets two
+ * sockets share a local port if their destinations differ. */
+static int connect_from(uint32_t local_port, int server_port) {
+    struct sockaddr_in address = loopback(server_port);
+    uint32_t range = local_port << 16 | local_port;
+    int fd = must(socket(AF_INET, SOCK_STREAM, 0), "socket");
+    if ((range != 0 && setsockopt(fd, IPPROTO_IP, IP_LOCAL_PORT_RANGE, &range, sizeof range) < 0)
+        || connect(fd, (struct sockaddr *)&address, sizeof address) < 0) {
+        close(fd);
+        return -1;
+    }
+    return fd;
+}
+
 static void accept_client(int listener) {
-    struct sockaddr_in address = loopback(sockets[listener].peer);
-    int client = must(accept(listener, NULL, NULL), "accept");
-    int server = must(socket(AF_INET, SOCK_STREAM, 0), "socket");
-    must(connect(server, (struct sockaddr *)&address, sizeof address), "connect");
+    struct sockaddr_in from;
+    socklen_t size = sizeof from;
+    int client = must(accept(listener, (struct sockaddr *)&from, &size), "accept");
+    int server = connect_from(is_direct ? ntohs(from.sin_port) : 0, sockets[listener].peer);
+    if (server < 0) {
+        fputs("warning: one connection appears to use a proxy, because its port is in use or Linux is older than 6.3\n", stderr);
+        server = must(connect_from(0, sockets[listener].peer), "connect");
+    }
     add_socket(client, CLIENT, server);
     add_socket(server, SERVER, client);
 }
@@ -146,7 +170,8 @@ int main(int argc, char **argv) {
     int timer = must(timerfd_create(CLOCK_MONOTONIC, 0), "timerfd_create");
     watch(timer);
     watch(STDIN_FILENO);
-    for (int i = 1; i < argc; i++) {
+    is_direct = argc > 1 && strcmp(argv[1], "direct") == 0;
+    for (int i = 2; i < argc; i++) {
         printf("%d%c", listen_for(atoi(argv[i])), i + 1 < argc ? ' ' : '\n');
     }
     for (;;) {

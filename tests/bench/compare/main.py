@@ -57,6 +57,7 @@ def parse_arguments() -> argparse.Namespace:
         help="only rows with all these comma-separated parts, as in '1 server, loopback' (repeatable)",
     )
     add("--no-peers", action="store_true", help="measure only Quorlock's native releases")
+    add("--proxy", action="store_true", help="in rows with latency, hide the client's address like a proxy")
     add("--seconds", type=float, help="approximate duration. Each row runs at least five rounds.")
     add("--json", type=Path, help="file for the results, which tests/bench/tables.py reads")
     return parser.parse_args()
@@ -171,7 +172,7 @@ def main() -> int:
     seconds = options.seconds or max(10, SECONDS[options.language] * share)
     releases = install_releases(options)
     with ExitStack() as stack:
-        network = Network(stack, options.server)
+        network = Network(stack, options.server, options.proxy)
         machine = describe_machine(options.language, network.server_version)
         print("{runtime}, {server}, {cores} cores, load per core {load_per_core}".format(**machine))
         runner = stack.enter_context(closing(Runner(network)))

@@ -19,7 +19,7 @@ from servers import Servers, binary
 class Network:
     """Five servers, which clients reach directly or through the relay."""
 
-    def __init__(self, stack: ExitStack, server: str | None) -> None:
+    def __init__(self, stack: ExitStack, server: str | None, is_proxy: bool = False) -> None:
         path = shutil.which(server or binary())
         if path is None:
             raise BenchmarkError(f"server binary {server} not found. Pass a path or a name on PATH.")
@@ -31,8 +31,8 @@ class Network:
         self.server_version = f"{product.title()} {versions[product]}"
 
         program = compile_c(Path(__file__).with_name("delay.c"), SCRATCH / "delay")
-        ports = [str(one.port) for one in self._servers]
-        self._relay = stack.enter_context(closing(Process("the relay", Program((program, *ports)))))
+        command = (program, "proxy" if is_proxy else "direct", *(str(one.port) for one in self._servers))
+        self._relay = stack.enter_context(closing(Process("the relay", Program(command))))
         self._relay_ports = [int(port) for port in self._relay.receive()]
 
     def prepare(self, servers: int, round_trip_ms: float) -> tuple[list[str], float]:

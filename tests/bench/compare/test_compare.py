@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+import platform
 import random
+import re
+import socket
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -88,6 +91,18 @@ def test_relay_delays_replies() -> None:
     """The relay adds at least half of the round trip, and a busy machine can only add more."""
     with ExitStack() as stack:
         assert Network(stack, None).prepare(1, 2)[1] >= 1
+
+
+@pytest.mark.parametrize("is_proxy", [False, True])
+def test_server_sees_the_clients_address_unless_the_relay_is_a_proxy(is_proxy: bool) -> None:
+    """Behind a proxy, Quorlock sends an extra command. Linux has `IP_LOCAL_PORT_RANGE` since 6.3."""
+    can_be_direct = tuple(map(int, re.findall(r"\d+", platform.release())[:2])) >= (6, 3)
+    with ExitStack() as stack:
+        (url,), _ = Network(stack, None, is_proxy).prepare(1, 0.5)
+        with socket.create_connection(("127.0.0.1", int(url.rpartition(":")[2])), 10) as connection:
+            connection.sendall(b"CLIENT INFO\r\n")
+            is_seen = f" addr=127.0.0.1:{connection.getsockname()[1]} " in connection.recv(4096).decode()
+    assert is_seen == (can_be_direct and not is_proxy)
 
 
 @pytest.mark.parametrize(("seconds", "status"), [(0.00104, 0), (0.00107, 1)])
