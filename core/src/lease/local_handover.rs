@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::LeaseOptions;
-use crate::lease::local_queue::LocalWaiter;
+use crate::lease::local_queue::{LocalWaiter, WakeOnDrop};
 use crate::lease::release::{LeaveOutcome, Share};
 use crate::lease::{Lease, State};
 use crate::quorum::{LeaseStatus, has_waiters, reserve_tokens};
@@ -93,7 +93,13 @@ impl LocalHandover {
 impl Lease {
     /// Hands the lock to the next local caller after its last guard was released. Returns `LeaveOutcome::Last` if no
     /// suitable caller is waiting or a limit is reached; the lock must then be released on the nodes.
-    pub(super) fn hand_to_next_caller(self: &Arc<Self>, state: &mut State) -> LeaveOutcome {
+    ///
+    /// The next caller continues when the value that this stores in `wake` is dropped.
+    pub(super) fn hand_to_next_caller(
+        self: &Arc<Self>,
+        state: &mut State,
+        wake: &mut Option<WakeOnDrop>,
+    ) -> LeaveOutcome {
         // Only waiters for a single mutex accept a handover.
         let is_mutex = self.held.rw_state.is_none() && !self.held.keys.is_semaphore();
         let is_eligible = self.options.local_handover && is_mutex && !self.held.keys.is_multi();
@@ -143,8 +149,11 @@ impl Lease {
         };
         // The receiver cannot use the lease yet, because its state is locked here.
         let parked = match next_caller {
-            // The send fails if that caller was just cancelled.
-            Some(next_caller) => next_caller.send(handed).err(),
+            Some(next_caller) => {
+                *wake = Some(next_caller.wake);
+                // The send fails if that caller was just cancelled.
+                next_caller.lock.send(handed).err()
+            }
             None => Some(handed),
         };
         state.handover.is_parked = parked.is_some();
@@ -244,10 +253,10 @@ pub(crate) async fn race_with_handover<T, E>(
     let mut other = pin!(other);
     let mut failed = None;
     loop {
-        let mut receiver = local_waiter.register_as_next(options);
+        let (mut receiver, woken) = local_waiter.register_as_next(options);
         let received = tokio::select! {
             biased;
-            received = &mut receiver => match received {
+            _ = woken => match receiver.try_recv() {
                 Ok(handed) => Some(handed),
                 // Another caller has replaced this one as the next receiver.
                 Err(_) => return Err(other.await),

@@ -5,6 +5,7 @@
 //! can wake the next caller or hand the lock over directly (see `local_handover.rs`).
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,11 +34,22 @@ struct LocalQueue {
     /// The number of waiters that would accept a local handover.
     expecting: AtomicUsize,
     /// The options of the caller that is next for a handover, and the channel that delivers the lock to it.
-    next_caller: Mutex<Option<(LeaseOptions, oneshot::Sender<HandedLock>)>>,
+    next_caller: Mutex<Option<(LeaseOptions, NextCaller)>>,
     /// The number of times that this client has released or lost the lock. `released` signals each change.
     releases: AtomicU64,
     released: Notify,
 }
+
+/// The channels to the caller that is next for a handover.
+pub(super) struct NextCaller {
+    /// Delivers the lock. The caller does not await this channel, so sending wakes no thread.
+    pub(super) lock: oneshot::Sender<HandedLock>,
+    pub(super) wake: WakeOnDrop,
+}
+
+/// Wakes the next caller when it is dropped. Drop it after unlocking the lease's state, because the woken thread
+/// immediately needs that mutex, and would have to sleep again.
+pub(super) type WakeOnDrop = oneshot::Sender<Infallible>;
 
 /// A caller's membership in a local queue, kept while it waits for the lock and while it holds the lock.
 pub(crate) struct LocalWaiter {
@@ -113,22 +125,23 @@ impl LocalWaiter {
     }
 
     /// Registers this caller as the next to receive a handover, and returns the channel on which the lock arrives.
-    pub(crate) fn register_as_next(&self, options: LeaseOptions) -> oneshot::Receiver<HandedLock> {
-        let (sender, receiver) = oneshot::channel();
-        *locked(&self.queue.next_caller) = Some((options, sender));
-        receiver
+    /// The second channel closes after the lock has arrived, or when another caller has replaced this one.
+    pub(super) fn register_as_next(
+        &self,
+        options: LeaseOptions,
+    ) -> (oneshot::Receiver<HandedLock>, oneshot::Receiver<Infallible>) {
+        let ((lock, receiver), (wake, woken)) = (oneshot::channel(), oneshot::channel());
+        *locked(&self.queue.next_caller) = Some((options, NextCaller { lock, wake }));
+        (receiver, woken)
     }
 
-    /// Takes the channel to the next caller, if that caller is still waiting and requested equivalent `options`.
-    pub(super) fn next_caller(
-        &self,
-        options: &LeaseOptions,
-    ) -> Option<oneshot::Sender<HandedLock>> {
+    /// Takes the channels to the next caller, if that caller is still waiting and requested equivalent `options`.
+    pub(super) fn next_caller(&self, options: &LeaseOptions) -> Option<NextCaller> {
         let mut next_caller = locked(&self.queue.next_caller);
-        let next = next_caller.take_if(|(requested, sender)| {
-            !sender.is_closed() && requested.equals_ignoring_wait(options)
+        let next = next_caller.take_if(|(requested, caller)| {
+            !caller.lock.is_closed() && requested.equals_ignoring_wait(options)
         });
-        next.map(|(_, sender)| sender)
+        next.map(|(_, caller)| caller)
     }
 
     /// Returns true if any waiter would accept a handover. Current and former holders do not count.

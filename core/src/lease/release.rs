@@ -91,13 +91,15 @@ impl Share {
     ///
     /// Removes the share's loss callbacks, unless the lease ends with this share.
     pub(crate) fn leave(&self) -> (&LeaveOutcome, bool) {
+        // Declared first, so that it is dropped after the state is unlocked.
+        let mut wake = None;
         let mut state = locked(&self.lease.state);
         if let Some(outcome) = self.outcome.get() {
             return (outcome, false);
         }
         state.guards -= 1;
         let outcome = match (state.guards, state.lease.status()) {
-            (0, _) => self.lease.hand_to_next_caller(&mut state),
+            (0, _) => self.lease.hand_to_next_caller(&mut state, &mut wake),
             (_, LeaseStatus::Held) => LeaveOutcome::Shared,
             (_, LeaseStatus::Lost(Loss::Broken | Loss::Majority)) => LeaveOutcome::LostWithOthers,
             _ => LeaveOutcome::Last,
@@ -107,6 +109,7 @@ impl Share {
             let is_own = |(id, _): &mut (u32, _)| *id == self.id;
             let callbacks: Vec<_> = state.on_lost.extract_if(.., is_own).collect();
             drop(state);
+            drop(wake);
             // Dropping a callback can run user code, so the state must be unlocked.
             drop(callbacks);
         }
