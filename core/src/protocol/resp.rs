@@ -63,6 +63,7 @@ impl Encoded {
     }
 
     /// Starts a frame for a plain command. More arguments can be appended.
+    #[inline]
     pub fn command(&mut self, args: &[&str]) {
         self.begin(None);
         for arg in args {
@@ -101,14 +102,14 @@ impl Encoded {
     }
 
     /// Appends an argument to the last frame.
+    #[inline]
     pub fn arg(&mut self, arg: &[u8]) {
-        write_header(&mut self.bytes, b'$', arg.len());
-        self.bytes.extend_from_slice(arg);
+        write_bulk(&mut self.bytes, arg);
         self.end_arg();
     }
 
+    #[inline]
     fn end_arg(&mut self) {
-        self.bytes.extend_from_slice(b"\r\n");
         if let Some(frame) = self.frames.last_mut() {
             frame.arg_count += 1;
             frame.end = self.bytes.len();
@@ -125,13 +126,13 @@ impl Encoded {
         for segment in segments {
             self.bytes.extend_from_slice(segment.as_bytes());
         }
+        self.bytes.extend_from_slice(b"\r\n");
         self.end_arg();
     }
 
     /// Appends a decimal number.
     pub fn number(&mut self, number: u64) {
-        let mut buffer = [0; 20];
-        self.arg(digits(number, &mut buffer));
+        self.arg(itoa::Buffer::new().format(number).as_bytes());
     }
 
     /// Appends `1` for true, or an empty string for false.
@@ -185,6 +186,8 @@ impl Default for Encoded {
     }
 }
 
+// Inlining turns a constant argument, such as a command name, into a few stores.
+#[inline(always)]
 fn write_bulk(out: &mut Vec<u8>, arg: &[u8]) {
     write_header(out, b'$', arg.len());
     out.extend_from_slice(arg);
@@ -192,32 +195,22 @@ fn write_bulk(out: &mut Vec<u8>, arg: &[u8]) {
 }
 
 /// Writes the header of an array (`*`) or a bulk string (`$`).
+#[inline(always)]
 fn write_header(out: &mut Vec<u8>, kind: u8, count: usize) {
-    // This runs for every argument, and nearly all lengths have one or two digits.
-    let (tens, ones) = (b'0' + (count / 10 % 10) as u8, b'0' + (count % 10) as u8);
-    match count {
-        0..10 => return out.extend_from_slice(&[kind, ones, b'\r', b'\n']),
-        10..100 => return out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']),
-        _ => {}
+    match u8::try_from(count) {
+        Ok(small @ 0..10) => out.extend_from_slice(&[kind, b'0' + small, b'\r', b'\n']),
+        _ => write_long_header(out, kind, count),
     }
-    let mut buffer = [0; 23];
-    buffer[21..].copy_from_slice(b"\r\n");
-    let first = 20 - digits(count as u64, &mut buffer[..21]).len();
-    buffer[first] = kind;
-    out.extend_from_slice(&buffer[first..]);
 }
 
-/// Formats `number` in decimal at the end of `buffer`, and returns the digits.
-fn digits(mut number: u64, buffer: &mut [u8]) -> &[u8] {
-    let mut first = buffer.len();
-    loop {
-        first -= 1;
-        buffer[first] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            return &buffer[first..];
-        }
+fn write_long_header(out: &mut Vec<u8>, kind: u8, count: usize) {
+    if let Ok(count @ 10..100) = u8::try_from(count) {
+        let (tens, ones) = (b'0' + count / 10, b'0' + count % 10);
+        return out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']);
     }
+    out.push(kind);
+    out.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
+    out.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]

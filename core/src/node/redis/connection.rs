@@ -305,9 +305,27 @@ impl Connection {
     }
 }
 
-/// Parses the most frequent replies without the general parser: `OK`, null, and integers below 100. Returns the value
-/// and its length in bytes.
+/// Parses the most frequent replies without the general parser: simple values, and complete arrays of fewer than 100
+/// simple values, such as the reply to merged releases. Returns the value and its length in bytes.
 fn parse_common_reply(bytes: &[u8]) -> Option<(RespValue, usize)> {
+    let (count, mut length) = match bytes {
+        [b'*', digit @ b'0'..=b'9', b'\r', b'\n', ..] => (digit - b'0', 4),
+        [b'*', ten @ b'1'..=b'9', one @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            (10 * (ten - b'0') + (one - b'0'), 5)
+        }
+        _ => return parse_simple_value(bytes),
+    };
+    let mut items = Vec::with_capacity(count.into());
+    for _ in 0..count {
+        let (item, item_length) = parse_simple_value(&bytes[length..])?;
+        items.push(item);
+        length += item_length;
+    }
+    Some((RespValue::List(items), length))
+}
+
+/// Parses `OK`, null, or an integer below 100. Returns the value and its length in bytes.
+fn parse_simple_value(bytes: &[u8]) -> Option<(RespValue, usize)> {
     match bytes {
         [b':', digit @ b'0'..=b'9', b'\r', b'\n', ..] => {
             Some((RespValue::Int((digit - b'0').into()), 4))
@@ -385,6 +403,25 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
+
+    #[test]
+    fn fast_parser_agrees_with_the_general_parser_or_declines() {
+        let long = format!("*12\r\n{}", ":1\r\n".repeat(12));
+        for text in ["*0\r\n", "*3\r\n:0\r\n_\r\n+OK\r\n", &long] {
+            let general = Parser::new().parse_value(text.as_bytes()).expect("valid");
+            let followed = format!("{text}:5\r\n");
+            assert_eq!(
+                parse_common_reply(followed.as_bytes()),
+                Some((convert(general), text.len()))
+            );
+            for end in 0..text.len() {
+                assert_eq!(parse_common_reply(&text.as_bytes()[..end]), None);
+            }
+        }
+        for text in ["*1\r\n*0\r\n", "*2\r\n:1\r\n:100\r\n", "*-1\r\n"] {
+            assert_eq!(parse_common_reply(text.as_bytes()), None);
+        }
+    }
 
     #[tokio::test]
     async fn replies_do_not_depend_on_read_boundaries() {
