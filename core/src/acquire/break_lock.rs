@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::config::{AcquireOptions, BreakOptions};
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeStatus, Result};
+use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result};
 use crate::quorum::{
     Holder, LockReading, NodeSet, delete_holder, failures, free_ticket, no_quorum_message,
     read_lock, read_ticket_note, swap_owner,
@@ -24,6 +24,7 @@ use crate::types::{BreakNotice, Keys, PERMITS_MAX, Ticket};
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 
+const RETRY_ADVICE: &str = "The holder may or may not have lost the lock. It is safe to try again";
 const FORCE_WARNING: &str = "the lock's keys were deleted by force. If the previous holder is still running, the \
                              lock can have two holders until that holder's next renewal";
 
@@ -57,7 +58,7 @@ pub(crate) async fn break_lock(
         .iter()
         .find(|reading| !breaker.has_majority(reading.replied))
     {
-        return Err(breaker.no_quorum_error(reading, "Nothing was changed"));
+        return Err(breaker.no_quorum_error(&reading.outcomes, "Nothing was changed"));
     }
     let mut report = BreakReport {
         resource: locks[0].name().to_owned(),
@@ -200,13 +201,13 @@ impl Breaker<'_> {
         let targets = reading.holders.clone();
         let mut pause = POLL_INTERVAL_MIN;
         loop {
-            join_all(
-                reading
-                    .holders
-                    .iter()
-                    .map(|holder| self.break_holder(holder, &reading)),
-            )
-            .await;
+            let attempts = reading
+                .holders
+                .iter()
+                .map(|holder| self.break_holder(holder, &reading));
+            for outcomes in join_all(attempts).await {
+                self.check_not_rejected(&outcomes)?;
+            }
             reading = self.read(&keys).await;
             reading
                 .holders
@@ -223,7 +224,23 @@ impl Breaker<'_> {
         }
     }
 
-    async fn break_holder(&self, holder: &Holder, reading: &LockReading) {
+    /// Fails if a majority has rejected an attempt for a reason that lasts until an operator removes it.
+    fn check_not_rejected(&self, outcomes: &[NodeOutcome]) -> Result<()> {
+        let is_rejection = |outcome: &&NodeOutcome| match &outcome.status {
+            NodeStatus::Faulted(fault) => matches!(
+                fault.class,
+                FaultClass::Permission | FaultClass::Unsupported | FaultClass::Operator
+            ),
+            _ => false,
+        };
+        if outcomes.iter().filter(is_rejection).count() < self.nodes.quorum() {
+            return Ok(());
+        }
+        Err(self.no_quorum_error(outcomes, "The holder may or may not have lost the lock"))
+    }
+
+    /// Makes one attempt to break `holder`. The result includes the outcomes of the nodes that failed.
+    async fn break_holder(&self, holder: &Holder, reading: &LockReading) -> Vec<NodeOutcome> {
         if !self.options.force
             && let Some(ticket) = read_ticket_note(self.nodes, holder).await
         {
@@ -233,18 +250,19 @@ impl Breaker<'_> {
             self.engine.context.report_break(owner, &self.notice);
         }
         match self.options.force {
-            true => delete_holder(self.nodes, holder, &reading.sent),
+            true => delete_holder(self.nodes, holder, &reading.sent).await,
             false => swap_owner(self.nodes, holder, &self.notice, self.options.wait).await,
         }
     }
 
-    async fn free(&self, ticket: &Ticket) {
+    async fn free(&self, ticket: &Ticket) -> Vec<NodeOutcome> {
         let settings = &self.nodes.env.settings;
         if let Ok(keys) = ticket.keys(&settings.key_prefix)
             && let Ok((options, _)) = AcquireOptions::new().resolve_for_adopt(settings)
         {
-            free_ticket(&self.engine.membership, &keys, ticket, &options).await;
+            return free_ticket(&self.engine.membership, &keys, ticket, &options).await;
         }
+        Vec::new()
     }
 
     /// Returns the time until the holders in `reading` expire. Fails if one of them may still be able to renew.
@@ -254,8 +272,7 @@ impl Breaker<'_> {
             missing + holder.placeholder_count() >= self.nodes.blocking_count()
         };
         if !self.has_majority(reading.replied) || !reading.holders.iter().all(is_broken) {
-            let advice = "The holder may or may not have lost the lock. It is safe to try again";
-            return Err(self.no_quorum_error(reading, advice));
+            return Err(self.no_quorum_error(&reading.outcomes, RETRY_ADVICE));
         }
         let times = reading
             .holders
@@ -264,9 +281,9 @@ impl Breaker<'_> {
         Ok(times.max().unwrap_or_default())
     }
 
-    fn no_quorum_error(&self, reading: &LockReading, advice: &str) -> Error {
-        let cause = no_quorum_message("break the lock", self.nodes.size(), &reading.outcomes);
+    fn no_quorum_error(&self, outcomes: &[NodeOutcome], advice: &str) -> Error {
+        let cause = no_quorum_message("break the lock", self.nodes.size(), outcomes);
         Error::new(ErrorKind::QuorumUnavailable, format!("{cause}. {advice}"))
-            .with_outcomes(failures(reading.outcomes.clone()))
+            .with_outcomes(failures(outcomes.to_vec()))
     }
 }

@@ -9,6 +9,7 @@
 //!
 //! See "Breaking a lock" in `docs/internals/proofs.md`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +17,11 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::config::LeaseOptions;
+use crate::error::{NodeOutcome, NodeStatus};
 use crate::node::{CancelFlag, Mailbox};
 use crate::protocol::{Command, Request};
 use crate::quorum::adopt::adopt;
+use crate::quorum::cleanup::Cleanup;
 use crate::quorum::holders::{Holder, ask_all, read_lock};
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{Membership, NodeSet};
@@ -32,14 +35,15 @@ use crate::types::{
 const NOTE_BYTES_MAX: usize = 256 * 1024;
 
 /// Replaces the token of `holder` with a placeholder on every node where it has at most `remaining_max` left.
+/// Returns the outcomes of the nodes that failed.
 pub async fn swap_owner(
     nodes: &NodeSet,
     holder: &Holder,
     notice: &BreakNotice,
     remaining_max: Duration,
-) {
+) -> Vec<NodeOutcome> {
     let Some(owner) = holder.owner() else {
-        return;
+        return Vec::new();
     };
     let settings = &nodes.env.settings;
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -57,16 +61,55 @@ pub async fn swap_owner(
         },
     };
     let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
-    while round.next().await.is_some() {}
+    let (started, mut failed) = (Instant::now(), Vec::new());
+    while let Some(response) = round.next().await {
+        if let Err(fault) = response.result {
+            failed.push(nodes.outcome(
+                response.node,
+                NodeStatus::Faulted(fault),
+                started.elapsed(),
+            ));
+        }
+    }
+    failed
+}
+
+/// Deletes the keys of `holder` like [`start_delete`], and waits up to one node timeout. Returns the outcomes of the
+/// nodes that failed.
+pub async fn delete_holder(
+    nodes: &Arc<NodeSet>,
+    holder: &Holder,
+    sent: &[Sent],
+) -> Vec<NodeOutcome> {
+    let (started, mut failed) = (Instant::now(), BTreeMap::new());
+    let replies = async {
+        for mut cleanup in start_delete(nodes, holder, sent) {
+            let mut deleted = 0;
+            while deleted < nodes.quorum()
+                && let Some((node, result)) = cleanup.next().await
+            {
+                match result {
+                    Ok(_) => deleted += 1,
+                    Err(fault) => {
+                        let status = NodeStatus::Faulted(fault);
+                        failed.insert(node, nodes.outcome(node, status, started.elapsed()));
+                    }
+                }
+            }
+        }
+    };
+    let settings = &nodes.env.settings;
+    drop(timeout(settings.node_timeout(settings.ttl), replies).await);
+    failed.into_values().collect()
 }
 
 /// Deletes the keys of `holder` from the nodes in `sent`, and notifies the next waiter. This is safe only if the holder
-/// has stopped using the lock.
-pub fn delete_holder(nodes: &Arc<NodeSet>, holder: &Holder, sent: &[Sent]) {
+/// has stopped using the lock. The deletions continue if the result is dropped.
+fn start_delete(nodes: &Arc<NodeSet>, holder: &Holder, sent: &[Sent]) -> Vec<Cleanup> {
     let mut tokens: Vec<&OwnerToken> = holder.tokens().collect();
     tokens.sort();
     tokens.dedup();
-    for token in tokens {
+    let release = |token: &OwnerToken| {
         let held = HeldLock {
             keys: holder.keys.clone(),
             token: token.clone(),
@@ -78,26 +121,31 @@ pub fn delete_holder(nodes: &Arc<NodeSet>, holder: &Holder, sent: &[Sent]) {
             cancel: CancelFlag::never(),
             position: None,
         };
-        drop(start_release(nodes, &held));
-    }
+        start_release(nodes, &held)
+    };
+    tokens.into_iter().map(release).collect()
 }
 
-/// Adopts `ticket` and releases its lock without marking the job as done. Does nothing if the adoption fails.
+/// Adopts `ticket` and releases its lock without marking the job as done. If the adoption fails, changes nothing and
+/// returns the nodes' outcomes.
 pub async fn free_ticket(
     membership: &Membership,
     keys: &Keys,
     ticket: &Ticket,
     options: &LeaseOptions,
-) {
+) -> Vec<NodeOutcome> {
     let (nodes, _voting) = membership.current_for_vote();
     let token = nodes.env.fresh_token();
-    if let Ok(mut acquired) = adopt(&nodes, keys, ticket, options, token).await {
-        let held = &mut acquired.held;
-        // The TTL limits how long the release is retried on an unreachable node.
-        held.ttl = held.ttl.min(Ttl::FIVE_MINUTES);
-        held.leave_job_undone();
-        drop(start_release(&nodes, held));
-    }
+    let mut acquired = match adopt(&nodes, keys, ticket, options, token).await {
+        Ok(acquired) => acquired,
+        Err(failure) => return failure.outcomes,
+    };
+    let held = &mut acquired.held;
+    // The TTL limits how long the release is retried on an unreachable node.
+    held.ttl = held.ttl.min(Ttl::FIVE_MINUTES);
+    held.leave_job_undone();
+    drop(start_release(&nodes, held));
+    Vec::new()
 }
 
 /// Stores the note of `ticket` on all nodes. Call this only after the publisher's guard has ended.
@@ -145,7 +193,7 @@ pub async fn find_break_notice(
     let found = find_placeholders(nodes, held, limit).await;
     if nodes.env.bugs.has(InjectedBug::BreakFreedBeforeRelease) {
         for (holder, sent) in &found {
-            delete_holder(nodes, holder, sent);
+            start_delete(nodes, holder, sent);
         }
     }
     found.iter().find_map(|(holder, _)| holder.notice())
@@ -155,7 +203,7 @@ pub async fn find_break_notice(
 pub async fn release_placeholders(nodes: &Arc<NodeSet>, held: &HeldLock) {
     let limit = nodes.env.settings.node_timeout(held.ttl);
     for (holder, sent) in find_placeholders(nodes, held, limit).await {
-        delete_holder(nodes, &holder, &sent);
+        start_delete(nodes, &holder, &sent);
     }
 }
 

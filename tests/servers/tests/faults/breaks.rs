@@ -1,8 +1,12 @@
-//! A short run of the campaign that breaks locks. `make test-breaks` is the long run.
+//! Breaking locks on real servers. The campaign runs briefly here, and `make test-breaks` is the long run.
 
 use std::time::Duration;
 
+use quorlock::{BreakOptions, ErrorKind, FaultClass, NodeStatus, blocking};
 use quorlock_server_tests::Worker;
+use quorlock_test_support::{ServerKind, ServerOptions};
+
+use crate::rig::{patient, within};
 
 /// Returns whether the campaign passed, and its output.
 fn campaign(arguments: &str) -> (bool, String) {
@@ -23,4 +27,44 @@ fn holders_of_broken_locks_never_overlap() {
 fn the_campaign_detects_the_overlap_that_del_causes() {
     let (is_clean, output) = campaign("--breaks 1 --plant delete");
     assert!(!is_clean && output.contains("two holders"), "{output}");
+}
+
+/// Each call may wait for an hour, and the lock outlasts the test. Only the rejection can end the call with this error.
+#[test]
+fn a_break_that_the_servers_reject_fails_with_the_cause() {
+    let options = ServerOptions::new(ServerKind::Valkey)
+        .user("reader", "on >secret ~* &* +@all -set -del -delifeq");
+    let server = options.start().expect("starts");
+    let connect = |url: String| -> blocking::Client {
+        let builder = patient().ttl(Duration::from_secs(60));
+        builder.connect([url]).expect("valid").into()
+    };
+    let holder = connect(server.url());
+    let hold = |name| holder.mutex(name).acquire(within(30_000)).expect("free");
+    let guard = hold("held");
+    let _ticket = hold("queued").detach().expect("held");
+    // This call follows the ticket's note on the connection.
+    holder.inspect("queued").expect("reachable");
+    let expect_fault = |client: &blocking::Client, name, force, expected| {
+        let options = BreakOptions::new("stuck")
+            .wait(Duration::from_secs(3600))
+            .force(force);
+        let error = client.break_lock(name, options).expect_err(name);
+        assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+        let status = &error.outcomes()[0].status;
+        assert!(
+            matches!(status, NodeStatus::Faulted(fault) if fault.class == expected),
+            "{error}"
+        );
+    };
+    let reader = connect(server.url_as("reader", "secret"));
+    for (name, force) in [("held", false), ("held", true), ("queued", false)] {
+        expect_fault(&reader, name, force, FaultClass::Permission);
+    }
+    let operator = connect(server.url());
+    operator.inspect("held").expect("reachable");
+    server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    expect_fault(&operator, "held", false, FaultClass::Operator);
+    server.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    guard.extend().expect("still held");
 }
