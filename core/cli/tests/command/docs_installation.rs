@@ -95,6 +95,7 @@ fn check_packages(arguments: &[&str], known: &BTreeSet<String>) -> Result<(), St
     for part in parts.filter(|part| !["", "@"].contains(part) && !part.starts_with('-')) {
         if part.contains("://") {
             let url = part.trim_start_matches("git+");
+            let url = url.split_once('@').map_or(url, |(url, _commit)| url);
             require(url == env!("CARGO_PKG_REPOSITORY"), url)?;
         } else if let Some(path) = part.strip_prefix("subdirectory=") {
             check_path(path)?;

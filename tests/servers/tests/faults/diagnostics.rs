@@ -452,6 +452,8 @@ fn the_metrics_have_these_names() {
         "quorlock_hold_seconds{}",
         "quorlock_detach_total{}",
         "quorlock_adopt_total{}",
+        "quorlock_locks_held{}",
+        "quorlock_waiters{}",
     ];
     for name in expected {
         assert!(
