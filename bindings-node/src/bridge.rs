@@ -104,7 +104,7 @@ impl Bridge {
 
     /// Lets this event loop read the replies to its calls on Linux. Call it only on the main thread of Node.js.
     #[napi]
-    #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+    #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
     pub fn read_replies(&self, env: Env) {
         #[cfg(target_os = "linux")]
         crate::reply_watcher::enable(&env);

@@ -76,7 +76,10 @@ fn property_type(field: &Field) -> String {
             " number".to_owned()
         }
         Kind::Text | Kind::Message => " string".to_owned(),
-        Kind::Enum(values) if values.len() <= 3 => format!(" '{}'", values.join("' | '")),
+        // Prettier puts each value on a separate line if they do not fit on one.
+        Kind::Enum(values) if values.join("' | '").len() <= 60 => {
+            format!(" '{}'", values.join("' | '"))
+        }
         Kind::Enum(values) => format!("\n    | '{}'", values.join("'\n    | '")),
         Kind::Mode => " Mode".to_owned(),
         Kind::Fault => " Fault".to_owned(),
