@@ -57,7 +57,11 @@ def parse_arguments() -> argparse.Namespace:
         help="only rows with all these comma-separated parts, as in '1 server, loopback' (repeatable)",
     )
     add("--no-peers", action="store_true", help="measure only Quorlock's native releases")
-    add("--proxy", action="store_true", help="in rows with latency, hide the client's address like a proxy")
+    add(
+        "--proxy",
+        action="store_true",
+        help="in rows with latency, hide the client's address like a proxy",
+    )
     add("--seconds", type=float, help="approximate duration. Each row runs at least five rounds.")
     add("--json", type=Path, help="file for the results, which tests/bench/tables.py reads")
     return parser.parse_args()

@@ -31,7 +31,11 @@ class Network:
         self.server_version = f"{product.title()} {versions[product]}"
 
         program = compile_c(Path(__file__).with_name("delay.c"), SCRATCH / "delay")
-        command = (program, "proxy" if is_proxy else "direct", *(str(one.port) for one in self._servers))
+        command = (
+            program,
+            "proxy" if is_proxy else "direct",
+            *(str(one.port) for one in self._servers),
+        )
         self._relay = stack.enter_context(closing(Process("the relay", Program(command))))
         self._relay_ports = [int(port) for port in self._relay.receive()]
 

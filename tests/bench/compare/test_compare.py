@@ -101,7 +101,9 @@ def test_server_sees_the_clients_address_unless_the_relay_is_a_proxy(is_proxy: b
         (url,), _ = Network(stack, None, is_proxy).prepare(1, 0.5)
         with socket.create_connection(("127.0.0.1", int(url.rpartition(":")[2])), 10) as connection:
             connection.sendall(b"CLIENT INFO\r\n")
-            is_seen = f" addr=127.0.0.1:{connection.getsockname()[1]} " in connection.recv(4096).decode()
+            is_seen = (
+                f" addr=127.0.0.1:{connection.getsockname()[1]} " in connection.recv(4096).decode()
+            )
     assert is_seen == (can_be_direct and not is_proxy)
 
 
