@@ -1,5 +1,6 @@
 //! An engine call in progress. A thread blocks on it, or a bridge delivers its result to an event loop.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,6 +14,14 @@ use crate::reports::CallResult;
 
 /// How long a thread blocks before it checks for signals.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The number of threads that have the result of a call, and wait for the GIL.
+static RESUMING: AtomicUsize = AtomicUsize::new(0);
+
+/// Resets [`RESUMING`] in a forked child, which does not have those threads.
+pub(crate) fn forget_other_threads() {
+    RESUMING.store(0, Ordering::Relaxed);
+}
 
 /// A callback that receives the result of a call.
 pub(crate) type Sink = Box<dyn FnOnce(Result<CallResult>) + Send>;
@@ -46,6 +55,17 @@ impl NativeCall {
         }
     }
 
+    /// Starts an acquire or a release. While several threads wait for the GIL, sending the command on this thread would
+    /// delay them all, and they are likely to start calls that can share a write.
+    pub(crate) fn start<T: Into<CallResult> + Send + 'static>(
+        start: impl FnOnce() -> Pending<T>,
+    ) -> Self {
+        NativeCall::new(match RESUMING.load(Ordering::Relaxed) {
+            0 | 1 => start(),
+            _ => turns::start_batched(start),
+        })
+    }
+
     fn call(&self) -> MutexGuard<'_, Option<Box<dyn PendingCall>>> {
         self.call.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -70,7 +90,12 @@ impl NativeCall {
     /// handles signals and asynchronous exceptions.
     fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let mut call = self.take()?;
-        let done = Detached::begin()?.run(py, || call.wait_for(POLL_INTERVAL));
+        let done = Detached::begin()?.run(py, || {
+            let done = call.wait_for(POLL_INTERVAL);
+            RESUMING.fetch_add(usize::from(done.is_some()), Ordering::Relaxed);
+            done
+        });
+        RESUMING.fetch_sub(usize::from(done.is_some()), Ordering::Relaxed);
         match done {
             Some(Ok(value)) => value.into_python(py),
             Some(Err(error)) => Err(raised(py, &error)),

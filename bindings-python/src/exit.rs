@@ -67,7 +67,6 @@ pub(crate) fn leave(py: Python<'_>, limit: f64) {
 }
 
 /// Resets the count in a forked child, which does not have the parent's waiting threads.
-#[pyfunction]
-pub(crate) fn after_fork() {
+pub(crate) fn forget_other_threads() {
     WAITING.store(0, Ordering::SeqCst);
 }

@@ -140,11 +140,11 @@ impl NativeGuard {
     }
 
     fn release(&self) -> NativeCall {
-        NativeCall::new(self.guard.start_release())
+        NativeCall::start(|| self.guard.start_release())
     }
 
     fn complete(&self) -> NativeCall {
-        NativeCall::new(self.guard.start_complete())
+        NativeCall::start(|| self.guard.start_complete())
     }
 
     fn abandon(&self) -> NativeCall {

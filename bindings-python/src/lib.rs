@@ -30,6 +30,13 @@ mod wake;
 
 use pyo3::prelude::*;
 
+/// Resets the counts of waiting threads in a forked child.
+#[pyfunction]
+fn after_fork() {
+    call::forget_other_threads();
+    exit::forget_other_threads();
+}
+
 /// Registers the module's classes and functions. The module needs no GIL, because all shared state is synchronized.
 #[pymodule(gil_used = false)]
 fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
@@ -51,6 +58,6 @@ fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(arguments::seconds_of, module)?)?;
     module.add_function(wrap_pyfunction!(command::run_command, module)?)?;
     module.add_function(wrap_pyfunction!(exit::leave, module)?)?;
-    module.add_function(wrap_pyfunction!(exit::after_fork, module)?)?;
+    module.add_function(wrap_pyfunction!(after_fork, module)?)?;
     Ok(())
 }

@@ -29,14 +29,14 @@ impl NativeLock {
 
     #[pyo3(signature = (**options))]
     fn acquire(&self, options: Option<&Bound<'_, PyDict>>) -> Raising<NativeCall> {
-        let pending = self.lock.start_acquire(acquire_options(options)?);
-        Ok(NativeCall::new(pending))
+        let options = acquire_options(options)?;
+        Ok(NativeCall::start(|| self.lock.start_acquire(options)))
     }
 
     #[pyo3(signature = (**options))]
     fn try_acquire(&self, options: Option<&Bound<'_, PyDict>>) -> Raising<NativeCall> {
-        let pending = self.lock.start_try_acquire(acquire_options(options)?);
-        Ok(NativeCall::new(pending))
+        let options = acquire_options(options)?;
+        Ok(NativeCall::start(|| self.lock.start_try_acquire(options)))
     }
 
     /// The result is a guard, or the tuple `(turn, delay in seconds)`.

@@ -3,6 +3,7 @@
 //! Every call returns a [`Pending`] to its caller. This file decides which thread polls the call's task first. The
 //! engine thread (the shared background thread) is the default; `caller_poll.rs` has the two faster alternatives.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,21 @@ use crate::runtime::caller_poll::{NODE_TIMEOUT_MIN, record_engine_submission};
 use crate::runtime::pending::{Call, Pending};
 use crate::runtime::process::{ProcessEpoch, current_epoch};
 use crate::types::{InjectedBug, Ttl};
+
+thread_local! {
+    /// Set during [`start_batched`].
+    static PREFERS_BATCH: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `start`, and leaves the call that it starts to the engine thread, even if no other call is running.
+///
+/// Use it if other threads are about to start calls. The engine thread can then send all their commands together.
+pub fn start_batched<T>(start: impl FnOnce() -> Pending<T>) -> Pending<T> {
+    PREFERS_BATCH.set(true);
+    let pending = start();
+    PREFERS_BATCH.set(false);
+    pending
+}
 
 /// How the caller will receive the result of a call.
 #[derive(Clone, Copy)]
@@ -184,7 +200,7 @@ impl Calls {
     ) -> (impl Future<Output = O::Output> + use<O>, Placement) {
         let timeout_allows_it = || self.nodes.env.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
         let placement = match style {
-            _ if self.running.is_idle() => Placement::EagerStart,
+            _ if self.running.is_idle() && !PREFERS_BATCH.get() => Placement::EagerStart,
             CallStyle::Await if timeout_allows_it() => Placement::CallerPoll,
             _ => Placement::Engine,
         };
@@ -253,10 +269,27 @@ pub(crate) fn check_open(closed: &AtomicBool) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
+    use std::thread;
     use std::time::Duration;
 
     use super::*;
     use crate::Client;
+
+    #[test]
+    fn batched_call_starts_on_the_engine_thread_and_the_next_call_on_this_one() {
+        let client = Client::connect(["memory://"]).expect("valid");
+        let calls = &client.engine().expect("open").calls;
+        let start = || {
+            calls.run_eager((CallStyle::Start, Ttl::MINUTE), async {
+                Ok(thread::current().id())
+            })
+        };
+        assert_ne!(
+            start_batched(start).wait().expect("runs"),
+            thread::current().id()
+        );
+        assert_eq!(start().wait().expect("runs"), thread::current().id());
+    }
 
     #[test]
     fn call_stops_counting_before_its_result_is_delivered() {

@@ -1,4 +1,5 @@
-//! Lets a language binding read the replies to its calls on its own thread. `lending.rs` has the rules.
+//! Lets a language binding influence which thread runs its calls. Above all, the binding can read the replies to its
+//! calls on its own thread. `lending.rs` has the rules.
 //!
 //! During a turn, the engine's callbacks run on the caller's thread. That is safe for the Python and Node.js bindings,
 //! whose callbacks only add to a queue. Callbacks in Rust and C are user code that may lock the same mutexes as the
@@ -10,6 +11,7 @@ use std::time::Duration;
 use crate::error::Result;
 #[cfg(target_os = "linux")]
 use crate::platform::{clear_readiness, readiness_descriptor};
+pub use crate::runtime::calls::start_batched;
 use crate::runtime::pending::Pending;
 use crate::runtime::system::SHARED;
 use crate::runtime::thread::LENDING_ENABLED;
