@@ -76,7 +76,7 @@ impl Property {
     }
 
     fn millis(duration: std::time::Duration) -> Self {
-        Property::Number(duration.as_secs_f64() * 1e3)
+        Property::Number(duration.as_nanos() as f64 / 1e6)
     }
 }
 

@@ -133,6 +133,7 @@ test('an invalid argument is named, and nothing is broken', async (t) => {
     ['locks.heldOver', () => client.locks('', { heldOver: 1 } as never)],
     ['name', () => client.breakLock(7 as never, { reason })],
     ['break.reason', () => client.breakLock('a', undefined as never)],
+    ['break.reason', () => client.breakLock('a', reason as never)],
     ['break.reason', breakWith({ reason: '' })],
     ['break.reason', breakWith({ reason: 'x'.repeat(201) })],
     ['break.wait_ms', breakWith({ waitMs: NaN })],
@@ -142,6 +143,7 @@ test('an invalid argument is named, and nothing is broken', async (t) => {
     ['break.slot', breakWith({ slot: NaN })],
     ['break.force', breakWith({ force: 'no' })],
     ['name', () => client.simulateLoss(undefined as never)],
+    ['options', () => client.simulateLoss(...(['a', { reason }] as unknown as [string]))],
   ]
   for (const [field, call] of cases) {
     await assert.rejects(call, { name: InvalidArgumentError.name, field })

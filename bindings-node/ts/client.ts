@@ -11,7 +11,7 @@ import { connect, NativeAsked, type NativeClient, type NativeGuard } from '../na
 import { bridge, call, listen } from './bridge.js'
 import { provideCredentials, type CredentialsProvider } from './credentials.js'
 import { Election, type ElectOptions } from './election.js'
-import { errorOf } from './errors.js'
+import { errorOf, invalid } from './errors.js'
 import { callToAcquire, unpinGuardsOf, guardOf, notifyLostGuardsOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { Multi } from './multi.js'
@@ -305,6 +305,12 @@ export class Client {
    */
   async breakLock(name: string, options: BreakLockOptions): Promise<BreakReport> {
     const checked = input.string('name', name)
+    if (typeof options === 'string' || (options as unknown) === undefined) {
+      throw invalid(
+        'break.reason',
+        "is required, as in breakLock(name, { reason: 'worker hangs' })",
+      )
+    }
     const given = input.options('break', options, BREAK_LOCK_OPTIONS)
     const reason = input.string('break.reason', given.reason)
     const wait = input.optionalNumber('break.wait_ms', given.waitMs)
@@ -335,8 +341,12 @@ export class Client {
    * @throws {NotHeldError} if this client holds no lock called `name`
    * @throws {InvalidArgumentError | ClientClosedError}
    */
+  simulateLoss(name: string): Promise<number>
   // eslint-disable-next-line @typescript-eslint/require-await -- Errors must reject the promise.
-  async simulateLoss(name: string): Promise<number> {
+  async simulateLoss(name: string, ...more: unknown[]): Promise<number> {
+    if (more.some((one) => typeof one === 'object' && one !== null && !Array.isArray(one))) {
+      throw invalid('options', 'are not supported, because simulateLoss takes only a name')
+    }
     const count = this.#native.simulateLoss(input.string('name', name))
     if (typeof count !== 'number') throw errorOf(count)
     // Do not wait for the engine. A `using` call could reject meanwhile, before the test has attached a handler to it.

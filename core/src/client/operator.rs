@@ -122,7 +122,8 @@ impl Client {
         let result = count.and_then(|count| match count {
             0 => Err(Error::new(
                 ErrorKind::NotHeld,
-                "this client does not hold the lock, so it cannot lose it. Use the client that acquired the lock",
+                "this client does not hold the lock, so it cannot lose it. Check the name, omit the key prefix, and \
+                 use the client that acquired the lock",
             )),
             count => Ok(count),
         });

@@ -158,7 +158,7 @@ pub(super) fn warnings(listing: &Listing) -> Vec<String> {
         Some(format!("warning: {} was not scanned: {fault}", node.node))
     });
     let other_prefix = listing.other_key_prefix.iter().map(|prefix| {
-        format!("note: the nodes also have Quorlock data under --key-prefix {prefix:?}. Pass that option to see its waiters and tickets")
+        format!("note: the nodes also have Quorlock data under --key-prefix {prefix:?}. Pass that option to see its semaphores, read/write locks, waiters and tickets")
     });
     let omitted = (listing.omitted_without_age > 0).then(|| {
         format!(
