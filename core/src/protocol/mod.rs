@@ -37,7 +37,7 @@ pub use reply::{
     RwLockHolder, RwLockView, ServerInfo, TurnStatus,
 };
 pub use resp::{Encoded, Frame, RespValue};
-pub use scan::{SCAN_COUNT, SCAN_DENIED};
+pub use scan::{SCAN_DENIED, scan_count};
 #[cfg(any(test, feature = "testing"))]
 pub use script::SCRIPTS;
 pub use script::Script;

@@ -10,8 +10,11 @@ use crate::protocol::reply::Reply;
 use crate::protocol::resp::{Encoded, RespValue};
 use crate::types::starts_like_token;
 
-/// The number of keys that one `SCAN` examines. It limits how long the call blocks the server.
-pub const SCAN_COUNT: u64 = 500;
+/// Returns the number of keys that one `SCAN` for `pattern` examines. It limits how long the call blocks the server. A key
+/// that matches costs about twice as much, because it is also added to the reply.
+pub fn scan_count(pattern: &str) -> u64 {
+    if pattern == "*" { 250 } else { 500 }
+}
 
 /// The message of the fault for an ACL that does not allow the search.
 pub const SCAN_DENIED: &str =
@@ -21,7 +24,7 @@ pub(super) fn encode(out: &mut Encoded, scan: &Scan) {
     match scan {
         Scan::Page { pattern, cursor } => {
             out.command(&["SCAN", cursor, "MATCH", pattern, "COUNT"]);
-            out.number(SCAN_COUNT);
+            out.number(scan_count(pattern));
         }
         Scan::Filter { keys, is_first } => {
             if *is_first {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use crate::config::{ListOptions, ListProgress};
 use crate::error::{Fault, FaultClass};
 use crate::node::{CancelFlag, ConnectionState, Mailbox, Node, Responder, Submission};
-use crate::protocol::{Command, Reply, SCAN_COUNT, Scan};
+use crate::protocol::{Command, Reply, Scan, scan_count};
 use crate::quorum::NodeSet;
 use crate::runtime::{locked, run_user_callback};
 use crate::types::{Keys, Storage, StoredKey, scan_pattern};
@@ -124,7 +124,7 @@ impl Scanner<'_> {
                     found.add(&key[prefix_bytes..], Storage::Mutex, 0);
                 }
             }
-            *keys_scanned += SCAN_COUNT;
+            *keys_scanned += scan_count(&self.pattern);
             self.report_progress(*keys_scanned);
         }
         Ok(())
