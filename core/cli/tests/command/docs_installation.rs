@@ -75,7 +75,9 @@ impl Project {
 
     fn check_make_argument(&self, word: &str) -> Result<(), String> {
         let exists = match word.split_once('=') {
-            Some((variable, _)) => self.makefiles.contains(&format!("$({variable})")),
+            Some((variable, _)) => [')', ':']
+                .iter()
+                .any(|end| self.makefiles.contains(&format!("$({variable}{end}"))),
             None => self.makefiles.contains(&format!("\n{word}:")),
         };
         require(exists, word)
