@@ -11,6 +11,10 @@ maturin build --release --locked --quiet --out "$dist"
 maturin sdist --out "$dist"
 wheel=$(echo "$dist"/quorlock-*-abi3-*.whl)
 sdist=$(echo "$dist"/quorlock-*.tar.gz)
+if [[ $(python3 -m zipfile --list "$wheel") == *__pycache__* ]]; then
+    echo "package-python: $wheel contains bytecode" >&2
+    exit 1
+fi
 
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
