@@ -133,10 +133,16 @@ impl NativeGuard {
         bridge.link.begin(&env, id, pending, |()| Answer::Nothing);
     }
 
+    /// Returns true if a local handover has completed the release. The bridge then delivers no result.
     #[napi]
-    pub fn release(&self, env: Env, bridge: &Bridge, id: i64) {
+    pub fn release(&self, env: Env, bridge: &Bridge, id: i64) -> bool {
         let pending = self.guard.start_release();
-        bridge.link.begin(&env, id, pending, Answer::Released);
+        // WebAssembly may run on another thread, so it always delivers the result.
+        let is_complete = cfg!(not(target_family = "wasm")) && self.guard.was_handed_over();
+        if !is_complete {
+            bridge.link.begin(&env, id, pending, Answer::Released);
+        }
+        is_complete
     }
 
     #[napi]

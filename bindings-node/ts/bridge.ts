@@ -97,6 +97,11 @@ export async function call<T>(
   return result as T
 }
 
+/** Resolves the call `id`, which has finished without a result, and saves an iteration of the event loop. */
+export function resolveNow(id: number): void {
+  settle(id, false, undefined)
+}
+
 /** Registers `listener` and returns its id. The listener is held weakly. */
 export function listen(listener: Listener): number {
   const id = ++lastId

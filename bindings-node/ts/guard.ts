@@ -9,7 +9,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { inspect } from 'node:util'
 
 import type { NativeGuard, TicketReport } from '../native/index.js'
-import { bridge, call, pin, pinned, unpin, listen, type Abortable } from './bridge.js'
+import { bridge, call, pin, pinned, unpin, listen, resolveNow, type Abortable } from './bridge.js'
 import type { Client } from './client.js'
 import { errorOf, invalid, type QuorlockError } from './errors.js'
 import * as input from './input.js'
@@ -387,7 +387,7 @@ export class Guard {
   release(): Promise<Released> {
     this.#end()
     return this.#call<Released | undefined>((id) => {
-      this.#native.release(bridge, id)
+      if (this.#native.release(bridge, id)) resolveNow(id)
     }).then(releasedOf)
   }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use quorlock::{Canceller, Pending, Result, turns};
+use quorlock::{Canceller, Pending, Released, Result, turns};
 
 use crate::errors::raised;
 use crate::exit::Detached;
@@ -46,12 +46,15 @@ impl<T: Into<CallResult> + Send + 'static> PendingCall for Pending<T> {
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeCall {
     call: Mutex<Option<Box<dyn PendingCall>>>,
+    /// Whether this is a release that a local handover has already completed.
+    pub(crate) is_handover: bool,
 }
 
 impl NativeCall {
     pub(crate) fn new<T: Into<CallResult> + Send + 'static>(pending: Pending<T>) -> Self {
         NativeCall {
             call: Mutex::new(Some(Box::new(pending))),
+            is_handover: false,
         }
     }
 
@@ -105,6 +108,12 @@ impl NativeCall {
                 Ok(py.Ellipsis())
             }
         }
+    }
+
+    /// Returns the result of a release that a local handover has already completed, or else `None`.
+    fn handover_result(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
+        let result = || CallResult::Released(Released::Released).into_python(py);
+        self.is_handover.then(result).transpose()
     }
 
     /// Cancels the call.

@@ -140,7 +140,9 @@ impl NativeGuard {
     }
 
     fn release(&self) -> NativeCall {
-        NativeCall::start(|| self.guard.start_release())
+        let mut call = NativeCall::start(|| self.guard.start_release());
+        call.is_handover = self.guard.was_handed_over();
+        call
     }
 
     fn complete(&self) -> NativeCall {

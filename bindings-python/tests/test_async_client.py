@@ -71,6 +71,27 @@ def test_a_released_lock_is_passed_on_without_the_servers(cohort: bool, memory: 
     assert (rounds < acquired) == cohort
 
 
+@pytest.mark.parametrize("cohort", [True, False])
+def test_only_a_handover_releases_without_yielding(run: Run, cohort: bool, memory: list[str]) -> None:
+    did_yield: list[bool] = []
+
+    async def contend(client: AsyncClient) -> None:
+        for _ in range(50):
+            guard, marks = await client.mutex("a").acquire(), []
+            asyncio.get_running_loop().call_soon(marks.append, None)
+            released = await guard.release()
+            did_yield.append(bool(marks))
+            assert (released.result, guard.is_held) == ("released", False)
+            assert await guard.release() == released
+
+    async def main() -> None:
+        async with AsyncClient(memory, cohort=cohort) as client:
+            await asyncio.gather(*(contend(client) for _ in range(10)))
+
+    run(main())
+    assert all(did_yield) != cohort
+
+
 def test_one_holder_at_a_time_on_real_servers(run: Run, five: Servers, name: str) -> None:
     async def main() -> None:
         client = AsyncClient(five.urls, node_timeout=1)

@@ -203,6 +203,13 @@ impl Guard {
         self.begin_release(false, CallStyle::Start)
     }
 
+    /// Returns true if the release has handed the lock to another caller of this client. Its result is then
+    /// [`Released::Released`], and it emits no event, so a binding need not deliver it through an event loop.
+    #[doc(hidden)]
+    pub fn was_handed_over(&self) -> bool {
+        !self.is_stale() && self.share.was_handed_over()
+    }
+
     /// Starts the release. With `confirm_first`, a job's lease is verified on the nodes before it is marked as done.
     fn begin_release(&self, confirm_first: bool, style: CallStyle) -> Pending<Released> {
         if self.is_stale() {

@@ -190,7 +190,9 @@ class AsyncGuard(Holding):
     async def _end_by(self, call: NativeCall) -> Any:
         """Awaits a call that ends the hold, and wakes waiters. A failed call may also have ended it."""
         try:
-            return await self._client._ready().run(call)
+            bridge = self._client._ready()
+            # After a handover, an iteration of the event loop would take longer than the release did.
+            return call.handover_result() or await bridge.run(call)
         except asyncio.CancelledError:
             self._schedule_recheck()
             raise

@@ -87,6 +87,11 @@ impl Share {
             .is_some_and(|outcome| !outcome.ends_lease())
     }
 
+    /// Returns true if this share was given up, and another caller of the same client received the lease.
+    pub(crate) fn was_handed_over(&self) -> bool {
+        matches!(self.outcome.get(), Some(LeaveOutcome::PassedOn))
+    }
+
     /// Gives up this share, without I/O. Returns the effect on the lease, and true on the first call only.
     ///
     /// Removes the share's loss callbacks, unless the lease ends with this share.

@@ -144,7 +144,8 @@ fn methods(mut item: ItemImpl) -> Expansion {
     })
 }
 
-/// Determines how a method returns its result. It is asynchronous if it returns nothing and takes `Env` and `id`.
+/// Determines how a method returns its result. It is asynchronous if it takes `Env` and `id`, and JavaScript then never
+/// sees its return value.
 fn answer_of(signature: &Signature) -> proc_macro2::TokenStream {
     let typed = signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(argument) => Some(argument),
@@ -156,8 +157,8 @@ fn answer_of(signature: &Signature) -> proc_macro2::TokenStream {
     let (environment, values): (Vec<_>, Vec<_>) = typed.partition(is_environment);
     let id = values.into_iter().position(is_id);
     match (&signature.output, environment.is_empty(), id) {
-        (ReturnType::Type(..), ..) => quote!(::napi::Answered::Now),
         (_, false, Some(id)) => quote!(::napi::Answered::Later(#id)),
+        (ReturnType::Type(..), ..) => quote!(::napi::Answered::Now),
         _ => quote!(::napi::Answered::Never),
     }
 }
