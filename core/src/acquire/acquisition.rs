@@ -506,6 +506,7 @@ impl Acquisition {
                 retention_ms: *retention_ms,
             });
         }
+        let expects_handover = local_waiter.record_grant() && self.accepts_handover();
         let lease = Lease::begin(
             &self.engine.context,
             acquired,
@@ -513,6 +514,9 @@ impl Acquisition {
             Some(local_waiter),
         );
         let share = lease.map_err(|closed| self.report_failure(closed, Vec::new()))?;
+        if expects_handover {
+            share.lease.reserve_ahead();
+        }
         let waited = self.engine.env.clock.now().since(self.started);
         self.engine
             .events
@@ -591,7 +595,7 @@ impl Acquisition {
                 Ok(mut acquired) => {
                     acquired.queued = queue_node.is_some() && last.is_some();
                     acquired.held.position =
-                        queue_node.and_then(|queue_node| waiter.depart(queue_node));
+                        queue_node.and_then(|queue_node| waiter.depart(queue_node, local_waiter));
                     if acquired.bypassed_queue_node || is_recheck && needs_slots {
                         let queue_key = self.request.keys.queue_key();
                         self.engine
@@ -756,6 +760,7 @@ impl Acquisition {
     /// Takes the share of a handed-over lock, and reports the release and the acquisition as events.
     fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Share {
         let HandedLock { share, held_for } = handed;
+        local_waiter.record_handover();
         share.lease.set_local_waiter(local_waiter);
         share.lease.check_remote_waiters();
         let (events, keys) = (&self.engine.events, &self.request.keys);

@@ -272,14 +272,21 @@ impl Waiter {
 
     /// Leaves the queue on `queue_node` after acquiring the lock. If the removal is deferred to save a request, returns
     /// the position, which the release must then remove.
-    pub(crate) fn depart(&mut self, queue_node: usize) -> Option<Arc<HolderPosition>> {
+    pub(crate) fn depart(
+        &mut self,
+        queue_node: usize,
+        local_waiter: &LocalWaiter,
+    ) -> Option<Arc<HolderPosition>> {
         if self.rw_state.is_some() || self.keys.has_multiple_queues() {
             // Dropping the waiter leaves the queue.
             return None;
         }
         self.queued_on.remove(&queue_node);
         let position = HolderPosition::new(&self.nodes, queue_node, &self.keys, self.id());
-        self.engine.departures.depart(&self.nodes, position)
+        let has_local_waiters = local_waiter.has_other_members();
+        self.engine
+            .departures
+            .depart(&self.nodes, position, has_local_waiters)
     }
 
     fn id(&self) -> WaiterId {

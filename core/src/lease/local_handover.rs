@@ -49,6 +49,8 @@ pub(super) struct LocalHandover {
     is_parked: bool,
     /// Whether handovers have been stopped for this lease.
     is_disabled: bool,
+    /// Whether [`Lease::reserve_ahead`] is waiting for the nodes.
+    is_reserving_ahead: bool,
     /// The largest reserved fencing token.
     reserved: u64,
     block: u64,
@@ -72,6 +74,7 @@ impl LocalHandover {
             is_checking: false,
             is_parked: false,
             is_disabled: false,
+            is_reserving_ahead: false,
             reserved: 0,
             block: TOKENS_INITIAL,
         }
@@ -169,36 +172,74 @@ impl Lease {
     /// Returns the fencing token for the new holder, or `None` if the lease has no token. Reserves another block if
     /// necessary, and returns `Err` if that fails.
     pub(crate) async fn next_token(&self) -> Result<Option<FencingToken>, ()> {
-        let nodes = &self.context.nodes;
+        let bugs = &self.context.nodes.env.bugs;
         loop {
-            let block_end = {
+            let changed = self.changed.notified();
+            let is_reserving = {
                 let mut state = locked(&self.state);
                 let Some(last) = state.fence else {
                     return Ok(None);
                 };
-                if nodes.env.bugs.has(InjectedBug::TokenSharedInHandover) {
+                if bugs.has(InjectedBug::TokenSharedInHandover) {
                     return Ok(Some(last));
                 }
                 if last.get() < state.handover.reserved {
                     state.fence = FencingToken::new(last.get() + 1);
                     return Ok(state.fence);
                 }
-                FencingToken::new(last.get() + state.handover.block).ok_or(())?
+                if state.handover.is_disabled {
+                    return Err(());
+                }
+                state.handover.is_reserving_ahead
             };
-            let is_injected = nodes.env.bugs.has(InjectedBug::TokensNotReserved);
-            let asked_nodes = self.nodes();
-            if !is_injected && !reserve_tokens(&asked_nodes, &self.held, block_end).await {
-                return Err(());
+            match is_reserving {
+                true => changed.await,
+                false => self.reserve_block().await?,
             }
-            let mut state = locked(&self.state);
-            if !state.nodes.is_on(&asked_nodes) {
-                // The lease migrated meanwhile. Nothing is reserved on the new node list, so try again.
-                continue;
-            }
+        }
+    }
+
+    /// Reserves the next block of fencing tokens on a majority of nodes. Reserves nothing if the lease migrates to
+    /// another node list meanwhile.
+    async fn reserve_block(&self) -> Result<(), ()> {
+        let block_end = {
+            let state = locked(&self.state);
+            FencingToken::new(state.fence.ok_or(())?.get() + state.handover.block).ok_or(())?
+        };
+        let bugs = &self.context.nodes.env.bugs;
+        let asked_nodes = self.nodes();
+        if !bugs.has(InjectedBug::TokensNotReserved)
+            && !reserve_tokens(&asked_nodes, &self.held, block_end).await
+        {
+            return Err(());
+        }
+        let mut state = locked(&self.state);
+        if state.nodes.is_on(&asked_nodes) {
             let handover = &mut state.handover;
             handover.reserved = block_end.get();
             handover.block = (handover.block * 4).min(TOKENS_MAX);
         }
+        Ok(())
+    }
+
+    /// Reserves the first block of fencing tokens while the first holder works, so that its handover need not wait for
+    /// a round trip. A failure stops handovers for this lease.
+    pub(crate) fn reserve_ahead(self: &Arc<Self>) {
+        let mut state = locked(&self.state);
+        if state.fence.is_none() {
+            return;
+        }
+        state.handover.is_reserving_ahead = true;
+        drop(state);
+        let lease = Arc::clone(self);
+        self.context.nodes.env.spawn(async move {
+            let has_failed = lease.reserve_block().await.is_err();
+            let mut state = locked(&lease.state);
+            state.handover.is_reserving_ahead = false;
+            state.handover.is_disabled |= has_failed;
+            drop(state);
+            lease.changed.notify_waiters();
+        });
     }
 
     /// Stops handovers, so that the last guard releases the lock on the nodes.

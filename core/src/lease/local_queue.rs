@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::mem::{replace, take};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -33,6 +33,8 @@ struct LocalQueue {
     holders: AtomicUsize,
     /// The number of waiters that would accept a local handover.
     expecting: AtomicUsize,
+    /// Whether the latest holder received the lock by local handover.
+    was_handed_over: AtomicBool,
     /// The options of the caller that is next for a handover, and the channel that delivers the lock to it.
     next_caller: Mutex<Option<(LeaseOptions, NextCaller)>>,
     /// The number of times that this client has released or lost the lock. `released` signals each change.
@@ -82,6 +84,7 @@ impl LocalQueues {
                 turn: Arc::new(Semaphore::new(1)),
                 holders: AtomicUsize::new(0),
                 expecting: AtomicUsize::new(0),
+                was_handed_over: AtomicBool::new(false),
                 next_caller: Mutex::default(),
                 releases: AtomicU64::new(0),
                 released: Notify::new(),
@@ -149,8 +152,19 @@ impl LocalWaiter {
         self.queue.expecting.load(Ordering::Relaxed) > 0
     }
 
+    /// Records that this caller has received the lock by local handover.
+    pub(crate) fn record_handover(&self) {
+        self.queue.was_handed_over.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that this caller has acquired the lock from the nodes. Returns true if it will probably hand the lock
+    /// over, because the previous lease was handed over and other callers still wait.
+    pub(crate) fn record_grant(&self) -> bool {
+        self.queue.was_handed_over.swap(false, Ordering::Relaxed) && self.has_other_members()
+    }
+
     /// Returns true if the queue has another member, waiting or not.
-    pub(super) fn has_other_members(&self) -> bool {
+    pub(crate) fn has_other_members(&self) -> bool {
         self.queue.members.load(Ordering::Relaxed) > 1
     }
 

@@ -167,30 +167,34 @@ impl HolderPosition {
 /// The queue positions that one client removes at the end of the current window, or `None` if no window is open.
 ///
 /// A waiter keeps its position until a majority has granted the lock, so that no other caller can overtake it. Leaving
-/// therefore takes a separate request. When a client acquires contended locks in quick succession, it saves that
-/// request: the release removes the position, or a timer does after [`WINDOW`] if the lock is held for longer.
+/// therefore takes a separate request. A busy client saves that request: the release removes the position, or a timer
+/// does after [`WINDOW`] if the lock is held for longer.
 #[derive(Default)]
 pub struct QueueDepartures(Mutex<Option<Vec<Arc<HolderPosition>>>>);
 
 impl QueueDepartures {
-    /// Removes `position` immediately, unless the client acquired another contended lock a moment ago. In that case
-    /// it returns the position, which the caller must keep for the release.
+    /// Removes `position` immediately, unless the client acquired another contended lock a moment ago, or
+    /// `has_local_waiters` for this one. In those cases it returns the position, which the caller must keep for the
+    /// release.
     pub fn depart(
         self: &Arc<Self>,
         nodes: &NodeSet,
         position: HolderPosition,
+        has_local_waiters: bool,
     ) -> Option<Arc<HolderPosition>> {
+        let position = Arc::new(position);
         let mut pending = self.pending();
-        if let Some(pending) = &mut *pending {
-            let position = Arc::new(position);
-            pending.push(Arc::clone(&position));
-            return Some(position);
-        }
-        *pending = Some(Vec::new());
+        let is_window_open = pending.is_some();
+        let deferred = (is_window_open || has_local_waiters).then(|| Arc::clone(&position));
+        pending.get_or_insert_default().extend(deferred.clone());
         drop(pending);
-        position.leave();
-        nodes.env.spawner.spawn(Box::pin(Arc::clone(self).drain()));
-        None
+        if deferred.is_none() {
+            position.leave();
+        }
+        if !is_window_open {
+            nodes.env.spawner.spawn(Box::pin(Arc::clone(self).drain()));
+        }
+        deferred
     }
 
     /// Returns true if a holder of this client is still in the queue of `keys`.

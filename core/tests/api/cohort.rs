@@ -79,6 +79,29 @@ async fn holders_of_one_client_need_few_rounds() {
     assert!(stats.rounds < 100, "{} rounds", stats.rounds);
 }
 
+#[tokio::test(start_paused = true)]
+async fn tokens_are_reserved_ahead_only_if_the_previous_lease_was_handed_over() {
+    let client = client_that(|| {});
+    let mut guard = client.mutex("a").acquire(()).await.expect("free");
+    let mut waiters = [(); 7]
+        .map(|()| client.mutex("a").start_acquire(().into()))
+        .into_iter();
+    // A hold of 1 ms ends with a handover. A hold of 12 ms ends with a release on the nodes.
+    // The second value is the number of tokens that the nodes have reserved at the end of the hold.
+    let holds = [(1, 0), (12, 15), (1, 16), (12, 15), (12, 16), (1, 0)];
+    for (index, (hold_ms, reserved)) in holds.into_iter().enumerate() {
+        tokio::time::sleep(Duration::from_millis(hold_ms)).await;
+        let token = guard.fencing_token().expect("memory nodes count");
+        let seen = client.inspect("a").await.expect("answered");
+        let counter = seen.nodes[0].fencing_counter.expect("raised");
+        assert_eq!(counter.get() - token.get(), reserved, "hold {index}");
+        guard.release().await.expect("held");
+        assert_eq!(guard.was_handed_over(), hold_ms == 1, "hold {index}");
+        guard = waiters.next().expect("waits").await.expect("its turn");
+        assert!(guard.fencing_token() > Some(token));
+    }
+}
+
 #[test]
 fn switched_off_every_holder_asks_the_servers() {
     let client = connect("off", false);
