@@ -203,8 +203,8 @@ impl Guard {
         self.begin_release(false, CallStyle::Start)
     }
 
-    /// Returns true if the release has handed the lock to another caller of this client. Its result is then
-    /// [`Released::Released`], and it emits no event, so a binding need not deliver it through an event loop.
+    /// Returns true if the guard has handed the lock to another caller of this client. Its release has then completed
+    /// with [`Released::Released`], so a binding need not wait for the result. The receiver emits the event later.
     #[doc(hidden)]
     pub fn was_handed_over(&self) -> bool {
         !self.is_stale() && self.share.was_handed_over()

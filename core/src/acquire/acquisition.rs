@@ -506,7 +506,8 @@ impl Acquisition {
                 retention_ms: *retention_ms,
             });
         }
-        let expects_handover = local_waiter.record_grant() && self.accepts_handover();
+        let expects_handover = local_waiter.is_handover_likely() && self.accepts_handover();
+        local_waiter.record_source(false);
         let lease = Lease::begin(
             &self.engine.context,
             acquired,
@@ -760,7 +761,7 @@ impl Acquisition {
     /// Takes the share of a handed-over lock, and reports the release and the acquisition as events.
     fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Share {
         let HandedLock { share, held_for } = handed;
-        local_waiter.record_handover();
+        local_waiter.record_source(true);
         share.lease.set_local_waiter(local_waiter);
         share.lease.check_remote_waiters();
         let (events, keys) = (&self.engine.events, &self.request.keys);

@@ -283,10 +283,9 @@ impl Waiter {
         }
         self.queued_on.remove(&queue_node);
         let position = HolderPosition::new(&self.nodes, queue_node, &self.keys, self.id());
-        let has_local_waiters = local_waiter.has_other_members();
         self.engine
             .departures
-            .depart(&self.nodes, position, has_local_waiters)
+            .depart(&self.nodes, position, local_waiter.is_handover_likely())
     }
 
     fn id(&self) -> WaiterId {

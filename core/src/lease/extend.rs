@@ -63,6 +63,10 @@ pub(crate) async fn detach(
     }
     pending.commit();
     lease.held.cancel.set();
+    if let Some(position) = &lease.held.position {
+        // No release will remove it, and the process may exit before the timer does.
+        position.leave();
+    }
     if lease.held.ticket.is_some() {
         // This lease came from an earlier ticket, and no release will mark that ticket as spent. So send a release with
         // an unused owner token: it deletes no key of this lease, but writes the record.

@@ -152,19 +152,20 @@ impl LocalWaiter {
         self.queue.expecting.load(Ordering::Relaxed) > 0
     }
 
-    /// Records that this caller has received the lock by local handover.
-    pub(crate) fn record_handover(&self) {
-        self.queue.was_handed_over.store(true, Ordering::Relaxed);
+    /// Records whether this caller has received the lock by local handover, or from the nodes.
+    pub(crate) fn record_source(&self, is_handover: bool) {
+        self.queue
+            .was_handed_over
+            .store(is_handover, Ordering::Relaxed);
     }
 
-    /// Records that this caller has acquired the lock from the nodes. Returns true if it will probably hand the lock
-    /// over, because the previous lease was handed over and other callers still wait.
-    pub(crate) fn record_grant(&self) -> bool {
-        self.queue.was_handed_over.swap(false, Ordering::Relaxed) && self.has_other_members()
+    /// Returns true if the next lease will probably be handed over: the previous one was, and this caller is not alone.
+    pub(crate) fn is_handover_likely(&self) -> bool {
+        self.queue.was_handed_over.load(Ordering::Relaxed) && self.has_other_members()
     }
 
     /// Returns true if the queue has another member, waiting or not.
-    pub(crate) fn has_other_members(&self) -> bool {
+    pub(super) fn has_other_members(&self) -> bool {
         self.queue.members.load(Ordering::Relaxed) > 1
     }
 

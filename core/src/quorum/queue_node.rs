@@ -173,19 +173,19 @@ impl HolderPosition {
 pub struct QueueDepartures(Mutex<Option<Vec<Arc<HolderPosition>>>>);
 
 impl QueueDepartures {
-    /// Removes `position` immediately, unless the client acquired another contended lock a moment ago, or
-    /// `has_local_waiters` for this one. In those cases it returns the position, which the caller must keep for the
+    /// Removes `position` immediately, unless the client acquired another contended lock a moment ago, or expects a
+    /// quick series of local handovers. In those cases it returns the position, which the caller must keep for the
     /// release.
     pub fn depart(
         self: &Arc<Self>,
         nodes: &NodeSet,
         position: HolderPosition,
-        has_local_waiters: bool,
+        is_handover_likely: bool,
     ) -> Option<Arc<HolderPosition>> {
         let position = Arc::new(position);
         let mut pending = self.pending();
         let is_window_open = pending.is_some();
-        let deferred = (is_window_open || has_local_waiters).then(|| Arc::clone(&position));
+        let deferred = (is_window_open || is_handover_likely).then(|| Arc::clone(&position));
         pending.get_or_insert_default().extend(deferred.clone());
         drop(pending);
         if deferred.is_none() {

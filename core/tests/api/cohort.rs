@@ -102,6 +102,31 @@ async fn tokens_are_reserved_ahead_only_if_the_previous_lease_was_handed_over() 
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn detach_removes_a_deferred_queue_position() {
+    let client = client_that(|| {});
+    let queued = async || {
+        let seen = client.inspect("a").await.expect("answered");
+        seen.nodes
+            .iter()
+            .filter_map(|node| node.waiters)
+            .sum::<u64>()
+    };
+    let mut guard = client.mutex("a").acquire(()).await.expect("free");
+    let [second, third, fourth] = [(); 3].map(|()| client.mutex("a").start_acquire(().into()));
+    // After a handover and a long hold, the third caller acquires the lock through the queue on the nodes.
+    for (hold_ms, waiter) in [(1, second), (12, third)] {
+        tokio::time::sleep(Duration::from_millis(hold_ms)).await;
+        guard.release().await.expect("held");
+        guard = waiter.await.expect("its turn");
+    }
+    drop(fourth);
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    assert_eq!(queued().await, 1, "the holder's position is deferred");
+    guard.detach().await.expect("held");
+    assert_eq!(queued().await, 0);
+}
+
 #[test]
 fn switched_off_every_holder_asks_the_servers() {
     let client = connect("off", false);
