@@ -137,8 +137,7 @@ impl NativeGuard {
     #[napi]
     pub fn release(&self, env: Env, bridge: &Bridge, id: i64) -> bool {
         let pending = self.guard.start_release();
-        // WebAssembly may run on another thread, so it always delivers the result.
-        let is_complete = cfg!(not(target_family = "wasm")) && self.guard.was_handed_over();
+        let is_complete = is_release_complete(&self.guard);
         if !is_complete {
             bridge.link.begin(&env, id, pending, Answer::Released);
         }
@@ -156,11 +155,16 @@ impl NativeGuard {
         self.guard.abandon();
     }
 
-    /// Releases the lock like `abandon`, and resolves the call `id` when the release has finished.
+    /// Releases the lock like `abandon`, and resolves the call `id` when the release has finished. Returns the same as
+    /// `release`.
     #[napi]
-    pub fn give_up(&self, env: Env, bridge: &Bridge, id: i64) {
+    pub fn give_up(&self, env: Env, bridge: &Bridge, id: i64) -> bool {
         let pending = self.guard.start_abandon();
-        bridge.link.begin(&env, id, pending, |()| Answer::Nothing);
+        let is_complete = is_release_complete(&self.guard);
+        if !is_complete {
+            bridge.link.begin(&env, id, pending, |()| Answer::Nothing);
+        }
+        is_complete
     }
 
     #[napi]
@@ -169,6 +173,11 @@ impl NativeGuard {
         let pending = ttl.transpose().map(|ttl| self.guard.start_detach(ttl));
         bridge.link.begin_checked(&env, id, pending, Answer::Ticket);
     }
+}
+
+/// Returns true if the release of `guard` needs no result. WebAssembly may run on another thread, and always delivers one.
+fn is_release_complete(guard: &Guard) -> bool {
+    cfg!(not(target_family = "wasm")) && guard.was_handed_over()
 }
 
 /// Converts a fencing token to a JavaScript number. Tokens are below 2^53, so the conversion is exact.

@@ -86,25 +86,30 @@ test('using rejects where the lock was lost, and tells the work at once', async 
 })
 
 test('only a local handover releases without an iteration of the event loop', async () => {
-  for (const cohort of [true, false]) {
-    const client = new Client(memory(), { cohort })
+  const cases = [
+    [true, 'release'],
+    [true, Symbol.asyncDispose],
+    [false, 'release'],
+  ] as const
+  for (const [localHandover, end] of cases) {
+    const client = new Client(memory(), { localHandover })
     let immediate = 0
     const contend = async (): Promise<void> => {
       for (let round = 0; round < 50; round++) {
         const guard = await client.mutex('a').acquire()
-        const releasing = guard.release()
+        const releasing = guard[end]()
         // A tick that is queued from a microtask runs after all microtasks, and before the loop continues.
         const tick = new Promise((resolve) => {
           process.nextTick(resolve, 'tick')
         })
         if ((await Promise.race([releasing, tick])) !== 'tick') immediate++
-        assert.deepEqual(await releasing, { result: 'released', nodes: [] })
-        assert.deepEqual(await guard.release(), { result: 'released', nodes: [] })
+        await releasing
         assert.equal(guard.isHeld, false)
+        assert.deepEqual(await guard.release(), { result: 'released', nodes: [] })
       }
     }
     await Promise.all(Array.from({ length: 10 }, contend))
-    assert.equal(immediate > 0, cohort && process.env.QUORLOCK_ENGINE !== 'webassembly')
+    assert.equal(immediate > 0, localHandover && process.env.QUORLOCK_ENGINE !== 'webassembly')
     await client.close()
   }
 })

@@ -445,7 +445,7 @@ export class Guard {
     this.#isAbandoned ||= !this.#isEnded
     this.#end()
     await this.#call((id) => {
-      this.#native.giveUp(bridge, id)
+      if (this.#native.giveUp(bridge, id)) resolveNow(id)
     })
   }
 
