@@ -423,7 +423,7 @@ def test_waiting_for_a_loss_ends_where_the_lock_ends_behind_a_cancelled_call(
         waiting = asyncio.create_task(guard.lost.wait())
         await asyncio.sleep(0.05)
         bridge = async_client._ready()
-        no_call: Any = None
+        no_call: Any = SimpleNamespace(handover_result=lambda: None)
 
         async def given_up(_: object) -> None:
             raise asyncio.CancelledError
