@@ -26,6 +26,8 @@ export interface Holder {
 export declare const bridge: Bridge;
 /** Calls `start` with a new call id, and resolves with the result that the engine delivers for that id. */
 export declare function call<T>(start: (id: number) => void, abortable?: Abortable, holder?: Holder): Promise<T>;
+/** Resolves the call `id`, which has finished without a result, and saves an iteration of the event loop. */
+export declare function resolveNow(id: number): void;
 /** Registers `listener` and returns its id. The listener is held weakly. */
 export declare function listen(listener: Listener): number;
 /** Guards whose `signal` is in use. This map prevents their garbage collection while they hold their lock. */

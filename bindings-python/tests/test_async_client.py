@@ -77,7 +77,8 @@ def test_only_a_handover_releases_without_yielding(run: Run, cohort: bool, memor
 
     async def contend(client: AsyncClient) -> None:
         for _ in range(50):
-            guard, marks = await client.mutex("a").acquire(), []
+            guard = await client.mutex("a").acquire()
+            marks: list[None] = []
             asyncio.get_running_loop().call_soon(marks.append, None)
             released = await guard.release()
             did_yield.append(bool(marks))
