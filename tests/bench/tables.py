@@ -97,6 +97,8 @@ def cell(row: dict[str, Any], name: str | None) -> str:
         return ""
     value = contender["value"]
     text = f"{value:.1f} % of a core" if row["workload"] == "renew" else round_to(value)
+    if row["workload"] == "cycles":
+        text = f"{round_to(row['callers'] * 1e6 / value)} µs, {round_to(contender['cpu_us'])} µs CPU"
     if contender["role"] == "current":
         return text
     ratio = f"{contender['ratio']['median']:.2f} {TIMES}"
@@ -137,7 +139,7 @@ def bindings(folder: Path) -> str:
         results = read_comparison(folder / f"{language}.json")
         text += f"""### {title}
 
-The table shows cycles per second, handovers per second, or the client's CPU time for renewal, with {results["machine"]["server"]}.
+The table shows the time and CPU time of one acquire plus release, handovers per second, or the client's CPU time for renewal, with {results["machine"]["server"]}.
 A time in the first column is the network round trip. A number in parentheses is the current version's speed relative to
 that column, so higher is better.
 

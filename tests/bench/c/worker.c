@@ -18,10 +18,11 @@ static quorlock_client *client;
 
 /* The current command. */
 static const char *key;
-static long count, duration_ms, ttl_ms;
+static long count, duration_ms, ttl_ms, hold_ms;
 
 static pthread_barrier_t ready;
 static int64_t start_us, start_cpu_us;
+static _Atomic int64_t slept_us;
 static quorlock_guard **guards;
 
 static void must(quorlock_status status) {
@@ -71,6 +72,11 @@ static void *cycle(void *index) {
     for (; elapsed_us() < duration_ms * 1000; cycles++) {
         quorlock_guard *guard;
         must(quorlock_mutex_acquire(client, name, NULL, &guard));
+        if (hold_ms > 0) {
+            int64_t acquired_us = elapsed_us();
+            usleep((useconds_t)hold_ms * 1000);
+            slept_us += elapsed_us() - acquired_us;
+        }
         release(guard);
     }
     return (void *)cycles;
@@ -157,8 +163,10 @@ static void execute(const char **words, size_t word_count) {
     count = atol(words[2]);
     duration_ms = atol(words[3]);
     if (strcmp(words[0], "cycles") == 0) {
+        hold_ms = atol(words[4]);
+        slept_us = 0;
         long cycles = run_threads(count, cycle);
-        printf("%ld %" PRId64 " %" PRId64, cycles, elapsed_us(), cpu_us());
+        printf("%ld %" PRId64 " %" PRId64, cycles, elapsed_us() - slept_us / count, cpu_us());
     } else if (strcmp(words[0], "handover") == 0) {
         run_threads(count, contend);
     } else {

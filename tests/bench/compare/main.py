@@ -1,7 +1,7 @@
 """Compares Quorlock's packages with earlier releases and with other lock libraries.
 
 Exits with status 1 if a row is more than 5% slower than an earlier release, and with status 2 if the
-benchmark cannot run.
+benchmark cannot run. Empty loops are only reported.
 """
 
 from __future__ import annotations
@@ -124,6 +124,7 @@ def show(result: Result) -> None:
         if name != CURRENT:
             ratio = "   current is {median:.2f} x ({low:.2f} to {high:.2f}, {rounds} rounds)"
             line += ratio.format(**contender["ratio"])
+            line += f", {contender['cpu_ratio']:.2f} x by CPU" if contender["cpu_ratio"] else ""
         if name == row["best_peer"] and row["target"]:
             met = contender["ratio"]["median"] >= row["target"]
             line += f"  target {row['target']} {'met' if met else 'MISSED'}"
@@ -191,7 +192,7 @@ def main() -> int:
         note = "" if ratio.certainty > 1 else ". The result is within noise: repeat it with --row."
         print(f"REGRESSION: {result.row.title}: {ratio.median:.3f} of the speed of {name}{note}")
     if not slower and len(releases) > 1:
-        print("No row is more than 5% slower than an earlier release.")
+        print("Apart from empty loops, no row is more than 5% slower than an earlier release.")
     return 1 if slower else 0
 
 

@@ -75,17 +75,27 @@ class Result:
         rounds = [samples for samples in self.rounds + self.extra_rounds if name in samples]
         return Ratio.of([max(one[over].value, 1e-3) / max(one[under].value, 1e-3) for one in rounds])
 
+    def cpu_ratio(self, name: str) -> float | None:
+        """Returns a contender's CPU time per cycle divided by the current version's, if measured."""
+        rounds = [samples for samples in self.rounds + self.extra_rounds if name in samples]
+        pairs = [(samples[name].cpu_us, samples[CURRENT].cpu_us) for samples in rounds]
+        ratios = [theirs / ours for theirs, ours in pairs if theirs and ours]
+        return round(median(ratios), 3) if ratios else None
+
+    def _baselines(self) -> list[str]:
+        return [] if self.row.is_empty_loop else self.names("earlier")
+
     def best_peer(self) -> str | None:
         """Returns the peer against which the current version has the lowest ratio."""
         return min(self.names("peer"), key=lambda name: self.ratio(name).median, default=None)
 
     def regressions(self) -> list[str]:
         """Returns the earlier releases that the current version is more than 5% slower than."""
-        return [name for name in self.names("earlier") if self.ratio(name).median < BOUND]
+        return [name for name in self._baselines() if self.ratio(name).median < BOUND]
 
     def certainty(self) -> float:
         """Returns the lowest certainty of the comparisons with earlier releases."""
-        return min((self.ratio(name).certainty for name in self.names("earlier")), default=math.inf)
+        return min((self.ratio(name).certainty for name in self._baselines()), default=math.inf)
 
     def needs_extra_rounds(self) -> bool:
         """Returns whether a verdict is unclear, or a regression is not yet confirmed by new workers."""
@@ -103,11 +113,13 @@ class Result:
                 "role": contender.role,
                 "value": round(self.value(contender.name), 2),
                 "cpu_us": round(median(cpu), 1) if cpu else None,
+                "cpu_ratio": self.cpu_ratio(contender.name),
                 "ratio": {key: round(number, 3) for key, number in ratio.items()},
             }
         return {
             "title": self.row.title,
             "workload": self.row.workload,
+            "callers": self.row.callers,
             "round_trip_ms": round(self.measured_round_trip_ms, 3),
             "target": self.row.target,
             "best_peer": self.best_peer(),

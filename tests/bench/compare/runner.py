@@ -73,7 +73,7 @@ class Runner:
         # V8 needs thousands of cycles to optimize a new process.
         callers, ms = (100, 400) if row.api == "node" else (1, 50)
         for worker in new:
-            worker.send(f"cycles {next(self._keys)} {callers} {ms}")
+            worker.send(f"cycles {next(self._keys)} {callers} {ms} 0")
             if row.processes == 1:
                 worker.receive()
         for worker in new if row.processes > 1 else []:
@@ -99,8 +99,8 @@ class Runner:
             f"bench:{contender.name.replace(' ', '')}" if row.workload == "cycles" else next(self._keys)
         )
         for worker in workers:
-            ttl = f" {RENEWAL_TTL_MS}" if row.workload == "renew" else ""
-            worker.send(f"{row.workload} {key} {row.callers // row.processes} {ms}{ttl}")
+            last = {"cycles": f" {row.hold_ms}", "renew": f" {RENEWAL_TTL_MS}"}.get(row.workload, "")
+            worker.send(f"{row.workload} {key} {row.callers // row.processes} {ms}{last}")
         replies = [worker.receive() for worker in workers]
         if row.workload == "handover":
             return Sample(count_handovers(replies) / ms * 1000)

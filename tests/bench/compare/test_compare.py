@@ -26,6 +26,10 @@ FAKE_PACKAGE = """
 import contextlib, time
 now = 0.0
 time.perf_counter = lambda: now
+def sleep(seconds):
+    global now
+    now += seconds
+time.sleep = sleep
 class Client:
     def __init__(self, *_, **__): pass
     def close(self): pass
@@ -109,7 +113,7 @@ def test_server_sees_the_clients_address_unless_the_relay_is_a_proxy(is_proxy: b
 
 @pytest.mark.parametrize(("seconds", "status"), [(0.00104, 0), (0.00107, 1)])
 def test_exit_status_reports_a_regression(tmp_path: Path, seconds: float, status: int) -> None:
-    """The earlier release takes 1 ms per cycle."""
+    """The earlier release takes 1 ms per cycle. Counting the 2 ms of work would hide the regression."""
     for name, cycle_seconds in (("new", seconds), ("old", 0.001)):
         (tmp_path / name / "quorlock").mkdir(parents=True)
         (tmp_path / name / "quorlock/__init__.py").write_text(

@@ -21,13 +21,17 @@ async function timed(work) {
   return [nowUs() - start, user + system]
 }
 
-async function cycleUntil(key, deadline) {
-  let count = 0
-  for (; performance.now() < deadline; count++) {
+/** Adds the number of cycles and the time for which the lock was held to `total`. */
+async function cycleUntil(key, deadline, holdMs, total) {
+  for (; performance.now() < deadline; total.cycles++) {
     const release = await client.acquire(key)
+    if (holdMs > 0) {
+      const start = performance.now()
+      await sleep(holdMs)
+      total.heldMs += performance.now() - start
+    }
     await release()
   }
-  return count
 }
 
 const commands = {
@@ -37,13 +41,11 @@ const commands = {
     return []
   },
 
-  async cycles(key, callers, ms) {
-    const deadline = performance.now() + Number(ms)
-    let counts
-    const times = await timed(async () => {
-      counts = await concurrently(Number(callers), (i) => cycleUntil(`${key}:${i}`, deadline))
-    })
-    return [counts.reduce((sum, count) => sum + count), ...times]
+  async cycles(key, callers, ms, holdMs) {
+    const [deadline, total] = [performance.now() + Number(ms), { cycles: 0, heldMs: 0 }]
+    const cycle = (i) => cycleUntil(`${key}:${i}`, deadline, Number(holdMs), total)
+    const [elapsedUs, cpuUs] = await timed(() => concurrently(Number(callers), cycle))
+    return [total.cycles, elapsedUs - (total.heldMs * 1_000) / callers, cpuUs]
   },
 
   async handover(key, waiters, ms) {

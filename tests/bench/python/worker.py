@@ -32,6 +32,12 @@ class Stopwatch:
         """Returns both times in microseconds."""
         return [(time.perf_counter() - self.start) * 1e6, (time.process_time() - self._cpu) * 1e6]
 
+    def read_cycles(self, callers: list[tuple[int, float]]) -> list[float]:
+        """Returns the reply to `cycles`, from each caller's cycles and seconds of sleep."""
+        elapsed_us, cpu_us = self.read()
+        counts, slept = zip(*callers, strict=True)
+        return [sum(counts), elapsed_us - sum(slept) / len(callers) * 1e6, cpu_us]
+
 
 class ThreadWorker:
     """The commands for blocking clients."""
@@ -47,20 +53,25 @@ class ThreadWorker:
         self._client = connect_blocking(self._library, list(urls))
         return []
 
-    def cycles(self, key: str, callers: str, ms: str) -> list[float]:
+    def cycles(self, key: str, callers: str, ms: str, hold_ms: str) -> list[float]:
         """Acquires and releases free locks. The time starts when all threads are ready."""
         lock, watch = self._client.lock, Stopwatch()
         barrier = Barrier(int(callers), watch.restart)
 
-        def work(caller: int) -> int:
+        def work(caller: int) -> tuple[int, float]:
+            hold, slept = int(hold_ms) / 1000, 0.0
             barrier.wait()
             name, deadline, count = f"{key}:{caller}", watch.start + int(ms) / 1000, 0
             while count == 0 or time.perf_counter() < deadline:
                 with lock(name):
                     count += 1
-            return count
+                    if hold:
+                        start = time.perf_counter()
+                        time.sleep(hold)
+                        slept += time.perf_counter() - start
+            return count, slept
 
-        return [sum(self._threads.map(work, range(int(callers)))), *watch.read()]
+        return watch.read_cycles(list(self._threads.map(work, range(int(callers)))))
 
 
 class AsyncWorker:
@@ -76,20 +87,24 @@ class AsyncWorker:
         self._client = connect_async(self._library, list(urls))
         return []
 
-    async def cycles(self, key: str, callers: str, ms: str) -> list[float]:
+    async def cycles(self, key: str, callers: str, ms: str, hold_ms: str) -> list[float]:
         """Acquires and releases free locks."""
         lock, watch = self._client.lock, Stopwatch()
         deadline = watch.start + int(ms) / 1000
 
-        async def work(name: str) -> int:
-            count = 0
+        async def work(name: str) -> tuple[int, float]:
+            count, hold, slept = 0, int(hold_ms) / 1000, 0.0
             while count == 0 or time.perf_counter() < deadline:
                 async with lock(name):
                     count += 1
-            return count
+                    if hold:
+                        start = time.perf_counter()
+                        await asyncio.sleep(hold)
+                        slept += time.perf_counter() - start
+            return count, slept
 
-        counts = await asyncio.gather(*(work(f"{key}:{caller}") for caller in range(int(callers))))
-        return [sum(counts), *watch.read()]
+        names = [f"{key}:{caller}" for caller in range(int(callers))]
+        return watch.read_cycles(await asyncio.gather(*map(work, names)))
 
     async def handover(self, key: str, waiters: str, ms: str) -> list[float]:
         """Contends for one lock."""
