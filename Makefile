@@ -241,10 +241,9 @@ demo-contention: | $(SERVERS) ## Rust processes contend for one lock while serve
 bench: bench-engine bench-python bench-node bench-c bench-overhead bench-limits ## Every benchmark; one alone: bench-engine, -python, -node, -c, -overhead, -limits (ARGS="...")
 
 .PHONY: simulate
-simulate: ## Simulate the engine in virtual time, plus fewer seeds in the socket mode and with lending (SEEDS=100000)
+simulate: ## Simulate the engine in virtual time, plus a tenth as many seeds in the socket mode (SEEDS=100000)
 	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --seeds $(SEEDS)
 	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --mode sockets --seeds $$(($(SEEDS) / 10))
-	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --scenario lending --seeds $$(($(SEEDS) / 20))
 
 .PHONY: chaos
 chaos: | $(SERVERS) ## Long fault campaign against real servers, beside the release before (ARGS="--seconds 3600")

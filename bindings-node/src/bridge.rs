@@ -102,14 +102,6 @@ impl Bridge {
         on.apply(process, FnArgs::from(("exit", close))).map(drop)
     }
 
-    /// Lets this event loop read the replies to its calls on Linux. Call it only on the main thread of Node.js.
-    #[napi]
-    #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
-    pub fn read_replies(&self, env: Env) {
-        #[cfg(target_os = "linux")]
-        crate::reply_watcher::enable(&env);
-    }
-
     /// Sets whether `dispatch` is kept alive for events, even if no call is pending.
     #[napi]
     pub fn keep_listening(&self, keep: bool) {

@@ -52,42 +52,6 @@ impl Dispatcher {
         function.call(batch).map(drop)
     }
 
-    /// Calls the function with the result of `batch` while no JavaScript is running, and then runs the microtasks. An
-    /// exception becomes an uncaught exception.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn call_from_libuv(self, batch: impl FnOnce(&Env) -> Answers) {
-        use napi::bindgen_prelude::ToNapiValue;
-
-        let (env, mut scope) = (self.env, ptr::null_mut());
-        let [mut function, mut result] = [ptr::null_mut(); 2];
-        // SAFETY: this runs on the environment's thread, before `forget`. All values are used inside the handle scope.
-        unsafe {
-            sys::napi_open_handle_scope(env, &raw mut scope);
-            // Get the function first: taking the last result makes the reference weak.
-            sys::napi_get_reference_value(env, self.function, &raw mut function);
-            let batch = Answers::to_napi_value(env, batch(&Env::from_raw(env)));
-            if let (Ok(batch), false) = (batch, function.is_null()) {
-                let no_context = ptr::null_mut();
-                sys::napi_make_callback(
-                    env,
-                    no_context,
-                    function,
-                    function,
-                    1,
-                    &raw const batch,
-                    &raw mut result,
-                );
-            }
-            let mut has_thrown = false;
-            sys::napi_is_exception_pending(env, &raw mut has_thrown);
-            if has_thrown {
-                sys::napi_get_and_clear_last_exception(env, &raw mut result);
-                sys::napi_fatal_exception(env, result);
-            }
-            sys::napi_close_handle_scope(env, scope);
-        }
-    }
-
     /// Increments or decrements the reference count. The reference is strong while the count is above zero.
     pub(crate) fn keep(self, keep: bool) {
         // SAFETY: the reference is valid until `forget`, and each decrement follows an increment.

@@ -41,12 +41,6 @@ impl EventLoop {
         self.dispatcher.call(batch)
     }
 
-    /// Passes the result of `batch` to the dispatcher. Call it only from a libuv callback on the environment's thread.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn dispatch_from_libuv(&self, batch: impl FnOnce(&Env) -> Answers) {
-        self.dispatcher.call_from_libuv(batch);
-    }
-
     /// Sets whether the dispatcher is kept for events. Call it only on the environment's thread.
     pub(crate) fn keep_listening(&self, keep: bool) {
         self.dispatcher.keep(keep);

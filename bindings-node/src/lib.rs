@@ -31,16 +31,9 @@ mod lock;
 #[rustfmt::skip]
 mod option_structs;
 mod options;
-#[cfg(target_os = "linux")]
-mod reply_watcher;
 mod report;
 mod schedule;
 mod ticket;
 mod unknown;
 #[cfg(target_family = "wasm")]
 mod wasm;
-
-/// With many concurrent calls, one thread frees what another has allocated, which is slow in glibc.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

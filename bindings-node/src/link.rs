@@ -34,8 +34,6 @@ struct State {
     /// `None` before [`Link::open`] and after [`Link::close`].
     event_loop: Option<EventLoop>,
     ready: Vec<Delivery>,
-    /// True while the loop is about to fetch `ready` anyway, so that it need not be woken.
-    is_fetching: bool,
     pending: HashMap<i64, Option<Canceller>>,
     clients: HashMap<i64, Client>,
     pulse: Option<Pulse>,
@@ -82,8 +80,6 @@ impl Link {
             link.push(Delivery::call(id, done.map_or_else(Answer::failed, answer)));
         });
         self.state().add_pending(env, id, Some(canceller));
-        #[cfg(target_os = "linux")]
-        crate::reply_watcher::watch(self);
     }
 
     /// Works like [`Link::begin`], but fails the call asynchronously if validating its arguments has failed.
@@ -125,27 +121,11 @@ impl Link {
         }
         state.ready.push(delivery);
         let event_loop = state.event_loop.clone();
-        let event_loop = event_loop.filter(|_| state.ready.len() == 1 && !state.is_fetching);
+        let event_loop = event_loop.filter(|_| state.ready.len() == 1);
         // Unlock first: the loop may wake immediately, even on this core, and needs the mutex.
         drop(state);
         if let Some(event_loop) = event_loop {
             event_loop.notify();
-        }
-    }
-
-    /// Runs `work`, and then passes the queued deliveries to JavaScript without another iteration of the loop. Call it
-    /// only from a libuv callback on the environment's thread.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn deliver_after(&self, work: impl FnOnce()) {
-        self.state().is_fetching = true;
-        work();
-        let mut state = self.state();
-        state.is_fetching = false;
-        let event_loop = state.event_loop.clone().filter(|_| !state.ready.is_empty());
-        drop(state);
-        if let Some(event_loop) = event_loop {
-            self.beat();
-            event_loop.dispatch_from_libuv(|env| self.take(env));
         }
     }
 

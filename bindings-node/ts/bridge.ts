@@ -75,10 +75,6 @@ Object.defineProperty(bridge, 'dispatch', { value: dispatch })
 // Release the locks when the process exits. The engine outlives a worker thread, and then releases the worker's locks.
 if (isMainThread) bridge.closeAtExit()
 
-// Reading replies on this thread needs a libuv loop that blocks in its own poll, which only Node.js itself has.
-const isNode = ['bun', 'deno', 'electron'].every((runtime) => !(runtime in process.versions))
-if (isMainThread && isNode) bridge.readReplies()
-
 /** Calls `start` with a new call id, and resolves with the result that the engine delivers for that id. */
 export async function call<T>(
   start: (id: number) => void,

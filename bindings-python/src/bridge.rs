@@ -16,8 +16,6 @@ use crate::credentials::NativeAsked;
 use crate::errors;
 use crate::exit::Detached;
 use crate::outbox::{Delivery, Outbox};
-#[cfg(target_os = "linux")]
-use crate::reply_watcher::ReplyWatcher;
 use crate::reports::{CallResult, event_to_python};
 use crate::slots::{SlotId, Slots};
 
@@ -29,9 +27,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct NativeBridge {
     outbox: Arc<Outbox>,
     slots: Mutex<Slots>,
-    /// Created when an event loop starts to watch the bridge. Holds `None` if that has failed.
-    #[cfg(target_os = "linux")]
-    replies: std::sync::OnceLock<Option<ReplyWatcher>>,
 }
 
 impl NativeBridge {
@@ -41,14 +36,6 @@ impl NativeBridge {
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    #[cfg(target_os = "linux")]
-    fn reply_watcher(&self) -> Option<&ReplyWatcher> {
-        self.replies
-            .get()?
-            .as_ref()
-            .filter(|_| !self.outbox.is_elsewhere())
     }
 
     /// Passes the result of the call `id` to its future.
@@ -86,26 +73,11 @@ impl NativeBridge {
         Ok(NativeBridge {
             outbox: Arc::new(Outbox::new()?),
             slots: Mutex::default(),
-            #[cfg(target_os = "linux")]
-            replies: std::sync::OnceLock::new(),
         })
     }
 
     /// Returns the descriptor that becomes readable when there is something to drain.
     fn fileno(&self) -> i32 {
-        self.outbox.wake.fileno()
-    }
-
-    /// Returns a descriptor like `fileno`, for an event loop that calls `drain` whenever it is readable. On Linux, that
-    /// loop then also reads the replies to its own calls.
-    fn fileno_with_replies(&self) -> i32 {
-        #[cfg(target_os = "linux")]
-        if let Some(watcher) = self
-            .replies
-            .get_or_init(|| ReplyWatcher::new(self.outbox.wake.read_end()).ok())
-        {
-            return watcher.fileno();
-        }
         self.outbox.wake.fileno()
     }
 
@@ -120,10 +92,6 @@ impl NativeBridge {
                 self.slots().end(id);
                 return Err(error);
             }
-        }
-        #[cfg(target_os = "linux")]
-        if let Some(watcher) = self.reply_watcher() {
-            watcher.watch();
         }
         Ok(id.to_number())
     }
@@ -145,11 +113,6 @@ impl NativeBridge {
     /// - `("asked", client key, credential request)`
     /// - `("dropped", 0, number of events)`
     fn drain(&self, py: Python<'_>) -> PyResult<Vec<Py<PyAny>>> {
-        #[cfg(target_os = "linux")]
-        if let Some(watcher) = self.reply_watcher() {
-            self.outbox.expect_drain();
-            watcher.read_replies();
-        }
         let drained = self.outbox.drain();
         let mut notifications = Vec::new();
         for delivery in drained.deliveries {

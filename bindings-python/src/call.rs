@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use quorlock::{Canceller, Pending, Released, Result, turns};
+use quorlock::{Canceller, Pending, Released, Result, start_batched};
 
 use crate::errors::raised;
 use crate::exit::Detached;
@@ -34,7 +34,7 @@ trait PendingCall: Send {
 
 impl<T: Into<CallResult> + Send + 'static> PendingCall for Pending<T> {
     fn wait_for(&mut self, limit: Duration) -> Option<Result<CallResult>> {
-        turns::wait_for(self, limit).map(|done| done.map(Into::into))
+        Pending::wait_for(self, limit).map(|done| done.map(Into::into))
     }
 
     fn deliver(self: Box<Self>, sink: Sink) -> Canceller {
@@ -65,7 +65,7 @@ impl NativeCall {
     ) -> Self {
         NativeCall::new(match RESUMING.load(Ordering::Relaxed) {
             0 | 1 => start(),
-            _ => turns::start_batched(start),
+            _ => start_batched(start),
         })
     }
 

@@ -19,8 +19,6 @@ mod host;
 mod lock;
 mod once;
 mod outbox;
-#[cfg(target_os = "linux")]
-mod reply_watcher;
 mod reports;
 mod schedule;
 mod slots;
@@ -40,7 +38,6 @@ fn after_fork() {
 /// Registers the module's classes and functions. The module needs no GIL, because all shared state is synchronized.
 #[pymodule(gil_used = false)]
 fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    quorlock::turns::enable();
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add("ERROR_TABLE", errors::table(module.py())?)?;
     module.add_class::<bridge::NativeBridge>()?;

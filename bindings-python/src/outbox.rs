@@ -44,8 +44,6 @@ struct Items {
     events: usize,
     events_dropped: u64,
     is_closed: bool,
-    /// True while the reader is about to drain anyway, so that it need not be woken.
-    expects_drain: bool,
 }
 
 /// The result of a drain: the queued items, and the number of events that were dropped.
@@ -86,25 +84,19 @@ impl Outbox {
             }
             items.events += 1;
         }
-        let must_wake = items.waiting.is_empty() && !items.expects_drain;
+        let was_empty = items.waiting.is_empty();
         items.waiting.push(delivery);
         drop(items);
-        if must_wake {
+        if was_empty {
             self.wake.up();
         }
-    }
-
-    /// Stops waking the reader until the next drain, which the caller must not delay.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn expect_drain(&self) {
-        self.items().expects_drain = true;
     }
 
     /// Removes and returns all queued items.
     pub(crate) fn drain(&self) -> Drained {
         self.wake.settle();
         let mut items = self.items();
-        (items.events, items.expects_drain) = (0, false);
+        items.events = 0;
         Drained {
             deliveries: mem::take(&mut items.waiting),
             events_dropped: mem::take(&mut items.events_dropped),

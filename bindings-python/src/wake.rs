@@ -76,7 +76,7 @@ impl Wake {
     }
 
     #[cfg(target_os = "linux")]
-    pub(crate) fn read_end(&self) -> BorrowedFd<'_> {
+    fn read_end(&self) -> BorrowedFd<'_> {
         self.event.as_fd()
     }
 

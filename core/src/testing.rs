@@ -26,4 +26,4 @@ pub mod quorum {
 }
 pub use crate::engine::Parts;
 pub use crate::guard::owner_of;
-pub use crate::runtime::{LendingEvent, LendingProcess, SimulatedLender, SimulatedRuntime};
+pub use crate::runtime::SimulatedRuntime;

@@ -185,11 +185,6 @@ export class SessionBridge {
   }
 
   /** Exists for compatibility with the native `Bridge`. */
-  readReplies(): void {
-    // Nothing to do: this module always runs on the event loop.
-  }
-
-  /** Exists for compatibility with the native `Bridge`. */
   keepListening(_: boolean): void {
     // Nothing to do: this module always keeps the dispatcher.
   }

@@ -77,4 +77,4 @@ else:
     def watch(loop: asyncio.AbstractEventLoop, bridge: NativeBridge, drain: Callable[[], None]) -> None:
         """Makes `loop` call `drain` whenever the bridge has items."""
         # Use an empty context. The loop would otherwise keep the first caller's context permanently.
-        Context().run(loop.add_reader, bridge.fileno_with_replies(), drain)
+        Context().run(loop.add_reader, bridge.fileno(), drain)

@@ -4,8 +4,6 @@
 //! timers and randomness come from the same libraries as on other platforms.
 
 mod non_unix;
-#[path = "no_readiness.rs"]
-mod readiness;
 
 use std::future::Future;
 use std::io;
@@ -20,7 +18,6 @@ use tokio::runtime::Handle;
 pub(crate) use non_unix::{
     off_standard_streams, since_boot, watch_descriptors, were_descriptors_closed,
 };
-pub(crate) use readiness::open_readiness;
 
 /// The services that a WebAssembly embedder provides to the engine. Register an implementation with [`install`].
 pub trait Host: Send + Sync {

@@ -4,13 +4,6 @@
 //! its sockets never take the descriptor of a standard stream. The engine can also detect that the program has
 //! closed the engine's descriptors.
 
-#[cfg_attr(not(target_os = "linux"), path = "no_readiness.rs")]
-mod readiness;
-
-#[cfg(target_os = "linux")]
-pub(crate) use readiness::{clear_readiness, readiness_descriptor};
-pub(crate) use readiness::{open_readiness, report_readiness_of};
-
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -63,9 +56,9 @@ pub(crate) fn runtime_of_host() -> Option<Handle> {
 
 /// Connects to the Unix domain socket at `path`.
 pub(crate) async fn connect_to_path(path: &str) -> io::Result<UnixStream> {
-    let socket = off_standard_streams(UnixSocket::new_stream)?;
-    report_readiness_of(&socket);
-    socket.connect(path).await
+    off_standard_streams(UnixSocket::new_stream)?
+        .connect(path)
+        .await
 }
 
 /// The highest descriptor of a standard stream.

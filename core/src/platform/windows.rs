@@ -3,8 +3,6 @@
 //! The standard library's clock uses the performance counter, which advances during system suspend.
 
 mod non_unix;
-#[path = "no_readiness.rs"]
-mod readiness;
 
 use std::io;
 pub(crate) use std::process::id as process_number;
@@ -16,7 +14,6 @@ use tokio::runtime::Handle;
 pub(crate) use non_unix::{
     off_standard_streams, since_boot, watch_descriptors, were_descriptors_closed,
 };
-pub(crate) use readiness::{open_readiness, report_readiness_of};
 
 /// Returns the host name.
 pub(crate) fn machine_name() -> Option<String> {

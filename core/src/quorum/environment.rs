@@ -47,15 +47,6 @@ pub trait Spawn: Send + Sync + 'static {
         self.spawn(task);
         None
     }
-
-    /// Returns true if the spawner wants to know about an acquire or a release that begins now. The caller must then
-    /// call [`Spawn::end_call`] before it delivers the result.
-    fn begin_call(&self) -> bool {
-        false
-    }
-
-    /// Reports the end of a call for which [`Spawn::begin_call`] returned true.
-    fn end_call(&self) {}
 }
 
 /// A task that its caller polls. The engine completes the task if the caller stops polling.

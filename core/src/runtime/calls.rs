@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use tokio::sync::Notify;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::quorum::{Membership, Spawn, TaskTracker};
+use crate::quorum::{Membership, TaskTracker};
 use crate::runtime::caller_poll::{NODE_TIMEOUT_MIN, record_engine_submission};
 use crate::runtime::pending::{Call, Pending};
 use crate::runtime::process::{ProcessEpoch, current_epoch};
@@ -207,15 +207,8 @@ impl Calls {
         let is_hidden = placement == Placement::Engine
             && self.nodes.env.bugs.has(InjectedBug::EagerStartOvertakes);
         let token = (!is_hidden).then(|| self.running.token());
-        let spawner = &self.nodes.env.spawner;
-        let reported = spawner
-            .begin_call()
-            .then(|| ReportedCall(Arc::clone(spawner)));
         // Stop counting the call before its result is delivered: the caller may start the next call immediately.
-        (
-            operation.inspect(move |_| drop((token, reported))),
-            placement,
-        )
+        (operation.inspect(move |_| drop(token)), placement)
     }
 
     /// Starts the task that completes `pending`. Closing the client waits for the task.
@@ -240,15 +233,6 @@ impl Calls {
             }
         }
         pending
-    }
-}
-
-/// A call that the spawner knows about. Dropping it reports the call's end.
-struct ReportedCall(Arc<dyn Spawn>);
-
-impl Drop for ReportedCall {
-    fn drop(&mut self) {
-        self.0.end_call();
     }
 }
 

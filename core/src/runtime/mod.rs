@@ -3,27 +3,23 @@
 //!
 //! All clients of a process share one engine thread (`thread.rs`). Each public call becomes a task (`calls.rs`) whose
 //! result the caller receives through a [`Pending`]. After a fork, inherited state is leaked and recreated
-//! (`process.rs`). A binding's thread can temporarily run the tasks instead (`lending.rs`). This module has no distributed locking logic.
+//! (`process.rs`). This module has no distributed locking logic.
 //!
 //! This file has two helpers: [`locked`] ignores mutex poisoning, and [`run_user_callback`] catches a callback's panic.
 
 mod caller_poll;
 mod calls;
 mod fd_guard;
-mod lender;
-mod lending;
 mod pending;
 mod process;
 #[cfg(feature = "testing")]
 mod simulated;
-#[cfg(feature = "testing")]
-mod simulated_lender;
 mod system;
 mod thread;
-pub mod turns;
 mod watchdog;
 
 pub(crate) use caller_poll::return_to_engine;
+pub use calls::start_batched;
 pub(crate) use calls::{CallStyle, Calls, check_open};
 pub(crate) use fd_guard::{check_descriptors, notify_on_runtime_lost};
 pub use fd_guard::{enable_fd_guard, lose_engine};
@@ -33,8 +29,6 @@ pub use process::Process;
 pub(crate) use process::{ProcessEpoch, ProcessLocal, current_epoch};
 #[cfg(feature = "testing")]
 pub use simulated::SimulatedRuntime;
-#[cfg(feature = "testing")]
-pub use simulated_lender::{LendingEvent, LendingProcess, SimulatedLender};
 pub(crate) use system::{Executor, SystemClock, SystemEntropy};
 pub(crate) use thread::OnRuntimeLost;
 pub use watchdog::Pulse;

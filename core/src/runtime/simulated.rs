@@ -8,12 +8,8 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::time::Instant;
-
 use crate::quorum::{CallerPolled, Spawn, Task};
 use crate::runtime::caller_poll::{SIMULATED_SUBMISSIONS, SharedRuntime};
-use crate::runtime::lending::Lending;
-use crate::runtime::simulated_lender::SimulatedLender;
 use crate::runtime::system::Executor;
 use crate::runtime::thread::{EngineRuntime, IS_ENGINE};
 use crate::types::InjectedBugs;
@@ -22,36 +18,24 @@ use crate::types::InjectedBugs;
 pub struct SimulatedRuntime {
     executor: Executor,
     callers: SimulatedThread,
-    lender: Option<Arc<SimulatedLender>>,
 }
 
 impl SimulatedRuntime {
     /// Creates a runtime that passes every task to `scheduler`. Must be called inside a Tokio runtime.
-    /// With a `lender`, the runtime can be lent to callers.
-    pub fn new(
-        scheduler: Arc<dyn Spawn>,
-        lender: Option<Arc<SimulatedLender>>,
-        bugs: InjectedBugs,
-    ) -> Self {
-        if let Some(lender) = &lender {
-            scheduler.spawn(Box::pin(Arc::clone(lender).run_engine_thread()));
-        }
+    pub fn new(scheduler: Arc<dyn Spawn>, bugs: InjectedBugs) -> Self {
         let callers = SimulatedThread {
             scheduler,
             submissions: Arc::default(),
             is_engine: false,
-            lender: None,
         };
         let engine = SimulatedThread {
             is_engine: true,
-            lender: lender.clone(),
             ..callers.clone()
         };
         let runtime = EngineRuntime::simulated(Box::new(engine), bugs);
         SimulatedRuntime {
             executor: Executor::Own(SharedRuntime::new(runtime)),
             callers,
-            lender,
         }
     }
 
@@ -85,19 +69,6 @@ impl Spawn for SimulatedRuntime {
         self.spawn(task);
         None
     }
-
-    fn begin_call(&self) -> bool {
-        if let Some(lender) = &self.lender {
-            lender.change(|lending| lending.begin_call(Instant::now()));
-        }
-        self.lender.is_some()
-    }
-
-    fn end_call(&self) {
-        if let Some(lender) = &self.lender {
-            lender.change(|lending| lending.end_call(Instant::now(), IS_ENGINE.get()));
-        }
-    }
 }
 
 /// Spawns tasks that see the thread-local state of one thread of the simulated process.
@@ -107,18 +78,10 @@ struct SimulatedThread {
     /// The value of [`SIMULATED_SUBMISSIONS`] between two polls.
     submissions: Arc<AtomicUsize>,
     is_engine: bool,
-    /// Set for the engine thread of a process that lends its runtime.
-    lender: Option<Arc<SimulatedLender>>,
 }
 
 impl Spawn for SimulatedThread {
     fn spawn(&self, mut task: Task) {
-        if let Some(lender) = &self.lender {
-            task = Arc::clone(lender).gate(task);
-            if !IS_ENGINE.get() {
-                lender.change(Lending::recall);
-            }
-        }
         let (submissions, is_engine) = (Arc::clone(&self.submissions), self.is_engine);
         self.scheduler.spawn(Box::pin(poll_fn(move |context| {
             IS_ENGINE.set(is_engine);

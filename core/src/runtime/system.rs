@@ -13,7 +13,6 @@ use crate::error::Result;
 use crate::platform::{runtime_of_host, since_boot};
 use crate::quorum::{CallerPolled, Spawn, Task};
 use crate::runtime::caller_poll::{SharedRuntime, caller_poll_in_order, start_eagerly};
-use crate::runtime::lender::Lender;
 use crate::runtime::process::ProcessLocal;
 use crate::runtime::thread::{EngineRuntime, is_engine_thread};
 use crate::types::{BootTime, Clock, Entropy};
@@ -70,13 +69,6 @@ impl Executor {
             .get_or_try_init(|| EngineRuntime::start().map(SharedRuntime::new))
             .map(Executor::Own)
     }
-
-    fn lender(&self) -> Option<&Lender> {
-        match self {
-            Executor::Own(shared) => shared.runtime.lender.as_deref(),
-            Executor::External(_) => None,
-        }
-    }
 }
 
 impl Spawn for Executor {
@@ -107,18 +99,6 @@ impl Spawn for Executor {
                 self.spawn(task);
                 None
             }
-        }
-    }
-
-    fn begin_call(&self) -> bool {
-        self.lender()
-            .inspect(|lender| lender.begin_call())
-            .is_some()
-    }
-
-    fn end_call(&self) {
-        if let Some(lender) = self.lender() {
-            lender.end_call(is_engine_thread());
         }
     }
 }

@@ -19,18 +19,17 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Waker};
 use std::{io, thread};
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::platform::{
-    HAS_THREADS, off_standard_streams, open_readiness, spawn_without_signals, watch_descriptors,
+    HAS_THREADS, off_standard_streams, spawn_without_signals, watch_descriptors,
     were_descriptors_closed,
 };
 #[cfg(feature = "testing")]
 use crate::quorum::Spawn;
 use crate::quorum::Task;
-use crate::runtime::lender::Lender;
 use crate::runtime::locked;
 use crate::runtime::process::advance_epoch;
 use crate::types::InjectedBugs;
@@ -41,14 +40,11 @@ const STACK_BYTES: usize = 512 * 1024;
 /// Whether new runtimes detect closed file descriptors. See `fd_guard.rs`.
 pub(super) static FD_GUARD_ENABLED: AtomicBool = AtomicBool::new(false);
 
-/// Whether new runtimes can be lent to callers. See `lending.rs`.
-pub(super) static LENDING_ENABLED: AtomicBool = AtomicBool::new(false);
-
 thread_local! {
     pub(super) static IS_ENGINE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns true on the engine thread, and on a caller's thread during its turn.
+/// Returns true on the engine thread.
 pub(crate) fn is_engine_thread() -> bool {
     IS_ENGINE.get()
 }
@@ -84,10 +80,6 @@ fn is_inside_task() -> bool {
 pub(crate) struct EngineRuntime {
     tasks: mpsc::UnboundedSender<Task>,
     handle: Handle,
-    /// The runtime, for callers' turns. The engine thread owns it.
-    runtime: Weak<Runtime>,
-    /// Set if the runtime can be lent to callers.
-    pub(super) lender: Option<Arc<Lender>>,
     pub(super) monitor: Arc<RuntimeMonitor>,
     pub(super) bugs: InjectedBugs,
     /// Runs the tasks instead of a thread, in the simulation.
@@ -117,22 +109,20 @@ impl EngineRuntime {
             .on_thread_unpark(monitor.park_hook(false));
         let runtime = off_standard_streams(|| builder.build()).map_err(|_| failed("runtime"))?;
         let handle = runtime.handle().clone();
-        let runtime = Arc::new(runtime);
-        let shared_runtime = Arc::downgrade(&runtime);
-        let lender = LENDING_ENABLED.load(Ordering::Acquire).then(|| {
-            off_standard_streams(open_readiness);
-            Arc::<Lender>::default()
-        });
         let (tasks, mut inbox) = mpsc::unbounded_channel::<Task>();
-        let (thread_monitor, thread_lender) =
-            (Arc::clone(&monitor), lender.clone().unwrap_or_default());
+        let thread_monitor = Arc::clone(&monitor);
         let body = move || {
             // Leak the runtime after a panic. Its descriptors may have been closed and reused by the program.
             let runtime = ManuallyDrop::new(runtime);
             let outcome = catch_unwind(AssertUnwindSafe(|| {
-                while runtime.block_on(run_until_lent(&mut inbox, &thread_lender)) {
-                    thread_lender.wait_for_return();
-                }
+                runtime.block_on(async move {
+                    let mut batch = Vec::new();
+                    while inbox.recv_many(&mut batch, 256).await > 0 {
+                        for task in batch.drain(..) {
+                            drop(tokio::spawn(task));
+                        }
+                    }
+                });
             }));
             match outcome {
                 Ok(()) => drop(ManuallyDrop::into_inner(runtime)),
@@ -143,8 +133,6 @@ impl EngineRuntime {
         Ok(EngineRuntime {
             tasks,
             handle,
-            runtime: shared_runtime,
-            lender,
             monitor,
             bugs: InjectedBugs::default(),
             #[cfg(feature = "testing")]
@@ -158,8 +146,6 @@ impl EngineRuntime {
         EngineRuntime {
             tasks: mpsc::unbounded_channel().0,
             handle: Handle::current(),
-            runtime: Weak::new(),
-            lender: None,
             monitor: Arc::default(),
             bugs,
             simulated: Some(spawner),
@@ -170,29 +156,6 @@ impl EngineRuntime {
     pub(super) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = self.handle.enter();
         work()
-    }
-
-    /// Records that the current call's caller can take turns. Returns true if it must, because the runtime is lent.
-    pub(super) fn offer(&self) -> bool {
-        self.lender.as_ref().is_some_and(|lender| lender.offer())
-    }
-
-    /// Runs the engine's tasks on this thread until `until` completes. Returns `None` if the engine thread runs them,
-    /// or takes over first.
-    pub(super) fn take_turn<T>(&self, until: impl Future<Output = T>) -> Option<T> {
-        let (lender, runtime) = (self.lender.as_ref()?, self.runtime.upgrade()?);
-        if Handle::try_current().is_ok() {
-            // Runtimes cannot be nested.
-            lender.recall();
-            return None;
-        }
-        IS_ENGINE.set(true);
-        let result = catch_unwind(AssertUnwindSafe(|| lender.take_turn(&runtime, until)));
-        IS_ENGINE.set(false);
-        // Tokio catches the panics of tasks, so this one is the runtime's.
-        result
-            .inspect_err(|_| self.monitor.mark_lost())
-            .unwrap_or_default()
     }
 
     pub(super) fn spawn(&self, task: Task) {
@@ -208,26 +171,6 @@ impl EngineRuntime {
         } else {
             // This cannot fail: the thread outlives this handle.
             let _ = self.tasks.send(task);
-            if let Some(lender) = &self.lender {
-                lender.recall();
-            }
-        }
-    }
-}
-
-/// Starts the tasks that other threads send. Returns true when the runtime is lent, and false when `inbox` is closed.
-async fn run_until_lent(inbox: &mut mpsc::UnboundedReceiver<Task>, lender: &Lender) -> bool {
-    let mut batch = Vec::new();
-    loop {
-        tokio::select! {
-            biased;
-            count = inbox.recv_many(&mut batch, 256) => if count == 0 {
-                return false;
-            },
-            () = lender.until_lent() => return true,
-        }
-        for task in batch.drain(..) {
-            drop(tokio::spawn(task));
         }
     }
 }

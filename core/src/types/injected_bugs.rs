@@ -200,10 +200,6 @@ injected_bugs! {
     CallOvertakesRelease,
     /// The engine never takes over a call from a caller that has stopped polling it.
     BlockedCallNotReclaimed,
-    /// The engine thread never takes back a runtime that it has lent to a caller.
-    LentRuntimeNotTakenBack,
-    /// A caller's turn that ran no task lets the caller keep the lent runtime.
-    EmptyTurnCountsAsProgress,
     /// All firings of a schedule share one completion mark.
     OneMarkForAllFirings,
     /// Each firing of a schedule has a separate lock.

@@ -11,7 +11,7 @@ WAITERS = 20
 #: How long the callers of the main rows hold each lock.
 HOLD_MS = 2
 
-#: The minimum speed of a main row relative to the fastest peer, by API, servers, callers and round trip.
+#: The minimum speed relative to the fastest peer, by API, servers, callers and round trip.
 _TARGETS = {("node", 3, 1, 0.0): 1.0, ("node", 5, 1, 0.0): 1.0, ("node", 1, 1, 0.5): 0.95}
 _APIS = {"node": ["node"], "python": ["threads", "asyncio"], "c": ["c"]}
 

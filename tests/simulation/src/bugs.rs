@@ -210,7 +210,6 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         | EagerStartOvertakes
         | CallOvertakesRelease
         | BlockedCallNotReclaimed => Scenario::concurrent_callers(),
-        LentRuntimeNotTakenBack | EmptyTurnCountsAsProgress => Scenario::lending(),
         OneMarkForAllFirings
         | FiringMarkExpiresEarly
         | NoMarkBeforeStart

@@ -83,22 +83,12 @@ counts! {
     BatchFlushed = "batches flushed by a caller",
     CallerBlocked = "callers blocked during a release",
     CallOrderChecked = "checks of call order",
-    Lent = "runtimes lent",
-    TurnTaken = "turns in which a caller ran the engine",
-    EmptyTurn = "turns that ran no task",
-    RecalledByCheck = "runtimes recalled by the periodic check",
-    CallerStalled = "callers stalled for longer than a TTL",
 }
 
 impl Count {
     /// Returns true if only the socket mode counts this event. These counts are declared last.
     pub fn is_socket_only(self) -> bool {
         self as usize >= Count::Handshake as usize
-    }
-
-    /// Returns true if only the `lending` preset of the socket mode counts this event.
-    pub fn is_lending_only(self) -> bool {
-        self as usize >= Count::Lent as usize
     }
 }
 

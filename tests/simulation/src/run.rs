@@ -81,20 +81,17 @@ async fn play(order: &Order) -> Outcome {
         plan.scenario = crate::scenario::Scenario::peaceful();
         format!("{plan:?}")
     });
-    let lenders: Vec<_> = (0..=world.plan.clients)
-        .map(|client| sockets::lending::start_lender(&world, order, client))
-        .collect();
+    let connect = match order.scenario.sockets {
+        Some(_) => sockets::client::connect,
+        None => connect,
+    };
     let (clients, spawners) = (0..=world.plan.clients)
-        .map(|client| match order.scenario.sockets {
-            Some(_) => sockets::client::connect(&world, order, client, lenders[client].clone()),
-            None => connect(&world, order, client),
-        })
+        .map(|client| connect(&world, order, client))
         .unzip();
     let stage = Arc::new(Stage {
         world: Arc::clone(&world),
         clients,
         spawners,
-        lenders,
         names,
     });
     drop(tokio::spawn(Arc::clone(&world).pump()));

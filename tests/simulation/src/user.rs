@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorlock::testing::owner_of;
 use quorlock::testing::quorum::Spawn;
-use quorlock::testing::{SimulatedLender, owner_of};
 use quorlock::{AcquireOptions, Client, Error, Guard, Mode, Released, Result, Ticket};
 use tokio::time::{sleep, timeout};
 
@@ -28,8 +28,6 @@ pub(crate) struct Stage {
     pub(crate) clients: Vec<Client>,
     /// Starts the tasks of each client's users.
     pub(crate) spawners: Vec<Arc<dyn Spawn>>,
-    /// The lender of each client that lends its runtime to its users.
-    pub(crate) lenders: Vec<Option<Arc<SimulatedLender>>>,
     pub(crate) names: Vec<String>,
 }
 
@@ -92,9 +90,6 @@ impl User {
         let stage = Arc::clone(&self.stage);
         let client = &stage.clients[self.client];
         let plan = &stage.world.plan;
-        if stage.lenders[self.client].is_some() && self.rng.chance(400) {
-            return self.make_quick_calls().await;
-        }
         if scenario
             .sockets
             .is_some_and(|sockets| self.rng.chance(sockets.private_steps))
@@ -251,17 +246,9 @@ impl User {
         let world = &self.stage.world;
         let limit = wait + world.plan.call_slack();
         let number = world.judge().begin(self.client, what, limit);
-        // Boxed, because the future is large and each way to wait would contain a copy.
-        let call = Box::pin(async {
-            match patience {
-                Some(patience) => timeout(patience, call).await.ok(),
-                None => Some(call.await),
-            }
-        });
-        let done = match &self.stage.lenders[self.client] {
-            Some(lender) if self.client.is_multiple_of(2) => lender.wait_blocking(call).await,
-            Some(lender) => lender.wait_in_event_loop(call).await,
-            None => call.await,
+        let done = match patience {
+            Some(patience) => timeout(patience, call).await.ok(),
+            None => Some(call.await),
         };
         let now = world.now();
         let mut judge = world.judge();

@@ -14,7 +14,7 @@ fn seeds() -> u64 {
 }
 
 /// Runs the first `seeds` seeds of a mode, and panics at the first violation.
-fn run_clean(scenarios: Scenarios, options: &str, seeds: u64) -> Counts {
+fn run_clean(scenarios: Scenarios, mode: &str, seeds: u64) -> Counts {
     let campaign = Campaign {
         from: 0,
         seeds,
@@ -26,7 +26,7 @@ fn run_clean(scenarios: Scenarios, options: &str, seeds: u64) -> Counts {
     if let Some(caught) = &summary.caught {
         panic!(
             "seed {}: {}\nreplay: cargo run --release -p quorlock-simulation --bin simulate -- \
-             {options} --seed {} --trace",
+             --mode {mode} --seed {} --trace",
             caught.seed,
             caught.violation.as_ref().expect("it was caught"),
             caught.seed
@@ -38,7 +38,7 @@ fn run_clean(scenarios: Scenarios, options: &str, seeds: u64) -> Counts {
 
 #[test]
 fn no_oracle_objects_to_the_engine() {
-    let counts = run_clean(Scenarios::Messages, "--mode messages", seeds());
+    let counts = run_clean(Scenarios::Messages, "messages", seeds());
     if seeds() >= 500 {
         for (count, name) in Count::ALL
             .iter()
@@ -54,11 +54,7 @@ fn no_oracle_objects_to_the_engine() {
 #[test]
 fn no_oracle_objects_to_the_connection_layer() {
     let presets = Scenario::all_over_sockets().len() as u64;
-    let counts = run_clean(
-        Scenarios::Sockets,
-        "--mode sockets",
-        presets.max(seeds() / 10),
-    );
+    let counts = run_clean(Scenarios::Sockets, "sockets", presets.max(seeds() / 10));
     let shared = [
         Count::Acquired,
         Count::Broken,
@@ -67,19 +63,7 @@ fn no_oracle_objects_to_the_connection_layer() {
         Count::Woken,
     ];
     for (count, name) in Count::ALL {
-        if (count.is_socket_only() && !count.is_lending_only()) || shared.contains(count) {
-            assert!(counts.of(*count) > 0, "no {name} in all runs");
-        }
-    }
-}
-
-/// The counts prove that runtimes were lent, that callers took turns and stalled, and that the engine thread took over.
-#[test]
-fn no_oracle_objects_to_lending() {
-    let seeds = (seeds() / 20).max(20);
-    let counts = run_clean(Scenario::lending().into(), "--scenario lending", seeds);
-    for (count, name) in Count::ALL {
-        if count.is_lending_only() {
+        if count.is_socket_only() || shared.contains(count) {
             assert!(counts.of(*count) > 0, "no {name} in all runs");
         }
     }
@@ -90,8 +74,7 @@ fn a_seed_gives_the_same_run_bit_for_bit() {
     let messages = (0..60).map(|seed| (seed, Scenario::of_seed(seed)));
     let sockets = Scenario::all_over_sockets()
         .into_iter()
-        .map(|(_, scenario)| scenario)
-        .chain([Scenario::lending()]);
+        .map(|(_, scenario)| scenario);
     for (seed, scenario) in messages.chain((60..).zip(sockets)) {
         let order = Order {
             seed,

@@ -132,7 +132,6 @@ fn presets() -> impl Iterator<Item = (&'static str, Scenario)> {
     Scenario::all()
         .into_iter()
         .chain(Scenario::all_over_sockets())
-        .chain([("lending", Scenario::lending())])
 }
 
 fn list() {

@@ -73,8 +73,6 @@ pub enum Oracle {
     Deadline,
     /// No holder survives a break that reports the lock as free.
     Break,
-    /// Lending the runtime delays no engine task by more than two check intervals.
-    Lending,
 }
 
 /// What an oracle saw.

@@ -30,8 +30,6 @@ pub struct SocketScenario {
     pub slot_moves: Span,
     /// The chance that a user's step checks the order of its calls on a private mutex.
     pub private_steps: u64,
-    /// The chance that a client lends its runtime to its users.
-    pub lending: u64,
 }
 
 impl SocketScenario {
@@ -49,7 +47,6 @@ impl SocketScenario {
         failovers: (0, 0),
         slot_moves: (0, 0),
         private_steps: 100,
-        lending: 0,
     };
 
     /// Returns true if clients find their servers through sentinels.
@@ -206,30 +203,7 @@ impl Scenario {
         })
     }
 
-    /// Most clients lend their runtime to their users. The network has no delay, because only calls that take less than
-    /// one tick of the clock (1 ms) cause lending.
-    pub fn lending() -> Self {
-        Scenario {
-            nodes: (1, 3),
-            clients: (2, 4),
-            users: (2, 6),
-            steps: (3, 6),
-            calm: 500,
-            ttl_ms: (100, 400),
-            wait_ms: (0, 500),
-            hold_ms: (0, 30),
-            think_ms: (0, 2),
-            delay_micros: (0, 0),
-            ..Scenario::mixed()
-        }
-        .with_sockets(SocketScenario {
-            lending: 800,
-            private_steps: 300,
-            ..SocketScenario::MIXED
-        })
-    }
-
-    /// Returns the presets of the socket mode that a seed can select, with their names. [`Scenario::lending`] runs separately.
+    /// Returns every preset of the socket mode with its name.
     pub fn all_over_sockets() -> Vec<(&'static str, Scenario)> {
         let converted = [
             ("sockets-mixed", Scenario::mixed()),

@@ -84,7 +84,7 @@ impl User {
     }
 
     /// Returns the result of `try_acquire`, or `None` if the call failed.
-    pub(super) async fn try_private(&self, mutex: &Mutex) -> Option<Option<Guard>> {
+    async fn try_private(&self, mutex: &Mutex) -> Option<Option<Guard>> {
         let attempt = mutex.try_acquire(());
         let result = self.call("try_acquire", Duration::ZERO, None, attempt);
         result.await?.ok()

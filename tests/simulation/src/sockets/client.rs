@@ -11,7 +11,7 @@ use quorlock::testing::node::{
 use quorlock::testing::protocol::{Capabilities, ClientId};
 use quorlock::testing::quorum::{Spawn, Task};
 use quorlock::testing::types::{Entropy, InjectedBugs, marker_key, wake_channel};
-use quorlock::testing::{Parts, SimulatedLender, SimulatedRuntime};
+use quorlock::testing::{Parts, SimulatedRuntime};
 use tokio::sync::{mpsc, watch};
 
 use crate::clock::ClientClock;
@@ -29,18 +29,13 @@ pub(crate) fn connect(
     world: &Arc<World>,
     order: &Order,
     client: usize,
-    lender: Option<Arc<SimulatedLender>>,
 ) -> (Client, Arc<dyn Spawn>) {
     let bugs = order
         .bug
         .map_or_else(InjectedBugs::default, InjectedBugs::one);
     let pace = Arc::clone(&world.net().paces[client]);
     let process = ProcessSpawner(Arc::clone(&world.net().processes[client]));
-    let runtime = Arc::new(SimulatedRuntime::new(
-        Arc::new(process),
-        lender,
-        bugs.clone(),
-    ));
+    let runtime = Arc::new(SimulatedRuntime::new(Arc::new(process), bugs.clone()));
     let entropy = SeededEntropy::new(Rng::stream(order.seed, 50_000 + client as u64));
     let factory = Arc::new(NodeFactory {
         world: Arc::clone(world),

@@ -7,7 +7,7 @@
 //! * [`tcp`] moves bytes, and delays, splits and loses them. [`stream`] is the client's end of a connection.
 //! * [`server`] runs commands. [`resp`] is its codec, [`profile`] its version and ACL, [`sentinel`] its failovers.
 //!   [`cluster`] turns a node into several shards.
-//! * [`client`] builds a client. [`threads`] stands in for the engine's thread, and [`lending`] lets callers run its tasks.
+//! * [`client`] builds a client. [`threads`] stands in for the engine's thread.
 //! * [`callers`] and [`renaming`] add the user and operator actions that only this mode can test.
 //!
 //! Addresses are in 192.0.2.0/24, which is reserved for documentation. No real socket is ever opened.
@@ -15,7 +15,6 @@
 mod callers;
 pub(crate) mod client;
 mod cluster;
-pub(crate) mod lending;
 mod profile;
 pub(crate) mod renaming;
 mod resp;

@@ -36,14 +36,6 @@ impl Spawn for EngineSpawner {
         let world = Arc::clone(&self.world);
         Some(Arc::new(BatchCounter { call, world }))
     }
-
-    fn begin_call(&self) -> bool {
-        self.runtime.begin_call()
-    }
-
-    fn end_call(&self) {
-        self.runtime.end_call();
-    }
 }
 
 impl EngineSpawner {

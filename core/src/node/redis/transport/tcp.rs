@@ -17,7 +17,7 @@ use tokio::net::TcpSocket;
 
 use crate::config::Endpoint;
 use crate::node::run_on_thread;
-use crate::platform::{off_standard_streams, report_readiness_of};
+use crate::platform::off_standard_streams;
 
 pub(in crate::node::redis) use tokio::net::TcpStream;
 
@@ -35,7 +35,6 @@ pub(in crate::node::redis) async fn connect(address: &SocketAddr) -> io::Result<
     // Keepalive detects a dead peer on an idle connection. Command timeouts cover a busy one.
     SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
     socket.set_nodelay(true)?;
-    report_readiness_of(&socket);
     socket.connect(*address).await
 }
 

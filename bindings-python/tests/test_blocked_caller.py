@@ -1,8 +1,4 @@
-"""After a burst of sequential calls, the caller's thread runs the engine's tasks (lending).
-
-The engine thread must take over when that caller blocks. An overloaded machine may be too slow for
-lending to start, so the tests assert only results that hold with and without it.
-"""
+"""A call can start on its caller's thread. The engine must keep working if that caller then blocks."""
 
 from __future__ import annotations
 
@@ -27,7 +23,7 @@ TTL = 0.8
 
 @pytest.fixture(scope="module")
 def urls() -> Iterator[list[str]]:
-    """One real server. Calls to a single node are short enough for lending."""
+    """One real server."""
     with Servers(1) as servers:
         yield servers.urls
 
@@ -49,7 +45,7 @@ def wait_for_lock(client: Client, name: str) -> str:
 
 def stall_a_thread(urls: list[str], stall: str) -> None:
     """Holds a lock, makes a burst of calls, and then stalls for two TTLs."""
-    client, local = Client(urls, node_timeout=1), Client(["memory://lending"])
+    client, local = Client(urls, node_timeout=1), Client(["memory://local"])
     lock = client.mutex(f"threads:{stall}")
     with lock.using(ttl=TTL):
         burst(client, lock.name)
@@ -66,7 +62,7 @@ def stall_a_loop(urls: list[str], stall: str) -> None:
     """Does the same as `stall_a_thread` on an event loop."""
 
     async def main() -> None:
-        client, local = AsyncClient(urls, node_timeout=1), AsyncClient(["memory://lending"])
+        client, local = AsyncClient(urls, node_timeout=1), AsyncClient(["memory://local"])
         lock = client.mutex(f"asyncio:{stall}")
         async with lock.using(ttl=TTL):
             await async_burst(client, lock.name)

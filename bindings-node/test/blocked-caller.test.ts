@@ -1,6 +1,4 @@
-// After a burst of sequential calls, the event loop runs the engine's tasks (lending). The engine thread must take over
-// when the loop blocks. An overloaded machine may be too slow for lending to start, so the tests assert only results
-// that hold with and without it.
+// A call can start on its caller's thread. The engine thread must keep working when that caller then blocks.
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
