@@ -109,6 +109,11 @@ impl Nodes {
                 "warning: --key-prefix is surrounded by quotes or whitespace, which become part of every key. \
                  Clients that use the prefix without them do not share these locks",
             );
+        } else if self.key_prefix.contains(char::is_whitespace) {
+            output::log(
+                "warning: --key-prefix contains whitespace, which becomes part of every key. Clients whose prefix \
+                 differs do not share these locks. systemd keeps a trailing comment as part of a value",
+            );
         }
         let mut builder = Client::builder().key_prefix(&self.key_prefix);
         if let Some(timeout) = self.node_timeout {

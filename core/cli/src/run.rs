@@ -55,6 +55,8 @@ impl NodeWarnings {
     fn record(&mut self, event: &Event) {
         let node = || event.detail.clone().into_owned();
         match event.kind {
+            // `nodes.rs` has already printed this warning, even without a terminal.
+            EventKind::Warned if event.detail == quorlock::Warning::PrefixWhitespace.name() => {}
             EventKind::Warned => self.configuration.push(event.cause.clone()),
             EventKind::NodeLost | EventKind::NodeSlow => {
                 self.unavailable.insert(node(), with_flags(&event.cause));

@@ -34,7 +34,10 @@ use crate::quorum::{
     ContentionCache, Environment, Loss, Membership, NodeSet, QueueDepartures, Spawn, TokenProposer,
     monitor_restarts,
 };
-use crate::report::{EventEmitter, InfoCache, Observer, warn_on_first_connect, watch_nodes};
+use crate::report::{
+    EventEmitter, InfoCache, Observer, hostname_warning, prefix_warning, warn_on_first_connect,
+    watch_nodes,
+};
 use crate::runtime::{Calls, Executor, Pulse, SystemClock, SystemEntropy, notify_on_runtime_lost};
 use crate::types::{Entropy, InjectedBugs, OwnerLabel, marker_key, random_hex};
 
@@ -162,6 +165,9 @@ impl Engine {
         if address.target.is_tls() && !nodes.env.settings.tls_verify {
             self.events.unverified(address.to_string());
         }
+        if let Some(warning) = hostname_warning(address, &nodes.env.settings) {
+            self.events.warned(&address.to_string(), &warning);
+        }
         if is_server(address) {
             let warnings =
                 warn_on_first_connect(Arc::clone(nodes), Arc::clone(&self.events), index);
@@ -279,6 +285,9 @@ pub(crate) fn start_engine(
         notify_on_runtime_lost(context);
     }
     let nodes = engine.membership.current();
+    if let Some(warning) = prefix_warning(&engine.env.settings) {
+        engine.events.warned("", &warning);
+    }
     for index in 0..nodes.size() {
         engine.report_node_warnings(&nodes, index);
     }

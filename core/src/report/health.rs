@@ -18,7 +18,7 @@ use crate::node::VoteStatus;
 use crate::protocol::{Command, Reply, Request, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::schema::report;
-use crate::report::warnings::{Warning, handshake_warnings};
+use crate::report::warnings::{Warning, handshake_warnings, hostname_warning, prefix_warning};
 use crate::runtime::locked;
 use crate::types::{Fencing, trial_key};
 
@@ -145,6 +145,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
     warnings.extend(duplicate_servers(&reports, &infos, &statuses));
     for (index, (node, address)) in reports.iter().zip(addresses).enumerate() {
         warnings.extend(configuration_warnings(node, address));
+        warnings.extend(hostname_warning(address, settings));
         if let Some(capabilities) = nodes.all[index].capabilities() {
             let status = statuses[index].as_ref();
             warnings.extend(handshake_warnings(
@@ -155,6 +156,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
             ));
         }
     }
+    warnings.extend(prefix_warning(settings));
     if reports.len() < 3 {
         warnings.push(Warning::NoSpare(reports.len()));
     } else if reports.len().is_multiple_of(2) {

@@ -30,3 +30,4 @@ pub(crate) use node_events::{warn_on_first_connect, watch_nodes};
 pub use schema::{Field, Fields, Kind, Report, Schema, Value};
 pub use stats::Stats;
 pub use warnings::Warning;
+pub(crate) use warnings::{hostname_warning, prefix_warning};

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::config::Settings;
+use crate::config::{NodeAddress, Settings};
 use crate::error::{Fault, words};
 use crate::node::{ALTERNATING_SERVERS, VoteStatus};
 use crate::protocol::{Capabilities, ServerInfo};
@@ -75,6 +75,10 @@ pub enum Warning {
     /// The node's sentinels deny `SENTINEL MASTER` and the restart guard is off, so a lock that is acquired during a
     /// planned failover can get two holders.
     SentinelAcl(String),
+    /// The node's URL has `tls_check_hostname=false`, so a trusted certificate for any name is accepted.
+    HostnameUnchecked(String),
+    /// The key prefix contains whitespace, which is usually a mistake in a configuration file.
+    PrefixWhitespace,
 }
 
 report! {
@@ -112,6 +116,8 @@ impl Warning {
         Warning::NoSpare(_) => "no_spare",
         Warning::UnreadableCa(..) => "unreadable_ca",
         Warning::SentinelAcl(_) => "sentinel_acl",
+        Warning::HostnameUnchecked(_) => "hostname_unchecked",
+        Warning::PrefixWhitespace => "prefix_whitespace",
     }
 
     fn message(&self) -> String {
@@ -124,11 +130,13 @@ impl Warning {
             Warning::SameServer(..) => 1,
             Warning::Mode(..) => 2,
             Warning::FewRights(..) => 3,
-            Warning::Evicts(..) => 4,
+            Warning::Evicts(..) | Warning::PrefixWhitespace => 4,
             Warning::Unguarded(_) | Warning::RunUnknown(_) => 5,
             Warning::NoPersistence(_) => 6,
             Warning::WeakVote(_) | Warning::SentinelAcl(_) => 7,
-            Warning::NoChannels(..) | Warning::UnreadableCa(..) => 8,
+            Warning::NoChannels(..) | Warning::UnreadableCa(..) | Warning::HostnameUnchecked(_) => {
+                8
+            }
             Warning::EvenNodes(_) | Warning::NoSpare(_) => 9,
             _ => 0,
         }
@@ -246,8 +254,31 @@ impl fmt::Display for Warning {
                 "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
                  holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
             ),
+            Warning::HostnameUnchecked(node) => write!(
+                f,
+                "{node} is used without checking the name in its TLS certificate, so any server with a trusted \
+                 certificate can impersonate it. Turn the host name check on, and add ?tls_server_name=NAME to the \
+                 URL if the certificate has another name"
+            ),
+            Warning::PrefixWhitespace => write!(
+                f,
+                "key_prefix contains whitespace, which becomes part of every key. Clients whose prefix differs do \
+                 not share these locks. Check the setting for a trailing comment or line break"
+            ),
         }
     }
+}
+
+/// Returns a warning if the key prefix is probably not what the user meant.
+pub(crate) fn prefix_warning(settings: &Settings) -> Option<Warning> {
+    let has_whitespace = settings.key_prefix.contains(char::is_whitespace);
+    has_whitespace.then_some(Warning::PrefixWhitespace)
+}
+
+/// Returns a warning if the node's certificate is verified, but its name is not.
+pub(crate) fn hostname_warning(address: &NodeAddress, settings: &Settings) -> Option<Warning> {
+    let is_unchecked = settings.tls_verify && !address.tls_check_hostname;
+    is_unchecked.then(|| Warning::HostnameUnchecked(address.to_string()))
 }
 
 /// Returns the warnings that follow from a connection's handshake, such as missing ACL permissions. Does no I/O.

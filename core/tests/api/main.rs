@@ -29,6 +29,7 @@ mod rwlock;
 mod schedule;
 mod semaphore;
 #[cfg(feature = "testing")]
+mod setting_warnings;
 mod slow_nodes;
 mod telemetry;
 mod terms;

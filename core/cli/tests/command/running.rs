@@ -135,6 +135,9 @@ fn variables_that_kept_their_quotation_marks_are_understood() {
     let odd = ran(command.output().expect("it starts"));
     assert_eq!(odd.code, Some(0), "{odd:?}");
     assert!(odd.err.contains("warning: --key-prefix"), "{odd:?}");
+    command.env("QUORLOCK_KEY_PREFIX", "team: # a comment");
+    let odd = ran(command.output().expect("it starts"));
+    assert_eq!(odd.err.matches("contains whitespace").count(), 1, "{odd:?}");
 }
 
 #[test]
