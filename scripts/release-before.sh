@@ -6,6 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 package=$1 program=$2
 source=$(bash scripts/extract-commit.sh "$(grep -v '^#' tests/servers/release-before)")
-CARGO_TARGET_DIR=$PWD/target/before/target ${CARGO:-cargo} build --quiet --locked \
+# Each commit has a separate target directory. Cargo compares modification times, and could reuse the build of another commit.
+CARGO_TARGET_DIR=$source/target ${CARGO:-cargo} build --quiet --locked \
     --manifest-path "$source/Cargo.toml" --package "$package" --bin "$program"
-echo "$PWD/target/before/target/debug/$program"
+echo "$source/target/debug/$program"

@@ -23,11 +23,7 @@ SNAPSHOTS = {
 }
 
 # Intended differences from the last release, each with the reason why it breaks no program.
-MEANT: dict[str, str] = {
-    f"{prefix}{lock}.using()": "the annotation named the generator inside the context manager"
-    for prefix in ("", "Async")
-    for lock in ("Lock", "ModeLock", "Multi", "Mutex", "Semaphore")
-}
+MEANT: dict[str, str] = {}
 
 
 def rust(text: str) -> dict[str, str]:

@@ -12,15 +12,20 @@ import { fileURLToPath } from 'node:url'
 import ts from 'typescript'
 import { broken, surfaceOf } from './surface.mjs'
 
-const ENTRIES = ['', 'nestjs', 'bullmq', 'nestjs-bullmq', 'redlock', 'prometheus', 'opentelemetry']
+const ENTRIES = [
+  '',
+  'nestjs',
+  'bullmq',
+  'nestjs-bullmq',
+  'redlock',
+  'prometheus',
+  'opentelemetry',
+  'testing',
+]
 const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */
-const MEANT = new Map(
-  ['Lock.using', 'ModeLock.using', 'Multi.using', 'Mutex.using', 'Semaphore.using', 'Once.run'].map(
-    (method) => [`quorlock ${method}(), way 2 takes 0`, 'adds the optional `inspectResult`'],
-  ),
-)
+const MEANT = new Map()
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */
 const PLANTED = [
@@ -59,11 +64,7 @@ function unpack(text, to) {
       .replace(/^\s*(?:#private|private .*);$/gm, '')
       .replace(/\bprotected /g, '')
       .replace(WORDS, 'string')
-    // What may be left out now fits what had to be given, which the compiler does not see in a constructor.
-    write(
-      `${to}/${path}`,
-      open.replace('constructor(client?: Client', 'constructor(client: Client'),
-    )
+    write(`${to}/${path}`, open)
   }
   return files
 }
