@@ -11,7 +11,7 @@
 
 import { setTimeout as later } from 'node:timers/promises'
 
-import { UnrecoverableError, type Job } from 'bullmq'
+import { DelayedError, UnrecoverableError, type Job } from 'bullmq'
 
 import type { Client } from '../client.js'
 import { rejectGeneratorFunction, runToCompletion } from '../deferred-results.js'
@@ -30,6 +30,7 @@ import * as input from '../input.js'
 import { hold, type Lock } from '../lock.js'
 import { TTL_MAX_MS } from '../option-types.js'
 import type { AcquireOptions } from '../options.js'
+import { checkPeer } from '../peers.js'
 import { Ticket } from '../ticket.js'
 import {
   lockFromData,
@@ -64,6 +65,8 @@ import {
   isLockDropped,
   missingLockError,
 } from './ownership.js'
+
+checkPeer('bullmq', DelayedError, UnrecoverableError)
 
 /** The function that processes a job. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
 export type LockedWork<T, R, G extends Guard | null = Guard> = (

@@ -26,7 +26,10 @@ import { findClientFor } from '../nestjs/application.js'
 import { Holder } from '../nestjs/current-guard.js'
 import { shutdownOf } from '../nestjs/shutdown.js'
 import { InjectQuorlock } from '../nestjs/tokens.js'
+import { checkPeer } from '../peers.js'
 import { lockOverrides, underProcessor, unwrapped } from './overrides.js'
+
+checkPeer('@nestjs/bullmq')
 
 /** The property into which Nest injects the unnamed client. It is used if the constructor received no client. */
 const INJECTED = Symbol('quorlock.host')

@@ -19,12 +19,16 @@ import {
 import { HttpAdapterHost, ModulesContainer } from '@nestjs/core'
 
 import { Client } from '../client.js'
+import { checkPeer } from '../peers.js'
 import { logWarnings } from '../warnings.js'
 import { DefaultFilter } from './exception-filter.js'
 import type { QuorlockOptions } from './options.js'
 import { OverrideCheck } from './overrides.js'
 import { ScheduleCheck } from './schedule-check.js'
 import { SHUTDOWN_MS, shutdownOf } from './shutdown.js'
+
+checkPeer('@nestjs/common')
+checkPeer('@nestjs/core')
 
 /** The interval at which idle HTTP connections are closed after `shutdownMs` has elapsed. */
 const DISCONNECT_MS = 20

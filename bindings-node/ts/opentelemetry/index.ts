@@ -13,7 +13,10 @@ import {
   type Instrumentation,
   type MetricsOptions,
 } from '../metrics.js'
+import { checkPeer } from '../peers.js'
 import { tracedCall } from './spans.js'
+
+checkPeer('@opentelemetry/api', metrics)
 
 export type { Instrumentation, MetricsOptions }
 

@@ -13,6 +13,9 @@ import {
   type Instrumentation,
   type MetricsOptions,
 } from '../metrics.js'
+import { checkPeer } from '../peers.js'
+
+checkPeer('prom-client')
 
 export type { Instrumentation, MetricsOptions }
 
