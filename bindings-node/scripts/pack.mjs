@@ -8,7 +8,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
-import { manifest, stageMain, stageNative } from './stage.mjs'
+import { stageMain, stageNative } from './stage.mjs'
 
 const [folder, kind, ...rest] = process.argv.slice(2)
 const stage = mkdtempSync(join(tmpdir(), 'quorlock-pack-'))
@@ -16,13 +16,9 @@ try {
   if (kind === 'native') stageNative(stage, ...rest)
   else if (rest[0] === '--sbom') stageMain(stage, rest.slice(2), rest[1])
   else stageMain(stage, rest)
-  // A native package can be packed without the development dependencies.
-  const shrink = kind === 'native' ? undefined : await import('./shrink.mjs')
-  shrink?.trim(stage)
   mkdirSync(folder, { recursive: true })
   const pack = ['pack', '--silent', '--pack-destination', resolve(folder)]
   execFileSync('npm', pack, { cwd: stage, stdio: 'inherit' })
-  await shrink?.recompress(join(folder, `${manifest.name}-${manifest.version}.tgz`))
 } finally {
   rmSync(stage, { recursive: true })
 }

@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 
 #: The size limits only catch accidents, such as a package with debug information.
 PACKAGE_MB_MAX = 4.0
-#: The main package for npm, most of which is the engine as WebAssembly.
-MAIN_PACKAGE = re.compile(r"quorlock-\d.*\.tgz")
-MAIN_PACKAGE_MB_MAX = 1.0
 #: The dependencies' sources. A module that names them would have other bytes on another machine.
 SOURCES = bytes(Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"), "registry"))
 GLIBC_MAX = (2, 17)
@@ -77,7 +74,7 @@ def main(packages: Path) -> list[str]:
     found = []
     for package in sorted([*packages.glob("*.whl"), *packages.glob("*gz")]):
         size_mb = package.stat().st_size / 1e6
-        most = MAIN_PACKAGE_MB_MAX if MAIN_PACKAGE.fullmatch(package.name) else PACKAGE_MB_MAX
+        most = PACKAGE_MB_MAX
         if package.name.startswith("libquorlock"):
             most *= 2  # The archive contains both the shared and the static library.
         if size_mb > most:
