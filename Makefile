@@ -226,7 +226,7 @@ docs-serve: docs ## Build the documentation site and serve it on 127.0.0.1 (DOCS
 
 .PHONY: test-docs
 test-docs: docs ## Test the documentation site in a browser; needs Chromium on PATH, or CHROMIUM=/path/to/browser
-	node --test scripts/docs/browser.test.mjs
+	node --test --test-timeout=300000 scripts/docs/browser.test.mjs
 
 .PHONY: demo
 demo: ## Payments through queues in three languages while things fail (ARGS="...")

@@ -95,7 +95,7 @@ test_node() { # version
     local bin=$root/target/versions/$1/bin files=("${node_files[@]/#/build/test/}")
     create "$1" "nodejs=${1#node}"
     echo "Node.js $("$bin/node" --version)"
-    (cd bindings-node && PATH=$bin:$PATH node --expose-gc --enable-source-maps --test --test-reporter=dot "${files[@]/%.ts/.js}") ||
+    (cd bindings-node && PATH=$bin:$PATH node --expose-gc --enable-source-maps --test --test-timeout=300000 --test-reporter=dot "${files[@]/%.ts/.js}") ||
         failed+=("$1")
 }
 
