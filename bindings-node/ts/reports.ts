@@ -301,6 +301,8 @@ export interface HealthWarning {
     | 'no_spare'
     | 'unreadable_ca'
     | 'sentinel_acl'
+    | 'hostname_unchecked'
+    | 'prefix_whitespace'
   /**
    * A description of the problem and its fix, for people to read. The wording can change
    * between versions.
