@@ -159,9 +159,19 @@ test-servers: | $(SERVERS) ## Run the conformance and fault suites on each Redis
 test-versions: ## Run the bindings' tests on other CPython and Node.js versions; needs micromamba (ARGS="python3.14t node22 test_client.py")
 	bash scripts/test-versions.sh $(ARGS)
 
-# Today's version has to work beside the release before, and a difference that is planted has to be noticed.
+.PHONY: test-packages
+test-packages: build-packages ## Test threads, fork and exit with installed release packages (PACKAGES=DIRECTORY skips the build)
+	$(PACKAGE_SUITES) process-python process-node worker-pools old-peers
+
+.PHONY: test-oldest
+test-oldest: test-oldest-frameworks test-oldest-rust ## Test the adapters on the oldest supported frameworks and NestJS 12, and build with the oldest Rust
+
 .PHONY: test-upgrade
-test-upgrade: | $(SERVERS) ## A rolling upgrade from the release before, whose sources this builds too (ARGS="--rounds 100")
+test-upgrade: test-upgrade-rolling test-upgrade-packages ## A rolling upgrade from the previous release (ARGS="--rounds 100"), then that release's tests on the current packages
+
+# Today's version has to work beside the release before, and a difference that is planted has to be noticed.
+.PHONY: test-upgrade-rolling
+test-upgrade-rolling: | $(SERVERS)
 	@echo 'building the release before (some minutes the first time)'
 	bash scripts/release-before.sh quorlock-server-tests worker
 	$(CARGO) build --locked -p quorlock-server-tests --bin upgrade
@@ -199,6 +209,7 @@ include bindings-c/rules.mk
 include tests/scenarios/rules.mk
 include tests/bench/rules.mk
 include tests/quick-start/rules.mk
+include tests/release/rules.mk
 include examples/payments/rules.mk
 include examples/monitoring/rules.mk
 include scripts/release/rules.mk

@@ -1,0 +1,9 @@
+"""The previous release's tests that fail with the current packages, as `FILE::NAME`, with reasons.
+
+A change in message wording or in a private API is a reason. A change in documented behaviour is not.
+An entry whose test passes is an error. Empty both lists after a release.
+"""
+
+PYTHON: dict[str, str] = {}
+
+NODE: dict[str, str] = {}

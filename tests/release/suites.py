@@ -1,0 +1,164 @@
+"""Runs test suites against a wheel and npm packages that are installed outside the checkout."""
+
+from __future__ import annotations
+
+import argparse
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import differences
+from projects import ROOT, Application, NodeProject, Project, PythonProject, Result
+
+
+@dataclass(frozen=True)
+class Suite:
+    """A selection of test files, and the library versions that they run with."""
+
+    project: type[Project]
+    #: Regular expressions for the name or source of a test file. Each must match at least one file.
+    patterns: tuple[str, ...] = ("",)
+    versions: dict[str, str] = field(default_factory=dict)
+    #: The commit that the tests come from. Default: the working tree.
+    commit: str | None = None
+    #: The tests that must fail, as `FILE::NAME`, each with its reason.
+    expected: dict[str, str] = field(default_factory=dict)
+
+
+def declared(path: str, pattern: str) -> dict[str, str]:
+    """Returns the oldest supported version of each framework, as the file at `path` declares it."""
+    versions = dict(re.findall(pattern, (ROOT / path).read_text(), re.MULTILINE))
+    if not versions:
+        sys.exit(f"{path} declares no versions that match {pattern}")
+    return versions
+
+
+def named(*names: str) -> tuple[str, ...]:
+    """Returns patterns for the files whose name contains one of `names`."""
+    return tuple(rf"\A.*{name}" for name in names)
+
+
+PREVIOUS = (ROOT / "tests/servers/release-before").read_text().split()[-1]
+# Each `|` adds versions of the test libraries that work with the oldest frameworks.
+OLDEST_PYTHON = declared("bindings-python/pyproject.toml", r'"([\w-]+)>=([\d.]+)"') | {
+    "fastapi": "0.115.12",
+    "opentelemetry-exporter-prometheus": "0.51b0",
+    "opentelemetry-sdk": "1.30.0",
+    "redis": "5.2.1",
+}
+OLDEST_NODE = declared("bindings-node/ts/peers.ts", r"^  '?([\w@/-]+)'?: '([\d.]+)',$") | {
+    "@nestjs/platform-express": "10.0.0",
+    "@nestjs/schedule": "4.0.0",
+    "@nestjs/terminus": "10.0.1",
+    "@nestjs/testing": "10.0.0",
+    "@opentelemetry/context-async-hooks": "1.30.1",
+    "@opentelemetry/exporter-prometheus": "0.57.2",
+    "@opentelemetry/sdk-metrics": "1.30.1",
+    "@opentelemetry/sdk-trace-base": "1.30.1",
+    "cron": "3.1.3",
+    "reflect-metadata": "0.1.14",
+}
+NESTJS_12 = {
+    "@nestjs/bullmq": "12.0.0",
+    "@nestjs/common": "12.6.3",
+    "@nestjs/core": "12.6.3",
+    "@nestjs/platform-express": "12.6.3",
+    "@nestjs/schedule": "12.0.4",
+    "@nestjs/terminus": "12.2.0",
+    "@nestjs/testing": "12.6.3",
+}
+PYTHON_ADAPTERS = r"(import|from) (arq|celery|dramatiq|rq|opentelemetry|prometheus_client)\b"
+NODE_ADAPTERS = r"from 'quorlock/(nestjs|bullmq|prometheus|opentelemetry)"
+
+SUITES = {
+    "process-python": Suite(
+        PythonProject,
+        named("threads", "fork", "exit", "signals", "greenlets", "blocked_caller", "interpreter"),
+    ),
+    "process-node": Suite(NodeProject, named("lifecycle", "blocked-caller", "command", "copies")),
+    "worker-pools": Suite(Application),
+    "old-peers": Suite(Application),
+    "oldest-python": Suite(PythonProject, (PYTHON_ADAPTERS, *named("fleet")), OLDEST_PYTHON),
+    "oldest-node": Suite(NodeProject, (NODE_ADAPTERS,), OLDEST_NODE),
+    "nestjs-12": Suite(NodeProject, ("from 'quorlock/nestjs",), NESTJS_12),
+    "previous-python": Suite(PythonProject, commit=PREVIOUS, expected=differences.PYTHON),
+    "previous-node": Suite(NodeProject, commit=PREVIOUS, expected=differences.NODE),
+}
+
+
+def problems(results: list[Result], expected: dict[str, str]) -> list[str]:
+    """Describes each unexpected failure, and each expected failure that did not occur."""
+    failed = {f"{one.file}::{one.name}": one.detail for one in results if one.status == "failed"}
+    return [f"FAILED {test}\n{detail}" for test, detail in failed.items() if test not in expected] + [
+        f"STALE {test} did not fail. Remove it from differences.py."
+        for test in expected
+        if test not in failed
+    ]
+
+
+def run(suite: Suite, packages: Path, directory: Path, only: str, jobs: int) -> bool:
+    """Runs the suite's files whose name matches `only`. Returns whether the suite passed."""
+    project = suite.project(directory, suite.commit)
+    selections = [project.files(pattern) for pattern in suite.patterns]
+    files = sorted({file for found in selections for file in found if re.search(only, file.name)})
+    if not files or not all(selections):
+        print(f"FAILED: one of the patterns {(*suite.patterns, only)} selects no test file")
+        return False
+    try:
+        project.install(packages, suite.versions)
+    except subprocess.CalledProcessError as error:
+        print(f"FAILED installation: {error}")
+        return False
+
+    results: list[Result] = []
+    with ThreadPoolExecutor(jobs) as pool:
+        for file, found in zip(files, pool.map(project.run, files), strict=True):
+            print(f"{file.name}: {summary(found)}", flush=True)
+            results += found
+    for result in results:
+        if result.status == "skipped":
+            print(f"SKIPPED {result.file}::{result.name}: {result.detail}")
+    expected = {
+        test: why for test, why in suite.expected.items() if re.search(only, test.split("::")[0])
+    }
+    unexpected = problems(results, expected)
+    total = f"{directory.name}: {summary(results)} ({len(expected)} failures are expected)"
+    print(*unexpected, total, sep="\n")
+    return not unexpected
+
+
+def summary(results: list[Result]) -> str:
+    """Returns a string such as `12 passed, 1 failed`."""
+    counts = Counter(result.status for result in results)
+    return ", ".join(f"{count} {status}" for status, count in counts.most_common())
+
+
+def main() -> None:
+    """Runs the suites that the command line names."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("packages", type=Path, help="directory with the wheel and the npm tarballs")
+    parser.add_argument("suites", nargs="+", choices=SUITES)
+    parser.add_argument("--only", default="", help="regular expression for the names of test files")
+    parser.add_argument("--jobs", type=int, default=4, help="number of files that run concurrently")
+    options = parser.parse_args()
+
+    work = Path(tempfile.mkdtemp(prefix="quorlock-packages-"))
+    failed = []
+    for name in options.suites:
+        suite = SUITES[name]
+        print(f"== {name}", *map("@".join, suite.versions.items()), flush=True)
+        if not run(suite, options.packages.resolve(), work / name, options.only, options.jobs):
+            failed.append(name)
+    if failed:
+        sys.exit(f"failed: {', '.join(failed)}. The installed projects remain in {work}")
+    shutil.rmtree(work)
+
+
+if __name__ == "__main__":
+    main()
