@@ -14,7 +14,7 @@ import {
 } from 'quorlock/bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory, PATIENT } from './nodes.js'
+import { memory, PATIENT, waitUntil } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
 
 interface Transfer {
@@ -64,7 +64,9 @@ function open(
 /** Returns the job's result, or the reason why it failed. */
 async function outcome(queue: Queue<Data>, job: { id?: string } | null): Promise<unknown> {
   const id = job?.id ?? ''
-  while (!['completed', 'failed'].includes(await queue.getJobState(id))) await later(10)
+  await waitUntil('the job finishes', async () =>
+    ['completed', 'failed'].includes(await queue.getJobState(id)),
+  )
   const finished = await queue.getJob(id)
   return finished?.returnvalue ?? finished?.failedReason
 }
@@ -114,7 +116,10 @@ test('a job whose worker crashed after updating its data acquires the new lock',
     { key },
   )
   await crashing(job)
-  while ((await client.inspect('account:old')).holder !== null) await later(2)
+  await waitUntil(
+    'the lock is released',
+    async () => (await client.inspect('account:old')).holder === null,
+  )
   assert.equal(await lockName(job), 'account:new')
   assert.equal(await lockName(job), undefined, 'a duplicate delivery does nothing')
 })
@@ -141,14 +146,16 @@ test('a job with a semaphore or a write lock survives its worker', async (t) => 
           ttlMs: 100,
           renew: false,
         })
-        while (guard.isHeld) await later(10)
+        await waitUntil('the lock is lost', () => !guard.isHeld)
       } else {
         const closing = lockedProcessor<Transfer, unknown>(other, () => other.close())
         await assert.rejects(closing(job), DelayedError)
       }
       let result: unknown
-      do result = await resume(job).catch((error: unknown) => later(10).then(() => error))
-      while (result instanceof DelayedError)
+      await waitUntil('the job is no longer requeued', async () => {
+        result = await resume(job).catch((error: unknown) => error)
+        return !(result instanceof DelayedError)
+      })
       assert.equal(result, 'done')
       await other.close()
     }

@@ -15,7 +15,7 @@ import {
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory } from './nodes.js'
+import { later, memory, waitUntil } from './nodes.js'
 
 interface Import {
   readonly customer: string
@@ -77,7 +77,9 @@ class Fleet {
   /** Waits until the job has completed or failed, and returns its stored state. */
   async finished(job: { id?: string } | null | undefined): Promise<Job<Data>> {
     const id = job?.id ?? ''
-    while (!['completed', 'failed'].includes(await this.queue.getJobState(id))) await later(20)
+    await waitUntil('the job finishes', async () =>
+      ['completed', 'failed'].includes(await this.queue.getJobState(id)),
+    )
     return (await this.queue.getJob(id)) ?? assert.fail()
   }
 
@@ -104,8 +106,8 @@ class Overlap {
   readonly work = async (job: Job): Promise<void> => {
     this.ids.push(job.id ?? '')
     this.max = Math.max(this.max, ++this.#running)
-    do await later(30)
-    while (this.max < this.limit)
+    await later(30)
+    await waitUntil('the limit is reached', () => this.max >= this.limit)
     this.#running--
   }
 }
@@ -254,7 +256,7 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
     await addLocked(fleet.queue, mutex, 'import', { customer: 'a' }, { ttlMs: 600_000 })
     const work: Work = async (_, guard, signal) => {
       await guard.extend({ ttlMs: 600_000 })
-      while (!signal.aborted) await later(20)
+      await waitUntil('the signal is aborted', () => signal.aborted)
       assert.ok(guard.isHeld)
     }
     const processor = fleet.processor(work, { limit: 1, acquire: { ttlMs: 2_000, renew: false } })

@@ -16,7 +16,7 @@ import {
 } from 'quorlock/bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory, PATIENT } from './nodes.js'
+import { later, memory, PATIENT, waitUntil } from './nodes.js'
 
 interface Order {
   readonly amount: number
@@ -141,12 +141,12 @@ test('a strategy is asked once for each try, and the lock is kept for as long as
   }
   line.do(work, { settings: { backoffStrategy } })
   const job = await line.publish({ attempts: 5, backoff: { type: 'mine' } }, 1_500)
-  while (works < 2) {
+  await waitUntil('the last attempt starts', async () => {
     const isFree = await line.isFree()
     // The last try may have come and gone while that call was on its way.
     assert.ok(!isFree || works >= 2)
-    await later(20)
-  }
+    return works >= 2
+  })
   await line.until(job.id, 'failed')
   assert.deepEqual(asked, [
     [1, 'mine', 'try 1', true],
@@ -341,12 +341,12 @@ test('a client that closes before its worker fails no job: another worker does i
   let starts = 0
   const interrupted: LockedWork<Order, unknown> = async (_job, _guard, signal) => {
     starts++
-    while (!signal.aborted) await later(5)
+    await waitUntil('the signal is aborted', () => signal.aborted)
     throw new Error('interrupted')
   }
   const worker = line.work(lockedProcessor(first, interrupted, { busyMs: 20 }))
   await line.until(during?.id, 'active')
-  while (starts === 0) await later(2)
+  await waitUntil('the job starts', () => starts > 0)
   await first.close()
   await line.until(after?.id, 'delayed')
   await worker.close()
@@ -452,7 +452,7 @@ test('a lock that is copied into another job does not count there', async (t) =>
           void copy(line, job).then((one) => made.push(one))
         })
       }
-      while (made.length === 0) await later(2)
+      await waitUntil('a job is added', () => made.length > 0)
       for (const job of [original, ...made]) {
         const ended = await line.until(job.id, 'completed', 'failed')
         assert.equal(ended.returnvalue, 'done', `${how}, ${when}: ${ended.failedReason}`)

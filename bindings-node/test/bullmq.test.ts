@@ -29,7 +29,7 @@ import { currentGuard, QuorlockModule } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, PATIENT } from './nodes.js'
+import { later, PATIENT, waitUntil } from './nodes.js'
 
 interface Order {
   readonly amount: number
@@ -169,7 +169,7 @@ test('a job delivered again while its work is done waits, and then does nothing'
     await finished
   })
   const twin = await line.until(job.id, 'active')
-  while (works === 0) await later(5)
+  await waitUntil('the job starts', () => works > 0)
   let delays = 0
   twin.moveToDelayed = () => {
     delays++
@@ -299,7 +299,7 @@ test('a lost lock aborts the work, is in the log of the job, and fails it', asyn
   assert.ok(job)
   line.work(
     async (_job, _guard, signal) => {
-      while (!signal.aborted) await later(5)
+      await waitUntil('the signal is aborted', () => signal.aborted)
       return 'too late'
     },
     { acquire: { ttlMs: 1_000, renew: false } },
@@ -365,7 +365,10 @@ test('a job that is done before its publisher looks is published all the same', 
   const late = {
     add: async (...job: Parameters<LockedQueue<Order>['add']>) => {
       const added = await line.queue.add(...job)
-      while ((await line.queue.getJobCountByTypes('waiting', 'active')) > 0) await later(5)
+      await waitUntil(
+        'the queue is empty',
+        async () => (await line.queue.getJobCountByTypes('waiting', 'active')) === 0,
+      )
       return added
     },
     getJob: (id: string) => line.queue.getJob(id),
@@ -525,7 +528,7 @@ test('a NestJS processor gets the lock of its job, and is waited for', async () 
   const queue = new Queue<Locked<Order>>(name, { connection: connection() })
   const job = await addLocked(queue, app.get(Client).mutex(name), 'charge', { amount: 7 })
   assert.ok(job)
-  while (seen.length === 0) await later(5)
+  await waitUntil('the job starts', () => seen.length > 0)
   await app.close()
   assert.deepEqual(seen, [true, true, true])
   const done = await queue.getJob(job.id ?? '')
@@ -565,12 +568,12 @@ test('between two tries the lock stays with the job, however long it rests', asy
   }
   line.work(work, { acquire: { ttlMs: 1_500 } })
   const job = await line.publish({ attempts: 3, backoff: { type: 'exponential', delay: 2_000 } })
-  while (tries < 3) {
+  await waitUntil('the last attempt starts', async () => {
     const twice = await line.publish()
     // The last try may have come and gone while that call was on its way.
     if (tries < 3) assert.equal(twice, null, `published twice after try ${tries}`)
-    await later(20)
-  }
+    return tries >= 3
+  })
   const done = await line.until(job?.id, 'completed', 'failed')
   assert.equal(done.returnvalue, 'charged')
 })

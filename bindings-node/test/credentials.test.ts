@@ -8,7 +8,7 @@ import { Redis } from 'ioredis'
 import { Client, type Credentials, type CredentialsRequest } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory, PATIENT } from './nodes.js'
+import { later, memory, PATIENT, waitUntil } from './nodes.js'
 
 let server: Server
 let admin: Redis
@@ -143,7 +143,7 @@ test('a loss names the refused login', async () => {
   await rotate('second')
   await lost
   assert.match(String(guard.signal.reason), /WRONGPASS/)
-  while (causes.length === 0) await later(1)
+  await waitUntil('a failure is reported', () => causes.length > 0)
   assert.match(causes.join(), /WRONGPASS/)
   await client.close()
 })

@@ -7,7 +7,7 @@ import { Worker } from 'node:worker_threads'
 import { Client, type Guard } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { gc, later, memory, PATIENT } from './nodes.js'
+import { gc, later, memory, PATIENT, waitUntil } from './nodes.js'
 
 /** Workers that are terminated; `make stress-node` asks for hundreds. */
 const TERMINATIONS = Number(process.env.QUORLOCK_TERMINATIONS ?? 24)
@@ -70,7 +70,7 @@ test('after a block isHeld tells the truth at once, before the loop turned', asy
   assert.equal(guard.remainingMs, 0)
   assert.equal(guard.loss, 'expired')
   assert.equal(guard.signal.aborted, false, 'the loop has not turned yet')
-  while (!signal.aborted) await later(1)
+  await waitUntil('the signal is aborted', () => signal.aborted)
 })
 
 test('a loop that is blocked for too long gives its locks up', async () => {
@@ -129,7 +129,7 @@ test('a lock that was given back because nobody kept its guard is warned of, onc
     ;(await take('abandoned')).abandon()
     await (await take('disposed'))[Symbol.asyncDispose]()
     const lost = await client.mutex('unkept:lost').acquire({ ttlMs: 20, renew: false })
-    while (lost.isHeld) await later(5)
+    await waitUntil('the lock is lost', () => !lost.isHeld)
     kept.reenter()
     await election.won()
     await client.mutex("unkept:it's mine").acquire()

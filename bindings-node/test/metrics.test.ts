@@ -13,7 +13,7 @@ import * as opentelemetry from 'quorlock/opentelemetry'
 import * as prometheus from 'quorlock/prometheus'
 import { startServers } from 'quorlock-test-servers'
 
-import { gc, later, memory } from './nodes.js'
+import { gc, later, memory, waitUntil } from './nodes.js'
 
 /** A metrics library, with its output in the Prometheus text format. */
 interface Library {
@@ -119,7 +119,7 @@ for (const [name, create] of Object.entries(LIBRARIES)) {
     stop()
     await expectValues(library, { locks_held: 1 })
     for (const guard of guards) await guard.release()
-    while (!kinds.includes('released')) await later(5)
+    await waitUntil('the release is reported', () => kinds.includes('released'))
     await expectValues(library, { hold_seconds_count: 1 })
 
     library.instrument(first)
@@ -180,8 +180,12 @@ test('an unreachable node is counted, with the class of its errors', async (t) =
   t.mock.method(process, 'emitWarning', () => undefined)
   prometheus.instrument(client, { registry })
   await assert.rejects(client.mutex('a').tryAcquire())
-  while (!(await registry.metrics()).includes('node_lost"} 1')) await later(5)
-  while (!(await registry.metrics()).includes('QuorumUnavailable"} 1')) await later(5)
+  await waitUntil('the node loss is counted', async () =>
+    (await registry.metrics()).includes('node_lost"} 1'),
+  )
+  await waitUntil('the failure is counted', async () =>
+    (await registry.metrics()).includes('QuorumUnavailable"} 1'),
+  )
   assert.match(await registry.metrics(), /^quorlock_node_fault_total{class="\w+"} 1$/m)
 })
 
@@ -220,7 +224,10 @@ test('an exception from the metrics library becomes one warning', async (t) => {
   const counter = registry.getSingleMetric('quorlock_acquire_total') as Counter
   const inc = t.mock.method(counter, 'inc', () => assert.fail())
   for (const name of ['a', 'b']) await client.mutex(name).using(() => undefined)
-  while (kinds.filter((kind) => kind === 'released').length < 2) await later(5)
+  await waitUntil(
+    'the release is reported',
+    () => kinds.filter((kind) => kind === 'released').length >= 2,
+  )
   assert.equal(inc.mock.callCount(), 2)
   assert.equal(warn.mock.callCount(), 1)
   assert.match(String(warn.mock.calls[0]?.arguments[0]), /could not record a metric/)

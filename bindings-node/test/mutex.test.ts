@@ -12,7 +12,7 @@ import {
   NotHeldError,
 } from 'quorlock'
 
-import { later, memory } from './nodes.js'
+import { later, memory, waitUntil } from './nodes.js'
 
 test('a lock is held by one at a time', async () => {
   const nodes = memory()
@@ -72,7 +72,7 @@ test('using rejects where the lock was lost, and tells the work at once', async 
   const options = { ttlMs: 60, renew: false }
   const lost = client.mutex('a').using(options, async (guard, signal) => {
     // A held lock does not keep the process alive, the work does.
-    while (!signal.aborted) await later(5)
+    await waitUntil('the signal is aborted', () => signal.aborted)
     reason = signal.reason
     assert.equal(guard.isHeld, false)
     return 'too late'
@@ -218,7 +218,7 @@ test('a listener runs in the context of whoever asked, not of whoever loaded the
     return guard.signal
   })
   signal.addEventListener('abort', () => heard.push(['loss', request.getStore()]))
-  while (!signal.aborted) await later(5)
+  await waitUntil('the signal is aborted', () => signal.aborted)
   await client.close()
   const contexts = new Set(heard.map((each) => each.join(' in ')))
   assert.deepEqual([...contexts].sort(), ['event in first', 'loss in second'])

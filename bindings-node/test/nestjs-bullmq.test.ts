@@ -22,7 +22,7 @@ import { currentGuard, Locked, QuorlockModule } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory } from './nodes.js'
+import { later, memory, waitUntil } from './nodes.js'
 
 interface Order {
   readonly amount: number
@@ -66,7 +66,9 @@ async function done(t: TestContext, name: string, host: Provider): Promise<strin
   t.after(() => app.close())
   const queue = app.get<Queue<LockedData<Order>>>(getQueueToken(name))
   const job = await addLocked(queue, app.get(Client).mutex(name), 'pay', { amount: 7 })
-  while (!['completed', 'failed'].includes(await queue.getJobState(job?.id ?? ''))) await later(5)
+  await waitUntil('the job finishes', async () =>
+    ['completed', 'failed'].includes(await queue.getJobState(job?.id ?? '')),
+  )
   const ended = await queue.getJob(job?.id ?? '')
   return (ended?.returnvalue as string | null) ?? ended?.failedReason ?? ''
 }
@@ -164,7 +166,7 @@ test('no job fails because a request takes all the time of a shutdown', async ()
     async page(): Promise<void> {
       begun.push('page')
       const { signal } = currentGuard()
-      while (!signal.aborted) await later(5)
+      await waitUntil('the signal is aborted', () => signal.aborted)
     }
   }
 
@@ -174,7 +176,10 @@ test('no job fails because a request takes all the time of a shutdown', async ()
   const queue = new Queue<Order>(name, { connection: { host: '127.0.0.1', port: broker.port } })
   await queue.addBulk(Array.from({ length: 300 }, () => ({ name: 'pay', data: { amount: 1 } })))
   const page = fetch(await server.getUrl())
-  while (begun.length === 0 || (await queue.getCompletedCount()) < 5) await later(2)
+  await waitUntil(
+    'five jobs are completed',
+    async () => begun.length > 0 && (await queue.getCompletedCount()) >= 5,
+  )
   await app.close()
   assert.equal((await page).status, 500)
   assert.deepEqual(await queue.getFailed(), [])

@@ -9,7 +9,7 @@ import { Test } from '@nestjs/testing'
 import { Client } from 'quorlock'
 import { currentGuard, Locked, QuorlockTestingModule } from 'quorlock/nestjs'
 
-import { later } from './nodes.js'
+import { later, waitUntil } from './nodes.js'
 
 /** What a locked method starts, each under the same key. */
 @Injectable()
@@ -102,11 +102,11 @@ test('what a locked method starts and does not wait for has its turn after it', 
   for (const how of ['void', 'event', 'timer', 'caught'] as const) {
     orders.done.length = 0
     await orders.starts(how, how)
-    while (orders.done.length < 2) await later(2)
+    await waitUntil('all calls finish', () => orders.done.length >= 2)
     assert.deepEqual(orders.done, ['paid', 'receipt'], how)
   }
   await orders.step(30)
-  while (orders.done.length < 2 + 31) await later(2)
+  await waitUntil('all calls finish', () => orders.done.length >= 2 + 31)
 })
 
 test('a locked method that waits for itself is refused at once', async (t) => {

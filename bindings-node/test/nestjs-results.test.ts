@@ -11,7 +11,7 @@ import { Client } from 'quorlock'
 import { currentGuard, Locked, QuorlockTestingModule } from 'quorlock/nestjs'
 import { from, lastValueFrom, toArray, type Observable } from 'rxjs'
 
-import { later } from './nodes.js'
+import { later, waitUntil } from './nodes.js'
 
 /** Says with each step whether the lock is held. */
 async function* steps(guard = currentGuard()): AsyncGenerator<string> {
@@ -118,10 +118,10 @@ test('a result that is read later keeps the lock until then', async (t) => {
   ]
   for (const [what, read] of results) {
     assert.equal(await read(), READ.join(''), what)
-    while (!(await isFree())) await later(1)
+    await waitUntil('the lock is free', isFree)
   }
   assert.deepEqual(await lastValueFrom((await reports.observable()).pipe(toArray())), READ)
-  while (!(await isFree())) await later(1)
+  await waitUntil('the lock is free', isFree)
 })
 
 test('a shutdown waits for what is still being read', async (t) => {

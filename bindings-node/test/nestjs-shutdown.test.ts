@@ -23,7 +23,7 @@ import { currentGuard, Locked, QuorlockModule, QuorlockTestingModule } from 'quo
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory } from './nodes.js'
+import { later, memory, waitUntil } from './nodes.js'
 
 let broker: Server
 let last = 0
@@ -70,7 +70,7 @@ async function closedAtWork(
   const queue = new Queue<Payment>(name, { connection: { host: '127.0.0.1', port: broker.port } })
   const jobs = Array.from({ length: 200 }, (_, id) => ({ name: 'pay', data: { id } }))
   await queue.addBulk(jobs)
-  while ((await queue.getCompletedCount()) < 5) await later(2)
+  await waitUntil('five jobs are completed', async () => (await queue.getCompletedCount()) >= 5)
   await app.close()
   const failed = await queue.getFailed()
   assert.ok((await queue.getWaitingCount()) > 0, 'it was closed at work')
@@ -151,7 +151,7 @@ test(
       @Get('heeds')
       async heeds(): Promise<string> {
         const { signal } = currentGuard()
-        while (!signal.aborted) await later(5)
+        await waitUntil('the signal is aborted', () => signal.aborted)
         aborted.add('heeds')
         return 'stopped'
       }
@@ -176,7 +176,7 @@ test(
       const app = await NestFactory.create(App, { logger: false })
       await app.listen(0, '127.0.0.1')
       const answer = fetch(`${await app.getUrl()}/${path}`)
-      while ((await outside.inspect(path)).holder === null) await later(2)
+      await waitUntil('the lock is held', async () => (await outside.inspect(path)).holder !== null)
       const since = Date.now()
       await app.close()
       const tookMs = Date.now() - since
@@ -214,7 +214,7 @@ test(
     const queue = app.get<Queue<LockedData<Payment>>>(getQueueToken(name))
     const job = await addLocked(queue, app.get(Client).mutex('payment:1'), 'pay', { id: 1 })
     assert.ok(job)
-    while ((await job.getState()) !== 'active') await later(2)
+    await waitUntil('the job starts', async () => (await job.getState()) === 'active')
     const since = Date.now()
     await app.close()
     assert.ok(Date.now() - since < 2_000)

@@ -16,7 +16,7 @@ import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 import { createLogger, format, transports, type Logger } from 'winston'
 
-import { later, PATIENT } from './nodes.js'
+import { later, PATIENT, waitUntil } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
 
 const lines: string[] = []
@@ -121,7 +121,9 @@ test('a job that returns the logger completes once and releases its lock', async
     await decorated.add('second', {}, options),
   ]) {
     assert.ok(job)
-    while (!['completed', 'failed'].includes(await job.getState())) await later(10)
+    await waitUntil('the job finishes', async () =>
+      ['completed', 'failed'].includes(await job.getState()),
+    )
     assert.equal(await job.getState(), 'completed')
     const stored = await (job.name === 'first' ? host : decorated).getJob(job.id ?? '')
     assert.equal(stored?.attemptsMade, 1, job.name)

@@ -29,7 +29,7 @@ import {
   type QuorlockOptionsFactory,
 } from 'quorlock/nestjs'
 
-import { later, memory } from './nodes.js'
+import { later, memory, waitUntil } from './nodes.js'
 
 class Refused extends Error {}
 
@@ -80,7 +80,7 @@ class Payments {
   @Locked({ key: 'slow', ttlMs: 60, renew: false })
   async slow(): Promise<string> {
     const { signal } = currentGuard()
-    while (!signal.aborted) await later(5)
+    await waitUntil('the signal is aborted', () => signal.aborted)
     return 'too late'
   }
 
@@ -372,7 +372,7 @@ test('a shutdown waits for what runs, gives back what is held, and closes', asyn
   const payments = app.get(Payments)
   await client.mutex('left').acquire()
   const running = payments.report()
-  while (payments.reports === 0) await later(2)
+  await waitUntil('a report starts', () => payments.reports > 0)
   await app.close()
   // It ended by itself: its lock was not taken away under it.
   assert.equal(await running, 'done')

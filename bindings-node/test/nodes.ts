@@ -20,3 +20,12 @@ export function gc(): void {
   assert.ok(globalThis.gc)
   globalThis.gc()
 }
+
+/** Polls until `condition` is truthy. Fails after 30 s with a message that ends with `description`. */
+export async function waitUntil(description: string, condition: () => unknown): Promise<void> {
+  const deadline = performance.now() + 30_000
+  for (let delayMs = 1; !(await condition()); delayMs = Math.min(delayMs + 1, 20)) {
+    assert.ok(performance.now() < deadline, `timed out waiting until ${description}`)
+    await later(delayMs)
+  }
+}

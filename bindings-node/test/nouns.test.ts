@@ -16,7 +16,7 @@ import {
 } from 'quorlock'
 import { startServers } from 'quorlock-test-servers'
 
-import { gc, later, memory, PATIENT } from './nodes.js'
+import { gc, later, memory, PATIENT, waitUntil } from './nodes.js'
 
 const HOUR_MS = 3_600_000
 
@@ -280,11 +280,11 @@ test('whoever works under a lock hears that its client was closed', async () => 
   const client = new Client(memory())
   const { signal } = await client.elect('crown').won()
   const working = client.mutex('a').using(async (_, signal) => {
-    while (!signal.aborted) await later(1)
+    await waitUntil('the signal is aborted', () => signal.aborted)
   })
   const held = async (): Promise<boolean> => (await client.inspect('a')).holder !== null
-  while (!(await held())) await later(1)
+  await waitUntil('the lock is held', held)
   assert.equal(await client.close(), true)
   await assert.rejects(working, { loss: 'closed' })
-  while (!signal.aborted) await later(1)
+  await waitUntil('the signal is aborted', () => signal.aborted)
 })

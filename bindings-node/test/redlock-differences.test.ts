@@ -8,7 +8,7 @@ import { Redis } from 'ioredis'
 import { startServers, type Server } from 'quorlock-test-servers'
 
 import { blocksOf, importExample } from './markdown.js'
-import { later } from './nodes.js'
+import { later, waitUntil } from './nodes.js'
 import {
   ioredis,
   newServer,
@@ -16,7 +16,6 @@ import {
   ours,
   redlock4,
   redlock5,
-  until,
   type Library,
 } from './redlock-fixtures.js'
 import { documentedDifferences } from './redlock-guide.js'
@@ -91,14 +90,16 @@ const DIFFERENCES: Record<string, Difference> = {
       const nodes = await Promise.all([Node.start(), Node.start(), Node.start()])
       const clients = await Promise.all(nodes.map((node) => node.client()))
       const redlock = library.create(clients)
-      await until('all servers have the lock', async () => {
+      await waitUntil('all servers have the lock', async () => {
         const lock = await redlock.acquire(['a'], LONG_MS, { retryCount: -1 })
         const found = await Promise.all(nodes.map(({ admin }) => admin.exists('a')))
         if (found.includes(0)) await lock.release()
         return !found.includes(0)
       })
       await Promise.all([nodes[0].restart(), nodes[1].restart()])
-      await until('the clients are ready', () => clients.every(({ status }) => status === 'ready'))
+      await waitUntil('the clients are ready', () =>
+        clients.every(({ status }) => status === 'ready'),
+      )
       const second = library.create(clients, { retryCount: 3, quorlock: { label: 'second' } })
       return outcome(() => second.acquire(['a'], LONG_MS))
     },

@@ -6,14 +6,13 @@ import { test } from 'node:test'
 import type { Redis } from 'ioredis'
 import type { Lock } from 'quorlock/redlock'
 
-import { later } from './nodes.js'
+import { later, waitUntil } from './nodes.js'
 import { documentedDifferences } from './redlock-guide.js'
 import {
   Node,
   ours,
   redlock4,
   redlock5,
-  until,
   type AnyLock,
   type AnyRedlock,
   type Library,
@@ -233,7 +232,7 @@ class Sequence {
       return RESOURCES.filter(isLocked).join()
     }
     // Both libraries may return before the slowest server has replied.
-    await until(`the keys are equal after\n${this.trace.slice(-25).join('\n')}`, async () => {
+    await waitUntil(`the keys are equal after\n${this.trace.slice(-25).join('\n')}`, async () => {
       const [expected, actual] = await Promise.all([this.original, this.replacement].map(locked))
       return expected === actual
     })
@@ -291,15 +290,17 @@ class Sequence {
     const clients = [this.original, this.replacement].flatMap((side) =>
       side.clients.slice(0, nodes.length),
     )
-    await until('the clients notice', () => clients.every(({ status }) => status !== 'ready'))
+    await waitUntil('the clients notice', () => clients.every(({ status }) => status !== 'ready'))
   }
 
   /** Waits until all clients and engines are connected to all servers. */
   async #reconnect(): Promise<void> {
     const clients = [...this.original.clients, ...this.replacement.clients]
-    await until('the clients are ready', () => clients.every(({ status }) => status === 'ready'))
+    await waitUntil('the clients are ready', () =>
+      clients.every(({ status }) => status === 'ready'),
+    )
     for (const redlock of this.replacement.processes) {
-      await until('the engine is ready', async () => {
+      await waitUntil('the engine is ready', async () => {
         const lock = (await redlock.acquire(['probe'], LONG_MS, {
           retryCount: -1,
         })) as unknown as Lock

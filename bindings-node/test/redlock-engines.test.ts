@@ -6,8 +6,8 @@ import type { Redis } from 'ioredis'
 import { ClientClosedError } from 'quorlock'
 import Redlock, { ExecutionError, Lock } from 'quorlock/redlock'
 
-import { gc, PATIENT } from './nodes.js'
-import { ioredis, newServer, ours, redlock4, until } from './redlock-fixtures.js'
+import { gc, PATIENT, waitUntil } from './nodes.js'
+import { ioredis, newServer, ours, redlock4 } from './redlock-fixtures.js'
 
 const SETTINGS = { retryCount: 0, quorlock: PATIENT }
 
@@ -61,7 +61,7 @@ test('idle engines are limited, and an engine with a lock stays open', async () 
     await new Redlock([server.url], { quorlock }).using(['a'], 30_000, () => undefined)
   }
   const admin = ioredis(server)
-  await until('the surplus is closed', async () => (await connections(admin)) <= 17)
+  await waitUntil('the surplus is closed', async () => (await connections(admin)) <= 17)
   assert.equal(await admin.get('held'), held.value)
   await held.unlock()
   await (await idle.lock('reopened', 30_000)).unlock()
@@ -85,7 +85,7 @@ test('quit ends only its own locks and calls, and the last quit closes the conne
     }),
     ExecutionError,
   )
-  await until('the routine runs', () => isRunning)
+  await waitUntil('the routine runs', () => isRunning)
   await one.quit()
   await Promise.all([cancelled, interrupted])
   assert.equal(await admin.exists('running'), 0)
@@ -95,7 +95,7 @@ test('quit ends only its own locks and calls, and the last quit closes the conne
   await theirs.extend(60_000)
   await other.quit()
   assert.equal(await admin.exists('mine', 'theirs'), 0)
-  await until('all connections are closed', async () => (await connections(admin)) === 0)
+  await waitUntil('all connections are closed', async () => (await connections(admin)) === 0)
 })
 
 test('quit does not release a lock whose result is still being read', async () => {
@@ -110,7 +110,7 @@ test('quit does not release a lock whose result is still being read', async () =
   await redlock.quit()
   assert.deepEqual((await rows.next()).value, [1, true])
   await rows.next()
-  await until('the lock is released', async () => (await admin.exists('rows')) === 0)
+  await waitUntil('the lock is released', async () => (await admin.exists('rows')) === 0)
 })
 
 test('an object keeps working after its idle engine was closed through another object', async () => {
@@ -131,10 +131,10 @@ test('an engine that nothing references closes its connections', async (t) => {
   let redlock: Redlock | undefined = new Redlock([server.url], SETTINGS)
   mock.mock.resetCalls()
   mock.mock.restore()
-  await until('the engine has connected', async () => (await connections(admin)) > 0)
+  await waitUntil('the engine has connected', async () => (await connections(admin)) > 0)
   assert.equal(redlock.servers.length, 1)
   redlock = undefined
-  await until('the engine is collected', async () => {
+  await waitUntil('the engine is collected', async () => {
     gc()
     return (await connections(admin)) === 0
   })
@@ -170,7 +170,7 @@ test('a lock that another engine extends by its value survives its first holder'
   await second.extend(stored, 60_000)
   const abandoned = await first.lock(['x', 'y'], 60_000)
   await new Lock(second, ['x', 'y'], abandoned.value, abandoned.expiration).extend(60_000)
-  await until('the first lease has expired', () => Date.now() > expiring.expiration + 100)
+  await waitUntil('the first lease has expired', () => Date.now() > expiring.expiration + 100)
   await first.quit()
   assert.equal(await admin.exists('app:expiring', 'app:x', 'app:y'), 3)
   await second.unlock(stored)

@@ -1,5 +1,4 @@
 // Shared by the tests of `quorlock/redlock`.
-import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { after } from 'node:test'
@@ -8,7 +7,7 @@ import { Redis, type RedisOptions } from 'ioredis'
 import type { ClientOptions } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, PATIENT } from './nodes.js'
+import { PATIENT, waitUntil } from './nodes.js'
 
 /** A lock of any of the three libraries, as JavaScript programs use it. */
 export interface AnyLock {
@@ -96,15 +95,6 @@ export function ioredis({ port }: { port: number }, options: RedisOptions = {}):
   return redis
 }
 
-/** Polls until `condition` is true. */
-export async function until(what: string, condition: () => unknown): Promise<void> {
-  const deadline = performance.now() + 30_000
-  while (!(await condition())) {
-    assert.ok(performance.now() < deadline, `timed out waiting until ${what}`)
-    await later(20)
-  }
-}
-
 /** A server behind a fixed port, which can become unreachable and can restart without its data. */
 export class Node {
   port = 0
@@ -137,7 +127,7 @@ export class Node {
   async client(options: RedisOptions = {}): Promise<Redis> {
     const failFast = { enableOfflineQueue: false, maxRetriesPerRequest: 0, retryStrategy: () => 50 }
     const redis = ioredis(this, { ...failFast, ...options })
-    await until('the client is ready', () => redis.status === 'ready')
+    await waitUntil('the client is ready', () => redis.status === 'ready')
     return redis
   }
 

@@ -10,8 +10,8 @@ import Redlock, { ExecutionError, Lock } from 'quorlock/redlock'
 import type { Server } from 'quorlock-test-servers'
 import { createClient, createClientPool, createCluster, createSentinel } from 'redis'
 
-import { PATIENT } from './nodes.js'
-import { atEnd, ioredis, newServer, redlock4, until } from './redlock-fixtures.js'
+import { PATIENT, waitUntil } from './nodes.js'
+import { atEnd, ioredis, newServer, redlock4 } from './redlock-fixtures.js'
 import { GUIDE } from './redlock-guide.js'
 import { certify, front, pem } from './webassembly/fronts.js'
 
@@ -170,7 +170,7 @@ test('TLS uses servername, a client certificate and an encrypted key', async () 
   const socket = { host, port, tls: true, ...tls, servername: 'other.test' } as const
   const mismatched = new Redlock([createClient({ socket })], SETTINGS)
   await assert.rejects(mismatched.lock('where', 30_000), ExecutionError)
-  await until('the other name was sent', () => names.includes('other.test'))
+  await waitUntil('the other name was sent', () => names.includes('other.test'))
 })
 
 test('a setting that cannot be applied is an error that names it', () => {
@@ -263,7 +263,7 @@ test('Sentinel and Cluster settings reach the servers', async () => {
   ] as const) {
     // The server does not have the user, so it logs the login.
     assert.ok(new Redlock([client]).clients.has(client))
-    await until(`${user} has tried to log in`, async () =>
+    await waitUntil(`${user} has tried to log in`, async () =>
       JSON.stringify(await observer.acl('LOG')).includes(user),
     )
   }

@@ -8,7 +8,7 @@ import Redlock, { ExecutionError, Lock, ResourceLockedError, type Callback } fro
 import { startServers, type Server } from 'quorlock-test-servers'
 import OldRedlock from 'redlock'
 
-import { gc, later, PATIENT } from './nodes.js'
+import { gc, later, PATIENT, waitUntil } from './nodes.js'
 
 let servers: Server[]
 let clients: Redis[]
@@ -28,7 +28,9 @@ before(async () => {
 after(async () => {
   await redlock.quit()
   // `quit` is answered before the connection ends.
-  while (clients.some((client) => client.status !== 'end')) await later(5)
+  await waitUntil('all clients are disconnected', () =>
+    clients.every((client) => client.status === 'end'),
+  )
   await Promise.all(servers.map((server) => server.stop()))
 })
 
@@ -140,7 +142,7 @@ test('using extends the lock as long as its routine takes', async () => {
 test('the routine is told of a lock that was lost', async () => {
   const lost = redlock.using(['h'], 1_500, async (signal) => {
     await Promise.all(clients.map((client) => client.set('h', 'of another')))
-    while (!signal.aborted) await later(5)
+    await waitUntil('the signal is aborted', () => signal.aborted)
     assert.ok(signal.error instanceof ExecutionError)
     assert.ok(signal.error.cause instanceof LeaseLostError)
     throw signal.error
@@ -148,7 +150,7 @@ test('the routine is told of a lock that was lost', async () => {
   await assert.rejects(lost, ExecutionError)
   const silent = redlock.using(['i'], 1_500, async (signal) => {
     await Promise.all(clients.map((client) => client.set('i', 'of another')))
-    while (!signal.aborted) await later(5)
+    await waitUntil('the signal is aborted', () => signal.aborted)
   })
   await assert.rejects(silent, ExecutionError)
 })

@@ -14,7 +14,7 @@ import {
 } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory, PATIENT } from './nodes.js'
+import { later, memory, PATIENT, waitUntil } from './nodes.js'
 
 let servers: Server[]
 
@@ -62,7 +62,10 @@ test('a waiting writer goes before readers that come later', async () => {
   const reader = await page.read().acquire()
   const order: string[] = []
   const writer = page.write().using(() => order.push('writer'))
-  while ((await client.inspect('page')).nodes[0]?.sharersWaiting !== 1) await later(2)
+  await waitUntil(
+    'the writer is waiting',
+    async () => (await client.inspect('page')).nodes[0]?.sharersWaiting === 1,
+  )
   const late = page.read().using(() => order.push('reader'))
   await later(20)
   assert.deepEqual(order, [])

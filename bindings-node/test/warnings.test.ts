@@ -9,7 +9,7 @@ import { Client, type LockEvent } from 'quorlock'
 import { QuorlockModule } from 'quorlock/nestjs'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, PATIENT } from './nodes.js'
+import { later, PATIENT, waitUntil } from './nodes.js'
 
 let servers: Server[]
 const warned: NodeJS.ErrnoException[] = []
@@ -35,10 +35,7 @@ const urls = (): string[] => servers.map(({ url }) => url)
 
 /** Resolves once `condition` holds, and what was told with it has been heard. */
 async function eventually(condition: () => boolean): Promise<void> {
-  for (let tries = 0; !condition(); tries++) {
-    assert.ok(tries < 1000, 'it holds in time')
-    await later(10)
-  }
+  await waitUntil('the warning or event is emitted', condition)
   await later(0)
 }
 

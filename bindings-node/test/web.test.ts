@@ -9,7 +9,7 @@ import { startServers } from 'quorlock-test-servers'
 import { ModuleKind, ScriptTarget, transpile } from 'typescript'
 
 import { blocksOf, importExample } from './markdown.js'
-import { later, PATIENT } from './nodes.js'
+import { PATIENT, waitUntil } from './nodes.js'
 
 /** Returns the server of the Express guide. It uses `nodes`, listens on a free port and prints that port. */
 function expressExample(nodes: readonly string[]): string {
@@ -39,14 +39,17 @@ test('the server in the Express guide cancels disconnected waiters and exits wit
   const held = await client.mutex('invoice:7').acquire()
   const impatient = request(url, { method: 'POST' }).on('error', () => undefined)
   impatient.end()
-  while ((await waiting()) === 0) await later(5)
+  await waitUntil('the request is waiting', async () => (await waiting()) > 0)
   impatient.destroy()
-  while ((await waiting()) > 0) await later(5)
+  await waitUntil('no request is waiting', async () => (await waiting()) === 0)
   await held.release()
 
   const headers = { connection: 'close' }
   const answer = fetch(url, { method: 'POST', headers }).then((response) => response.text())
-  while ((await client.inspect('invoice:7')).holder === null) await later(5)
+  await waitUntil(
+    'the lock is held',
+    async () => (await client.inspect('invoice:7')).holder !== null,
+  )
   child.kill('SIGTERM')
   assert.equal(await answer, '{"paid":true}')
   const [code] = (await exited) as [number]

@@ -4,7 +4,7 @@ import { after, before, test } from 'node:test'
 import { Client } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later } from '../nodes.js'
+import { later, waitUntil } from '../nodes.js'
 import { certify, front, openssl, pem } from './fronts.js'
 import { startWorkerd, type Workerd } from './workerd.js'
 
@@ -44,14 +44,6 @@ async function step<T = string>(name: string, argument: unknown = null): Promise
   ) as T
 }
 
-async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
-  const end = Date.now() + 15_000
-  while (!(await isSo())) {
-    assert.ok(Date.now() < end, `never happened: ${what}`)
-    await later(20)
-  }
-}
-
 async function assertOutOfReach(name: string): Promise<void> {
   assert.equal(await step('isHeld', name), false)
   assert.match(await step('check', name), new RegExp(`^LeaseLostError: .*${ELSEWHERE}`))
@@ -65,7 +57,7 @@ test('a Worker waits for the lock of another client, and tokens grow from one to
   const name = 'shared'
   const guard = await client.mutex(name).acquire()
   const waiting = step<number>('lock', { name })
-  await until('it queues', async () =>
+  await waitUntil('it queues', async () =>
     (await client.inspect(name)).nodes.some(({ waiters }) => waiters === 1),
   )
   assert.match(await step('abort', name), /^AbortError/)
@@ -84,7 +76,7 @@ test('concurrent requests in one isolate exclude each other', async () => {
 test('a request renews its lock while others end, fail to use it, and collect garbage', async () => {
   const name = 'renewed'
   const holding = step('hold', { name, ttlMs: TTL_MS })
-  await until('it holds', () => step('has', name))
+  await waitUntil('it holds', () => step('has', name))
   await step('leave', 'beside')
   await assertOutOfReach(name)
   await step('uncollected')
@@ -98,7 +90,7 @@ test('a request renews its lock while others end, fail to use it, and collect ga
 test('a request hears that its lock is lost', async () => {
   const [server] = await startServers(1)
   const holding = step('hold', { name: 'lost', ttlMs: TTL_MS, urls: [server.url] })
-  await until('it holds', () => step('has', 'lost'))
+  await waitUntil('it holds', () => step('has', 'lost'))
   await server.stop()
   assert.match(await holding, /^LeaseLostError/)
 })
@@ -139,7 +131,7 @@ test('a client takes under 2 MiB, which are freed however its request ends', asy
   t.diagnostic(`${bytes} bytes`)
   assert.ok(bytes < 2 ** 21)
   for (const name of ['a', 'b', 'c']) assert.equal(await step('leave', name), null)
-  await until('all is collected', async () => (await step<number>('uncollected')) === 0)
+  await waitUntil('all is collected', async () => (await step<number>('uncollected')) === 0)
 })
 
 test('an engine that fails loses its own locks only', async () => {

@@ -11,7 +11,7 @@ import threads, { type WorkerOptions } from 'node:worker_threads'
 
 import { Client, InternalError, LeaseLostError, type Guard } from 'quorlock'
 
-import { gc, later, memory } from '../nodes.js'
+import { gc, later, memory, waitUntil } from '../nodes.js'
 
 const folder = mkdtempSync(join(tmpdir(), 'quorlock-engine-'))
 after(() => {
@@ -113,7 +113,7 @@ test('a lock whose engine has failed is not held, also before the loop turned', 
   while (guard.isHeld);
   assert.equal(guard.isHeld, false)
   assert.equal(guard.remainingMs, 0)
-  while (!signal.aborted) await later(1)
+  await waitUntil('the signal is aborted', () => signal.aborted)
 })
 
 test('a lock that was on its way when its engine failed is given to nobody', async () => {

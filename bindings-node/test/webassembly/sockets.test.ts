@@ -7,7 +7,7 @@ import threads from 'node:worker_threads'
 import { Client } from 'quorlock'
 import { startServers } from 'quorlock-test-servers'
 
-import { later } from '../nodes.js'
+import { later, waitUntil } from '../nodes.js'
 
 test('nothing is written to a full socket until it has drained', async (t) => {
   const [server] = await startServers(1)
@@ -32,7 +32,7 @@ test('nothing is written to a full socket until it has drained', async (t) => {
     },
   )
   const locking = client.mutex('b').using(() => 'done')
-  while (full.length === 0) await later(5)
+  await waitUntil('a buffer is full', () => full.length > 0)
   assert.equal(await Promise.race([locking, later(300)]), undefined)
   assert.equal(full.length, 1)
 
