@@ -1134,7 +1134,7 @@ export declare abstract class Lock<Options extends AcquireOptions> {
      */
     acquire(options?: Options): Promise<Guard>;
     /**
-     * Acquires the lock without waiting. Returns `null` if it is not available.
+     * Acquires the lock without waiting. Returns `null` if it is not available. `waitMs` is ignored, with a warning.
      *
      * @throws {QuorumUnavailableError} if too few nodes responded
      * @throws {AbortError | InvalidArgumentError | ConfigError | ClientClosedError}
@@ -1144,7 +1144,7 @@ export declare abstract class Lock<Options extends AcquireOptions> {
      * Acquires the lock, runs `work`, and releases the lock when `work` returns or throws. The result or error of `work`
      * is passed through. `work` receives the guard, and a signal that is aborted if the lock is lost.
      *
-     * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
+     * If `work` returns unfinished work, such as a generator, a stream or a child process, the lock is held until
      * that work finishes. Start reading a returned generator or stream within 10 s, or Quorlock releases the lock. See
      * docs/guides/return-values.md.
      *
@@ -1533,7 +1533,7 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(target: 
  * Use {@link currentGuard} to get the guard.
  *
  * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such
- * as an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
+ * as an Observable, a stream or a `StreamableFile`, the lock is held until that work finishes.
  *
  * An override does not inherit the decorator. An override with its own `@Locked()` can await `super.method()`.
  *

@@ -7,6 +7,7 @@ import { invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { acquireCall, type AcquireCall, type AcquireOptions } from './options.js'
+import { warnOnce } from './warnings.js'
 
 /** Options of calls that run a function under a lock. */
 export interface InspectOptions {
@@ -95,13 +96,20 @@ export abstract class Lock<Options extends AcquireOptions> {
   }
 
   /**
-   * Acquires the lock without waiting. Returns `null` if it is not available.
+   * Acquires the lock without waiting. Returns `null` if it is not available. `waitMs` is ignored, with a warning.
    *
    * @throws {QuorumUnavailableError} if too few nodes responded
    * @throws {AbortError | InvalidArgumentError | ConfigError | ClientClosedError}
    */
   async tryAcquire(options?: Options): Promise<Guard | null> {
     const { terms, signal } = this.read(options)
+    if ((terms?.waitMs ?? 0) > 0) {
+      warnOnce(
+        'QUORLOCK_OPTION_IGNORED',
+        "waitMs is ignored by tryAcquire(), addLocked() and @Locked({ whenHeld: 'skip' }), which never wait. " +
+          'Remove waitMs. To wait for the lock, call acquire({ waitMs }) and catch LockTimeoutError.',
+      )
+    }
     const guard = await callToAcquire<NativeGuard | undefined>(
       this.#client,
       (id) => {
@@ -116,7 +124,7 @@ export abstract class Lock<Options extends AcquireOptions> {
    * Acquires the lock, runs `work`, and releases the lock when `work` returns or throws. The result or error of `work`
    * is passed through. `work` receives the guard, and a signal that is aborted if the lock is lost.
    *
-   * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
+   * If `work` returns unfinished work, such as a generator, a stream or a child process, the lock is held until
    * that work finishes. Start reading a returned generator or stream within 10 s, or Quorlock releases the lock. See
    * docs/guides/return-values.md.
    *

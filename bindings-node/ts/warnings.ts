@@ -8,6 +8,15 @@ export function logWarnings(client: object, log: (message: string) => void): voi
   loggers.set(client, log)
 }
 
+const emitted = new Set<string>()
+
+/** Emits a process warning about a likely mistake in the calling code, once for each `message`. */
+export function warnOnce(code: string, message: string): void {
+  if (emitted.has(message)) return
+  emitted.add(message)
+  process.emitWarning(message, { type: 'QuorlockWarning', code })
+}
+
 /** The warnings of one client, with the time at which each was last emitted. */
 export class Warnings {
   readonly #client: object

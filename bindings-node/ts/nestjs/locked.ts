@@ -20,6 +20,7 @@ import { hold, type Lock } from '../lock.js'
 import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from '../options.js'
 import { computedNameOf } from '../names.js'
 import type { Mode } from '../reports.js'
+import { warnOnce } from '../warnings.js'
 import { Holder, holdersOf } from './current-guard.js'
 import { checkMethod, injectedClient } from './injected.js'
 import { acquireNested, tryAcquireNested } from './nested.js'
@@ -102,7 +103,7 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(
  * Use {@link currentGuard} to get the guard.
  *
  * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such
- * as an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
+ * as an Observable, a stream or a `StreamableFile`, the lock is held until that work finishes.
  *
  * An override does not inherit the decorator. An override with its own `@Locked()` can await `super.method()`.
  *
@@ -267,6 +268,14 @@ function namesOf<Args extends readonly unknown[]>(
 /** Rejects braces that are not placeholders. They would stay in the name, and all calls would share one lock. */
 function checkTemplate(template: unknown): void {
   const rest = input.string('locked.key', template).replace(PLACEHOLDER, '')
+  // A percent-encoded byte, such as `%d0`, is not a placeholder.
+  if (/%(?![\da-f]{2})[sdifjo]/.test(rest)) {
+    warnOnce(
+      'QUORLOCK_NAME_DOUBTFUL',
+      `the @Locked() key ${JSON.stringify(template)} contains a % placeholder, which is never replaced. ` +
+        "Calls with different values share one lock. Write {0} for the method's first argument.",
+    )
+  }
   const invalidPart = /\{[^}]*\}?|\}/.exec(rest)
   if (invalidPart === null) return
   throw invalid(
