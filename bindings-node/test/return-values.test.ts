@@ -8,7 +8,6 @@ import { resolve } from 'node:path'
 import { PassThrough, Readable, Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
-import { Worker } from 'node:worker_threads'
 
 import {
   Client,
@@ -22,7 +21,7 @@ import {
 import { NEVER, of, Subject } from 'rxjs'
 import { createLogger, transports, type Logger } from 'winston'
 
-import { later, memory } from './nodes.js'
+import { later, memory, waitUntil } from './nodes.js'
 
 const BINDING = resolve(__dirname, '../..')
 
@@ -68,22 +67,21 @@ function* count(): Generator<number> {
   for (let number = 0; ; number++) yield number
 }
 
-test('an emitter that existed before the call neither keeps the lock nor is destroyed', async (t) => {
+test('a logger or an open connection neither keeps the lock nor is destroyed', async (t) => {
   const client = clientOf(t)
-  const server = createServer().listen(0, '127.0.0.1')
+  const path = resolve(tmpdir(), `quorlock-${process.pid}.sock`)
+  const [server, localServer] = [createServer().listen(0, '127.0.0.1'), createServer().listen(path)]
   await once(server, 'listening')
   const socket = connect((server.address() as AddressInfo).port, '127.0.0.1')
-  const child = spawn(process.execPath, ['-e', 'process.stdin.resume()'])
-  const worker = new Worker('setInterval(() => {}, 1000)', { eval: true })
-  t.after(() => [socket.destroy(), server.close(), child.kill(), worker.terminate()])
+  const localSocket = connect(path)
+  t.after(() => [socket.destroy(), localSocket.destroy(), server.close(), localServer.close()])
+  socket.on('close', () => undefined)
+  await Promise.all([once(socket, 'connect'), once(localSocket, 'connect')])
   const logger = newLogger()
-  const fed = new PassThrough()
-  const feeder = new PassThrough()
-  feeder.pipe(fed).pipe(sink())
-  const streams = [logger, new PassThrough(), Readable.from(count()), fed, process.stdout, socket]
+  const loggers = [logger, logger.child({}), ...logger.transports, createLogger({ silent: true })]
+  const streams = [...loggers, sink(), socket, localSocket]
 
-  const results = [...streams, child, worker, logger.child({})]
-  for (const [index, result] of results.entries()) {
+  for (const [index, result] of streams.entries()) {
     const mutex = client.mutex(`shared:${index}`)
     assert.equal(await mutex.using(() => result), result)
     assert.ok(await isFree(mutex), `result ${index}`)
@@ -94,8 +92,24 @@ test('an emitter that existed before the call neither keeps the lock nor is dest
   await client.close()
   await later(10)
   for (const stream of streams) assert.equal(stream.destroyed, false)
-  assert.equal(child.killed, false)
-  assert.ok(worker.threadId > 0)
+})
+
+test('unfinished work keeps the lock even if it was opened before the call', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  const [upload, file, download] = [new PassThrough(), sink(), Readable.from(['data'])]
+  const child = spawn(process.execPath, ['-e', 'process.stdin.resume()'])
+  t.after(() => child.kill())
+  const cases: [work: () => unknown, finish: () => unknown][] = [
+    [() => upload.pipe(file), () => upload.end('data')],
+    [() => download, () => download.resume()],
+    [() => child, () => child.stdin.end()],
+  ]
+  for (const [work, finish] of cases) {
+    await mutex.using(work)
+    assert.equal(await isFree(mutex), false, String(work))
+    finish()
+    await untilFree(mutex)
+  }
 })
 
 test('a logger that is created on first use does not keep the lock', async (t) => {
@@ -122,9 +136,6 @@ test('a new writable that has been ended keeps the lock until it has finished', 
           done()
         }),
     }).end('data')
-  const old = slow()
-  await mutex.using(() => old)
-  assert.ok(await isFree(mutex))
   await mutex.using(slow)
   assert.equal(await isFree(mutex), false)
   flushed.open()
@@ -164,27 +175,35 @@ test('the output of a new child process keeps the lock until it ends', async (t)
   }
 })
 
-test('a new pipe into a shared stream keeps the lock, and a loss stops only its source', async (t) => {
+test('a pipe with end: false keeps the lock until its source ends, and leaves no listeners', async (t) => {
   const client = clientOf(t)
-  const mutex = client.mutex('a')
+  const [outer, inner] = [client.mutex('a'), client.mutex('b')]
+  for (const shared of [sink(), new PassThrough().resume(), process.stderr] as Writable[]) {
+    const listeners = (): unknown[] => shared.eventNames().flatMap((name) => shared.listeners(name))
+    const before = listeners()
+    const source = new PassThrough()
+    await outer.using(() => inner.using(() => source.pipe(shared, { end: false })))
+    assert.deepEqual([await isFree(outer), await isFree(inner)], [false, false])
+    source.end()
+    await Promise.all([untilFree(outer), untilFree(inner)])
+    assert.deepEqual(listeners(), before)
+  }
+})
+
+test('a loss stops a pipe, but not the streams of another caller', async (t) => {
+  const client = clientOf(t)
   const shared = sink()
-  let source = new PassThrough()
-  const work = (): Writable => (source = new PassThrough()).pipe(shared, { end: false })
-  await mutex.using(work)
-  assert.equal(await isFree(mutex), false)
-  source.end('done')
-  await untilFree(mutex)
-
-  await mutex.using(() => (source = new PassThrough()).pipe(sink(), { end: false }))
-  assert.equal(await isFree(mutex), false)
-  source.end('done')
-  await untilFree(mutex)
-
-  await mutex.using(work)
-  const stopped = once(source, 'error')
+  let other!: PassThrough
+  await client.mutex('a').using(() => {
+    other = new PassThrough()
+    other.pipe(shared, { end: false })
+    return new PassThrough().pipe(shared, { end: false })
+  })
+  const file = await client.mutex('b').using(() => new PassThrough().pipe(sink()))
   await client.close()
-  assert.ok((await stopped)[0] instanceof LeaseLostError)
-  assert.equal(shared.destroyed, false)
+  await waitUntil('the destination is closed', () => file.closed)
+  assert.ok(file.errored instanceof LeaseLostError)
+  assert.deepEqual([shared.destroyed, other.destroyed], [false, false])
 })
 
 test('a shared generator or web stream stays usable after its wrapper has expired', async (t) => {
@@ -245,6 +264,7 @@ test('garbage collection releases the lock of a dropped result only', async (t) 
     })
   const works: (() => AsyncIterable<unknown> | Response)[] = [
     endless,
+    () => Readable.from(endless()),
     () => ({ [Symbol.asyncIterator]: () => endless() }),
     () => {
       const iterator = {
@@ -410,15 +430,13 @@ test('once.run has released its lock when it rejects', async (t) => {
   }
 })
 
-test('the constructor hook of emitters is restored when no locked function is running', async (t) => {
-  const hook = (): unknown => Reflect.get(EventEmitter, 'init')
-  const before = hook()
-  const client = clientOf(t)
-  await Promise.allSettled([
-    client.mutex('a').using(() => later(5)),
-    client.mutex('b').using(() => assert.fail()),
-  ])
-  assert.equal(hook(), before)
+test('EventEmitter is unchanged while a locked function runs', async (t) => {
+  const before: unknown = Reflect.get(EventEmitter, 'init')
+  await clientOf(t)
+    .mutex('a')
+    .using(() => {
+      assert.equal(Reflect.get(EventEmitter, 'init'), before)
+    })
 })
 
 /** Runs `script` in a process in which nothing else keeps the event loop alive. Returns its output. */

@@ -10,11 +10,11 @@ import { inspect, types } from 'node:util'
 
 import { deferredEmitter, isEmitter } from './deferred/emitters.js'
 import { deferredIterable } from './deferred/iterators.js'
-import { Origin } from './deferred/origin.js'
 import { has, onAllFinished, Progress, type Deferred } from './deferred/progress.js'
 import { deferredResponse, deferredWebStream, FETCHED_UNREAD_MS } from './deferred/web-streams.js'
 import { invalid, NotHeldError } from './errors.js'
 import type { Guard } from './guard.js'
+import { warnOnce } from './warnings.js'
 
 /** How many levels of nested arrays are inspected. */
 const DEPTH_MAX = 3
@@ -41,15 +41,10 @@ export class Result<T> {
 
   /** Calls `work` and inspects its result. Waits for promises in returned arrays, and rejects if one of them does. */
   static async of<T>(work: () => T | PromiseLike<T>, options: ResultOptions): Promise<Result<T>> {
-    if (options.inspectResult === false) return new Result(await work())
-    const origin = new Origin()
-    try {
-      const result = new Result<T>(await work())
-      if (isReference(result.value)) await result.#inspect(origin, options.field)
-      return result
-    } finally {
-      origin.close()
-    }
+    const result = new Result<T>(await work())
+    if (options.inspectResult !== false && isReference(result.value))
+      await result.#inspect(options.field)
+    return result
   }
 
   /**
@@ -75,7 +70,7 @@ export class Result<T> {
     return value as T
   }
 
-  async #inspect(origin: Origin, field: string): Promise<void> {
+  async #inspect(field: string): Promise<void> {
     const arrays = new Set<unknown>()
     let level: unknown[] = [this.value]
     for (let depth = 0; depth <= DEPTH_MAX && level.length > 0; depth++) {
@@ -90,7 +85,7 @@ export class Result<T> {
           if (level.length > count) arrays.add(part)
           continue
         }
-        let deferred = classify(part, origin, field)
+        let deferred = classify(part, field)
         if (deferred instanceof Promise) deferred = await deferred
         if (deferred !== undefined) this.deferred.set(part, deferred)
       }
@@ -141,7 +136,7 @@ export async function runToCompletion<T>(
       if (guard !== null) supervise(guard, progress)
       parts.push(progress)
     } else if (deferred.isOptional !== true) {
-      warnOnce(
+      warnNotLocked(
         `${options.field} returned ${deferred.name} that is never read. Read it in the function.`,
       )
     }
@@ -171,13 +166,12 @@ export function rejectGeneratorFunction(field: string, work: unknown): void {
 /** Returns the unfinished work that `part` represents. Never throws because of the shape of `part`. */
 function classify(
   part: object,
-  origin: Origin,
   field: string,
 ): Deferred | undefined | Promise<Deferred | undefined> {
   try {
     if (typeof part === 'function') {
       if (types.isAsyncFunction(part) || types.isGeneratorFunction(part)) {
-        warnOnce(
+        warnNotLocked(
           `${field} returned a function. If you call that function later, it runs without the lock.`,
         )
       }
@@ -186,32 +180,27 @@ function classify(
     // Calling `then` on a query builder would run its query a second time.
     if (has(part, 'then')) return undefined
     if (isEmitter(part)) {
-      const deferred = deferredEmitter(part, origin)
-      const isCursor = !has(part, 'pipe') && origin.isNew(part) === true
-      return deferred ?? (isCursor ? deferredIterable(part) : undefined)
+      // A database cursor is both an emitter and an async iterable.
+      return deferredEmitter(part) ?? (has(part, 'pipe') ? undefined : deferredIterable(part))
     }
     if (part instanceof ReadableStream) return deferredWebStream(part)
     if (has(part, 'getStream') && has(part, 'getHeaders')) {
       // A StreamableFile of NestJS.
       const stream = (part as { getStream(): object }).getStream()
-      return isEmitter(stream) ? deferredEmitter(stream, origin) : undefined
+      return isEmitter(stream) ? deferredEmitter(stream) : undefined
     }
-    if ('bodyUsed' in part && 'body' in part && 'status' in part)
-      return classifyResponse(part, origin)
+    if ('bodyUsed' in part && 'body' in part && 'status' in part) return classifyResponse(part)
     return deferredIterable(part)
   } catch {
     return undefined
   }
 }
 
-function classifyResponse(
-  response: { body: unknown },
-  origin: Origin,
-): ReturnType<typeof classify> {
+function classifyResponse(response: { body: unknown }): ReturnType<typeof classify> {
   const { body } = response
   if (body instanceof ReadableStream) return deferredResponse(response as Response)
   // The body of a node-fetch response is a Node.js stream.
-  const deferred = isReference(body) && isEmitter(body) ? deferredEmitter(body, origin) : undefined
+  const deferred = isReference(body) && isEmitter(body) ? deferredEmitter(body) : undefined
   return deferred && { ...deferred, unreadMs: FETCHED_UNREAD_MS, isOptional: true }
 }
 
@@ -260,15 +249,8 @@ function releaseAfter(guard: Guard, parts: readonly Progress[]): void {
   })
 }
 
-const warned = new Set<string>()
-
-function warnOnce(message: string): void {
-  if (warned.has(message)) return
-  warned.add(message)
-  process.emitWarning(`${message} Set inspectResult: false if this is intended.`, {
-    type: 'QuorlockWarning',
-    code: 'QUORLOCK_RESULT_NOT_LOCKED',
-  })
+function warnNotLocked(message: string): void {
+  warnOnce('QUORLOCK_RESULT_NOT_LOCKED', `${message} Set inspectResult: false if this is intended.`)
 }
 
 function isReference(value: unknown): value is object {

@@ -2,136 +2,113 @@
  * Detects unfinished work in event emitters that a locked function returns: Node.js streams, HTTP requests, child
  * processes and workers. The lock is held until that work finishes (see `../deferred-results.ts`).
  *
- * An emitter that existed before the function ran, such as a logger, is not the function's work and may never finish.
- * `Origin` distinguishes the two cases.
+ * Only the current state of an emitter counts, not who created it. For other cases, users call `guard.keepUntil`.
  */
 import { ChildProcess } from 'node:child_process'
 import { errorMonitor, type EventEmitter } from 'node:events'
+import type { Socket } from 'node:net'
 import { Readable, type Duplex } from 'node:stream'
 import { Worker } from 'node:worker_threads'
 
-import type { Origin } from './origin.js'
 import { has, UNREAD_MS, type Deferred, type Progress } from './progress.js'
 
 export function isEmitter(value: object): value is EventEmitter {
   return has(value, 'on') && has(value, 'once') && has(value, 'listenerCount')
 }
 
-/**
- * Returns the unfinished work of `emitter`, if any. If the lock is lost, the emitter is stopped only if the function
- * created it.
- */
-export function deferredEmitter(emitter: EventEmitter, origin: Origin): Deferred | undefined {
-  const isNew = origin.isNew(emitter)
-  if (has(emitter, 'pipe')) return deferredStream(emitter as Duplex, origin)
-  if (isNew === false) return undefined
+/** Returns the unfinished work of `emitter`, if any. */
+export function deferredEmitter(emitter: EventEmitter): Deferred | undefined {
+  if (has(emitter, 'pipe')) return deferredStream(emitter as Duplex)
   if (emitter instanceof ChildProcess) {
     if (emitter.exitCode !== null || emitter.signalCode !== null) return undefined
     return runningWork('a child process', (progress) => {
-      progress.attach(emitter, { stop: isNew ? kill : undefined })
+      progress.attach(emitter, { stop: kill })
       trackProcess(emitter, progress)
     })
   }
   if (!(emitter instanceof Worker) || emitter.threadId < 0) return undefined
   return runningWork('a worker', (progress) => {
-    progress.attach(emitter, { stop: isNew ? terminate : undefined })
+    progress.attach(emitter, { stop: terminate })
     emitter.once('exit', (code) => {
       progress.finish(code === 0 ? undefined : exitError('worker thread', `code ${code}`))
     })
   })
 }
 
-function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
-  if (stream.destroyed) return undefined
-  const isNew = origin.isNew(stream)
-  const isPipedInto = isPipeDestination(stream)
-  if (isNew === false) return isPipedInto ? pipesInto(stream, origin) : undefined
-
-  const stop = isNew ? destroy : undefined
-  const isSocket = stream.readable && has(stream, 'write') && !has(stream, '_transform')
-  if (isSocket && !origin.isProcessOutput(stream)) {
-    return (isPipedInto ? pipesInto(stream, origin) : undefined) ?? pendingWrites(stream, stop)
-  }
+function deferredStream(stream: Duplex): Deferred | undefined {
+  if (stream.destroyed || isLogger(stream)) return undefined
   // `http.get` returns a request that has been sent and is waiting for its response.
   if (has(stream, 'onSocket') && stream.writableEnded) {
     return runningWork('an HTTP request', (progress) => {
-      progress.attach(stream, { stop })
+      progress.attach(stream, { stop: destroy })
       finishOn(stream, ['close'], progress)
     })
   }
-  if (stream.readable) {
-    if (!isPipedInto && isSink(stream, isNew)) return pendingWrites(stream, stop)
-    return {
-      name: 'a stream',
-      unreadMs: isBeingRead(stream) ? undefined : UNREAD_MS,
-      track(progress) {
-        progress.attach(stream, { isStarted: isBeingRead, stop })
-        finishOn(stream, ['end', 'close'], progress)
-        return undefined
-      },
-    }
+  const isPipedInto = pipeCount(stream) > 0 && !stream.writableFinished
+  const isSocket = has(stream, 'write') && !has(stream, '_transform')
+  if (!stream.readable || (isSocket && (isPipedInto || !isProcessOutput(stream)))) {
+    return isPipedInto ? runningPipe(stream, 'finish') : pendingWrites(stream)
   }
-  if (!isPipedInto || stream.writableFinished) return pendingWrites(stream, stop)
+  if (isBeingRead(stream)) {
+    if (isPipedInto) return runningPipe(stream, 'end')
+    // A stream that forwards whatever objects are written to it has no end to wait for.
+    const { _writableState: state } = stream as { _writableState?: { objectMode?: boolean } }
+    if (stream.writable && state?.objectMode === true) return undefined
+  }
+  return {
+    name: 'a stream',
+    unreadMs: isBeingRead(stream) ? undefined : UNREAD_MS,
+    track(progress) {
+      progress.attach(stream, { isStarted: isBeingRead, stop: destroy })
+      finishOn(stream, ['end', 'close'], progress)
+      return undefined
+    },
+  }
+}
+
+/** Tracks `destination` until it emits `lastEvent` or has no source left. */
+function runningPipe(destination: Duplex, lastEvent: 'finish' | 'end'): Deferred {
   return runningWork('a pipe', (progress) => {
-    progress.attach(stream, { stop })
-    finishOn(stream, ['finish', 'close'], progress)
+    progress.attach(destination, { stop: destroyUnlessShared })
+    finishOn(destination, [lastEvent, 'close'], progress)
     // With `{ end: false }` the destination stays open after its last source has ended.
-    stream.once('unpipe', function check() {
+    listen(destination, 'unpipe', progress, () => {
       queueMicrotask(() => {
-        if (stream.listenerCount('unpipe') > 0) stream.once('unpipe', check)
-        else if (!stream.writableEnded) progress.finish()
+        if (pipeCount(destination) === 0 && !destination.writableEnded) progress.finish()
       })
     })
   })
 }
 
-/** Tracks a stream on which `end()` was called and that is still flushing its buffer. */
-function pendingWrites(stream: Duplex, stop: typeof destroy | undefined): Deferred | undefined {
+/** Tracks a stream that is flushing its buffer after `end()`. It is never destroyed, which would truncate the data. */
+function pendingWrites(stream: Duplex): Deferred | undefined {
   if (!stream.writableEnded || stream.writableFinished || stream.errored) return undefined
   return runningWork('a stream', (progress) => {
-    progress.attach(stream, { stop })
+    progress.attach(stream)
     finishOn(stream, ['finish', 'close'], progress)
   })
 }
 
-/**
- * Returns true if a stream is piped into `stream`. `pipe` listens for all three events. Checking only `unpipe` would
- * also match streams that listen for it themselves, such as winston transports.
- */
-function isPipeDestination(stream: Duplex): boolean {
-  return ['unpipe', 'finish', 'close'].every((event) => stream.listenerCount(event) > 0)
+/** Returns how many streams are piped into `stream`. Each call of `pipe` listens for all of these events. */
+function pipeCount(stream: Duplex): number {
+  const count = (event: string): number =>
+    stream.listeners(event).filter((listener) => !ownListeners.has(listener)).length
+  return Math.min(...['unpipe', 'finish', 'close', 'error'].map(count))
 }
 
-/** Tracks the new sources of a destination that the function did not create, as in `file.pipe(response)`. */
-function pipesInto(destination: Duplex, origin: Origin): Deferred | undefined {
-  const sources = (origin.sourcesOf(destination) as Readable[]).filter((source) => source.readable)
-  if (sources.length === 0) return undefined
-  return runningWork('a pipe', (progress) => {
-    const open = new Set(sources)
-    const onUnpipe = (source: Readable): void => {
-      if (!open.delete(source) || open.size > 0) return
-      progress.finish(source.errored ?? destination.errored ?? undefined)
-    }
-    // The listener keeps `open` alive for as long as the destination exists.
-    progress.attach(open, { stop: destroyAll })
-    destination.on('unpipe', onUnpipe)
-    for (const source of sources) {
-      source.once('close', () => {
-        // An ended destination still has to flush. It emits `unpipe` when it has.
-        if (!destination.writableEnded) onUnpipe(source)
-      })
-    }
-    progress.onFinish(() => destination.off('unpipe', onUnpipe))
-  })
+/** Returns true for the loggers and transports of winston, which are streams that never end. */
+function isLogger(stream: Duplex): boolean {
+  return has(stream, 'log') && 'level' in stream
 }
 
 /**
- * Returns true for a stream that forwards whatever is written to it, such as a winston logger that is created on first
- * use. Such a stream has no end to wait for.
+ * Returns true if `socket` looks like the `stdout` or `stderr` of a child process: it has no address or server, nothing
+ * was written to it, and it has the `close` listener that `spawn` adds.
  */
-function isSink(stream: Duplex, isNew: true | undefined): boolean {
-  const { _writableState: state } = stream as { _writableState?: { objectMode?: boolean } }
-  return stream.writable && isBeingRead(stream) && (!isNew || state?.objectMode === true)
+function isProcessOutput(socket: Duplex): boolean {
+  const { pending, remoteAddress, server, bytesWritten } = socket as Socket & { server?: unknown }
+  const isLocal = !pending && remoteAddress === undefined && server === null
+  return isLocal && bytesWritten === 0 && socket.listenerCount('close') > 0
 }
 
 function isBeingRead(stream: Readable): boolean {
@@ -149,13 +126,33 @@ function runningWork(name: string, track: (progress: Progress) => void): Deferre
   }
 }
 
+const ownListeners = new WeakSet<object>()
+
+/** Listens until `progress` finishes, so that a long-lived stream does not accumulate listeners. */
+function listen(
+  emitter: EventEmitter,
+  event: string | symbol,
+  progress: Progress,
+  listener: (error: Error) => void,
+): void {
+  ownListeners.add(listener)
+  emitter.on(event, listener)
+  // `progress` must not keep the emitter alive, directly or through the listener.
+  const weakEmitter = new WeakRef(emitter)
+  const weakListener = new WeakRef(listener)
+  progress.onFinish(() => {
+    const added = weakListener.deref()
+    if (added !== undefined) weakEmitter.deref()?.removeListener(event, added)
+  })
+}
+
 function finishOn(emitter: EventEmitter, events: readonly string[], progress: Progress): void {
   // A listener for `error` itself would hide an unhandled error.
-  emitter.once(errorMonitor, (error: Error) => {
+  listen(emitter, errorMonitor, progress, (error: Error) => {
     progress.finish(error)
   })
   for (const event of events) {
-    emitter.once(event, () => {
+    listen(emitter, event, progress, () => {
       progress.finish()
     })
   }
@@ -177,13 +174,14 @@ function exitError(what: string, status: string): Error {
 }
 
 function destroy(stream: Readable, reason: Error): void {
-  // `pipe` does not listen for errors of its source, and this error must not crash the process.
-  if (stream.listenerCount('error') === 0) stream.on('error', () => undefined)
+  // This error must not crash the process. The listener that `pipe` adds to a destination does not prevent that.
+  stream.on('error', () => undefined)
   stream.destroy(reason)
 }
 
-function destroyAll(streams: Set<Readable>, reason: Error): void {
-  for (const stream of streams) destroy(stream, reason)
+/** Spares a destination with several sources, because the others may belong to other callers. */
+function destroyUnlessShared(destination: Duplex, reason: Error): void {
+  if (pipeCount(destination) <= 1) destroy(destination, reason)
 }
 
 function kill(child: ChildProcess): void {
