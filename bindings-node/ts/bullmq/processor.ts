@@ -259,6 +259,14 @@ async function deliver<T extends object, R>(
   const lock = carriesLock ? job.data.quorlock : undefined
   const lossSignals = permit === undefined ? [guard.signal] : [guard.signal, permit.signal]
   const signals = signal === undefined ? lossSignals : [...lossSignals, signal]
+  // On Node.js 20, a signal from `AbortSignal.any` is never garbage-collected if it has a listener.
+  const controller = new AbortController()
+  const forwardAbort = (): void => {
+    const source = signals.find(({ aborted }) => aborted)
+    if (source !== undefined) controller.abort(source.reason)
+  }
+  forwardAbort()
+  for (const source of signals) source.addEventListener('abort', forwardAbort, { once: true })
   const logLoss = (): void => {
     logToJob(job, `the lock was lost: ${guard.loss ?? permit?.loss ?? 'unknown'}`)
   }
@@ -267,7 +275,7 @@ async function deliver<T extends object, R>(
     try {
       // The permit may have been lost while the worker waited for the published lock.
       permit?.check()
-      const locked = (): R | PromiseLike<R> => work(job, guard, AbortSignal.any(signals))
+      const locked = (): R | PromiseLike<R> => work(job, guard, controller.signal)
       const result = await runToCompletion(guard, locked, resultOptions)
       if (guard.loss !== null) guard.check()
       permit?.check()
@@ -288,6 +296,8 @@ async function deliver<T extends object, R>(
   try {
     return await hold(guard, run, { inspectResult: false })
   } finally {
+    // Unlike the signals of the guards, this signal may outlive the job.
+    signal?.removeEventListener('abort', forwardAbort)
     await permit?.release().catch(() => undefined)
   }
 }
