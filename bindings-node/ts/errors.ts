@@ -210,8 +210,22 @@ export const CLASSES: Readonly<Record<string, typeof QuorlockError>> = {
   QUORLOCK_INTERNAL: InternalError,
 }
 
-for (const kind of Object.values(CLASSES)) {
-  const name = kind === AbortError ? 'AbortError' : kind.name
+// Minifiers rename classes, but not property keys.
+for (const [name, kind] of Object.entries({
+  QuorlockError,
+  LockContendedError,
+  LockTimeoutError,
+  QuorumUnavailableError,
+  LeaseLostError,
+  NotHeldError,
+  AbortError,
+  InvalidArgumentError,
+  ConfigError,
+  ClientClosedError,
+  ProtocolError,
+  InternalError,
+})) {
+  Object.defineProperty(kind, 'name', { value: name })
   Object.defineProperty(kind.prototype, 'name', { value: name, configurable: true, writable: true })
 }
 

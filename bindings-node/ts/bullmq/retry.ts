@@ -5,6 +5,7 @@
  * own decision. This module therefore mirrors BullMQ's retry rules and reads some of its non-public fields.
  */
 
+import * as bullmq from 'bullmq'
 import { Job, UnrecoverableError, type WorkerOptions } from 'bullmq'
 
 /** Errors that make BullMQ requeue a job. They are matched by name, because older versions lack some of the classes. */
@@ -130,5 +131,10 @@ function isRequeueError(error: unknown): boolean {
  * Returns the error's name. Like BullMQ, match by name to support errors from another copy of BullMQ or a custom class.
  */
 function nameOf(error: unknown): string {
+  // BullMQ names an error after its class, which a minifier may have renamed.
+  for (const name of REQUEUE_ERRORS) {
+    const type: unknown = Reflect.get(bullmq, name)
+    if (typeof type === 'function' && error instanceof type) return name
+  }
   return (error as Error | null | undefined)?.name ?? ''
 }

@@ -200,20 +200,15 @@ export function findClientFor(instance: unknown, name: string | undefined): Clie
 
 /** Returns the BullMQ worker of a `@Processor()` instance, including a request-scoped one. */
 function workerOf(instance: unknown): { close(): Promise<void> } | undefined {
-  let type: unknown = instance
-  while (typeof type === 'object' && type !== null) {
-    type = Object.getPrototypeOf(type)
-    // Match the class by name, because @nestjs/bullmq is optional.
-    if ((type as { constructor?: { name: string } } | null)?.constructor?.name !== 'WorkerHost') {
-      continue
-    }
-    try {
-      return (instance as { worker: { close(): Promise<void> } }).worker
-    } catch {
-      return undefined // It was never started.
-    }
+  if (typeof instance !== 'object' || instance === null) return undefined
+  // Match `WorkerHost` by its members, because @nestjs/bullmq is optional and minifiers rename classes. Its `_worker`
+  // is set when the worker starts.
+  if (!Object.hasOwn(instance, '_worker') || !('worker' in instance && 'process' in instance))
+    return undefined
+  const { _worker: worker } = instance as {
+    _worker?: { close(): Promise<void>; getNextJob?: unknown } | null
   }
-  return undefined
+  return typeof worker?.getNextJob === 'function' ? worker : undefined
 }
 
 @Module({
