@@ -243,7 +243,14 @@ def test_clock_change_neither_merges_nor_adds_firings(zone: str, start: str, whe
             entry.last_run_at = aligned(entry.schedule, entry.last_run_at)
             if entry.is_due().is_due:
                 due = due_of(entry, fleet.now)
-                assert due <= fleet.now
+                # Celery 5.4 fires a skipped 02:30 at 03:00. Its due time is 03:30 in every version.
+                local = fleet.app.now()
+                has_jumped = (
+                    local.utcoffset() > (fleet.now - MINUTE).astimezone(local.tzinfo).utcoffset()
+                )
+                assert due <= fleet.now or (
+                    has_jumped and due == fleet.now.replace(minute=30, second=0)
+                )
                 of_all.add(due)
                 if index == 0:
                     of_first.append(due)
@@ -267,3 +274,42 @@ def test_solar_firing_does_not_depend_on_the_beat() -> None:
         dues.add(fleet.due(solar("sunrise", 52.5, 13.4), utc("2026-06-10 02:00") - hours * HOUR))
     (due,) = dues
     assert abs(due - utc("2026-06-10 02:44")) < 3 * MINUTE
+
+
+@pytest.mark.parametrize(
+    "zone", ["Europe/Berlin", "America/New_York", "Asia/Kolkata", "Pacific/Auckland"]
+)
+@pytest.mark.parametrize("day", ["2026-03-08", "2026-03-29", "2026-10-25", "2026-11-01"])
+@pytest.mark.parametrize("days", [1, 7, 28], ids=["daily", "weekly", "monthly"])
+def test_crontab_is_due_at_its_local_time(zone: str, day: str, days: int) -> None:
+    planned = datetime.fromisoformat(f"{day} 09:00").replace(tzinfo=ZoneInfo(zone))
+    when = crontab(
+        0, 9, day_of_week="sun" if days == 7 else "*", day_of_month=planned.day if days == 28 else "*"
+    )
+    fleet = Fleet(None, planned + MINUTE / 60, zone)
+    for since in (MINUTE, 8 * HOUR, days * DAY):
+        assert fleet.due(when, planned - since) == planned
+
+
+def test_crontab_catch_up_after_midnight_finds_the_latest_time() -> None:
+    fleet = Fleet(None, utc("2026-06-10 00:10"))
+    assert fleet.due(crontab("0,30", 23), fleet.now - DAY) == utc("2026-06-09 23:30")
+
+
+@pytest.mark.parametrize("start", ["2026-03-28 22:00", "2026-10-24 22:00"])
+@pytest.mark.parametrize("relative", [False, True])
+def test_interval_keeps_its_length_during_a_clock_change(start: str, relative: bool) -> None:
+    fleet = Fleet(None, utc(start), "Europe/Berlin")
+    when = schedule(2 * HOUR, relative=relative, app=fleet.app)
+    for _ in range(4):
+        last_run = aligned(when, fleet.now)
+        fleet.now += 2 * HOUR - MINUTE
+        assert not when.is_due(last_run).is_due
+        fleet.now += MINUTE
+        assert when.is_due(last_run).is_due
+
+
+def test_firing_that_celery_starts_before_its_due_time_is_sent_once(fleet: Fleet) -> None:
+    fleet.now += 5 * HOUR
+    fleet.advance(HOUR, fleet.beat(crontab(minute=0)), fleet.beat(crontab(minute=0)))
+    assert len(fleet.sent) == 1

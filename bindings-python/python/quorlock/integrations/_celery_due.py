@@ -49,11 +49,11 @@ def due_of(entry: Any, now: datetime) -> datetime:
     require_supported(entry)
     schedule = entry.schedule
     now = schedule.maybe_make_aware(now).astimezone(timezone.utc)
-    last_run = schedule.maybe_make_aware(entry.last_run_at).astimezone(timezone.utc)
+    last_run = schedule.maybe_make_aware(entry.last_run_at)
     if isinstance(schedule, schedules.crontab):
         return _crontab_due(schedule, last_run, now)
     if isinstance(schedule, schedules.solar):
-        return _solar_due(schedule, last_run, now)
+        return _solar_due(schedule, last_run.astimezone(timezone.utc), now)
     return _interval_due(schedule, now)
 
 
@@ -66,17 +66,29 @@ def aligned(schedule: Any, time: datetime) -> datetime:
     if not isinstance(schedule, schedules.schedule) or schedule.run_every <= timedelta(0):
         return time
     time = schedule.maybe_make_aware(time).astimezone(timezone.utc)
-    return _interval_due(schedule, time).astimezone(schedule.tz)
+    start = _interval_due(schedule, time).astimezone(schedule.tz)
+    if schedule.relative and schedule.run_every >= _DAY:
+        return start
+    # Older versions of Celery add the interval in local time. A fixed offset has no clock changes.
+    return start.astimezone(timezone(start.utcoffset() or timedelta(0)))
 
 
 def _crontab_due(schedule: Any, last_run: datetime, now: datetime) -> datetime:
+    # `copy.copy` would call the constructor, and lose the attributes of a subclass.
+    frozen = object.__new__(type(schedule))
+    vars(frozen).update(vars(schedule))
+
     def planned_after(start: datetime) -> datetime:
-        local, step, _ = schedule.remaining_delta(start)
+        # Before version 5.7, Celery reads the crontab's fields in the time zone of the last run.
+        start = start.astimezone(last_run.tzinfo)
+        # Celery can skip the rest of the hour if `start` is not on the current day.
+        frozen.nowfun = lambda: start
+        local, step, _ = frozen.remaining_delta(start)
         # As in Celery, the sum is the first occurrence of a local time that a clock change repeats.
         planned: datetime = local + step
         return planned.astimezone(timezone.utc)
 
-    return _latest(planned_after, last_run, now)
+    return _latest(planned_after, last_run.astimezone(timezone.utc), now)
 
 
 def _solar_due(schedule: Any, last_run: datetime, now: datetime) -> datetime:
