@@ -35,7 +35,7 @@ pub(crate) enum Delivery {
 pub(crate) struct Outbox {
     process: Process,
     items: Mutex<Items>,
-    pub(crate) wake: Wake,
+    pub(crate) wake: Arc<Wake>,
 }
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Outbox {
         Ok(Outbox {
             process: Process::current(),
             items: Mutex::default(),
-            wake: Wake::new()?,
+            wake: Arc::new(Wake::new()?),
         })
     }
 
@@ -123,5 +123,16 @@ impl Outbox {
 
     fn items(&self) -> MutexGuard<'_, Items> {
         self.items.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Outbox {
+    fn drop(&mut self) {
+        if self.is_elsewhere() {
+            // A forked child may have closed the descriptor and reused its number, as `celery worker --beat` does.
+            mem::forget(Arc::clone(&self.wake));
+            // The engine's thread may have been changing the queue during the fork.
+            mem::forget(mem::take(&mut self.items));
+        }
     }
 }

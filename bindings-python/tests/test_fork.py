@@ -256,3 +256,20 @@ if __name__ == "__main__":
         [sys.executable, script], capture_output=True, text=True, check=True, timeout=60
     )
     assert done.stderr.count("a separate in-memory node in each process") == 1, done.stderr
+
+
+@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+def test_dropping_an_inherited_bridge_does_not_close_a_reused_descriptor(fork: str) -> None:
+    code, out, err = run(f"""
+        import ctypes, os
+        from quorlock._quorlock import NativeBridge
+
+        bridge = NativeBridge()
+        if {fork}() == 0:
+            reused = os.dup2(1, bridge.fileno())
+            del bridge
+            os.write(reused, b"open")
+            os._exit(0)
+        os.wait()
+    """)
+    assert (code, out) == (0, "open"), err

@@ -6,6 +6,7 @@ The names and labels are those of the engine, which defines them in `core/src/re
 from __future__ import annotations
 
 import _thread
+import contextlib
 import os
 import sys
 from dataclasses import dataclass
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, get_args
 from weakref import WeakSet, ref
 
 from quorlock import _events
-from quorlock._process import flush_events, inbox
+from quorlock._process import can_run_threads, flush_events, inbox
 from quorlock._quorlock import ERROR_TABLE
 from quorlock.async_client import AsyncClient
 from quorlock.client import Client
@@ -58,9 +59,17 @@ _FAULT_CLASSES = (
 # Held while a metric is written, and during a fork. Otherwise, a child could inherit a mutex of the
 # metrics library that the callback thread had locked, and would deadlock on its first metric.
 writing = _thread.RLock()
+
+
+def _release_in_child() -> None:
+    # uWSGI's `py-call-osafterfork` runs this hook without the one before the fork.
+    with contextlib.suppress(RuntimeError):
+        writing.release()
+
+
 if sys.platform != "win32":
     os.register_at_fork(
-        before=writing.acquire, after_in_parent=writing.release, after_in_child=writing.release
+        before=writing.acquire, after_in_parent=writing.release, after_in_child=_release_in_child
     )
 
 
@@ -241,9 +250,12 @@ class Recorder:
             metrics.recorders.add(self)
             _events.all_metrics[id(metrics)] = metrics
             client._reporter.set_recorders((*client._reporter.recorders, self), client._native)
-        self.prepare()
-        if isinstance(client, Client):
-            inbox().start()
+        # An idle client starts no threads until its next call, because a server may be about to fork.
+        stats = client.stats()
+        if stats.holding or stats.waiting:
+            self.prepare()
+            if isinstance(client, Client) and can_run_threads():
+                inbox().start()
 
     def stop(self) -> None:
         """Records the events that are still queued, and then stops recording."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
+import sys
 import threading
 import time
 from contextvars import Context
@@ -18,7 +19,7 @@ from weakref import WeakSet
 
 from quorlock import _quorlock
 from quorlock._events import all_metrics, dispatch, suppress_metric_errors
-from quorlock._greenlets import until_readable
+from quorlock._greenlets import park_if_forked, until_readable, wait_in_process
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
 from quorlock._platform import after_fork
 from quorlock._quorlock import NativeBridge
@@ -44,6 +45,7 @@ class Inbox:
 
     def __init__(self) -> None:
         self.bridge = NativeBridge()
+        self._pid = os.getpid()
         self._is_stopped = False
         # Incremented before and after the thread dispatches a batch, so it is odd during a batch.
         self._steps = 0
@@ -85,9 +87,11 @@ class Inbox:
                 self._steps += 1
                 dispatch(self.bridge.drain())
                 self._steps += 1
+        park_if_forked(self._pid)
 
     def flush(self) -> None:
         """Waits briefly until the callback thread has dispatched the notifications queued so far."""
+        self.dispatch()
         if self._thread is None or self._thread.ident == threading.get_ident():
             return
         deadline = time.monotonic() + _FLUSH_SECONDS
@@ -104,8 +108,7 @@ class Inbox:
         """Waits until there may be notifications. Returns `False` once the inbox is stopped."""
         if until is None:
             return self.bridge.wait()
-        until(self.bridge.fileno())
-        return not self._is_stopped
+        return wait_in_process(self._pid, self.bridge, until) and not self._is_stopped
 
     def stop(self) -> None:
         """Stops the callback thread."""
@@ -122,9 +125,6 @@ class Inbox:
 
 # Keyed by process ID, because some forks, such as uWSGI's, do not run Python's fork hooks.
 _inboxes: dict[int, Inbox] = {}
-# A forked child keeps its ancestors' inboxes. Dropping an inbox closes its file descriptor. If the
-# child has closed all descriptors, as `celery worker --beat` does, that number may be in use again.
-_inherited: list[Inbox] = []
 _clients: WeakSet[_Closable] = WeakSet()
 
 
@@ -162,6 +162,17 @@ def inbox() -> Inbox:
     return _inboxes.get(pid) or _inboxes.setdefault(pid, Inbox())
 
 
+def can_run_threads() -> bool:
+    """Returns `False` in a uWSGI master that runs without `enable-threads`.
+
+    That master never releases the GIL. If a thread waits for the GIL, each later worker hangs.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    return (
+        uwsgi is None or bool(getattr(uwsgi, "has_threads", True)) or uwsgi.masterpid() != os.getpid()
+    )
+
+
 def flush_events() -> None:
     """Brings this process's metrics up to date, if it has any. Call it before a scrape or an exit."""
     in_use = [each for reference in all_metrics.valuerefs() if (each := reference()) is not None]
@@ -173,7 +184,6 @@ def flush_events() -> None:
 
 
 def _after_fork() -> None:
-    _inherited.extend(_inboxes.values())
     _inboxes.clear()
     _quorlock.after_fork()
 

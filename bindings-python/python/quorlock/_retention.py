@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from typing import Any
 
@@ -73,6 +74,7 @@ class Hold:
         self.guard = guard
         self._retention = retention
         self._token = token
+        self.pid = os.getpid()
 
     def finish(self, succeeded: bool, *, has_run: bool = False) -> None:
         """Reports the end of the work. Only the first call counts.
@@ -80,5 +82,8 @@ class Hold:
         `has_run` means that the work was not cancelled or interrupted. A schedule records such work
         even if it failed, or every replica would repeat the failure in turn.
         """
+        if self.pid != os.getpid():
+            # A forked child does not hold the lock, and may have inherited a locked mutex.
+            return
         is_done = succeeded or (has_run and self.guard.due is not None)
         self._retention.finish(self.guard, self._token, is_done)

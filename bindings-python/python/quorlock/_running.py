@@ -15,6 +15,8 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from quorlock._greenlets import park_if_forked
+
 if TYPE_CHECKING:
     from quorlock._retention import Hold
 
@@ -112,6 +114,7 @@ def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
             for poll, work in polled:
                 while (outcome := _poll_safely(poll, work)) is None and hold.guard.loss is None:
                     time.sleep(_POLL_SECONDS)
+                    park_if_forked(hold.pid)
                 outcomes.append(outcome)
             # A pool result that is still not ready was cancelled by terminating its pool.
             has_run = None not in outcomes and all(
