@@ -14,6 +14,7 @@ from asyncio import CancelledError
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 from weakref import WeakValueDictionary
 
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import NativeAsked, NativeClient
 from quorlock.credentials import CredentialsFetcher
 from quorlock.options import check_names
@@ -145,6 +146,7 @@ class Reporter:
         """Creates the engine's client, which sends its events to this reporter."""
         check_names(options, has_loop=silence_max is not None)
         self.ttl = options.get("ttl")
+        warn_of_milliseconds(self.ttl)
         return NativeClient(
             nodes, dict(options), self.key, self.level_min, silence_max, self.has_credentials
         )

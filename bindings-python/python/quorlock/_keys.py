@@ -13,6 +13,7 @@ import re
 import string
 from typing import TYPE_CHECKING, Any
 
+from quorlock._mistakes import warn_of_placeholder
 from quorlock._signature import signature_of
 from quorlock.errors import invalid
 
@@ -62,6 +63,8 @@ class Template:
         self._template = template
         self._names = _names(template)
         self._signatures = list(_signatures(function))
+        parameters = {name for signature in self._signatures for name in signature.parameters}
+        warn_of_placeholder(template, parameters.difference(self._names))
         inner = self._signatures[-1] if self._signatures else None
         if inner is None or _catches_any(inner):
             # Only a call can show the parameter names. Django tests decorators on such a placeholder.

@@ -9,6 +9,7 @@ from quorlock._breaking import report_break
 from quorlock._events import Reporter
 from quorlock._firings import require_name
 from quorlock._loop import LoopBridge, running_bridge, running_loop
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
 from quorlock._process import _Closable
@@ -224,6 +225,7 @@ class AsyncClient(_Closable):
         """
         warn_of_none(name)
         self._ready()
+        warn_of_milliseconds(ttl)
         return AsyncElection(self, self._native.elect(name, ttl=ttl, hold_max=hold_max))
 
     async def adopt(
@@ -245,6 +247,7 @@ class AsyncClient(_Closable):
         the ticket releases the lock.
         """
         native_ticket = ticket_of(ticket)
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         bridge = self._ready()
         adopting = self._native.adopt(

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from quorlock._base_lock import Described
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._parentheses import requires_parentheses
 from quorlock._using import AsyncUsing
 from quorlock._with_blocks import Entered, enter, leave
@@ -64,6 +65,7 @@ class AsyncLock(Described):
             ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
@@ -91,6 +93,7 @@ class AsyncLock(Described):
             ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock.async_guard import AsyncGuard
 from quorlock.options import callback_of
 
@@ -57,6 +58,7 @@ class AsyncOnce:
             InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(

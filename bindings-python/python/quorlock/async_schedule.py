@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorlock import _firings, _scopes
 from quorlock._deferred_results import hold_for
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import QuorlockError
 from quorlock.options import callback_of, flag_of
@@ -64,6 +65,7 @@ class AsyncSchedule:
         errors.
         """
         _firings.require_work(work, is_async=True)
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         flag_of("inspect_result", inspect_result)
         _firings.reject_nested(self._client, self._name, wait)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._parentheses import requires_parentheses
 from quorlock._using import AsyncUsing
 from quorlock.async_guard import AsyncGuard
@@ -67,6 +68,7 @@ class AsyncSemaphore(AsyncLock):
         Raises:
             InvalidArgumentError: `permits` or the limit is out of range. `field` is `permits`.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
@@ -91,6 +93,7 @@ class AsyncSemaphore(AsyncLock):
 
         Returns `None` if too few permits are free, or if other callers are already waiting.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from quorlock._base_lock import Described
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._parentheses import requires_parentheses
 from quorlock._using import Using
 from quorlock._with_blocks import Entered, enter, leave
@@ -67,6 +68,7 @@ class Lock(Described):
         if wait is timeout is ttl is hold_max is None and renew is None and on_lost is None:
             # Every `with lock:` takes this path, which avoids passing and parsing unused options.
             return Guard(self._client, self._client._run(self._native.acquire, subject=self))
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.acquire,
@@ -97,6 +99,7 @@ class Lock(Described):
             ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.try_acquire, subject=self, ttl=ttl, renew=renew, hold_max=hold_max

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock.guard import Guard
 from quorlock.options import callback_of
 
@@ -84,6 +85,7 @@ class Once:
             InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.begin,

@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 
 from quorlock import _metrics
 from quorlock._instrumentation import Instrumentation
+from quorlock._mistakes import warn_of_old_version
 from quorlock._process import flush_events
 from quorlock._quorlock import __version__
 from quorlock.errors import invalid
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
     from quorlock.client import Client
 
 __all__ = ["Instrumentation", "instrument"]
+
+warn_of_old_version("opentelemetry-api", "1.30")
 
 
 def instrument(

@@ -14,7 +14,8 @@ from weakref import WeakKeyDictionary
 from quorlock import _metrics
 from quorlock._events import suppress_metric_errors
 from quorlock._instrumentation import Instrumentation
-from quorlock._process import flush_events
+from quorlock._mistakes import warn_of_old_version
+from quorlock._process import can_run_threads, flush_events
 from quorlock.errors import invalid
 
 try:
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
     from quorlock.client import Client
 
 __all__ = ["Instrumentation", "instrument"]
+
+warn_of_old_version("prometheus-client", "0.17")
 
 # The interval at which a process writes its gauges in multiprocess mode.
 _GAUGE_SECONDS = 1.0
@@ -140,14 +143,13 @@ class _RegistryMetrics(_metrics.Metrics):
     def start_in_process(self) -> None:
         # In multiprocess mode, another process serves the scrape, so the gauges are written on a timer.
         with _metrics.writing:
-            if self._is_multiprocess and self._writer_pid != os.getpid():
+            if self._is_multiprocess and self._writer_pid != os.getpid() and can_run_threads():
                 self._writer_pid = os.getpid()
                 # Bypass `threading`, so that the exit handler does not assume that it holds a lock.
-                _thread.start_new_thread(self._write_gauges_periodically, ())
+                _thread.start_new_thread(self._write_gauges_periodically, (self._writer_pid,))
 
-    def _write_gauges_periodically(self) -> None:
+    def _write_gauges_periodically(self, pid: int) -> None:
         # With gevent, this is a greenlet, which a forked child inherits.
-        pid = os.getpid()
         while pid == os.getpid():
             with _metrics.writing:
                 with suppress_metric_errors:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorlock import _firings, _scopes
 from quorlock._deferred_results import hold_for
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock.errors import QuorlockError
 from quorlock.guard import Guard
 from quorlock.options import callback_of, flag_of
@@ -103,6 +104,7 @@ class Schedule:
             ClientClosedError: The client was closed.
         """
         _firings.require_work(work, is_async=False)
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         flag_of("inspect_result", inspect_result)
         _firings.reject_nested(self._client, self._name, wait)

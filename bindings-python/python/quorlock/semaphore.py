@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._parentheses import requires_parentheses
 from quorlock._using import Using
 from quorlock.guard import Guard
@@ -87,6 +88,7 @@ class Semaphore(Lock):
         Raises:
             InvalidArgumentError: `permits` or the limit is out of range. `field` is `permits`.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.acquire,
@@ -113,6 +115,7 @@ class Semaphore(Lock):
 
         Returns `None` if too few permits are free, or if other callers are already waiting.
         """
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.try_acquire,

@@ -12,6 +12,7 @@ import contextlib
 import importlib
 import math
 import time
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from quorlock._greenlets import until_readable, wait_cooperatively
@@ -85,7 +86,9 @@ class _Acquisition:
         self._client, self._key = _client_of(lock), lock.name
         self.engine = engine_for(settings_of(self._client), is_async=is_async, renews=not lock.timeout)
         self.mutex = self.engine.client.mutex(name)
-        ttl = float(lock.timeout or RENEWED_TTL)
+        seconds = float(lock.timeout or RENEWED_TTL)
+        # A `timedelta` avoids the warning about milliseconds, whose advice does not fit redis-py.
+        ttl = timedelta(seconds=seconds) if 1 <= seconds <= TTL_MAX_SECONDS else seconds
         self.terms = {"ttl": ttl, "renew": not lock.timeout, "hold_max": _HOLD_MAX}
         if not (lock.blocking if blocking is None else blocking):
             limit = 0.0

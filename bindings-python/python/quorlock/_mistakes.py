@@ -1,0 +1,74 @@
+"""Warns once about values that are valid, but are probably mistakes.
+
+The warnings are logged, because `warnings.warn` would stop a working program under `-W error`.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from typing import TYPE_CHECKING
+
+from quorlock._option_types import TTL_MAX_SECONDS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+__all__: list[str] = []
+
+# Matches %s, %05d and %(name)s, but not percent-encoding such as %d0.
+_PRINTF = r"%\(\w+\)[\d.]*[a-z]|%(?:0\d)?[sdir](?![0-9A-Za-z])"
+
+_logged: set[str] = set()
+
+
+def warn_of_milliseconds(ttl: object) -> None:
+    """Warns if `ttl` is a typical number of milliseconds, such as 30000, but not 3600 or 18000."""
+    if not isinstance(ttl, (int, float)) or not 1000 <= ttl <= TTL_MAX_SECONDS:
+        return
+    if ttl % 500 == 0 and ttl % 3600 != 0:
+        _warn_once(
+            f"ttl={ttl:g} is in seconds, so a crashed holder would block the lock for {ttl / 60:.0f} "
+            f"minutes. For {ttl:g} milliseconds, pass ttl={ttl / 1000:g}. If the long TTL is intended, "
+            "pass a timedelta"
+        )
+
+
+def warn_of_placeholder(template: str, unused_parameters: Iterable[str]) -> None:
+    """Warns if a key has a placeholder that `str.format` does not replace."""
+    named = (rf"\${name}\b|<(?:\w+:)?{name}>|\{{\{{ ?{name} ?\}}\}}" for name in unused_parameters)
+    # A format spec, as in {day:%Y-%m-%d}, is not literal text.
+    found = re.search("|".join([_PRINTF, *named]), re.sub(r"\{[^{}]*:[^{}]*\}", " ", template))
+    if found is not None:
+        _warn_once(
+            f"the key {template!r} contains {found[0]!r}, which is not replaced with an argument, so "
+            "calls with different values share one lock. Put the parameter's name in braces, as in "
+            '"customer:{customer_id}"'
+        )
+
+
+def warn_of_old_version(distribution: str, oldest: str) -> None:
+    """Warns if the library of an optional integration is older than version `oldest`."""
+    # This import is slow, and only the integrations need it.
+    from importlib import metadata
+
+    try:
+        installed = metadata.version(distribution)
+    except metadata.PackageNotFoundError:
+        # A bundled application may have no package metadata.
+        return
+    if installed and _numbers(installed) < _numbers(oldest):
+        _warn_once(
+            f"{distribution} {installed} is not supported, and its Quorlock integration may not work "
+            f"correctly. Upgrade it with: pip install '{distribution}>={oldest}'"
+        )
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version)]
+
+
+def _warn_once(message: str) -> None:
+    if message not in _logged:
+        _logged.add(message)
+        logging.getLogger("quorlock").warning("%s", message)
