@@ -78,3 +78,60 @@ print("done")
 def test_a_greenlet_that_waits_lets_the_others_run(library: str) -> None:
     code, out, err = run(LIBRARIES[library] + PROGRAM)
     assert (code, out) == (0, "done\n"), err
+
+
+FORKING_PROGRAM = """
+import ctypes, os, signal, threading, time
+from quorlock import Client, ForkedProcessError
+
+client, lost, acquired = Client(["memory://"]), threading.Event(), threading.Event()
+guard = client.mutex("a").acquire(renew=False, on_lost=lambda _: lost.set())
+other = client.mutex("b").acquire()
+
+def wait():
+    try:
+        client.mutex("b").acquire(wait=60).release()
+        acquired.set()
+    except ForkedProcessError:
+        pass
+
+spawn(wait)
+while not client.stats().waiting:
+    time.sleep(0.01)
+child = os.fork()
+if child == 0:
+    time.sleep(30)
+    os._exit(0)
+try:
+    # These calls do not yield to other greenlets, so the child is woken before the parent.
+    calls = other._native.release(), guard._native.extend(0.2)
+    ctypes.CDLL(None).usleep(700_000)
+    print(lost.wait(5), acquired.wait(5))
+finally:
+    os.kill(child, signal.SIGKILL)
+"""
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_forked_child_does_not_consume_the_wake_ups_of_its_parent(library: str) -> None:
+    code, out, err = run(LIBRARIES[library] + FORKING_PROGRAM)
+    assert (code, out) == (0, "True True\n"), err
+    assert "Traceback" not in err
+
+
+def test_inherited_background_greenlets_are_silent_in_a_forked_child() -> None:
+    program = """
+import gc, os, time, quorlock
+
+quorlock._generators.UNREAD_SECONDS = 1
+client = quorlock.Client(["memory://"], on_event=lambda _: None)
+with client.mutex("a") as guard:
+    guard.keep_until(spawn(time.sleep, 0.2))
+rows = client.locked("b")(lambda: (row for row in range(2)))()
+if os.fork() == 0:
+    time.sleep(1.2)
+    gc.collect()
+else:
+    print(list(rows), os.waitpid(-1, 0)[1])
+"""
+    assert run(LIBRARIES["gevent"] + program) == (0, "[0, 1] 0\n", "")

@@ -344,3 +344,21 @@ def test_a_failing_metrics_library_does_not_affect_locks_or_callbacks(
     until(lambda: "released" in kinds)
     assert client.close()
     assert caplog.text.count("could not record a metric") == 1
+
+
+def test_a_server_that_will_fork_gets_no_threads(tmp_path: Path) -> None:
+    script = """
+        import _thread, os, sys, types
+        os.environ["PROMETHEUS_MULTIPROC_DIR"] = sys.argv[1]
+        import quorlock.prometheus
+        from prometheus_client import REGISTRY
+
+        client = quorlock.Client(["memory://"])
+        quorlock.prometheus.instrument(client)
+        print(_thread._count())
+        sys.modules["uwsgi"] = types.SimpleNamespace(has_threads=0, masterpid=os.getpid)
+        with client.mutex("a"):
+            print(REGISTRY.get_sample_value("quorlock_locks_held"), _thread._count())
+    """
+    code, out, err = run(script, str(tmp_path))
+    assert (code, out) == (0, "0\n1.0 0\n"), err

@@ -10,7 +10,7 @@ import warnings
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from quorlock import _running, _scopes
+from quorlock import _holders, _running, _scopes
 from quorlock._events import logger, register_listener, run_callback
 from quorlock._retention import Hold, Retention
 from quorlock.errors import invalid
@@ -18,7 +18,6 @@ from quorlock.errors import invalid
 if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import datetime
-    from types import FrameType
 
     from typing_extensions import Self
 
@@ -39,8 +38,8 @@ class Holding:
     # What was running when the locked function was called.
     _baseline: _running.Baseline | None = None
     _retention: Retention | None = None
-    # The frame that is inside a `with` block of this guard.
-    _block_frame: FrameType | None = None
+    _holder: _holders.Holder | None = None
+    _is_in_block = False
     # The release has started in the background, and `is_held` may still be true for a moment.
     _is_releasing = False
 
@@ -52,6 +51,7 @@ class Holding:
     ) -> None:
         self._client = client
         self._native = native
+        _holders.record(self)
         if on_lost is not None:
             self._on_lost = on_lost
             self._context = copy_context()

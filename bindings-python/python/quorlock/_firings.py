@@ -8,7 +8,7 @@ import sys
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any
 
-from quorlock import _open_blocks, _scopes
+from quorlock import _holders, _scopes
 from quorlock._events import logger
 from quorlock._functions import calls_as, reject_task
 from quorlock._keys import wrapped_by
@@ -65,7 +65,7 @@ def reject_nested(client: Any, name: str, wait: object) -> None:
     if wait in (0, timedelta(0)):
         return
     mutex = client.mutex(name)
-    guards = (*_scopes.own(), *_open_blocks.enclosing())
+    guards = (*_scopes.own(), *(guard for guard in _holders.own() if guard._is_in_block))
     if any(guard is not None and _excludes(guard, mutex) for guard in guards):
         raise invalid(
             "name",

@@ -11,8 +11,9 @@ import weakref
 from collections.abc import AsyncGenerator, Generator
 from typing import TYPE_CHECKING, Any
 
-from quorlock import _scopes
+from quorlock import _holders, _scopes
 from quorlock._events import logger
+from quorlock._greenlets import park_if_forked
 from quorlock.errors import NotHeldError, QuorlockError
 
 if TYPE_CHECKING:
@@ -71,12 +72,15 @@ class Reading:
     def step(self) -> Generator[None, None, None]:
         """Surrounds one step. An exception, including `StopIteration`, ends the reading."""
         scope_token = _scopes.begin(self._guard) if self._is_current else None
+        # Each step can run on a different thread. Between steps, the reader does not hold the lock.
+        _holders.record(self._guard)
         try:
             yield
         except BaseException as error:
             self.finish(isinstance(error, (StopIteration, StopAsyncIteration)))
             raise
         finally:
+            self._guard._holder = None
             if scope_token is not None:
                 _scopes.end(scope_token)
 
@@ -100,7 +104,9 @@ class Reading:
             timer.cancel()
 
     def _expire(self) -> None:
-        if self._hold is not None and self._claim.acquire(blocking=False):
+        assert self._hold is not None
+        park_if_forked(self._hold.pid)
+        if self._claim.acquire(blocking=False):
             logger.warning("%s", self._unread())
             self._hold.finish(False)
 

@@ -22,6 +22,8 @@ _threads = threading.local()
 # The bridges of all threads, so that any running loop can clean up after a closed one.
 # Iterate over `copy()`, which is atomic without the GIL. `tuple(_bridges)` is not.
 _bridges: set[LoopBridge] = set()
+# The loops that a direct call of a synchronous job is blocking. `Client` accepts calls on them.
+blocked_loops: list[asyncio.AbstractEventLoop] = []
 
 
 def _after_fork() -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from quorlock import _open_blocks
 from quorlock.errors import InvalidArgumentError, invalid
 
 if TYPE_CHECKING:
@@ -34,7 +33,7 @@ def enter(entered: Entered[G], owner: object, guard: G) -> None:
     # Keep the frame and not its ID, because a new frame can reuse the address of a finished one.
     block = (frame, owner, guard)
     try:
-        _open_blocks.opened(guard, frame)
+        guard._is_in_block = True
         entered.append(block)
     except BaseException:
         # A signal handler raised, so `__exit__` will never be called for this block.

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 from typing import TYPE_CHECKING, Any
 from weakref import WeakMethod
 
-from quorlock import _open_blocks
+from quorlock import _holders
 from quorlock._base_guard import Holding
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
 from quorlock.errors import ForkedProcessError
 from quorlock.guard import lost_in_block
@@ -69,6 +69,8 @@ class AsyncGuard(Holding):
             ForkedProcessError: This is a forked child.
         """
         inner = AsyncGuard(self._client, self._native.reenter())
+        # The new guard may be meant for another thread or task, so it has no holder until `with`.
+        inner._holder = None
         inner._due = self._due
         inner._is_shared = self._is_shared = True
         return inner
@@ -163,6 +165,7 @@ class AsyncGuard(Holding):
             NotHeldError: The guard was released or detached.
             ForkedProcessError: This is a forked child.
         """
+        warn_of_milliseconds(ttl)
         await self._client._ready().run(self._native.extend(ttl))
 
     async def detach(self, ttl: Span | None = None) -> Ticket:
@@ -243,7 +246,8 @@ class AsyncGuard(Holding):
         return False
 
     async def __aenter__(self) -> Self:
-        _open_blocks.opened(self, sys._getframe(1))
+        _holders.record(self)
+        self._is_in_block = True
         return self
 
     async def __aexit__(
@@ -252,7 +256,7 @@ class AsyncGuard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        _open_blocks.closed(self)
+        self._holder, self._is_in_block = None, False
         if self._is_detached or self._defer_exit(error):
             return
         native = self._native

@@ -11,9 +11,11 @@ from quorlock._breaking import report_break
 from quorlock._events import Reporter
 from quorlock._firings import require_name
 from quorlock._greenlets import until_readable, wait_cooperatively
+from quorlock._loop import blocked_loops
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
-from quorlock._process import _Closable, flush_events, inbox
+from quorlock._process import _Closable, can_run_threads, flush_events, inbox
 from quorlock._simulated_loss import simulate_loss
 from quorlock.credentials import provider_of
 from quorlock.election import Election
@@ -249,6 +251,7 @@ class Client(_Closable):
         """
         warn_of_none(name)
         self._ready()
+        warn_of_milliseconds(ttl)
         return Election(self, self._native.elect(name, ttl=ttl, hold_max=hold_max))
 
     def adopt(
@@ -294,6 +297,7 @@ class Client(_Closable):
             ClientClosedError: The client was closed.
         """
         native_ticket = ticket_of(ticket)
+        warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         native = self._run(
             self._native.adopt,
@@ -611,7 +615,8 @@ class Client(_Closable):
 
     def _ready(self) -> None:
         """Prepares a blocking call: rejects an event loop's thread, and reattaches after a fork."""
-        if not self._allow_on_loop and asyncio._get_running_loop() is not None:
+        loop = None if self._allow_on_loop else asyncio._get_running_loop()
+        if loop is not None and loop not in blocked_loops:
             raise InvalidArgumentError(
                 "this blocking call would stall the asyncio event loop on this thread. "
                 "Use AsyncClient, or run the call in another thread. "
@@ -621,7 +626,7 @@ class Client(_Closable):
         if self._inbox is not current:
             self._inbox = current
             self._native.attach(current.bridge)
-        if self._reporter.is_observed or self._reporter.has_credentials:
+        if (self._reporter.is_observed and can_run_threads()) or self._reporter.has_credentials:
             self._inbox.start()
         self._reporter.prepare_call(self._native)
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-import sys
 import time
 from typing import TYPE_CHECKING, Any
 
-from quorlock import _open_blocks
+from quorlock import _holders
 from quorlock._base_guard import Holding
 from quorlock._greenlets import until_readable
+from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
 from quorlock.errors import ForkedProcessError, LeaseLostError, NodeOutcome, QuorlockError
 from quorlock.reports import Released
@@ -67,6 +67,8 @@ class Guard(Holding):
             ForkedProcessError: This is a forked child.
         """
         inner = Guard(self._client, self._native.reenter())
+        # The new guard may be meant for another thread or task, so it has no holder until `with`.
+        inner._holder = None
         inner._due = self._due
         inner._is_shared = self._is_shared = True
         return inner
@@ -164,6 +166,7 @@ class Guard(Holding):
             NotHeldError: The guard was released or detached.
             ForkedProcessError: This is a forked child.
         """
+        warn_of_milliseconds(ttl)
         self._run(self._native.extend, ttl)
 
     def detach(self, ttl: Span | None = None) -> Ticket:
@@ -192,7 +195,8 @@ class Guard(Holding):
         return self._client._run(begin, *arguments, **options)
 
     def __enter__(self) -> Self:
-        _open_blocks.opened(self, sys._getframe(1))
+        _holders.record(self)
+        self._is_in_block = True
         return self
 
     def __exit__(
@@ -201,7 +205,7 @@ class Guard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        _open_blocks.closed(self)
+        self._holder, self._is_in_block = None, False
         if self._is_detached or self._defer_exit(error):
             return
         if error is not None or self.loss is not None:

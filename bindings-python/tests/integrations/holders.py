@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from contextvars import Context
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -13,6 +14,9 @@ if TYPE_CHECKING:
 
 @contextlib.contextmanager
 def held_elsewhere(client: Client, name: str) -> Generator[None, None, None]:
-    """Holds the mutex in a suspended generator, so a direct call in the block cannot re-enter it."""
-    with client.mutex(name):
+    """Holds the mutex in a separate context, so a direct call in the block cannot re-enter it."""
+    guard = Context().run(client.mutex(name).acquire)
+    try:
         yield
+    finally:
+        guard.release()

@@ -256,12 +256,15 @@ def test_a_direct_call_reenters_the_lock_of_an_enclosing_block() -> None:
 
 
 def test_a_direct_call_does_not_reenter_a_block_that_runs_elsewhere() -> None:
+    @CLIENT.mutex("account:7").using()
     def suspended() -> Any:
-        with CLIENT.mutex("account:7"):
-            yield
+        yield debit("7")
+        yield debit("7")
 
     generator = suspended()
     next(generator)
+    with ThreadPoolExecutor() as pool:
+        assert pool.submit(next, generator).result() == ["account:7"]
     with pytest.raises(LockTimeoutError):
         debit("7")
     generator.close()

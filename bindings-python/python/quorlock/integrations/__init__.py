@@ -30,7 +30,7 @@ All queues behave in the same way:
 | The job is requeued for another reason | The delay grows to 5 s, unless `busy_delay` is set. |
 | The job has a `limit` | It needs a permit of the semaphore `key`, in addition to any ticket. |
 | A function with a `key` is called directly | It acquires or re-enters the lock. `"retry"` waits. |
-| A function without a `key` is called directly | It runs without a lock. |
+| A direct call has no `key`, or `lock_direct_calls=False` | It runs without a lock. |
 | The ticket has expired | The `expired` option decides: `"relock"`, `"fail"` or `"skip"`. |
 | There is no quorum, or credentials are rejected | The job is requeued, unless `when_held="fail"`. |
 | The ticket is from a newer version | The job is requeued for an upgraded worker. |

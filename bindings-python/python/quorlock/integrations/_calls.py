@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import traceback
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quorlock import _open_blocks, _scopes
+from quorlock import _holders, _scopes
 from quorlock._base_guard import Holding
 from quorlock._deferred_results import follow
+from quorlock._loop import blocked_loops
 from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.integrations._jobs import (
     Delivery,
@@ -66,9 +68,9 @@ def enclosing_guard(lock: Lock | AsyncLock) -> Any:
 
 
 def reenter_enclosing(lock: Lock | AsyncLock) -> Any:
-    """Re-enters `lock` if an enclosing job, function or block holds it, else returns `None`."""
-    blocks = (guard for guard in _open_blocks.enclosing() if _can_reenter(guard, lock))
-    guard = enclosing_guard(lock) or next(blocks, None)
+    """Re-enters `lock` if the caller or an enclosing job holds it, else returns `None`."""
+    held = (guard for guard in _holders.own() if _can_reenter(guard, lock))
+    guard = enclosing_guard(lock) or next(held, None)
     return None if guard is None else guard.reenter()
 
 
@@ -94,6 +96,20 @@ async def acquire_for_call_async(lock: AsyncLock, policy: Policy) -> AsyncGuard 
         return None
 
 
+@contextlib.contextmanager
+def allow_blocking() -> Generator[None, None, None]:
+    """Lets `Client` block the caller's event loop, which a synchronous job blocks anyway."""
+    loop = asyncio._get_running_loop()
+    if loop is not None:
+        blocked_loops.append(loop)
+    try:
+        yield
+    finally:
+        if loop is not None:
+            blocked_loops.remove(loop)
+
+
+@allow_blocking()
 def call_locked(lock: Lock, policy: Policy, call: Callable[[], T]) -> T | None:
     """Runs `call` under `lock`. Returns `None` if the call is skipped."""
     guard = acquire_for_call(lock, policy)
@@ -121,5 +137,5 @@ def explain_missing_guard(advice: str) -> Generator[None, None, None]:
         raise LookupError(
             "this call has no lock, so there is no current guard. No publisher passed a lock to the "
             "job's function. The function's decorator also has no key (the name of a lock to "
-            f"acquire). {advice}"
+            f"acquire), or has lock_direct_calls=False. {advice}"
         ) from error

@@ -103,6 +103,8 @@ class Policy:
     """The maximum number of concurrent jobs for each key. `None` if the job has no limit."""
     takes_turns: bool = False
     """Whether a job that is requeued because its key is held gets a turn."""
+    lock_direct_calls: bool = True
+    """Whether a direct call of the job's function acquires the job's key."""
 
     @staticmethod
     def of(
@@ -114,6 +116,7 @@ class Policy:
         inspect_result: bool = True,
         limit: int | None = None,
         busy_delay: float | None = None,
+        lock_direct_calls: bool = True,
     ) -> Policy:
         """Validates an adapter's options. `busy` is a deprecated alias of `when_held`."""
         if busy is not None and when_held is not None:
@@ -141,6 +144,7 @@ class Policy:
             inspect_result=flag_of("inspect_result", inspect_result),
             limit=limit,
             takes_turns=held == "retry" and takes_turns(busy_delay),
+            lock_direct_calls=flag_of("lock_direct_calls", lock_direct_calls),
         )
 
     def after_attempts(self, tries: int) -> Policy:

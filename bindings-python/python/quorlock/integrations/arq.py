@@ -36,6 +36,7 @@ from arq.jobs import Job
 from arq.worker import Retry, RetryJob, Worker
 from redis.exceptions import RedisError
 
+from quorlock._mistakes import warn_of_old_version
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
@@ -84,6 +85,8 @@ if TYPE_CHECKING:
     from quorlock.options import Span
 
 __all__ = ["enqueue_locked", "give_back", "locked_job"]
+
+warn_of_old_version("arq", "0.25")
 
 # How long a retry's ticket is stored: as long as arq stores the job's retry count. The first ticket
 # reads as consumed once a newer one exists, so the newer one must be found even after it has expired.
@@ -244,6 +247,7 @@ def locked_job(
     busy_delay: float = BACKOFF,
     retry_ttl: float = 600.0,
     inspect_result: bool = True,
+    lock_direct_calls: bool = True,
 ) -> Callable[[Callable[..., Coroutine[Any, Any, Any]]], Callable[..., Coroutine[Any, Any, Any]]]:
     """Decorates a job coroutine so that it runs under its lock.
 
@@ -272,11 +276,15 @@ def locked_job(
             the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
+        lock_direct_calls: If true (default), a direct call of the function acquires `key`, or shares
+            its caller's lock. If false, a direct call runs without a lock.
     """
     check_client(client, AsyncClient)
     delay = check_delay(busy_delay)
     longest = seconds_of("retry_ttl", retry_ttl)
-    policy = Policy.of(when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay)
+    policy = Policy.of(
+        when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay, lock_direct_calls
+    )
 
     def decorated(
         function: Callable[..., Coroutine[Any, Any, Any]],
@@ -313,7 +321,7 @@ def locked_job(
 
         async def call_directly(ctx: Any, args: Any, kwargs: Any) -> Any:
             """Runs a call that is not a worker's job: a hook, a test, or a call from another job."""
-            if lock is None:
+            if lock is None or not policy.lock_direct_calls:
                 with explain_missing_guard(_TEST_ADVICE):
                     return await function(ctx, *args, **kwargs)
             guard = await acquire_for_call_async(lock((ctx, *args), kwargs), policy)

@@ -45,10 +45,12 @@ from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from quorlock._events import logger
+from quorlock._mistakes import warn_of_old_version
 from quorlock.client import Client
 from quorlock.errors import QuorlockError, invalid
 from quorlock.integrations._calls import (
     acquire_for_call,
+    allow_blocking,
     covers,
     enclosing_guard,
     explain_missing_guard,
@@ -108,6 +110,8 @@ if TYPE_CHECKING:
     from quorlock.options import Span
 
 __all__ = ["LockedTask", "PersistentScheduler", "Scheduler", "locked_task", "purge_locked"]
+
+warn_of_old_version("celery", "5.4")
 
 # The default time after which a broker redelivers an unacknowledged task. Redis takes an hour, SQS half
 # an hour, and RabbitMQ at most half an hour.
@@ -381,10 +385,12 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         # protect such a call.
         return request not in _started or self.quorlock_key is None
 
+    @allow_blocking()
     def _invoke(self, body: Callable[..., Any], args: Any, kwargs: Any, *, is_run: bool) -> Any:
         """Acquires the lock for one call of the task, and runs `body`."""
         request, outer, is_message = self.request, current_call(self), self._is_message()
-        lock = self._lock_for(args, kwargs)
+        needs_lock = is_message or self.quorlock_policy.lock_direct_calls or self._is_called_by_celery()
+        lock = self._lock_for(args, kwargs) if needs_lock else None
         guard = None
         message_guard = None if is_message or outer is None else outer.message_guard
         has_ticket = is_message and _ticket_of(request) is not None
@@ -411,6 +417,10 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             inspect_returned(result, guard, self.quorlock_policy, self.run)
             return result
 
+    def _is_called_by_celery(self) -> bool:
+        """Returns True for an item of a batch and for an error callback, which have no message."""
+        return current_call(self) is None and bool(batch_request(self) or is_error_callback(self))
+
     def _check_unlocked(self, is_message: bool) -> None:
         """Applies `unlocked` if Celery runs a task that has neither a ticket nor a key."""
         request = self.request
@@ -421,7 +431,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                     "this task has no lock: publish it with lock_and_apply(), not delay(), "
                     "or give locked_task() a key"
                 )
-        elif current_call(self) is None and (batch_request(self) or is_error_callback(self)):
+        elif self._is_called_by_celery():
             self.quorlock_policy.check_unlocked(
                 "this task has no lock: chunks(), map(), starmap() and link_error cannot pass a "
                 "lock to a task. Give locked_task() a key, so that the worker acquires the lock"
@@ -561,6 +571,7 @@ def locked_task(
     unlocked: Unlocked | None = None,
     busy_delay: float = BACKOFF,
     inspect_result: bool = True,
+    lock_direct_calls: bool = True,
 ) -> type[LockedTask]:
     """Returns a `base` for tasks that lock with `client`.
 
@@ -586,13 +597,23 @@ def locked_task(
             returns at about the time when the key will be free for it.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
+        lock_direct_calls: If true (default), a direct call of the function acquires `key`, or shares
+            its caller's lock. If false, a direct call runs without a lock.
     """
     check_client(client, Client)
     settings = {
         "abstract": True,
         "quorlock_client": client,
         "quorlock_policy": Policy.of(
-            when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay
+            when_held,
+            busy,
+            expired,
+            unlocked,
+            key,
+            inspect_result,
+            limit,
+            busy_delay,
+            lock_direct_calls,
         ),
         "quorlock_busy_delay": check_delay(busy_delay),
         # Without `staticmethod`, a function in a class would become a method.

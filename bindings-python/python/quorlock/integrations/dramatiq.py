@@ -36,7 +36,7 @@ import math
 import time
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 import dramatiq
 from dramatiq import GenericActor, Message
@@ -52,6 +52,7 @@ from dramatiq.middleware import (
 
 from quorlock import _scopes
 from quorlock._events import logger
+from quorlock._mistakes import warn_of_old_version
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
@@ -97,6 +98,8 @@ if TYPE_CHECKING:
     from quorlock.options import Span
 
 __all__ = ["NotLockedError", "QuorlockMiddleware", "flush_locked", "give_back", "send_locked"]
+
+warn_of_old_version("dramatiq", "1.17")
 
 # The brokers that have this middleware. A message does not refer to its actor's broker.
 _brokers: WeakSet[Broker] = WeakSet()
@@ -235,6 +238,7 @@ class QuorlockMiddleware(Middleware):
         busy_delay: float = BACKOFF,
         retry_ttl: Span = 600.0,
         inspect_result: bool = True,
+        lock_direct_calls: bool = True,
     ) -> None:
         """Creates the middleware.
 
@@ -252,14 +256,21 @@ class QuorlockMiddleware(Middleware):
                 24 h. If the retry starts after that time, it acquires the lock again.
             inspect_result: If true (default), unfinished work in an actor's result, such as a future,
                 keeps the lock until it finishes. An actor can override this option.
+            lock_direct_calls: If true (default), a direct call of an actor acquires its `lock_key`, or
+                shares its caller's lock. If false, a direct call runs without a lock. An actor can
+                override this option.
         """
         check_client(client, Client)
         self._client = client
-        self._policy = Policy.of(when_held, busy, expired, inspect_result=inspect_result)
+        self._policy = Policy.of(
+            when_held, busy, expired, inspect_result=inspect_result, lock_direct_calls=lock_direct_calls
+        )
         self._busy_delay = check_delay(busy_delay)
         self._retry_seconds = seconds_of("retry_ttl", retry_ttl)
         # The key includes the thread, because a message can be redelivered while it is running.
         self._running: dict[tuple[int, str], tuple[Guard, Token[Any]]] = {}
+        # The actor's name for each message that has its guard, until the actor's function is called.
+        self._starting: WeakKeyDictionary[Guard, str] = WeakKeyDictionary()
 
     @property
     def actor_options(self) -> set[str]:
@@ -272,9 +283,9 @@ class QuorlockMiddleware(Middleware):
         * `unlocked`: what happens to a message without a ticket. `"lock"` acquires `lock_key`,
           `"fail"` raises `NotLockedError`, and `"run"` runs it without a lock. Default: `"lock"`
           with a `lock_key`, otherwise `"run"`.
-        * `when_held` and `inspect_result`: override the middleware's options.
+        * `when_held`, `inspect_result` and `lock_direct_calls`: override the middleware's options.
         """
-        return {"unlocked", "lock_key", "limit", "when_held", "inspect_result"}
+        return {"unlocked", "lock_key", "limit", "when_held", "inspect_result", "lock_direct_calls"}
 
     def before_declare_actor(self, broker: Broker, actor: Actor[..., Any]) -> None:
         """Checks the options of an actor."""
@@ -303,9 +314,14 @@ class QuorlockMiddleware(Middleware):
 
         @functools.wraps(body)
         def locked_body(*args: Any, **kwargs: Any) -> Any:
-            lock, guard = lock_for(args, kwargs), _scopes.current()
+            guard = _scopes.current()
+            if guard is not None and self._starting.get(guard) == actor.actor_name:
+                del self._starting[guard]
+            elif not policy.lock_direct_calls:
+                return body(*args, **kwargs)
+            lock = lock_for(args, kwargs)
             is_message = any(guard is running for running, _ in list(self._running.values()))
-            if is_message and covers(guard, lock):
+            if guard is not None and is_message and covers(guard, lock):
                 return body(*args, **kwargs)
             return call_locked(lock, policy, functools.partial(body, *args, **kwargs))
 
@@ -351,6 +367,7 @@ class QuorlockMiddleware(Middleware):
                 # Dramatiq logs any other exception from this hook and runs the message anyway.
                 raise NotLockedError(str(error)) from error
         message.options.pop(REQUEUES, None)
+        self._starting[guard] = message.actor_name
         self._running[get_ident(), message.message_id] = (guard, _scopes.begin(guard))
 
     def _policy_of(self, actor: Actor[..., Any] | None) -> Policy:
@@ -360,9 +377,18 @@ class QuorlockMiddleware(Middleware):
         key, unlocked = actor.options.get("lock_key"), actor.options.get("unlocked")
         when_held = actor.options.get("when_held") or self._policy.when_held
         inspect_result = actor.options.get("inspect_result", self._policy.inspect_result)
+        lock_direct_calls = actor.options.get("lock_direct_calls", self._policy.lock_direct_calls)
         expired, limit = self._policy.expired, _key_limit(actor)
         return Policy.of(
-            when_held, None, expired, unlocked, key, inspect_result, limit, self._busy_delay
+            when_held,
+            None,
+            expired,
+            unlocked,
+            key,
+            inspect_result,
+            limit,
+            self._busy_delay,
+            lock_direct_calls,
         )
 
     def _acquire(self, broker: Broker, message: MessageProxy, actor: Actor[..., Any] | None) -> Guard:

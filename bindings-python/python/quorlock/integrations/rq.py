@@ -39,6 +39,7 @@ from rq.scheduler import RQScheduler
 from rq.utils import parse_timeout
 
 from quorlock._events import logger
+from quorlock._mistakes import warn_of_old_version
 from quorlock._process import flush_events
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
@@ -96,6 +97,8 @@ if TYPE_CHECKING:
     from quorlock.options import Span
 
 __all__ = ["enqueue_locked", "give_back", "locked_job"]
+
+warn_of_old_version("rq", "2.4")
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -253,6 +256,7 @@ def locked_job(
     busy_delay: int = BACKOFF_WHOLE_SECONDS,
     retry_ttl: Span = 600.0,
     inspect_result: bool = True,
+    lock_direct_calls: bool = True,
 ) -> Callable[[Callable[P, R]], Callable[P, R | Retry | None]]:
     """Decorates a job function so that it runs under its lock.
 
@@ -280,10 +284,14 @@ def locked_job(
             starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
+        lock_direct_calls: If true (default), a direct call of the function acquires `key`, or shares
+            its caller's lock. If false, a direct call runs without a lock.
     """
     check_client(client, Client)
     delay = check_delay(busy_delay)
-    declared = Policy.of(when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay)
+    declared = Policy.of(
+        when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay, lock_direct_calls
+    )
     retry_seconds = seconds_of("retry_ttl", retry_ttl)
 
     def keep(job: Job, guard: Guard, ticket: str) -> None:
@@ -304,8 +312,9 @@ def locked_job(
         def call_directly(args: Any, kwargs: Any) -> Any:
             """Runs a call that is not the current job: a callback, or a call from other code."""
             call: Callable[[], Any] = functools.partial(function, *args, **kwargs)
-            if lock is None:
-                if len(args) > 1 and isinstance(args[0], Job) and args[1] is args[0].connection:
+            is_callback = len(args) > 1 and isinstance(args[0], Job) and args[1] is args[0].connection
+            if lock is None or not (declared.lock_direct_calls or is_callback):
+                if is_callback:
                     declared.check_unlocked(
                         "this callback has no lock: a publisher cannot pass a lock to a callback. Give "
                         "locked_job() a key, so that the worker acquires the lock"
