@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from quorlock import AsyncClient, Client, Guard
 from scripts import run
-from servers import eventually
+from servers import Servers, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -122,3 +122,28 @@ def test_the_callback_thread_does_not_inherit_a_context() -> None:
             print(seen.get(timeout=20))
     """
     assert run(script) == (0, "none\n", "")
+
+
+def test_thread_with_a_small_stack_can_lock_in_a_tight_loop() -> None:
+    script = """
+        import os, sys, threading
+        from quorlock import Client
+
+        mutex = Client(sys.argv[1:], node_timeout=5).mutex("a")
+
+        def work():
+            for _ in range(1000):
+                with mutex:
+                    pass
+            print("done")
+
+        # Some platforms, such as Linux on ARM, have a higher minimum.
+        minimum = os.sysconf("SC_THREAD_STACK_MIN") if os.name == "posix" else 0
+        threading.stack_size(max(64 * 1024, minimum))
+        thread = threading.Thread(target=work)
+        thread.start()
+        thread.join()
+    """
+    with Servers(3) as servers:
+        code, out, err = run(script, *servers.urls, within=60)
+    assert (code, out) == (0, "done\n"), err

@@ -104,6 +104,7 @@ def servers() -> Iterator[Servers]:
         yield servers
 
 
+@pytest.mark.timeout(300 + 5 * FIRINGS)
 @pytest.mark.parametrize("scheduler", ["apscheduler", "beat"])
 def test_no_firing_is_completed_twice_or_missed(
     scheduler: str, servers: Servers, tmp_path: Path
