@@ -163,8 +163,8 @@ class NodeProject(Project):
         self._npm_install(packages, self.directory, *(["--legacy-peer-deps"] if versions else []))
 
         installed = self.directory / "node_modules/quorlock"
-        (binding / "dist").symlink_to(installed / "dist")
-        (binding / "loader").symlink_to(installed / "native")
+        for link, target in (("dist", "dist"), ("native", "native"), ("loader", "native")):
+            (binding / link).symlink_to(installed / target)
         tsc = self.directory / "node_modules/.bin/tsc"
         subprocess.run([tsc, "-p", "tsconfig.test.json", "--noCheck"], cwd=binding, check=True)
 
