@@ -1414,7 +1414,7 @@ export declare class QuorlockExceptionFilter implements ExceptionFilter {
 }
 /** Registers {@link QuorlockExceptionFilter} for the whole application. */
 export declare class DefaultFilter {
-    constructor(config: ApplicationConfig, adapterHost: HttpAdapterHost);
+    constructor(config: ApplicationConfig | undefined, adapterHost: HttpAdapterHost);
 }
 
 // nestjs/health.d.ts
@@ -1447,7 +1447,7 @@ export declare class QuorlockHealthIndicator {
     /**
      * Checks the nodes and returns the result under `key`.
      *
-     * @throws if there is no quorum. Every version of Terminus then reports the status `down`. The error's `causes`
+     * @throws if there is no quorum. The health check then responds with HTTP 503. The error's `causes`
      *   property contains the result.
      */
     isHealthy(key?: string): Promise<QuorlockHealthResult>;

@@ -73,10 +73,11 @@ export class QuorlockExceptionFilter implements ExceptionFilter {
 @Injectable()
 export class DefaultFilter {
   constructor(
-    @Inject(ApplicationConfig) config: ApplicationConfig,
+    @Inject(ApplicationConfig) config: ApplicationConfig | undefined,
     @Inject(HttpAdapterHost) adapterHost: HttpAdapterHost,
   ) {
     // Nest tries the first global filter last. With APP_FILTER, the priority would depend on the order of imports.
-    config.getGlobalFilters().unshift(new QuorlockExceptionFilter(adapterHost))
+    // In early versions of NestJS 10, a standalone application has no configuration.
+    config?.getGlobalFilters().unshift(new QuorlockExceptionFilter(adapterHost))
   }
 }

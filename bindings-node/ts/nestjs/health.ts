@@ -1,6 +1,6 @@
 /** Reports a client's health to `@nestjs/terminus`, without depending on that package. */
 
-import { Inject, Injectable } from '@nestjs/common'
+import { Inject, Injectable, ServiceUnavailableException } from '@nestjs/common'
 
 import { Client } from '../client.js'
 
@@ -36,7 +36,7 @@ export class QuorlockHealthIndicator {
   /**
    * Checks the nodes and returns the result under `key`.
    *
-   * @throws if there is no quorum. Every version of Terminus then reports the status `down`. The error's `causes`
+   * @throws if there is no quorum. The health check then responds with HTTP 503. The error's `causes`
    *   property contains the result.
    */
   async isHealthy(key = 'quorlock'): Promise<QuorlockHealthResult> {
@@ -53,6 +53,10 @@ export class QuorlockHealthIndicator {
     }
     if (hasQuorum) return result
     const message = `locks cannot be acquired: ${reachable} of ${nodes.length} nodes are reachable, and the quorum is ${quorum}`
-    throw Object.assign(new Error(message), { isHealthCheckError: true, causes: result })
+    // Terminus 10 and 11 read these two properties. Terminus 12 rethrows every error, so it must be an HTTP exception.
+    throw Object.assign(new ServiceUnavailableException(message), {
+      isHealthCheckError: true,
+      causes: result,
+    })
   }
 }
