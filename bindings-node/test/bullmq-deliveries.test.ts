@@ -14,6 +14,7 @@ import {
 } from 'quorlock/bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
+import { hasBullmq } from './bullmq-version.js'
 import { memory, PATIENT, waitUntil } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
 
@@ -199,7 +200,12 @@ test('jobs of flows and job schedulers acquire their lock', async (t) => {
     })
   })
   const data = { account: 'scheduled' } as Data
-  await queue.upsertJobScheduler('tick', { every: 60_000, limit: 1 }, { data })
+  if (hasBullmq('5.40.0')) {
+    await queue.upsertJobScheduler('tick', { every: 60_000, limit: 1 }, { data })
+  } else {
+    const options: object = { repeat: { every: 100, limit: 1 } }
+    await queue.add('tick', data, options)
+  }
   assert.equal(await result, 'account:scheduled')
 })
 
@@ -218,10 +224,10 @@ test('a sandboxed processor keeps its lock for a retry, and completes', async (t
   process.env.QUORLOCK_SANDBOX_NODE = broker.url
   const publisher = new Client([broker.url], PATIENT)
   t.after(() => publisher.close())
-  const [queue] = open(t, join(__dirname, 'bullmq-sandboxed.js'), {
-    useWorkerThreads: true,
-    workerThreadsOptions: { execArgv: [] },
-  })
+  // BullMQ passes these flags to its worker thread, which rejects --expose-gc.
+  const flags = process.execArgv.splice(0)
+  t.after(() => process.execArgv.push(...flags))
+  const [queue] = open(t, join(__dirname, 'bullmq-sandboxed.js'), { useWorkerThreads: true })
   const options = { ttlMs: 60_000, job: { attempts: 2 } }
   const guard = await publisher.mutex('sandboxed').acquire()
   const job = await addWithGuard(queue, guard, 'pay', { account: 'a' }, options)

@@ -16,6 +16,7 @@ import {
 } from 'quorlock/bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
+import { hasBullmq } from './bullmq-version.js'
 import { later, memory, PATIENT, waitUntil } from './nodes.js'
 
 interface Order {
@@ -116,8 +117,10 @@ test('the lock of a job that BullMQ gives up is free with the job', async (t) =>
       { attempts: 3, backoff: { type: 'mine' } },
       { settings: { backoffStrategy: () => Promise.resolve(-1) } },
     ],
-    ['starts', new Error('no'), { attempts: 3, backoff: 10 }, { maxStartedAttempts: 1 }],
   ]
+  if (hasBullmq('5.61.0')) {
+    cases.push(['starts', new Error('no'), { attempts: 3, backoff: 10 }, { maxStartedAttempts: 1 }])
+  }
   for (const [what, error, job, options] of cases) {
     const line = new Line(t)
     line.do(() => Promise.reject(error), options)
@@ -148,10 +151,12 @@ test('a strategy is asked once for each try, and the lock is kept for as long as
     return works >= 2
   })
   await line.until(job.id, 'failed')
-  assert.deepEqual(asked, [
+  const calls = [
     [1, 'mine', 'try 1', true],
     [2, 'mine', 'try 2', true],
-  ])
+  ]
+  // Old versions of BullMQ cannot reuse the result of Quorlock's call.
+  assert.deepEqual(asked, hasBullmq('5.40.0') ? calls : calls.flatMap((call) => [call, call]))
   assert.ok(await line.isFree())
 })
 
@@ -229,6 +234,8 @@ test('the lock of a job that is taken out of its queue is given back', async (t)
       assert.equal(await giveBack(client, job), false)
     },
   }
+  // Older versions emit no event for this call. They need `giveBackRemoved()`, as a dashboard does.
+  if (!hasBullmq('5.61.2')) delete remove['queue.remove()']
   for (const [how, away] of Object.entries(remove)) {
     const line = new Line(t)
     const job = await line.publish({ delay: 60_000 })

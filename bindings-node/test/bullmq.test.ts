@@ -29,6 +29,7 @@ import { currentGuard, QuorlockModule } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
+import { hasBullmq } from './bullmq-version.js'
 import { later, PATIENT, waitUntil } from './nodes.js'
 
 interface Order {
@@ -346,7 +347,9 @@ test('a job that was not published with a lock is refused, a changed ticket too'
 })
 
 test('a job that BullMQ knows already is not added, and its lock is given back', async (t) => {
-  for (const known of [{ jobId: 'payment-42' }, { deduplication: { id: '42', ttl: 60_000 } }]) {
+  const options: JobsOptions[] = [{ jobId: 'payment-42' }]
+  if (hasBullmq('5.40.0')) options.push({ deduplication: { id: '42', ttl: 60_000 } })
+  for (const known of options) {
     const line = new Line(t)
     let works = 0
     line.work(() => Promise.resolve(++works))

@@ -39,7 +39,14 @@ function traced(t: TestContext, client = new Client(memory())) {
     tracerProvider.getTracer('test').startActiveSpan('caller', async (parent) => {
       await work()
       const { spanId } = parent.spanContext()
-      return spans.filter((span) => span.parentSpanContext?.spanId === spanId).map(describe)
+      // Version 1 of the SDK has `parentSpanId`.
+      return spans
+        .filter(
+          (span) =>
+            ('parentSpanId' in span ? span.parentSpanId : span.parentSpanContext?.spanId) ===
+            spanId,
+        )
+        .map(describe)
     })
   return { client, spans, stop, childrenOf }
 }
