@@ -44,12 +44,26 @@ test('importing an integration warns only about peers that are too old', () => {
   ])
 })
 
-test('importing an integration fails if its peer lacks a required export', () => {
+test('importing an integration fails if an old peer lacks a required export', () => {
   const { status, stderr } = run(`
-    const { trace } = require('@opentelemetry/api')
-    require.cache[require.resolve('@opentelemetry/api')].exports = { trace }
-    require('quorlock/opentelemetry')
+    require('bullmq/package.json').version = '1.0.0'
+    require.cache[require.resolve('bullmq')] = { loaded: true, exports: {} }
+    require('quorlock/bullmq')
   `)
   assert.equal(status, 1)
-  assert.match(stderr, /ConfigError: Quorlock supports @opentelemetry\/api [\d.]+ or later/)
+  assert.match(stderr, /ConfigError: Quorlock supports bullmq [\d.]+ or later, but 1\.0\.0/)
+})
+
+test('an integration can be imported while its peer is mocked', () => {
+  const { status, stderr } = run(`
+    for (const name of ['bullmq', '@opentelemetry/api']) {
+      require.cache[require.resolve(name)] = { loaded: true, exports: {} }
+    }
+    require('quorlock/bullmq')
+    require('quorlock/opentelemetry')
+  `)
+  assert.equal(status, 0, stderr)
+  assert.doesNotMatch(stderr, /supports bullmq/)
+  // This package does not export its version, so the mock looks like an old version in a bundle.
+  assert.match(stderr, /UNSUPPORTED_VERSION.* supports @opentelemetry/)
 })
