@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
 import { createWriteStream, mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { connect, createServer, type AddressInfo } from 'node:net'
+import { IncomingMessage, ServerResponse } from 'node:http'
+import { connect, createServer, Socket, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { resolve } from 'node:path'
 import { PassThrough, Readable, Writable } from 'node:stream'
@@ -178,7 +179,7 @@ test('the output of a new child process keeps the lock until it ends', async (t)
 test('a pipe with end: false keeps the lock until its source ends, and leaves no listeners', async (t) => {
   const client = clientOf(t)
   const [outer, inner] = [client.mutex('a'), client.mutex('b')]
-  for (const shared of [sink(), new PassThrough().resume(), process.stderr] as Writable[]) {
+  for (const shared of [sink(), process.stderr] as Writable[]) {
     const listeners = (): unknown[] => shared.eventNames().flatMap((name) => shared.listeners(name))
     const before = listeners()
     const source = new PassThrough()
@@ -188,6 +189,30 @@ test('a pipe with end: false keeps the lock until its source ends, and leaves no
     await Promise.all([untilFree(outer), untilFree(inner)])
     assert.deepEqual(listeners(), before)
   }
+})
+
+test('a readable stream keeps the lock between two of its sources', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  for (const objectMode of [false, true]) {
+    const first = new PassThrough()
+    const output = await mutex.using(() =>
+      first.pipe(new PassThrough({ objectMode }).resume(), { end: false }),
+    )
+    first.end('first')
+    await once(output, 'unpipe')
+    await later(10)
+    assert.equal(await isFree(mutex), false)
+    Readable.from(['second']).pipe(output)
+    await untilFree(mutex)
+  }
+})
+
+test('an ended HTTP response does not keep the lock until the client has read it', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  const response = new ServerResponse(new IncomingMessage(new Socket()))
+  await mutex.using(() => response.end('data'))
+  assert.ok(await isFree(mutex))
+  assert.equal(response.writableFinished, false)
 })
 
 test('a loss stops a pipe, but not the streams of another caller', async (t) => {

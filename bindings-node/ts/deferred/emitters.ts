@@ -66,11 +66,13 @@ function deferredStream(stream: Duplex): Deferred | undefined {
   }
 }
 
-/** Tracks `destination` until it emits `lastEvent` or has no source left. */
+/** Tracks `destination` until it emits `lastEvent`. For `finish`, also stops when no source is left. */
 function runningPipe(destination: Duplex, lastEvent: 'finish' | 'end'): Deferred {
   return runningWork('a pipe', (progress) => {
     progress.attach(destination, { stop: destroyUnlessShared })
     finishOn(destination, [lastEvent, 'close'], progress)
+    // A readable stream is unfinished until it ends, because another source may follow.
+    if (lastEvent === 'end') return
     // With `{ end: false }` the destination stays open after its last source has ended.
     listen(destination, 'unpipe', progress, () => {
       queueMicrotask(() => {
@@ -82,6 +84,8 @@ function runningPipe(destination: Duplex, lastEvent: 'finish' | 'end'): Deferred
 
 /** Tracks a stream that is flushing its buffer after `end()`. It is never destroyed, which would truncate the data. */
 function pendingWrites(stream: Duplex): Deferred | undefined {
+  // An HTTP response is not a `Writable`. With a stalled client or a serverless adapter, it never finishes.
+  if (!('_writableState' in stream)) return undefined
   if (!stream.writableEnded || stream.writableFinished || stream.errored) return undefined
   return runningWork('a stream', (progress) => {
     progress.attach(stream)
