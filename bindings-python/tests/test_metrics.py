@@ -41,7 +41,10 @@ class Backend:
         self.registry = CollectorRegistry()
         self.provider = None
         if kind == "opentelemetry":
-            self.provider = MeterProvider([PrometheusMetricReader(registry=self.registry)])
+            # Old versions of the reader have no `registry` argument.
+            reader = PrometheusMetricReader()
+            self.registry.register(reader._collector)
+            self.provider = MeterProvider([reader])
 
     def instrument(self, client: Any, **options: Any) -> prometheus.Instrumentation:
         if self.provider is None:

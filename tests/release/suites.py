@@ -48,6 +48,7 @@ PREVIOUS = (ROOT / "tests/servers/release-before").read_text().split()[-1]
 # Each `|` adds versions of the test libraries that work with the oldest frameworks.
 OLDEST_PYTHON = declared("bindings-python/pyproject.toml", r'"([\w-]+)>=([\d.]+)"') | {
     "fastapi": "0.115.12",
+    "kombu": "5.4.2",
     "opentelemetry-exporter-prometheus": "0.51b0",
     "opentelemetry-sdk": "1.30.0",
     "redis": "5.2.1",

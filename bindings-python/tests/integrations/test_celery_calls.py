@@ -217,11 +217,20 @@ def test_a_task_without_a_key_is_rejected_in_a_batch(worker: Celery, account: st
 
 
 def test_a_task_without_a_key_is_rejected_as_an_error_callback(worker: Celery, account: str) -> None:
-    tasks = worker.tasks
-    callbacks = [tasks["keyless_on_error"].s(account), tasks["on_error"].s(account)]
-    tasks["fail"].apply_async(link_error=callbacks)
-    eventually(lambda: f"account:{account}" in locks_of(account), 30)
-    assert None not in locks_of(account)
+    callback = worker.tasks["keyless_on_error"]
+    call = type(callback).__call__
+    errors: list[NotHeldError] = []
+
+    def record(*args: Any, **kwargs: Any) -> None:
+        try:
+            call(*args, **kwargs)
+        except NotHeldError as error:
+            errors.append(error)
+
+    with mock.patch.object(type(callback), "__call__", record):
+        worker.tasks["fail"].apply_async(link_error=callback.s(account))
+        eventually(lambda: errors, 30)
+    assert not locks_of(account)
 
 
 @pytest.mark.parametrize("how", ["args", "kwargs", "positional"])

@@ -213,7 +213,9 @@ def test_a_message_that_is_no_ticket_does_not_run(stage: Stage, send: Any) -> No
 def test_a_message_that_needs_a_lock_is_not_sent_without_one(memory: list[str]) -> None:
     ran: list[str] = []
     with Client(memory) as client, stub(QuorlockMiddleware(client)) as broker:
-        actor = dramatiq.actor(broker=broker, actor_name="needs", unlocked="fail")(ran.append)
+        declare = dramatiq.actor(broker=broker, actor_name="needs", unlocked="fail")
+        # Dramatiq 1.17 needs a function that has a module.
+        actor = declare(lambda word: ran.append(word))
         with pytest.raises(NotLockedError, match=r"send it with send_locked\(\), not send\(\)"):
             actor.send("sent")
         # As if it came from a publisher without the middleware.

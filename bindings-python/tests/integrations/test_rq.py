@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import redis
 from quorlock import Client, Guard, InvalidArgumentError, Ticket
+from quorlock.integrations._jobs import REQUEUES
 from quorlock.integrations.rq import _requeue, _restore_retry_count, enqueue_locked, give_back
 from rq import Queue, Repeat, Retry, SimpleWorker
 from rq.job import Job
@@ -119,7 +120,7 @@ def test_waiting_for_a_busy_lock_uses_up_no_try(stage: Stage, queue: Queue, jobs
     ticket = stage.client.mutex("patient").acquire().detach(60)
     guard = stage.client.adopt(ticket)
     job = queue.enqueue(jobs.patient, "patient", meta={"quorlock_ticket": ticket.encode()})
-    eventually(lambda: len(job.results()) >= 2, 60)
+    eventually(lambda: job.get_meta().get(REQUEUES, 0) >= 2, 60)
     guard.abandon()
     stage.heard("begun patient", times=2)
     eventually(lambda: job.get_status() == "finished")
