@@ -65,14 +65,19 @@ class Project:
             if re.search(pattern, f"{file.name}\n{file.read_text()}")
         ]
 
-    def run(self, file: Path) -> list[Result]:
+    def run(self, file: Path, failing: list[str]) -> list[Result]:
+        """Runs all tests in `file`. `failing` names the tests that are expected to fail."""
+        return self._run(file)
+
+    def _run(self, file: Path, *options: str) -> list[Result]:
         """Runs one test file in a new process. A crash or an empty report counts as a failure."""
         report = file.with_suffix(".report")
         log = file.with_suffix(".log")
-        command, directory = self._command(file, report)
+        report.unlink(missing_ok=True)
+        (*command, script), directory = self._command(file, report)
         with log.open("w") as output:
             status = subprocess.call(
-                ["timeout", "--kill-after=10", str(FILE_TIMEOUT_SECONDS), *command],
+                ["timeout", "--kill-after=10", str(FILE_TIMEOUT_SECONDS), *command, *options, script],
                 cwd=directory,
                 env=self.environment,
                 stdin=subprocess.DEVNULL,
@@ -146,6 +151,8 @@ class NodeProject(Project):
         binding = self.directory / "bindings-node"
         pins = json.loads((binding / "package.json").read_text())["devDependencies"]
         wanted = {name: version for name, version in pins.items() if not TOOLS.search(name)} | versions
+        # The Express guide needs these types, which another workspace pins in the lock file.
+        wanted["@types/express"] = "*"
         wanted["quorlock-test-servers"] = "file:tests/support/node"
         (self.directory / "package.json").write_text(json.dumps({"dependencies": wanted}))
         # With the original manifest, `require('quorlock')` would resolve to this directory.
@@ -167,6 +174,21 @@ class NodeProject(Project):
             (binding / link).symlink_to(installed / target)
         tsc = self.directory / "node_modules/.bin/tsc"
         subprocess.run([tsc, "-p", "tsconfig.test.json", "--noCheck"], cwd=binding, check=True)
+
+    def run(self, file: Path, failing: list[str]) -> list[Result]:
+        """Runs each test in `failing` separately, because a test that hangs cancels all later tests."""
+        if not failing:
+            return self._run(file)
+        names = [re.escape(name) for name in failing]
+        # A pattern that matches the parent of all tests, `<root>`, would select every test.
+        patterns = [f"^(?!(<root>|{'|'.join(names)})$).", *(f"^{name}$" for name in names)]
+        return [
+            result
+            for pattern in patterns
+            for result in self._run(file, f"--test-name-pattern={pattern}")
+            # Node.js 20 also reports the tests that it did not select, as skipped or cancelled.
+            if re.search(pattern, result.name) or result.name == "(process)"
+        ]
 
     def _npm_install(self, packages: Path, directory: Path, *options: str) -> None:
         (main,) = packages.glob("quorlock-[0-9]*.tgz")

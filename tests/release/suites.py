@@ -118,8 +118,10 @@ def run(suite: Suite, packages: Path, directory: Path, only: str, jobs: int) -> 
         return False
 
     results: list[Result] = []
+    listed = [test.split("::", 1) for test in suite.expected]
+    failing = [[test for name, test in listed if name == file.name] for file in files]
     with ThreadPoolExecutor(jobs) as pool:
-        for file, found in zip(files, pool.map(project.run, files), strict=True):
+        for file, found in zip(files, pool.map(project.run, files, failing), strict=True):
             print(f"{file.name}: {summary(found)}", flush=True)
             results += found
     for result in results:
