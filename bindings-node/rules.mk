@@ -44,7 +44,7 @@ stress-node: build-node | $(SERVERS)
 test-schedules: test-schedules-node ## Run real schedulers on four replicas for 100 firings, with random kills
 test-schedules-node: build-node | $(SERVERS)
 	$(IN_NODE) $(NPM) run --silent build-tests
-	$(IN_NODE) QUORLOCK_FIRINGS=100 node --enable-source-maps --test build/test/schedule-fleet.test.js
+	$(IN_NODE) QUORLOCK_FIRINGS=100 node --enable-source-maps --test --test-timeout=600000 build/test/schedule-fleet.test.js
 
 # The engine as WebAssembly, where the loader finds it. Not part of `test`: it needs the Rust
 # target wasm32-wasip1.

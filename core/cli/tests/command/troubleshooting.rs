@@ -87,6 +87,8 @@ fn example_warnings() -> Vec<Warning> {
         Warning::TooSlow(node(), ms(80), ms(50)),
         Warning::EvenNodes(4),
         Warning::NoSpare(1),
+        Warning::HostnameUnchecked("rediss://127.0.0.1:7001".to_owned()),
+        Warning::PrefixWhitespace,
         Warning::UnreadableCa("rediss://127.0.0.1:7001".to_owned(), String::new()),
         Warning::SentinelAcl(node()),
     ]

@@ -103,7 +103,7 @@ fn a_node_that_was_unreachable_receives_the_marks_when_it_returns() {
     }
 }
 
-/// The previous release writes neither the adopter nor the worker lock.
+/// Release 1.0.0 writes neither the adopter nor the worker lock.
 #[test]
 fn relock_is_rejected_while_an_adopter_of_the_previous_release_works() {
     let servers = three();

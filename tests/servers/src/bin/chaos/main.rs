@@ -374,7 +374,7 @@ impl Campaign {
         for server in &self.faults.servers {
             // Marks of buried claims go with the ttl, which is long for those who are steady, and those of used tickets
             // stay for as long as a job may be delivered again.
-            // A worker of the previous release does not delete a ticket's note, which then expires with the ticket.
+            // A worker of 1.0.0 does not delete a ticket's note, which then expires with the ticket.
             let expires_with_ticket = |key: &str| {
                 let left_ms = server.command(&["PTTL", key]).int();
                 left_ms.is_some_and(|ms| (0..=steady::TTL_MS as i64).contains(&ms))
