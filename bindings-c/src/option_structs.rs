@@ -65,7 +65,8 @@ pub struct ClientOptions {
     /// Whether to protect locks against a node that restarts without its data. With this
     /// protection, the restarted node does not count towards a majority until every lock that it
     /// may have lost has expired. `QUORLOCK_RESTART_GUARD_AUTO` enables this protection if the
-    /// client has three or more nodes. Default: `QUORLOCK_RESTART_GUARD_AUTO`.
+    /// client has three or more nodes, and for a node with sentinels that the client cannot watch.
+    /// Default: `QUORLOCK_RESTART_GUARD_AUTO`.
     pub restart_guard: i32,
     /// Prefix of every key that the client writes. It must not contain `{` or `}`. Default: empty.
     /// Range: at most 256 bytes.

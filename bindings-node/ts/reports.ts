@@ -303,6 +303,8 @@ export interface HealthWarning {
     | 'sentinel_acl'
     | 'hostname_unchecked'
     | 'prefix_whitespace'
+    | 'sentinel_down'
+    | 'sentinel_unwatched'
   /**
    * A description of the problem and its fix, for people to read. The wording can change
    * between versions.

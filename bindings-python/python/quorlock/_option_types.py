@@ -120,7 +120,8 @@ class ClientOptions(TypedDict, total=False):
     restart_guard: Literal["auto", "on", "off"] | None
     """Whether to protect locks against a node that restarts without its data. With this protection, the
     restarted node does not count towards a majority until every lock that it may have lost has expired.
-    ``"auto"`` enables this protection if the client has three or more nodes. Default: ``"auto"``."""
+    ``"auto"`` enables this protection if the client has three or more nodes, and for a node with
+    sentinels that the client cannot watch. Default: ``"auto"``."""
     assume_fresh: bool | None
     """Whether to use the nodes immediately if all of them are reachable and none has Quorlock data.
     With ``False``, the client treats empty nodes as restarted, and acquires no lock until the maximum

@@ -27,6 +27,7 @@ use crate::config::{AcquireOptions, NodeAddress, Settings, node_change_wait, par
 use crate::engine::{Engine, HostHooks};
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::Guard;
+use crate::node::VoteStatus;
 use crate::node::check_urls;
 use crate::protocol::{Command, MarkerOp, Reply};
 use crate::quorum::{NodeSet, Round};
@@ -363,9 +364,7 @@ impl Client {
         let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
         // `markers` is the restart guard's configuration.
         if nodes.env.markers.is_none() {
-            let message = "does not need to be admitted, because restart_guard is off. The value auto means off if \
-                           there are fewer than three nodes";
-            return Err(Error::invalid("node", message));
+            return Err(nothing_to_admit());
         }
         // Normalize the URL, so that it matches with or without a password.
         let wanted = NodeAddress::parse("node", node).map(|address| address.to_string());
@@ -472,12 +471,21 @@ impl fmt::Debug for Client {
     }
 }
 
+fn nothing_to_admit() -> Error {
+    let message = "does not need to be admitted, because restart_guard is off. The value auto means off if there are \
+                   fewer than three nodes";
+    Error::invalid("node", message)
+}
+
 async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
     let timeout = nodes.env.settings.connect_timeout;
     nodes.wait_connected(Instant::now() + timeout).await;
     let Some(marker_config) = &nodes.env.markers else {
         return Ok(());
     };
+    if marker_config.is_fallback && nodes.all[index].vote_status() == Some(VoteStatus::Unguarded) {
+        return Err(nothing_to_admit().with_operation("admit"));
+    }
     let mut round = Round::new(nodes, timeout);
     let mark = marker_config.mark(MarkerOp::Admit, &*nodes.env.entropy);
     round.send(index, &Command::Marker(mark).into());

@@ -116,16 +116,21 @@ impl NodeAddress {
 
     /// Returns the TLS server name for a connection to `at`.
     pub fn tls_name<'a>(&'a self, at: &'a Endpoint) -> TlsName<'a> {
-        let is_sentinel =
-            matches!(&self.target, Target::Sentinel { sentinels, .. } if sentinels.contains(at));
-        let of_sentinel = self
-            .sentinel_tls_server_name
-            .as_ref()
-            .filter(|_| is_sentinel);
-        let name = of_sentinel.or(self.tls_server_name.as_ref());
         TlsName {
-            host: name.unwrap_or(&at.host),
+            host: self.tls_server_name.as_ref().unwrap_or(&at.host),
             is_checked: self.tls_check_hostname,
+        }
+    }
+
+    /// Returns the TLS name of the sentinel at `at`.
+    pub fn sentinel_tls_name<'a>(&'a self, at: &'a Endpoint) -> TlsName<'a> {
+        let name = self.tls_name(at);
+        TlsName {
+            host: self
+                .sentinel_tls_server_name
+                .as_deref()
+                .unwrap_or(name.host),
+            ..name
         }
     }
 

@@ -136,7 +136,8 @@ options! {
 
         /// Whether to protect locks against a node that restarts without its data. With this protection, the restarted
         /// node does not count towards a majority until every lock that it may have lost has expired. `auto` enables
-        /// this protection if the client has three or more nodes.
+        /// this protection if the client has three or more nodes, and for a node with sentinels that the client cannot
+        /// watch.
         restart_guard(RestartGuard) -> RestartGuard {
             default: [auto],
         }

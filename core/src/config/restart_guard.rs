@@ -12,7 +12,7 @@ use crate::error::{Error, words};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RestartGuard {
     /// Enabled for three or more nodes. With one or two nodes, ignoring a restarted node would leave no majority, so no
-    /// lock could be acquired.
+    /// lock could be acquired. Also enabled for a Sentinel node with running sentinels that the client cannot watch.
     #[default]
     Auto,
     /// Enabled for any number of nodes.

@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::config::{NodeAddress, Settings};
+use crate::config::{NodeAddress, RestartGuard, Settings, Target};
 use crate::engine::connector::{Connector, is_server, is_unshared};
 use crate::engine::wakeups::WakeUps;
 use crate::error::Result;
@@ -257,7 +257,8 @@ pub(crate) fn start_engine(
         tasks: Arc::default(),
         contention: ContentionCache::default(),
         proposals: TokenProposer::default(),
-        markers: marker_config(settings, addresses.len()),
+        markers: marker_config(settings, addresses.len())
+            .or_else(|| sentinel_fallback(settings, addresses)),
         settings: settings.clone(),
         label,
         bugs: InjectedBugs::default(),
@@ -309,6 +310,18 @@ fn marker_config(settings: &Settings, nodes: usize) -> Option<MarkerConfig> {
     let key = marker_key(&settings.key_prefix);
     let is_on = settings.restart_guard.is_on(nodes);
     is_on.then(|| MarkerConfig::new(key, settings.ttl))
+}
+
+/// Returns the restart guard that `auto` applies to one or two nodes if some of their sentinels cannot be watched.
+fn sentinel_fallback(settings: &Settings, addresses: &[NodeAddress]) -> Option<MarkerConfig> {
+    let has_sentinels = |address: &NodeAddress| matches!(address.target, Target::Sentinel { .. });
+    let applies =
+        settings.restart_guard == RestartGuard::Auto && addresses.iter().any(has_sentinels);
+    applies.then(|| {
+        let mut config = MarkerConfig::new(marker_key(&settings.key_prefix), settings.ttl);
+        config.is_fallback = true;
+        config
+    })
 }
 
 fn client_id(entropy: &dyn Entropy) -> ClientId {

@@ -95,7 +95,12 @@ impl Engine {
         }
         // `restart_guard = auto` was resolved when the client started, and cannot be switched on afterwards.
         let size = change.wanted.len();
-        if self.env.markers.is_none() && self.env.settings.restart_guard.is_on(size) {
+        let is_unguarded = self
+            .env
+            .markers
+            .as_ref()
+            .is_none_or(|guard| guard.is_fallback);
+        if is_unguarded && self.env.settings.restart_guard.is_on(size) {
             let message = "is auto, and this client started with fewer than three nodes, so the restart guard is \
                            off. With the new list, auto would turn the guard on, which a running client cannot do. \
                            Set the option to on or off, and create a new client";

@@ -85,9 +85,23 @@ pub trait Node: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns the node's sentinels that this client receives no reports from.
+    fn sentinel_problems(&self) -> SentinelProblems {
+        SentinelProblems::default()
+    }
+
     /// Closes the connection after all earlier submissions have completed. Later submissions fail with
     /// [`crate::error::FaultClass::Closed`].
     fn close(&self);
+}
+
+/// The sentinels that a client receives no reports from. Each entry has an address and a reason.
+#[derive(Debug, Default)]
+pub struct SentinelProblems {
+    /// The sentinels that no other sentinel reports as running.
+    pub down: Vec<String>,
+    /// The sentinels that may be running, and could lead a failover that the client notices too late.
+    pub unwatched: Vec<String>,
 }
 
 /// The state of the connection to a node.

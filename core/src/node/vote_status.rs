@@ -191,6 +191,8 @@ const LONGER_TTLS_MAX: usize = 16;
 pub struct MarkerConfig {
     /// The key under which each server stores its marker.
     pub key: Arc<str>,
+    /// True if the guard applies only to a Sentinel node with sentinels that the client cannot watch.
+    pub is_fallback: bool,
     /// The client's default TTL.
     ttl: Ttl,
     /// The above-default TTLs in use, each with the time at which the last such lease expires.
@@ -202,6 +204,7 @@ impl MarkerConfig {
     pub fn new(key: String, ttl: Ttl) -> Self {
         MarkerConfig {
             key: key.into(),
+            is_fallback: false,
             ttl,
             longer_ttls: Arc::default(),
         }
@@ -254,6 +257,7 @@ impl MarkerConfig {
             run: None,
             compares_run: true,
             is_durable: None,
+            promotion: None,
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The handshake detects the capabilities of each connection. They depend on the server's version and on the user's ACL
 //! permissions. The encoder uses them to choose between Lua scripts and plain Redis commands, and to omit optional
-//! work. [`max_proposal`] limits the fencing token that a client may propose without a script.
+//! work. [`is_plausible_proposal`] limits the fencing token that a client may propose without a script.
 
 use std::collections::BTreeSet;
 
@@ -91,17 +91,21 @@ impl Capabilities {
     }
 }
 
-/// Returns the largest fencing token that may be proposed with plain commands, `since` after the server's clock read
-/// `micros`.
+/// The smallest proposal that is a Unix time in microseconds. Scripts do not raise a smaller proposal to the server's
+/// time. For example, 0 only increments the counter, which works even if the ACL denies `TIME`.
+pub const TIMESTAMP_MIN: u64 = 1_500_000_000_000_000;
+
+/// Returns true if `proposal` may be sent with plain commands, `since` after the server's clock read `micros`.
 ///
-/// Proposals come from the client's wall clock, and a clock that is far ahead must not push the counters into the
-/// future. Scripts cap a proposal at one second ahead of the server's clock. This function applies the same cap on the
-/// client, with an allowance for clock drift.
-pub fn max_proposal(micros: u64, since: std::time::Duration) -> u64 {
+/// Proposals come from the client's wall clock. A fast clock must not push the counters into the future, and a slow
+/// clock must not restart lost counters in the past. Scripts correct a proposal that is more than one second from the
+/// server's clock. This function applies the same limits on the client, with an allowance for clock drift.
+pub fn is_plausible_proposal(proposal: u64, micros: u64, since: std::time::Duration) -> bool {
     let since = u64::try_from(since.as_micros()).unwrap_or(u64::MAX);
-    let drift = (since / 64).min(10_000_000);
-    let ahead = since.saturating_add(drift + 1_000_000);
-    micros.saturating_add(ahead).min(FencingToken::LIMIT - 1)
+    let tolerance = 1_000_000 + (since / 64).min(10_000_000);
+    let now = micros.saturating_add(since);
+    let is_behind = (TIMESTAMP_MIN..now.saturating_sub(tolerance)).contains(&proposal);
+    !is_behind && proposal <= now.saturating_add(tolerance).min(FencingToken::LIMIT - 1)
 }
 
 /// A command that deletes a key only if it has a given value.

@@ -445,6 +445,7 @@ fn marker_script(out: &mut Encoded, update: &MarkerUpdate) {
     out.arg(detail.as_bytes());
     out.number(update.ttl.as_millis());
     out.number(FORMAT);
+    out.arg(update.promotion.as_deref().unwrap_or_default().as_bytes());
 }
 
 fn begin_leave(out: &mut Encoded, keys: &Keys) {

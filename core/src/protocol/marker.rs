@@ -38,6 +38,9 @@ pub struct MarkerUpdate {
     /// Whether the server persists every write that it acknowledges, or `None` if that is unknown. A server that is
     /// durable before and after a restart keeps its vote.
     pub is_durable: Option<bool>,
+    /// The server's replication ID if the server was promoted from a replica. It distinguishes a failover back to an
+    /// earlier primary from two writable servers that share an address.
+    pub promotion: Option<Arc<str>>,
 }
 
 /// The operation that a [`MarkerUpdate`] performs in addition to its routine checks.

@@ -19,7 +19,7 @@ mod scan;
 mod script;
 mod trial;
 
-pub use capabilities::{Capabilities, CompareDelete, max_proposal};
+pub use capabilities::{Capabilities, CompareDelete, TIMESTAMP_MIN, is_plausible_proposal};
 pub use command::{
     Claim, ClientId, Command, QueuePosition, Release, Renewal, Scan, SpentTicket, TurnAction,
     WaiterId, Wake,

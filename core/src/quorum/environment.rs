@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::config::Settings;
 use crate::node::MarkerConfig;
+use crate::protocol::TIMESTAMP_MIN;
 use crate::quorum::fencing::TokenProposer;
 use crate::types::{
     BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, Keys, OwnerLabel, OwnerToken,
@@ -121,8 +122,13 @@ impl Environment {
 
     /// Returns the next fencing token to propose, or `None` if fencing is off.
     pub fn proposal(&self) -> Option<u64> {
-        let wall = || self.clock.wall_micros();
-        (self.settings.fencing != Fencing::Off).then(|| self.proposals.next(wall()))
+        // A clock that was never set must still propose a timestamp, which the servers then correct.
+        let next = || {
+            self.proposals
+                .next(self.clock.wall_micros())
+                .max(TIMESTAMP_MIN)
+        };
+        (self.settings.fencing != Fencing::Off).then(next)
     }
 }
 

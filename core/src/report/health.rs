@@ -18,7 +18,9 @@ use crate::node::VoteStatus;
 use crate::protocol::{Command, Reply, Request, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::schema::report;
-use crate::report::warnings::{Warning, handshake_warnings, hostname_warning, prefix_warning};
+use crate::report::warnings::{
+    Warning, handshake_warnings, hostname_warning, prefix_warning, sentinel_warnings,
+};
 use crate::runtime::locked;
 use crate::types::{Fencing, trial_key};
 
@@ -146,6 +148,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
     for (index, (node, address)) in reports.iter().zip(addresses).enumerate() {
         warnings.extend(configuration_warnings(node, address));
         warnings.extend(hostname_warning(address, settings));
+        warnings.extend(sentinel_warnings(&*nodes.all[index]));
         if let Some(capabilities) = nodes.all[index].capabilities() {
             let status = statuses[index].as_ref();
             warnings.extend(handshake_warnings(

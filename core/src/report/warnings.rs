@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::config::{NodeAddress, Settings};
 use crate::error::{Fault, words};
-use crate::node::{ALTERNATING_SERVERS, VoteStatus};
+use crate::node::{ALTERNATING_SERVERS, Node, VoteStatus};
 use crate::protocol::{Capabilities, ServerInfo};
 use crate::report::schema::{Kind, report};
 use crate::types::{Fencing, wake_channel};
@@ -79,6 +79,11 @@ pub enum Warning {
     HostnameUnchecked(String),
     /// The key prefix contains whitespace, which is usually a mistake in a configuration file.
     PrefixWhitespace,
+    /// Some of the node's sentinels are down. The second value lists their addresses and errors.
+    SentinelDown(String, String),
+    /// The client cannot watch some running sentinels of the node, so it may notice a planned failover too late. The
+    /// second value lists their addresses and errors.
+    SentinelUnwatched(String, String),
 }
 
 report! {
@@ -118,6 +123,8 @@ impl Warning {
         Warning::SentinelAcl(_) => "sentinel_acl",
         Warning::HostnameUnchecked(_) => "hostname_unchecked",
         Warning::PrefixWhitespace => "prefix_whitespace",
+        Warning::SentinelDown(..) => "sentinel_down",
+        Warning::SentinelUnwatched(..) => "sentinel_unwatched",
     }
 
     fn message(&self) -> String {
@@ -131,7 +138,10 @@ impl Warning {
             Warning::Mode(..) => 2,
             Warning::FewRights(..) => 3,
             Warning::Evicts(..) | Warning::PrefixWhitespace => 4,
-            Warning::Unguarded(_) | Warning::RunUnknown(_) => 5,
+            Warning::Unguarded(_)
+            | Warning::RunUnknown(_)
+            | Warning::SentinelDown(..)
+            | Warning::SentinelUnwatched(..) => 5,
             Warning::NoPersistence(_) => 6,
             Warning::WeakVote(_) | Warning::SentinelAcl(_) => 7,
             Warning::NoChannels(..) | Warning::UnreadableCa(..) | Warning::HostnameUnchecked(_) => {
@@ -254,6 +264,18 @@ impl fmt::Display for Warning {
                 "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
                  holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
             ),
+            Warning::SentinelDown(node, sentinels) => write!(
+                f,
+                "{node} has sentinels that are down: {sentinels}. Without a majority of the sentinels, automatic \
+                 failover stops and new clients may be unable to connect. Restart these sentinels. If you removed \
+                 them, update the URL and run SENTINEL RESET on each remaining sentinel"
+            ),
+            Warning::SentinelUnwatched(node, sentinels) => write!(
+                f,
+                "{node} has sentinels that this client cannot watch: {sentinels}. If such a sentinel leads a planned \
+                 failover, only the restart guard prevents two holders. List a reachable address of every sentinel \
+                 in the URL, or check sentinel announce-ip and the sentinel user's ACL"
+            ),
             Warning::HostnameUnchecked(node) => write!(
                 f,
                 "{node} is used without checking the name in its TLS certificate, so any server with a trusted \
@@ -279,6 +301,15 @@ pub(crate) fn prefix_warning(settings: &Settings) -> Option<Warning> {
 pub(crate) fn hostname_warning(address: &NodeAddress, settings: &Settings) -> Option<Warning> {
     let is_unchecked = settings.tls_verify && !address.tls_check_hostname;
     is_unchecked.then(|| Warning::HostnameUnchecked(address.to_string()))
+}
+
+/// Returns the warnings about a node's sentinels.
+pub(super) fn sentinel_warnings(node: &dyn Node) -> impl Iterator<Item = Warning> {
+    let (problems, name) = (node.sentinel_problems(), || node.address().to_owned());
+    let joined = |list: Vec<String>| (!list.is_empty()).then(|| list.join(", "));
+    let down = joined(problems.down).map(|list| Warning::SentinelDown(name(), list));
+    let unwatched = joined(problems.unwatched).map(|list| Warning::SentinelUnwatched(name(), list));
+    down.into_iter().chain(unwatched)
 }
 
 /// Returns the warnings that follow from a connection's handshake, such as missing ACL permissions. Does no I/O.

@@ -76,6 +76,8 @@ injected_bugs! {
     CountBeforeSet,
     /// Releases and renewals do not raise the fencing counter.
     FenceFromGrantsOnly,
+    /// A script accepts a proposed fencing token that is far behind the server's clock.
+    SlowProposalAccepted,
     /// An adoption sets the new owner without checking the old owner.
     AdoptWithoutCompare,
     /// An adoption that fails to reach a majority is not rolled back.
@@ -194,6 +196,8 @@ injected_bugs! {
     SplitReplyDropsStart,
     /// A connected node keeps using its primary during a Sentinel failover.
     SentinelFailoverIgnored,
+    /// A client watches only the sentinels in its URL.
+    SentinelsNotDiscovered,
     /// A call starts on its caller's thread although an earlier call is still on the engine thread.
     EagerStartOvertakes,
     /// A caller polls its own call while an earlier release is still queued for the engine thread.
@@ -252,6 +256,7 @@ impl InjectedBug {
                     "redis.call('SET', lock, token, 'PX', ttl_ms)",
                 ),
             ],
+            InjectedBug::SlowProposalAccepted => &[("proposal < now - 1000000", "false")],
             InjectedBug::LateRenewalShortens => &[("left > tonumber(ttl_ms)", "false")],
             InjectedBug::RenewalSequenceIgnored => &[("> tonumber(sequence)", "< 0")],
             InjectedBug::AdoptWithoutCompare => {

@@ -346,6 +346,7 @@ fn marker(row: &Row) -> Value {
         run: Some("run".into()),
         compares_run: true,
         is_durable: Some(false),
+        promotion: None,
     };
     match server.run(Command::Marker(look)) {
         Reply::Marker(marker) => json!({

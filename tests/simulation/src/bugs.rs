@@ -16,42 +16,48 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | RelockChecksTooEarly
         | WorkerLockIgnored
         | FaultCountsAsGrant
-        | RenewFirstOfMulti
+        | SlowProposalAccepted
         | EagerStartOvertakes
         | MarkBeforeEveryStart => 1,
-        NoDrift | ClientClockForExpiry | UnansweredCountsAsUnsent | ScheduleIgnoresTtl => 2,
-        StartAfterSend | GuardedNodeRenewsMissingKey | VotesByClientClock => 3,
-        UnchangedCounterCounts => 4,
-        NotVotingAnswersCount | SentinelFailoverIgnored => 5,
+        NoDrift | ClientClockForExpiry | RenewFirstOfMulti | ScheduleIgnoresTtl => 2,
+        StartAfterSend
+        | GuardedNodeRenewsMissingKey
+        | BreakLeavesNoTombstone
+        | VotesByClientClock => 3,
+        UnansweredCountsAsUnsent | UnchangedCounterCounts => 4,
+        NotVotingAnswersCount => 13,
+        SentinelFailoverIgnored => 8,
+        SentinelsNotDiscovered => 30,
         ReleaseFirstOfMulti | NoMarkBeforeStart => 6,
         ShortenedTooLate | WorkerLockNotRenewed => 7,
-        OnceAsksAnyMajority | BlankByMajority => 17,
-        OnceAsksOneNode => 18,
+        OnceAsksAnyMajority => 54,
+        BlankByMajority => 17,
+        OnceAsksOneNode => 42,
         SlotsPickedPerNode => 19,
         RenewalSequenceIgnored => 20,
         OneTtlForAllReaders => 24,
         BreakByPttlAndSet => 26,
-        CountBeforeSet => 28,
+        CountBeforeSet => 495,
         NodesChangedTogether => 93,
-        FenceFromGrantsOnly => 43,
+        FenceFromGrantsOnly => 130,
         QueueNodeTrustedAlone => 45,
         OperationNumberIgnored => 46,
         FiringStartsAfterLoss => 48,
         CountVotesTwice => 58,
-        VoteOfAnyRun => 64,
+        VoteOfAnyRun => 72,
         RaiseFirstOfMulti => 61,
         AdoptWithOneToken => 81,
-        TokensNotReserved => 82,
-        MarkerOfAnyRun => 85,
+        TokensNotReserved => 363,
+        MarkerOfAnyRun => 155,
         NoValidityCheck => 108,
-        AdoptFirstOfMulti => 222,
+        AdoptFirstOfMulti => 296,
         RenewalIgnoresOwner => 183,
         ExtendByOne => 195,
         ReleaseOnlyWhereGranted | NoCleanUp => 233,
         MultiWithoutRollBack => 312,
         RenewalShortens => 324,
-        NotVotingForOwnTtl => 337,
-        ExtendBySet => 504,
+        NotVotingForOwnTtl => 604,
+        ExtendBySet => 582,
         TicketAdoptedTwice => 634,
         ExtendFromReply => 564,
         MarkerForgetsTooEarly => 940,
@@ -60,7 +66,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         TtlNotRecorded => 4252,
         LateRenewalIgnored => 33,
         OldConnectionNotKilled => 23,
-        ReplacedServerNotRechecked => 64,
+        ReplacedServerNotRechecked => 85,
         _ => 0,
     }
 }
@@ -126,6 +132,11 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             ..Scenario::guarded_renewals()
         },
         NoDrift => Scenario::drifting(),
+        SlowProposalAccepted => Scenario {
+            wall_ms: 5000,
+            unfenced: 0,
+            ..Scenario::rolling_restarts()
+        },
         FenceFromGrantsOnly => Scenario::forgetful(),
         ClientClockForExpiry
         | OneTtlForAllReaders
@@ -175,7 +186,13 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             twin_losses: 700,
             ..Scenario::restarting()
         },
-        MarkerForgetsTooEarly | TtlNotRecorded | MarkerNeverForgets => Scenario::remembering(),
+        // Few seeds catch this bug, and it does not depend on wall clocks.
+        MarkerForgetsTooEarly => Scenario {
+            wall_ms: 0,
+            wall_steps: (0, 0),
+            ..Scenario::remembering()
+        },
+        TtlNotRecorded | MarkerNeverForgets => Scenario::remembering(),
         // Whoever has long leases is away when somebody with short ones finds the node.
         NotVotingForOwnTtl => Scenario {
             nodes: (3, 3),
@@ -202,7 +219,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             unfenced: 1000,
             ..Scenario::failing_over().over_sockets()
         },
-        SentinelFailoverIgnored => Scenario {
+        SentinelFailoverIgnored | SentinelsNotDiscovered => Scenario {
             unfenced: 1000,
             ..Scenario::sentinel_failovers()
         },

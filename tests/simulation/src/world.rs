@@ -44,6 +44,7 @@ impl World {
         let fenced = plan.fencing != quorlock::Fencing::Off;
         let mut judge = Judge::new(net.processes.clone(), names, &trace, fenced);
         judge.checks_deadlines = plan.scenario.lock_breaks.1 > 0;
+        judge.observe_fencing(0, &net);
         Arc::new(World {
             began,
             users: Mutex::new(vec![0; plan.clients + 1]),
@@ -137,6 +138,7 @@ impl World {
                         .take()
                         .map(|what| (Oracle::Break, what)))
                     .or(net.sockets.violation.take());
+                self.judge().observe_fencing(now, &net);
                 self.tell(net);
                 let mut judge = self.judge();
                 if let Some((oracle, what)) = objection {

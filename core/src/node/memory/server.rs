@@ -15,7 +15,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::memory::store::MemoryStore;
 use crate::node::{ConnectionState, Node, Submission, VoteStatus};
 use crate::protocol::{
-    Capabilities, Claim, ClientId, Command, CompareDelete, Reply, Request, max_proposal,
+    Capabilities, Claim, ClientId, Command, CompareDelete, Reply, Request, is_plausible_proposal,
 };
 use crate::types::Clock;
 
@@ -117,9 +117,9 @@ impl MemoryServer {
             ..
         }) = &**request
         {
-            // Use the script if the proposed fencing token needs capping or the lock is held. Unlike plain commands, it
+            // Use the script if the proposed fencing token is implausible or the lock is held. Unlike plain commands, it
             // does not raise the counter for a failed attempt, so the counter keeps showing the holder's token.
-            caps.plain &= *proposal <= max_proposal(now_micros, Duration::ZERO)
+            caps.plain &= is_plausible_proposal(*proposal, now_micros, Duration::ZERO)
                 && store.is_free(keys, now_micros);
         }
         let mut result = store.run(now_micros, request, &caps, &mut publish);

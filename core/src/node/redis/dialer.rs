@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::config::{Endpoint, Login, Target, TlsSettings};
+use crate::config::{Endpoint, Login, Target, TlsName, TlsSettings};
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::auth::{Authenticator, Identity};
 use crate::node::redis::connection::{Connection, Stream};
@@ -94,6 +94,17 @@ impl Dialer {
         at: &Endpoint,
         tls: Option<&Tls>,
     ) -> Result<(Box<dyn Stream>, LocalAddr), Fault> {
+        self.connect_with_name(at, tls, self.config.address.tls_name(at))
+            .await
+    }
+
+    /// Connects like [`Dialer::connect_to`], and expects `name` in the server's certificate.
+    pub(super) async fn connect_with_name(
+        &self,
+        at: &Endpoint,
+        tls: Option<&Tls>,
+        name: TlsName<'_>,
+    ) -> Result<(Box<dyn Stream>, LocalAddr), Fault> {
         let limit = self.config.settings.connect_timeout;
         #[cfg(feature = "testing")]
         if let Some(network) = &self.config.settings.network {
@@ -109,7 +120,6 @@ impl Dialer {
         let Some(tls) = tls else {
             return Ok((Box::new(stream), local_addr));
         };
-        let name = self.config.address.tls_name(at);
         let expected_name = name.host;
         let message = "timed out during the TLS handshake";
         let mut handshake = pin!(within(limit, message, tls.handshake(name, stream)));

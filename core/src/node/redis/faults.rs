@@ -43,6 +43,12 @@ pub(super) fn replaced() -> Fault {
     Fault::unresolved(FaultClass::Disconnected, why)
 }
 
+/// Returns the fault for a connection to a shard whose slots have changed.
+pub(super) fn slots_moved() -> Fault {
+    let why = "slots have moved within the cluster, and the slot map is being refreshed";
+    Fault::refused(FaultClass::Transient, why)
+}
+
 /// Returns the fault for a command that was cancelled before it was sent.
 pub(super) fn cancelled() -> Fault {
     Fault::refused(

@@ -15,16 +15,16 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::error::{Fault, FaultClass};
-use crate::node::VoteStatus;
 use crate::node::redis::client_kill::{ClientInfo, KillEvidence};
 use crate::node::redis::connection::Connection;
 use crate::node::redis::dialer::{Dialer, LocalAddr};
 use crate::node::redis::faults::replaced;
 use crate::node::redis::server_id::ServerId;
 use crate::node::redis::settings::{ClusterKind, NodeConfig, tagged_key};
+use crate::node::{MarkerConfig, VoteStatus};
 use crate::protocol::{
     Capabilities, Claim, Command, CompareDelete, DELETE, Encoded, MarkerOp, MarkerUpdate, PROBE,
-    ROUTING, Reply, Request, RespValue, ServerInfo, classify, max_proposal, parse,
+    ROUTING, Reply, Request, RespValue, ServerInfo, classify, is_plausible_proposal, parse,
 };
 use crate::types::{FIRST_AND_LAST_SLOT_TAGS, InjectedBug, fence_key};
 
@@ -70,7 +70,8 @@ const LONG_MEMBER: &str =
 /// A digest that matches no script. A server that supports `EVALSHA` replies to it with `NOSCRIPT`.
 const UNKNOWN_DIGEST: &str = "0000000000000000000000000000000000000000";
 
-/// Runs the handshake on a connection that has logged in. `login` is the reply to `HELLO`.
+/// Runs the handshake on a connection that has logged in. `login` is the reply to `HELLO`. `guard` is the restart guard, if
+/// it applies to this connection.
 ///
 /// No command here contains a secret, so a server that echoes arguments in an error cannot leak one.
 pub(super) async fn run_handshake(
@@ -79,6 +80,7 @@ pub(super) async fn run_handshake(
     login: &RespValue,
     mut previous: Option<ClientInfo>,
     local_addr: &LocalAddr,
+    guard: Option<&MarkerConfig>,
 ) -> Result<HandshakeOutcome, Fault> {
     let config = &*dialer.config;
     let (hello_info, tag) = (parse_hello(login)?, config.settings.tag());
@@ -129,7 +131,7 @@ pub(super) async fn run_handshake(
         Encoded::plain(&["MGET", &key]),
         Encoded::plain(&["TIME"]),
     ]);
-    if config.settings.restart_guard.is_some() {
+    if guard.is_some() {
         commands.extend(ServerId::COMMANDS.map(Encoded::plain));
     } else {
         commands.push(Encoded::plain(&["INFO", "server"]));
@@ -191,12 +193,12 @@ pub(super) async fn run_handshake(
     let clock = parse_time(&time, sent_at);
     let is_direct = |peer: &ClientInfo| local_addr.is_seen_as(&peer.address);
     let is_direct = peer.as_ref().is_some_and(is_direct);
-    let mut server_id = if config.settings.restart_guard.is_some() {
+    let mut server_id = if guard.is_some() {
         ServerId::read(ServerId::COMMANDS.map(|_| next()), &time, is_direct)
     } else {
         ServerId::default()
     };
-    let info = config.settings.restart_guard.is_none().then(&mut next);
+    let info = guard.is_none().then(&mut next);
     dialer
         .last_server_id
         .send_replace(server_id.unique_id(info.as_ref()));
@@ -221,7 +223,7 @@ pub(super) async fn run_handshake(
         Some(old) if bugs.has(InjectedBug::KillWithoutEvidence) => old.kill_command(),
         _ => evidence.kill_command(&mut previous),
     };
-    let mark = first_marker_check(config, &server_id, &capabilities);
+    let mark = guard.and_then(|guard| first_marker_check(config, guard, &server_id, &capabilities));
     let fence = fence_key(&config.settings.key_prefix);
     let mut commands = Vec::new();
     if is_subscribe_only {
@@ -255,7 +257,7 @@ pub(super) async fn run_handshake(
     }
     let vote_status = match &mark {
         Some(mark) => parse_vote_status(mark, &server_id, &capabilities, second_replies.pop()),
-        None if config.settings.restart_guard.is_some() => VoteStatus::MarkerDenied,
+        None if guard.is_some() => VoteStatus::MarkerDenied,
         None => VoteStatus::Unguarded,
     };
     capabilities.plain = config.settings.plain_claims
@@ -326,8 +328,8 @@ impl Handshake {
         sent_at.unwrap_or_else(Instant::now)
     }
 
-    /// Returns the capabilities to encode `command` with. An acquire whose proposed fencing token is too far ahead of
-    /// the server's clock must use the script, which caps the token.
+    /// Returns the capabilities to encode `command` with. An acquire whose proposed fencing token is too far from
+    /// the server's clock must use the script, which corrects the token.
     pub(super) fn capabilities_for(&self, command: &Command) -> Capabilities {
         let mut capabilities = self.capabilities;
         if let Command::Acquire(Claim {
@@ -335,18 +337,11 @@ impl Handshake {
             ..
         }) = command
         {
-            let bound = self.clock.as_ref().map_or(0, ServerClock::proposals_max);
-            capabilities.plain &= *proposal <= bound;
+            capabilities.plain &= self.clock.as_ref().is_some_and(|clock| {
+                is_plausible_proposal(*proposal, clock.micros, clock.sent_at.elapsed())
+            });
         }
         capabilities
-    }
-}
-
-impl ServerClock {
-    /// Returns the largest fencing token that a client may propose now: one second ahead of the server's clock, plus an
-    /// allowance for clock drift since the handshake.
-    fn proposals_max(&self) -> u64 {
-        max_proposal(self.micros, self.sent_at.elapsed())
     }
 }
 
@@ -453,14 +448,13 @@ fn invalid_reply() -> Fault {
     )
 }
 
-/// Returns the handshake's check of the restart marker, or `None` if the restart guard is off or the ACL user cannot
-/// run the marker script.
+/// Returns the handshake's check of the restart marker, or `None` if the ACL user cannot run the marker script.
 fn first_marker_check(
     config: &NodeConfig,
+    guard: &MarkerConfig,
     server_id: &ServerId,
     capabilities: &Capabilities,
 ) -> Option<MarkerUpdate> {
-    let guard = config.settings.restart_guard.as_ref()?;
     let mark = guard.mark(MarkerOp::Refresh, &*config.settings.entropy);
     (capabilities.scripts && capabilities.time).then(|| server_id.apply_to(mark))
 }

@@ -8,9 +8,9 @@
 //!
 //! * Basics: `settings`, `faults`, `backoff`, `limited_read`.
 //! * Bytes: `transport` (DNS, TCP, TLS), `auth` (credentials), `reply_limits`, `connection` (RESP).
-//! * Reaching a server: `sentinel`, `dialer`, `sentinel_watcher`.
+//! * Reaching a server: `sentinel_group`, `sentinel`, `dialer`, `sentinel_watcher`.
 //! * Preparing a connection: `server_id`, `client_kill`, `handshake`, `session`.
-//! * Running commands: `confirmations`, `pipeline`, `send_queue`, `driver`.
+//! * Running commands: `confirmations`, `pipeline`, `send_queue`, `latency`, `driver`.
 //! * Several servers as one node: `cluster`.
 
 mod auth;
@@ -23,11 +23,13 @@ mod dialer;
 mod driver;
 mod faults;
 mod handshake;
+mod latency;
 mod limited_read;
 mod pipeline;
 mod reply_limits;
 mod send_queue;
 mod sentinel;
+mod sentinel_group;
 mod sentinel_watcher;
 mod server_id;
 mod session;

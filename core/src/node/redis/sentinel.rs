@@ -14,6 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::{Endpoint, Target};
 use crate::error::{Fault, FaultClass};
+use crate::node::SentinelProblems;
+use crate::node::redis::sentinel_group::{Coverage, Group, Member, parse_endpoint};
 use crate::node::redis::transport::Tls;
 use crate::protocol::{RespValue, classify, config_value};
 use crate::types::quorum;
@@ -28,12 +30,12 @@ pub(super) struct Sentinels {
 
 impl Sentinels {
     pub(super) fn new(target: &Target) -> Self {
-        let count = match target {
-            Target::Sentinel { sentinels, .. } => sentinels.len(),
-            _ => 0,
+        let listed = match target {
+            Target::Sentinel { sentinels, .. } => &sentinels[..],
+            _ => &[],
         };
         Sentinels {
-            view: watch::Sender::new(View::new(count)),
+            view: watch::Sender::new(View::new(listed)),
             tls: watch::Sender::new(None),
         }
     }
@@ -69,6 +71,18 @@ impl Sentinels {
         self.view.borrow().check(primary, Instant::now())
     }
 
+    /// Returns a fault if the node must reconnect, to start or stop using the restart guard as a fallback for unwatched
+    /// sentinels. A guard that is no longer needed is kept while the node `votes`.
+    pub(super) fn guard_change(&self, primary: &Primary, votes: bool) -> Option<Fault> {
+        let has_changed = match self.view.borrow().coverage() {
+            Coverage::Complete => primary.needs_guard && !votes,
+            Coverage::Pending => false,
+            Coverage::Partial => !primary.needs_guard,
+        };
+        has_changed
+            .then(|| transient("reconnecting, because the set of reachable sentinels has changed"))
+    }
+
     /// Returns true if a poll is overdue because this process was paused. Replies from the primary must wait until the
     /// watchers have caught up. The watchers then wake the connection's driver task.
     pub(super) fn is_stale(&self) -> bool {
@@ -90,9 +104,19 @@ pub(super) struct Primary {
     pub(super) at: Endpoint,
     /// Sentinel's `config-epoch`, which each failover increases. `None` if the ACL denies `SENTINEL MASTER`.
     epoch: Option<u64>,
+    /// True if a sentinel that the client does not watch may replace this primary, or may have promoted it.
+    pub(super) needs_guard: bool,
 }
 
 impl Primary {
+    fn new(at: Endpoint, epoch: Option<u64>) -> Self {
+        Primary {
+            at,
+            epoch,
+            needs_guard: false,
+        }
+    }
+
     /// Returns true if the sentinels deny `SENTINEL MASTER`, which shows a failover in progress.
     pub(super) fn hides_failovers(&self) -> bool {
         self.epoch.is_none()
@@ -100,8 +124,12 @@ impl Primary {
 }
 
 /// The latest report of one sentinel.
-#[derive(Default)]
 pub(super) struct Sentinel {
+    /// The number by which the sentinel's watcher finds this report. Later sentinels have larger keys.
+    pub(super) key: usize,
+    pub(super) member: Member,
+    /// The sentinel's `failover-timeout`, if it is known.
+    failover_timeout: Option<Duration>,
     /// `None` until the first reply or error.
     named: Option<Result<Primary, Fault>>,
     /// The primary that this sentinel has started to replace, and when that report expires.
@@ -121,7 +149,10 @@ impl Sentinel {
         now: Instant,
     ) {
         let epoch = progress.map(|progress| progress.epoch);
-        let primary = Primary { at, epoch };
+        let primary = Primary::new(at, epoch);
+        (self.member.responds, self.member.has_ever_responded) = (Some(true), true);
+        self.member.peer_count = progress.map_or(0, |progress| progress.peer_count.into());
+        self.failover_timeout = progress.and_then(|progress| progress.timeout);
         // Used only if the sentinel reports no promotion in progress. Without `progress` (`SENTINEL MASTER` is denied),
         // only a new address shows that the failover is over.
         let is_over = |(old, _): &(Primary, Instant)| progress.is_some() || old.at != primary.at;
@@ -138,15 +169,16 @@ impl Sentinel {
         let epoch = self.primary().and_then(|primary| primary.epoch);
         match event {
             Event::Started(at) => {
-                self.replacing = Some((Primary { at, epoch }, now + FAILOVER_REMEMBERED));
+                self.replacing = Some((Primary::new(at, epoch), now + FAILOVER_REMEMBERED));
             }
-            Event::Switched(at) => self.named = Some(Ok(Primary { at, epoch })),
+            Event::Switched(at) => self.named = Some(Ok(Primary::new(at, epoch))),
         }
     }
 
     /// Records that the sentinel cannot be polled. A failover that it has started may still be in progress.
     pub(super) fn fail(&mut self, fault: Fault) {
         (self.named, self.fresh_until) = (Some(Err(fault)), None);
+        self.member.responds = Some(false);
     }
 
     fn primary(&self) -> Option<&Primary> {
@@ -160,26 +192,128 @@ impl Sentinel {
     }
 }
 
-/// The latest reports of all sentinels, in the order of the URL.
-pub(super) struct View(pub(super) Vec<Sentinel>);
+/// The latest reports of all sentinels.
+pub(super) struct View {
+    /// The sentinels in the URL, followed by the discovered ones.
+    pub(super) sentinels: Vec<Sentinel>,
+    next_key: usize,
+    /// The group's size and coverage when a sentinel last responded.
+    size: usize,
+    coverage: Coverage,
+    /// The highest epoch so far, and whether its failover happened while some sentinels were not watched.
+    latest_failover: Option<(u64, bool)>,
+}
 
 impl View {
-    pub(super) fn new(count: usize) -> Self {
-        View((0..count).map(|_| Sentinel::default()).collect())
+    fn new(listed: &[Endpoint]) -> Self {
+        let mut view = View {
+            sentinels: Vec::new(),
+            next_key: 0,
+            size: listed.len(),
+            coverage: Coverage::Complete,
+            latest_failover: None,
+        };
+        for at in listed {
+            view.add(Member::new(at.clone(), None));
+        }
+        view
     }
 
-    /// Returns true once every sentinel has replied or failed.
+    fn add(&mut self, member: Member) {
+        self.sentinels.push(Sentinel {
+            key: self.next_key,
+            member,
+            failover_timeout: None,
+            named: None,
+            replacing: None,
+            fresh_until: None,
+        });
+        self.next_key += 1;
+    }
+
+    fn group(&self) -> Group<'_> {
+        Group(self.sentinels.iter().map(|one| &one.member).collect())
+    }
+
+    /// Changes the report with this `key`, and adds the sentinels that it reveals.
+    pub(super) fn update(&mut self, key: usize, change: impl FnOnce(&mut Sentinel)) {
+        if let Some(sentinel) = self.sentinels.iter_mut().find(|one| one.key == key) {
+            change(sentinel);
+        }
+        let epoch = self.named().filter_map(|primary| primary.epoch).max();
+        if epoch > self.latest_failover.map(|(epoch, _)| epoch) {
+            self.latest_failover = epoch.zip(Some(self.coverage == Coverage::Partial));
+        }
+        while let Some(member) = self.group().next_to_watch() {
+            self.add(member);
+        }
+        let group = self.group();
+        if let Some(coverage) = group.coverage() {
+            (self.size, self.coverage) = (group.size(), coverage);
+        }
+    }
+
+    /// Removes the failed sentinel with this `key` if it has left the group. Returns true if it was removed.
+    pub(super) fn remove_if_forgotten(&mut self, key: usize, now: Instant) -> bool {
+        let index = self.sentinels.iter().position(|one| {
+            one.key == key
+                && one.replacing(now).is_none()
+                && self.group().has_forgotten(&one.member)
+        });
+        index.map(|index| self.sentinels.remove(index)).is_some()
+    }
+
+    /// Returns the coverage for the current primary. An unwatched failover may have lost locks, even if every
+    /// sentinel is watched by now.
+    fn coverage(&self) -> Coverage {
+        match self.latest_failover {
+            Some((_, true)) => Coverage::Partial,
+            _ => self.coverage,
+        }
+    }
+
+    /// Describes the sentinels that this client does not receive reports from.
+    pub(super) fn problems(&self) -> SentinelProblems {
+        let (group, mut problems) = (self.group(), SentinelProblems::default());
+        for sentinel in self
+            .sentinels
+            .iter()
+            .filter(|one| !group.is_watching(&one.member))
+        {
+            let why = match &sentinel.named {
+                Some(Err(fault)) => &*fault.detail,
+                _ => "no reply yet",
+            };
+            let list = match group.reports_running(&sentinel.member) {
+                true => &mut problems.unwatched,
+                false => &mut problems.down,
+            };
+            list.push(format!("{} ({why})", sentinel.member.at));
+        }
+        if let count @ 1.. = group.undiscoverable() {
+            problems.unwatched.push(format!(
+                "{count} not in the URL (the sentinel user lacks +sentinel|sentinels)"
+            ));
+        }
+        problems
+    }
+
+    /// Returns true once every listed or running sentinel has replied or failed.
     pub(super) fn is_complete(&self) -> bool {
-        self.0.iter().all(|sentinel| sentinel.named.is_some())
+        let mut pending = self.sentinels.iter().filter(|one| one.named.is_none());
+        !pending.any(|one| one.member.is_listed || self.group().reports_running(&one.member))
     }
 
     pub(super) fn is_stale(&self, now: Instant) -> bool {
-        let mut limits = self.0.iter().filter_map(|sentinel| sentinel.fresh_until);
+        let mut limits = self
+            .sentinels
+            .iter()
+            .filter_map(|sentinel| sentinel.fresh_until);
         limits.any(|limit| limit < now)
     }
 
     fn named(&self) -> impl Iterator<Item = &Primary> {
-        self.0.iter().filter_map(Sentinel::primary)
+        self.sentinels.iter().filter_map(Sentinel::primary)
     }
 
     /// Returns the highest epoch with which a sentinel names `at`.
@@ -188,11 +322,28 @@ impl View {
         same.filter_map(|primary| primary.epoch).max()
     }
 
-    /// Returns the address that a majority of the listed sentinels names.
+    /// Returns the address that a majority of the listed sentinels names, or a majority of the whole group. If the two
+    /// differ, the higher epoch decides.
     pub(super) fn majority(&self) -> Option<&Endpoint> {
-        let count = |at: &Endpoint| self.named().filter(|other| other.at == *at).count();
-        let mut addresses = self.named().map(|primary| &primary.at);
-        addresses.find(|at| count(at) >= quorum(self.0.len()))
+        let listed = self.sentinels.partition_point(|one| one.member.is_listed);
+        let of_listed = named_by(self.sentinels[..listed].iter(), quorum(listed));
+        if listed == self.sentinels.len() {
+            return of_listed;
+        }
+        // A sentinel can have several addresses, so only distinct ids count.
+        let distinct = self.sentinels.iter().filter(|one| {
+            let mut responding = self
+                .sentinels
+                .iter()
+                .filter(|other| other.primary().is_some());
+            let first = responding.find(|other| other.member.has_same_id(&one.member));
+            first.is_some_and(|first| first.key == one.key)
+        });
+        let of_group = named_by(distinct, quorum(self.size.max(listed)));
+        of_group
+            .into_iter()
+            .chain(of_listed)
+            .max_by_key(|at| self.epoch_of(at))
     }
 
     /// Returns the primary to connect to.
@@ -203,12 +354,16 @@ impl View {
         let primary = Primary {
             at: at.clone(),
             epoch: self.epoch_of(at),
+            needs_guard: self.coverage() != Coverage::Complete,
         };
         self.check(&primary, now).map(|()| primary)
     }
 
     fn no_majority(&self) -> Fault {
-        let mut results = self.0.iter().filter_map(|sentinel| sentinel.named.as_ref());
+        let mut results = self
+            .sentinels
+            .iter()
+            .filter_map(|sentinel| sentinel.named.as_ref());
         match results.find_map(|result| result.as_ref().err()) {
             Some(fault) => Fault {
                 detail: format!("sentinel error: {}", fault.detail).into(),
@@ -234,12 +389,34 @@ impl View {
         let is_ours = |old: &Primary| {
             old.at == primary.at || epochs(old).is_some_and(|(theirs, ours)| theirs >= ours)
         };
-        let mut replaced = self.0.iter().filter_map(|sentinel| sentinel.replacing(now));
-        match replaced.any(is_ours) {
-            true => Err(transient("a Sentinel failover is in progress")),
-            false => Ok(()),
-        }
+        let is_leader = |one: &&Sentinel| one.replacing(now).is_some_and(is_ours);
+        let Some(leader) = self.sentinels.iter().find(is_leader) else {
+            return Ok(());
+        };
+        let limit = match leader.failover_timeout {
+            Some(limit) => format!("{} s", limit.as_secs_f64()),
+            None => "180 s by default".to_owned(),
+        };
+        let why = format!(
+            "a Sentinel failover is in progress, led by the sentinel at {}. It usually takes 1 to 2 s. If it hangs, \
+             this node cannot vote until the sentinel's failover-timeout ({limit}) has passed",
+            leader.member.at
+        );
+        Err(Fault::refused(FaultClass::Transient, why))
     }
+}
+
+/// Returns an address that at least `needed` of `sentinels` name as the primary.
+fn named_by<'a>(
+    sentinels: impl Iterator<Item = &'a Sentinel> + Clone,
+    needed: usize,
+) -> Option<&'a Endpoint> {
+    let named = sentinels
+        .filter_map(Sentinel::primary)
+        .map(|primary| &primary.at);
+    named
+        .clone()
+        .find(|at| named.clone().filter(|other| other == at).count() >= needed)
 }
 
 fn transient(why: &'static str) -> Fault {
@@ -277,11 +454,15 @@ impl Event {
 }
 
 /// The failover state in a reply to `SENTINEL MASTER`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) epoch: u64,
     /// The sentinel has started a failover and still names the old primary.
     pub(super) is_promoting: bool,
+    /// The `failover-timeout` setting.
+    timeout: Option<Duration>,
+    /// The number of other sentinels.
+    peer_count: u16,
 }
 
 impl Progress {
@@ -293,6 +474,12 @@ impl Progress {
         Some(Progress {
             epoch: config_value(reply, "config-epoch")?.parse().ok()?,
             is_promoting: flags.any(|flag| flag == "failover_in_progress") && !has_promoted,
+            timeout: config_value(reply, "failover-timeout")
+                .and_then(|ms| ms.parse().ok())
+                .map(Duration::from_millis),
+            peer_count: config_value(reply, "num-other-sentinels")
+                .and_then(|count| count.parse().ok())
+                .unwrap_or(0),
         })
     }
 }
@@ -329,17 +516,6 @@ pub(super) fn endpoint(reply: &RespValue) -> Result<Endpoint, Fault> {
     }
 }
 
-fn parse_endpoint(host: &[u8], port: &[u8]) -> Option<Endpoint> {
-    let host = std::str::from_utf8(host).ok()?;
-    let is_name =
-        !host.is_empty() && host.len() <= 255 && host.bytes().all(|b| b.is_ascii_graphic());
-    let port = std::str::from_utf8(port).ok()?.parse().ok()?;
-    is_name.then(|| Endpoint {
-        host: host.to_owned(),
-        port,
-    })
-}
-
 fn fault(class: FaultClass, why: &'static str) -> Fault {
     Fault::refused(class, why)
 }
@@ -360,13 +536,14 @@ mod tests {
         let progress = Progress {
             epoch,
             is_promoting,
+            ..Progress::default()
         };
-        view.0[index].report(at(port), Some(progress), false, Instant::now());
+        view.sentinels[index].report(at(port), Some(progress), false, Instant::now());
     }
 
     /// Returns three sentinels that name `OLD` in epoch 1, and that primary.
     fn agreed() -> (View, Primary) {
-        let mut view = View::new(3);
+        let mut view = View::new(&[11, 12, 13].map(at));
         (0..3).for_each(|index| report(&mut view, index, OLD, 1, false));
         let primary = view.primary(Instant::now()).expect("a majority");
         (view, primary)
@@ -377,13 +554,13 @@ mod tests {
         let ((mut view, old), now) = (agreed(), Instant::now());
         let is_suspended =
             |view: &View| view.check(&old, now).is_err() && view.primary(now).is_err();
-        view.0[0].notify(Event::Started(at(OLD)), now);
+        view.sentinels[0].notify(Event::Started(at(OLD)), now);
         assert!(is_suspended(&view), "event");
         report(&mut view, 0, OLD, 1, true);
         assert!(is_suspended(&view), "poll");
         report(&mut view, 0, NEW, 2, false);
         assert!(is_suspended(&view), "only the leader has switched");
-        view.0[1].notify(Event::Switched(at(NEW)), now);
+        view.sentinels[1].notify(Event::Switched(at(NEW)), now);
         assert!(view.check(&old, now).is_err());
         assert_eq!(view.primary(now).map(|new| new.at), Ok(at(NEW)));
     }
@@ -391,22 +568,23 @@ mod tests {
     #[test]
     fn aborted_failover_resumes_the_primary_but_an_overtaken_poll_does_not() {
         let ((mut view, old), now) = (agreed(), Instant::now());
-        view.0[0].notify(Event::Started(at(OLD)), now);
+        view.sentinels[0].notify(Event::Started(at(OLD)), now);
         let idle = Progress {
             epoch: 1,
             is_promoting: false,
+            ..Progress::default()
         };
-        view.0[0].report(at(OLD), Some(idle), true, now);
+        view.sentinels[0].report(at(OLD), Some(idle), true, now);
         assert!(view.check(&old, now).is_err());
-        view.0[0].report(at(OLD), Some(idle), false, now);
+        view.sentinels[0].report(at(OLD), Some(idle), false, now);
         assert_eq!(view.check(&old, now), Ok(()));
     }
 
     #[test]
     fn failover_is_remembered_for_a_while_after_its_sentinel_fails() {
         let ((mut view, old), now) = (agreed(), Instant::now());
-        view.0[0].notify(Event::Started(at(OLD)), now);
-        view.0[0].fail(transient("down"));
+        view.sentinels[0].notify(Event::Started(at(OLD)), now);
+        view.sentinels[0].fail(transient("down"));
         assert!(view.check(&old, now).is_err());
         assert_eq!(view.check(&old, now + FAILOVER_REMEMBERED), Ok(()));
     }
@@ -417,18 +595,18 @@ mod tests {
         (0..2).for_each(|index| report(&mut view, index, NEW, 2, false));
         report(&mut view, 2, OLD, 1, true);
         let new = view.primary(now).expect("a majority");
-        (0..2).for_each(|index| view.0[index].fail(transient("down")));
+        (0..2).for_each(|index| view.sentinels[index].fail(transient("down")));
         assert_eq!(view.check(&new, now), Ok(()));
     }
 
     #[test]
     fn majority_replaces_the_primary_without_epochs() {
-        let (mut view, now) = (View::new(3), Instant::now());
-        (0..3).for_each(|index| view.0[index].report(at(OLD), None, false, now));
+        let (mut view, now) = (View::new(&[11, 12, 13].map(at)), Instant::now());
+        (0..3).for_each(|index| view.sentinels[index].report(at(OLD), None, false, now));
         let old = view.primary(now).expect("a majority");
-        view.0[0].report(at(NEW), None, false, now);
+        view.sentinels[0].report(at(NEW), None, false, now);
         assert_eq!(view.check(&old, now), Ok(()));
-        view.0[1].report(at(NEW), None, false, now);
+        view.sentinels[1].report(at(NEW), None, false, now);
         assert!(view.check(&old, now).is_err());
     }
 
@@ -436,10 +614,41 @@ mod tests {
     fn only_an_overdue_report_of_a_responsive_sentinel_is_stale() {
         let ((mut view, _), now) = (agreed(), Instant::now());
         let later = now + Duration::from_secs(1);
-        view.0[0].fresh_until = Some(now);
+        view.sentinels[0].fresh_until = Some(now);
         assert!(!view.is_stale(now) && view.is_stale(later));
-        view.0[0].fail(transient("down"));
+        view.sentinels[0].fail(transient("down"));
         assert!(!view.is_stale(later));
+    }
+
+    #[test]
+    fn failover_error_names_the_configured_timeout() {
+        let ((mut view, old), now) = (agreed(), Instant::now());
+        let fields = "flags failover_in_progress config-epoch 1 failover-timeout 60000";
+        let progress = Progress::read(&RespValue::List(fields.split(' ').map(bytes).collect()));
+        view.sentinels[0].report(at(OLD), progress, false, now);
+        let fault = view.check(&old, now).expect_err("suspended");
+        assert!(fault.detail.contains("failover-timeout (60 s)"), "{fault}");
+    }
+
+    #[test]
+    fn guard_stays_on_after_an_unwatched_failover() {
+        let (mut view, now) = (View::new(&[at(11)]), Instant::now());
+        for (epoch, peer_count, needs_guard) in [
+            (1, 2, true),
+            (1, 0, false),
+            (1, 2, true),
+            (2, 0, true),
+            (3, 0, false),
+        ] {
+            let progress = Progress {
+                epoch,
+                peer_count,
+                ..Progress::default()
+            };
+            view.update(0, |one| one.report(at(OLD), Some(progress), false, now));
+            let primary = view.primary(now).expect("named");
+            assert_eq!(primary.needs_guard, needs_guard, "{progress:?}");
+        }
     }
 
     fn bytes(text: &str) -> RespValue {

@@ -11,32 +11,50 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::config::{Endpoint, Target};
+use crate::config::Target;
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::connection::Connection;
 use crate::node::redis::dialer::{Dialer, within};
 use crate::node::redis::sentinel::{CHANNELS, Event, Progress, Sentinel, endpoint};
+use crate::node::redis::sentinel_group::{Member, Peer};
 use crate::node::redis::transport::Tls;
 use crate::protocol::{Encoded, RespValue};
+use crate::types::InjectedBug;
 
 /// Watches the node's sentinels and never returns. Must run in the same task as the node's connection, and be polled
 /// first: a notification then takes effect before any reply that arrived after it.
 pub(super) async fn watch_sentinels(dialer: &Dialer) {
-    if let Target::Sentinel {
-        sentinels, primary, ..
-    } = &dialer.config.address.target
-    {
-        let watchers = sentinels.iter().enumerate();
-        join_all(watchers.map(|(index, at)| Watcher::new(dialer, index, at, primary).run())).await;
-    }
-    std::future::pending().await
+    let Target::Sentinel { primary, .. } = &dialer.config.address.target else {
+        return std::future::pending().await;
+    };
+    let (mut watchers, mut next_key) = (Vec::new(), 0);
+    // Only watchers add sentinels to the view, so checking the view after polling them misses none.
+    poll_fn(|cx| {
+        loop {
+            for sentinel in &dialer.sentinels.view.borrow().sentinels {
+                if sentinel.key >= next_key {
+                    next_key = sentinel.key + 1;
+                    watchers.push(Box::pin(Watcher::new(dialer, sentinel, primary).run()));
+                }
+            }
+            watchers.retain_mut(|watcher| watcher.as_mut().poll(cx).is_pending());
+            let view = dialer.sentinels.view.borrow();
+            if view.sentinels.iter().all(|one| one.key < next_key) {
+                return Poll::Pending;
+            }
+        }
+    })
+    .await
 }
+
+/// The interval at which each sentinel is asked for the other sentinels.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The polling interval while events arrive by subscription.
 const POLL_SUBSCRIBED: Duration = Duration::from_millis(250);
@@ -51,9 +69,9 @@ const REPLY_WAIT: Duration = Duration::from_millis(40);
 /// Watches one sentinel.
 struct Watcher<'a> {
     dialer: &'a Dialer,
-    /// The sentinel's position in the URL.
-    index: usize,
-    at: &'a Endpoint,
+    /// The key of the sentinel's report.
+    key: usize,
+    member: Member,
     /// The name of the primary.
     name: &'a str,
     backoff: Backoff,
@@ -62,18 +80,18 @@ struct Watcher<'a> {
 }
 
 impl<'a> Watcher<'a> {
-    fn new(dialer: &'a Dialer, index: usize, at: &'a Endpoint, name: &'a str) -> Self {
+    fn new(dialer: &'a Dialer, sentinel: &Sentinel, name: &'a str) -> Self {
         Watcher {
             dialer,
-            index,
-            at,
+            key: sentinel.key,
+            member: sentinel.member.clone(),
             name,
             backoff: Backoff::new(Arc::clone(&dialer.config.settings.entropy)),
             was_notified: Arc::default(),
         }
     }
 
-    /// Connects, and reconnects after every failure. Never returns.
+    /// Connects, and reconnects after every failure. Returns when a discovered sentinel has left the group.
     async fn run(mut self) {
         let dialer = self.dialer;
         let mut shared_tls = dialer.sentinels.tls.subscribe();
@@ -84,8 +102,14 @@ impl<'a> Watcher<'a> {
         loop {
             let tls = shared_tls.borrow().clone();
             let Err(fault) = self.watch(tls.as_ref()).await;
-            let is_tls_failure = tls.is_some() && fault.class == FaultClass::Tls;
+            // The certificate may never match a discovered address. New credentials would not change that.
+            let is_known = self.member.is_listed || self.member.has_ever_responded;
+            let is_tls_failure = tls.is_some() && is_known && fault.class == FaultClass::Tls;
             self.update(|sentinel| sentinel.fail(fault));
+            let view = &dialer.sentinels.view;
+            if view.send_if_modified(|view| view.remove_if_forgotten(self.key, Instant::now())) {
+                return;
+            }
             let (Pause::Short(pause) | Pause::Long(pause)) = self.backoff.next();
             sleep(pause).await;
             // Certificates may have been rotated since the node last connected.
@@ -99,32 +123,50 @@ impl<'a> Watcher<'a> {
 
     fn update(&self, change: impl FnOnce(&mut Sentinel)) {
         let view = &self.dialer.sentinels.view;
-        view.send_modify(|view| change(&mut view.0[self.index]));
+        view.send_modify(|view| view.update(self.key, change));
     }
 
     /// Uses one connection until it fails.
     async fn watch(&mut self, tls: Option<&Tls>) -> Result<Infallible, Fault> {
         let (mut connection, is_subscribed) = self.connect(tls).await?;
-        let mut commands = vec![
-            // In this order: if the promotion happens between the two, the failover still counts as in progress.
-            Encoded::plain(&["SENTINEL", "MASTER", self.name]),
-            Encoded::plain(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.name]),
-        ];
         let since = Instant::now();
+        let bugs = &self.dialer.config.settings.bugs;
+        let mut discover_at = (!bugs.has(InjectedBug::SentinelsNotDiscovered)).then_some(since);
+        // A command that the sentinel rejects is not sent again on this connection.
+        let (mut asks_id, mut asks_progress) = (true, true);
         loop {
             self.was_notified.store(false, Ordering::Relaxed);
             let sent_at = Instant::now();
-            let (mut replies, is_prompt) = self.poll(&mut connection, &commands).await?;
-            let at = endpoint(&replies.pop().unwrap_or(RespValue::Other))?;
-            let progress = replies.pop().as_ref().and_then(Progress::read);
-            if progress.is_none() && commands.len() > 1 {
-                // `SENTINEL MASTER` is denied or its reply is invalid. Poll only the address from now on.
-                commands.remove(0);
+            let asks_peers = discover_at.is_some_and(|due| due <= sent_at);
+            let query = |subcommand| Encoded::plain(&["SENTINEL", subcommand, self.name]);
+            let mut commands = Vec::new();
+            commands.extend(asks_id.then(|| Encoded::plain(&["SENTINEL", "MYID"])));
+            commands.extend(asks_peers.then(|| query("SENTINELS")));
+            // In this order: if the promotion happens between the two, the failover still counts as in progress.
+            commands.extend(asks_progress.then(|| query("MASTER")));
+            commands.push(query("GET-MASTER-ADDR-BY-NAME"));
+            let (replies, is_prompt) = self.poll(&mut connection, &commands).await?;
+            let mut replies = replies.into_iter();
+            let mut reply = || replies.next().unwrap_or(RespValue::Other);
+            if std::mem::take(&mut asks_id) {
+                self.identify(reply())?;
             }
+            let peers = asks_peers.then(|| Peer::read_all(&reply()));
+            if let Some(peers) = &peers {
+                discover_at = peers.is_some().then_some(sent_at + DISCOVERY_INTERVAL);
+            }
+            let progress = asks_progress.then(|| Progress::read(&reply())).flatten();
+            asks_progress = progress.is_some();
+            let at = endpoint(&reply())?;
+            self.member.has_ever_responded = true;
             let (now, mut next) = (Instant::now(), sent_at + POLL_FAST);
             // An event that arrived during the poll may be newer than the poll's replies.
             let is_overtaken = self.was_notified.load(Ordering::Relaxed);
             self.update(|sentinel| {
+                sentinel.member.id.clone_from(&self.member.id);
+                if let Some(peers) = peers {
+                    sentinel.member.peers = peers;
+                }
                 sentinel.report(at, progress, is_overtaken, now);
                 if is_subscribed && sentinel.replacing(now).is_none() {
                     next = sent_at + POLL_SUBSCRIBED;
@@ -145,18 +187,36 @@ impl<'a> Watcher<'a> {
         }
     }
 
+    /// Records the reply to `SENTINEL MYID`. Fails if a discovered address leads to an unexpected sentinel, which may
+    /// belong to another deployment that uses the same name for its primary.
+    fn identify(&mut self, reply: RespValue) -> Result<(), Fault> {
+        let id = match reply {
+            RespValue::Bytes(id) => String::from_utf8(id).ok(),
+            _ => None,
+        };
+        if self.member.is_listed {
+            self.member.id = id;
+        } else if id.is_some() && id != self.member.id {
+            let why = "the announced address leads to a different sentinel";
+            return Err(Fault::refused(FaultClass::Transient, why));
+        }
+        Ok(())
+    }
+
     /// Logs in and subscribes. Also returns whether the sentinel allowed every subscription.
     async fn connect(&self, tls: Option<&Tls>) -> Result<(Connection, bool), Fault> {
         let dialer = self.dialer;
-        let (stream, _) = dialer.connect_to(self.at, tls).await?;
+        let at = &self.member.at;
+        let tls_name = dialer.config.address.sentinel_tls_name(at);
+        let (stream, _) = dialer.connect_with_name(at, tls, tls_name).await?;
         let (view, was_notified) = (
             dialer.sentinels.view.clone(),
             Arc::clone(&self.was_notified),
         );
-        let (index, name) = (self.index, self.name.to_owned());
+        let (key, name) = (self.key, self.name.to_owned());
         let on_message = move |payload: &[u8]| {
             if let Some(event) = Event::read(payload, &name) {
-                view.send_modify(|view| view.0[index].notify(event, Instant::now()));
+                view.send_modify(|view| view.update(key, |one| one.notify(event, Instant::now())));
                 was_notified.store(true, Ordering::Relaxed);
             }
         };
@@ -175,7 +235,9 @@ impl<'a> Watcher<'a> {
         };
         match within(dialer.config.settings.connect_timeout, NO_REPLY, subscribed).await {
             Ok(is_subscribed) => Ok((connection, is_subscribed)),
-            Err(fault) if tls.is_none() => Err(dialer.probe_for_tls(self.at, fault).await),
+            Err(fault) if tls.is_none() && self.member.is_listed => {
+                Err(dialer.probe_for_tls(at, fault).await)
+            }
             Err(fault) => Err(fault),
         }
     }

@@ -20,6 +20,8 @@ pub(super) struct ServerId {
     /// The id as it is stored in the marker, or `None` if the server reveals nothing that identifies it.
     id: Option<Arc<str>>,
     is_durable: Option<bool>,
+    /// See [`MarkerUpdate::promotion`].
+    promotion: Option<Arc<str>>,
     /// The cluster hash tag for per-server keys at the time of the handshake.
     pub(super) tag: Option<u32>,
     /// Whether several shards share this address. The id then covers only one of them.
@@ -137,6 +139,9 @@ impl ServerId {
                 synced && config_value(&config, "no-appendfsync-on-rewrite") != Some("yes")
             });
         let is_durable = alone.zip(synced).map(|(alone, synced)| alone && synced);
+        let was_promoted = info_field(&replication, "role") == Some("master")
+            && info_field(&replication, "second_repl_offset").is_some_and(|offset| offset != "-1");
+        let promotion = info_field(&replication, "master_replid").filter(|_| was_promoted);
         // Only a `run_id` is constant for the lifetime of a process.
         let lasts = is_direct
             && id
@@ -146,6 +151,7 @@ impl ServerId {
             may_change: id.is_some() && !lasts,
             id,
             is_durable,
+            promotion: promotion.map(Arc::from),
             tag: None,
             hides_shards: false,
         }
@@ -167,6 +173,8 @@ impl ServerId {
             run: marker
                 .run
                 .filter(|_| self.id.is_some() && !self.hides_shards),
+            // In a cluster, a marker also returns to an earlier server if its slot is moved back.
+            runs_alternate: marker.runs_alternate && (self.tag.is_none() || self.hides_shards),
             ..marker
         }
     }
@@ -210,7 +218,11 @@ impl ServerId {
                 is_durable: None,
                 ..self.apply_to(mark.clone())
             }),
-            Command::Marker(mark) => Command::Marker(self.apply_to(mark.clone())),
+            // The settings may have been weakened since the handshake, so only a handshake may record durability.
+            Command::Marker(mark) => Command::Marker(MarkerUpdate {
+                is_durable: self.is_durable.filter(|is_durable| !is_durable),
+                ..self.apply_to(mark.clone())
+            }),
             Command::Trial {
                 key,
                 writes,
@@ -231,6 +243,7 @@ impl ServerId {
             key: tagged_key(&mark.key, self.tag).into(),
             run: self.id.clone(),
             is_durable: self.is_durable,
+            promotion: self.promotion.clone(),
             ..mark
         }
     }

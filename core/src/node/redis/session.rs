@@ -92,7 +92,11 @@ async fn establish(
     let outcome = async {
         let logged_in = connection.log_in(&identity.login).await;
         let hello = dialer.auth.record_login(logged_in)?;
-        let outcome = run_handshake(&mut connection, dialer, &hello, previous, local_addr).await?;
+        let needs_guard = primary.as_ref().is_some_and(|primary| primary.needs_guard);
+        let guard = dialer.config.settings.restart_guard.as_ref();
+        let guard = guard.filter(|guard| needs_guard || !guard.is_fallback);
+        let outcome =
+            run_handshake(&mut connection, dialer, &hello, previous, local_addr, guard).await?;
         // During a failover, the sentinels or the cluster may still name a server that has been demoted.
         if let HandshakeOutcome::Server(handshake) = &outcome
             && dialer.config.address.is_group()

@@ -26,11 +26,14 @@ end
 
 -- Raises the counters listed in `counters` from index `first` on, and returns the new fencing token ('' = no fencing).
 -- The token exceeds all these counters. It equals the proposal if possible, so that different nodes agree. Proposals
--- are capped at one second ahead of the server's clock. `passed` is an optional past time that can save a TIME call.
-local function next_token(fence, counters, first, proposed, passed)
+-- are capped at one second ahead of the server's clock. A timestamp (see TIMESTAMP_MIN) that is over a second behind is
+-- replaced by the server's time, because the counters may have been lost. Passing `now` saves a TIME call.
+local function next_token(fence, counters, first, proposed, now)
   if proposed == '' then return '' end
-  local token, proposal, latest = 0, tonumber(proposed), (passed or 0) + 1000000
-  if proposal > latest then latest = micros() + 1000000 end
+  local token, proposal = 0, tonumber(proposed)
+  if proposal > 1000000 then now = now or micros() end
+  local latest = (now or 0) + 1000000
+  if proposal >= 1500000000000000 and proposal < now - 1000000 then proposal, proposed = now, text(now) end
   if proposal > 0 and proposal <= latest then
     -- Usually the proposal exceeds every counter, which takes one command per counter.
     local raised = 0

@@ -5,6 +5,7 @@
 --      3 durable: '1', '0' or '' = unknown  4 maximum TTL of any client, in ms  5 new node ID if data was lost
 --      6 expected node ID  7 'open': IDs opened together, 'guard': '1' = other nodes show earlier use
 --      8 maximum TTL of this client, in ms  9 newest format that the client reads
+--      10 replication ID if the server was promoted from a replica, or ''
 -- -> {state, ID, ms until it votes, maximum TTL, IDs opened together, run or '-', 1 = two runs alternate,
 --     maximum TTL for which votes count} | {'newer', required format or 0}
 -- States: n new  b blank  l lost  g guarded  o open (votes)
@@ -68,7 +69,16 @@ if is_another and run ~= '-' then
     if select(2, string.gsub(was, ',', '')) > 6 then was = string.match(was, '^(.*),') end
   end
 end
-if is_another then run = run_now end
+if is_another then run, keeps = run_now, '0' end
+-- A replaced run that was a replica in between has not been writable all along. Each promotion explains one return.
+local promotion = 'promoted:' .. ARGV[10]
+if ARGV[10] ~= '' and run == run_now and was_replaced(run) and not was_replaced(promotion) then
+  local others = was
+  was = promotion
+  for old in string.gmatch(others, '[^,]+') do
+    if old ~= run then was = was .. ',' .. old end
+  end
+end
 if keeps_now ~= '' then keeps = keeps_now end
 local blank = state == 'n' or state == 'b'
 if word == 'open' and id == ARGV[6] and blank then

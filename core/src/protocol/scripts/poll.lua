@@ -43,7 +43,7 @@ if mine < n and head ~= waiter then
   return {0, 'queued', -1, place, score, at - 1}
 end
 -- Raise the counters first, so that an error leaves no keys behind.
-local token = next_token(KEYS[1], ARGV, 10, ARGV[3], tonumber(score))
+local token = next_token(KEYS[1], ARGV, 10, ARGV[3], now)
 if mine < n then
   for lock = 5, 4 + n do redis.call('SET', KEYS[lock], ARGV[1], 'PX', ARGV[2]) end
 end

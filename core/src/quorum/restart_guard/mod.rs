@@ -213,7 +213,12 @@ impl RestartMonitor {
         let bugs = &self.nodes.env.bugs;
         let by_majority = bugs.has(InjectedBug::BlankByMajority);
         let policy = Policy {
-            quorum: self.nodes.quorum(),
+            // With the fallback, the other node of two may have no marker.
+            quorum: if self.config.is_fallback {
+                1
+            } else {
+                self.nodes.quorum()
+            },
             blank_needed: if by_majority {
                 self.nodes.quorum()
             } else {

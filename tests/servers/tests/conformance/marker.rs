@@ -20,6 +20,7 @@ fn mark(fresh_id: &str, run: Option<&str>, keeps: Option<bool>, word: MarkerOp) 
         run: run.map(Into::into),
         compares_run: true,
         is_durable: keeps,
+        promotion: None,
     }
 }
 
@@ -165,6 +166,41 @@ fn a_run_that_is_back_takes_turns_with_another() {
     let admit = Step::Run(Command::Marker(mark("f", None, None, MarkerOp::Admit)));
     let found = after(&mut rig, &admit);
     assert!(!found.runs_alternate, "it votes, so nobody need be told");
+}
+
+#[test]
+fn each_promotion_explains_one_return_of_a_run() {
+    let mut rig = Rig::new("failback", ABLE);
+    rig.run([look("a", Some("1"), None), open("a")]);
+    for (run, promotion, alternates) in [
+        ("2", Some("p"), false),
+        // An older client reports no promotion.
+        ("1", None, true),
+        ("1", Some("q"), false),
+        ("1", None, false),
+        ("2", Some("r"), false),
+        ("1", Some("q"), true),
+    ] {
+        let update = MarkerUpdate {
+            promotion: promotion.map(Into::into),
+            ..mark("b", Some(run), None, MarkerOp::Refresh)
+        };
+        let found = after(&mut rig, &Step::Run(Command::Marker(update)));
+        assert_eq!(
+            (found.state, found.runs_alternate),
+            (MarkerState::Lost, alternates),
+            "{run} {promotion:?}"
+        );
+    }
+}
+
+#[test]
+fn new_run_does_not_inherit_durability() {
+    let mut rig = Rig::new("durability", ABLE);
+    let admit = Step::Run(Command::Marker(mark("b", Some("2"), None, MarkerOp::Admit)));
+    rig.run([look("a", Some("1"), Some(true)), open("a"), admit]);
+    let found = after(&mut rig, &look("c", Some("3"), Some(true)));
+    assert_eq!(found.state, MarkerState::Lost);
 }
 
 #[test]

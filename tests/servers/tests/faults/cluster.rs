@@ -26,7 +26,24 @@ impl Cluster {
 
     /// The same with one more line in each server's configuration.
     fn start_with(kind: ServerKind, primaries: usize, replicas: usize, line: &str) -> Cluster {
-        let buses: Vec<_> = (0..primaries + replicas)
+        let all = Cluster::start_shards(kind, primaries, replicas, line);
+        for replica in primaries..primaries + replicas {
+            let id = all.id(replica - primaries);
+            done(&all.servers[replica], &["CLUSTER", "REPLICATE", &id]);
+            eventually(LONG, "a replica", || {
+                let said = all.servers[replica]
+                    .command(&["INFO", "replication"])
+                    .text();
+                said.is_some_and(|said| said.contains("master_link_status:up"))
+            });
+        }
+        all.agree("cluster_state:ok");
+        all
+    }
+
+    /// Starts `primaries` servers with slots, and `spares` servers without slots.
+    fn start_shards(kind: ServerKind, primaries: usize, spares: usize, line: &str) -> Cluster {
+        let buses: Vec<_> = (0..primaries + spares)
             .map(|_| PortReservation::new().expect("a port"))
             .collect();
         let start = |bus: &PortReservation| {
@@ -63,18 +80,7 @@ impl Cluster {
             servers,
             _buses: buses,
         };
-        all.agree(&format!("cluster_known_nodes:{}", primaries + replicas));
-        for replica in primaries..primaries + replicas {
-            let id = all.id(replica - primaries);
-            done(&all.servers[replica], &["CLUSTER", "REPLICATE", &id]);
-            eventually(LONG, "a replica", || {
-                let said = all.servers[replica]
-                    .command(&["INFO", "replication"])
-                    .text();
-                said.is_some_and(|said| said.contains("master_link_status:up"))
-            });
-        }
-        all.agree("cluster_state:ok");
+        all.agree(&format!("cluster_known_nodes:{}", primaries + spares));
         all
     }
 
@@ -550,4 +556,57 @@ fn a_cluster_has_as_many_databases_as_it_is_given() {
     let error = client(4).mutex("a").acquire(within(10_000));
     let error = error.expect_err("no such database");
     assert!(error.to_string().contains("cluster-databases"), "{error}");
+}
+
+/// Follows "Resharding a cluster" in `docs/operations/changing-servers.md`.
+#[test]
+fn admit_after_adding_a_shard_unblocks_running_clients() {
+    let cluster = Cluster::start_shards(ServerKind::Valkey, 1, 1, "");
+    cluster.agree("cluster_state:ok");
+    let connect = || {
+        let builder = patient()
+            .ttl(Duration::from_secs(3600))
+            .restart_guard(RestartGuard::On);
+        blocking::Client::from(builder.connect([cluster.url("")]).expect("valid"))
+    };
+    let (busy, idle) = (connect(), connect());
+    let held = busy.mutex("{7}held").acquire(within(10_000)).expect("free");
+    drop(idle.mutex("warm").acquire(within(10_000)).expect("free"));
+    cluster.migrate(slot("7"), 0, 1);
+    eventually(LONG, "the error names the procedure", || {
+        let result = busy.mutex("{7}a").try_acquire(());
+        result.is_err_and(|error| error.to_string().contains("Resharding a cluster"))
+    });
+    // Each batch renames the new shard's marker. The second also renames the old shard's marker.
+    for tag in ["3", "0"] {
+        cluster.migrate(slot(tag), 0, 1);
+        connect().admit(&cluster.url("")).expect("admitted");
+        for client in [&busy, &idle] {
+            for name in ["{7}a", "{3}a", "{0}a", "{1}a"] {
+                let guard = client.mutex(name).acquire(within(10_000)).expect(name);
+                guard.release().expect("held");
+            }
+        }
+        held.extend().expect("still held");
+        assert!(
+            idle.mutex("{7}held")
+                .try_acquire(())
+                .expect("a reply")
+                .is_none()
+        );
+    }
+    // A marker that returns with its slot must not look like active replicas, which cannot renew locks.
+    let client = connect();
+    let held = client
+        .mutex("{1}held")
+        .acquire(within(10_000))
+        .expect("free");
+    cluster.migrate(slot("0"), 1, 0);
+    cluster.servers[0].command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+    let health = connect().health().expect("a report");
+    assert!(
+        health.warnings.iter().any(|one| one.name() == "guarded"),
+        "{health:?}"
+    );
+    eventually(LONG, "the lock is renewed", || held.extend().is_ok());
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::{ErrorKind, RestartGuard, blocking};
 use quorlock_test_support::{
-    Server, ServerKind, ServerOptions, Servers, ServiceOptions, eventually,
+    Proxy, Server, ServerKind, ServerOptions, Servers, ServiceOptions, eventually,
 };
 
 use crate::rig::{LONG, patient, set_foreign, value, within};
@@ -105,4 +105,28 @@ fn stale_key_on_a_guarded_node_does_not_confirm_a_renewal() {
     servers[1].kill();
     let error = guard.extend().expect_err("only node 0 counts");
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+}
+
+#[test]
+fn lock_survives_failovers_back_to_earlier_primaries() {
+    let options = ServerOptions::new(ServerKind::Valkey).config("repl-diskless-sync-delay 0");
+    let servers = Servers::start(2, options);
+    let proxy = Proxy::start(servers[0].addr());
+    let client = client(&[proxy.url()]);
+    let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+    for turn in 0..4 {
+        let (old, new) = (&servers[turn % 2], &servers[1 - turn % 2]);
+        old.command(&["SET", "turn", &turn.to_string()]);
+        new.command(&["REPLICAOF", "127.0.0.1", &old.port().to_string()]);
+        eventually(LONG, "the replica has all data", || {
+            new.command(&["GET", "turn"]).text() == Some(turn.to_string())
+        });
+        new.command(&["REPLICAOF", "NO", "ONE"]);
+        proxy.redirect(new.addr());
+        old.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+        eventually(LONG, "the new primary renews the lock", || {
+            guard.extend().is_ok()
+        });
+        client.mutex("b").try_acquire(()).expect_err("guarded");
+    }
 }

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorlock::blocking;
+use quorlock::{RestartGuard, blocking};
 use quorlock_test_support::{ServerKind, ServerOptions, Servers, TempDir};
 
 use crate::rig::{patient, set_foreign, within};
@@ -80,4 +80,32 @@ fn server_restored_with_appendfsync_everysec_is_guarded() {
 #[test]
 fn server_restored_without_the_procedure_votes_immediately() {
     assert!(second_holder_after_restore(ServerKind::Valkey, "always"));
+}
+
+#[test]
+fn running_client_does_not_record_a_weakened_server_as_durable() {
+    let server = ServerOptions::new(ServerKind::Valkey)
+        .append_only()
+        .start()
+        .expect("starts");
+    let connect = || {
+        let builder = patient()
+            .ttl(Duration::from_secs(3600))
+            .restart_guard(RestartGuard::On);
+        blocking::Client::from(builder.connect([server.url()]).expect("valid"))
+    };
+    let running = connect();
+    let _first = running.mutex("a").acquire(within(10_000)).expect("free");
+    server.command(&["CONFIG", "SET", "appendfsync", "everysec"]);
+    assert!(connect().health().expect("a report").has_quorum());
+    // A longer TTL makes the running client update the marker.
+    let longer = within(10_000).ttl(Duration::from_secs(7200));
+    let _second = running.mutex("b").acquire(longer).expect("free");
+    // The configuration file still has `appendfsync always`.
+    server.start_again();
+    assert!(
+        connect().health().expect("a report").nodes[0]
+            .guarded
+            .is_some()
+    );
 }

@@ -1,9 +1,10 @@
 //! `SENTINEL FAILOVER` while the old primary is healthy and stays writable.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorlock::{Client, ClientBuilder, RestartGuard, blocking};
-use quorlock_test_support::{Server, ServerKind, eventually};
+use quorlock_test_support::{Proxy, Server, ServerKind, eventually};
 
 use crate::rig::{LONG, patient, within};
 use crate::sentinel::Group;
@@ -133,4 +134,87 @@ fn restart_guard_prevents_overlap_if_sentinels_allow_only_the_address_query() {
     let second = new.mutex("a").try_acquire(()).expect("a reply");
     assert!(!(first.is_held() && second.is_some()), "two holders");
     other.release().expect("held");
+}
+
+fn url_of(sentinel: SocketAddr, options: &str) -> String {
+    format!("redis+sentinel://{sentinel}/main{options}")
+}
+
+/// Returns the message of the health warning called `name`.
+fn warning(client: &blocking::Client, name: &str) -> Option<String> {
+    let warnings = client.health().expect("a report").warnings;
+    warnings
+        .iter()
+        .find(|one| one.name() == name)
+        .map(ToString::to_string)
+}
+
+#[test]
+fn failover_is_detected_in_time_if_the_url_has_only_a_load_balancer() {
+    let group = Group::start(ServerKind::Valkey);
+    let balancer = Proxy::start(group.sentinels[0].addr());
+    assert_no_grant_is_lost(&group, &url_of(balancer.addr(), ""));
+}
+
+#[test]
+fn dead_sentinel_is_reported_and_does_not_stop_locking() {
+    let group = Group::start(ServerKind::Redis62);
+    let through = |index: usize| connect(patient(), &url_of(group.sentinels[index].addr(), ""));
+    let running = through(0);
+    eventually(LONG, "all sentinels are watched", || {
+        warning(&running, "sentinel_unwatched")
+            .or(warning(&running, "sentinel_down"))
+            .is_none()
+    });
+    // The running client must find the primary again without the only sentinel in its URL.
+    group.sentinels[0].kill();
+    let dead = group.sentinels[0].addr().to_string();
+    for client in [running, through(1), connect(patient(), &group.url(""))] {
+        eventually(LONG, "the dead sentinel is reported", || {
+            warning(&client, "sentinel_down")
+                .is_some_and(|message| message.contains(&format!("down: {dead}")))
+        });
+        group.primary.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+        let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+        guard.release().expect("held");
+    }
+}
+
+#[test]
+fn restart_guard_applies_by_default_if_a_running_sentinel_cannot_be_watched() {
+    let group = Group::start(ServerKind::Valkey);
+    restrict(
+        &group,
+        &["+sentinel|get-master-addr-by-name", "+sentinel|master"],
+    );
+    // This user can discover the other sentinels, but cannot log in to them.
+    group.sentinels[0].command(&["ACL", "SETUSER", "local", "on", ">secret", "+sentinel"]);
+    let builder = || patient().ttl(Duration::from_secs(3600));
+    let cases = [
+        (RESTRICTED, "+sentinel|sentinels".to_owned()),
+        (
+            "?sentinel_user=local&sentinel_password=secret",
+            group.sentinels[2].addr().to_string(),
+        ),
+    ];
+    let holders = cases.map(|(options, cause)| {
+        let client = connect(builder(), &url_of(group.sentinels[0].addr(), options));
+        eventually(LONG, "the unwatched sentinel is reported", || {
+            warning(&client, "sentinel_unwatched").is_some_and(|message| message.contains(&cause))
+        });
+        let guard = client.mutex(&cause).acquire(within(10_000)).expect("free");
+        (client, guard)
+    });
+    start_failover(&group);
+    for (client, guard) in holders {
+        eventually(LONG, "the new primary is guarded", || {
+            warning(&client, "guarded").is_some()
+        });
+        client.mutex("new").try_acquire(()).expect_err("guarded");
+        guard.extend().expect("the new primary has the key");
+    }
+    // A client that lists every sentinel needs neither discovery nor the guard.
+    let complete = connect(builder(), &group.url(RESTRICTED));
+    let guard = complete.mutex("new").acquire(within(10_000)).expect("free");
+    guard.release().expect("held");
 }

@@ -632,6 +632,28 @@ async fn a_proposal_far_ahead_goes_to_a_script() {
 }
 
 #[tokio::test]
+async fn proposal_of_a_slow_clock_is_raised_to_the_servers_time() {
+    for kind in ServerKind::ALL {
+        let server = Server::start(kind);
+        let node = in_plain_commands(&server);
+        node.up().await;
+        let seconds = server.command(&["TIME"]).items()[0].text().expect("text");
+        let now = seconds.parse::<u64>().expect("a number") * 1_000_000;
+        let slow = |name| Claim {
+            proposal: Some(now - 5_000_000),
+            ..claim(name, &token())
+        };
+        for command in [
+            Command::Acquire(slow("a")),
+            Command::Poll(slow("b"), place(1, None)),
+        ] {
+            let token = counted(node.ask(command).await);
+            assert!(token >= now, "{kind:?}: {token} < {now}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_new_connection_ends_what_the_old_one_holds() {
     let server = Server::start(ServerKind::Valkey);
     let node = in_plain_commands(&server);

@@ -7,6 +7,7 @@ use quorlock::{Guard, Loss, Mode};
 
 use crate::counts::Count;
 use crate::judge::breaks::Promise;
+use crate::judge::fencing::Issued;
 use crate::judge::sharing::together;
 use crate::judge::{Judge, Oracle};
 
@@ -21,7 +22,7 @@ pub(crate) struct Holder {
     /// before it was received.
     pub(crate) resources: Vec<(usize, Option<u64>)>,
     pub(crate) guard: Weak<Guard>,
-    pub(crate) token: Option<u64>,
+    pub(crate) token: Option<Issued>,
     /// Seen not held: when, and how long its process had run by then.
     ended: Option<(u64, u64)>,
     /// The holder gave it back, or is about to.
@@ -42,9 +43,14 @@ impl Judge {
         self.handed_over(&owner_of(guard));
         let is_held = guard.is_held();
         let mode = guard.mode();
-        let token = guard.fencing_token().map(|token| token.get());
+        let token = self.fencing.issued(now, client, guard);
         let first = resources.first().copied().unwrap_or(0);
-        let numbers = [client as u64, first as u64, number, token.unwrap_or(0)];
+        let numbers = [
+            client as u64,
+            first as u64,
+            number,
+            token.unwrap_or_default().token,
+        ];
         self.trace
             .note(now, "acquired", &numbers, || format!("{guard:?}"));
         let mut objection = None;
@@ -64,23 +70,7 @@ impl Judge {
                 None if self.fenced => {
                     objection = Some("a lease without a fencing token".to_owned());
                 }
-                Some(token) if mode.is_some() => {
-                    let larger = mode.and_then(|mode| log.shared.object_to(mode, token));
-                    objection = larger.map(|last| {
-                        let name = &log.name;
-                        format!(
-                            "{name}: client {client} got token {token} behind {last} ({mode:?})"
-                        )
-                    });
-                }
-                Some(token) if token <= log.last_token => {
-                    let last = log.last_token;
-                    objection = Some(format!(
-                        "{}: client {client} got token {token}, an earlier holder had {last}",
-                        log.name
-                    ));
-                }
-                Some(token) => log.last_token = token,
+                Some(token) => self.check_token(now, client, resource, token),
                 None => {}
             }
         }
@@ -120,19 +110,16 @@ impl Judge {
         };
         let guard = holder.guard.upgrade().filter(|guard| guard.is_held());
         let Some(guard) = guard else { return };
-        let token = guard.fencing_token().map(|token| token.get());
+        let token = self.fencing.issued(now, client, &guard);
         let log = &mut self.resources[resource];
         log.holders += 1;
         let order = log.holders;
-        let larger = token.and_then(|token| log.shared.object_to(Mode::Write, token));
-        let name = log.name.clone();
         if let Some(holder) = self.holder(number) {
             holder.resources = vec![(resource, Some(order))];
             holder.token = token;
         }
-        if let Some(last) = larger {
-            let what = format!("{name}: client {client} upgraded to {token:?} behind {last}");
-            self.object(now, Oracle::Fencing, what);
+        if let Some(token) = token {
+            self.check_token(now, client, resource, token);
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod breaks;
 pub(crate) mod calls;
+pub(crate) mod fencing;
 pub(crate) mod firings;
 pub(crate) mod holders;
 pub(crate) mod jobs;
@@ -20,6 +21,7 @@ use quorlock::Election;
 
 use crate::counts::{Count, Counts};
 use crate::judge::calls::Call;
+use crate::judge::fencing::{FencingConditions, Issued};
 use crate::judge::firings::Firings;
 use crate::judge::holders::Holder;
 use crate::judge::jobs::Job;
@@ -99,7 +101,7 @@ pub(crate) struct Resource {
     pub(crate) name: String,
     /// Holders so far, in order.
     pub(crate) holders: u64,
-    pub(crate) last_token: u64,
+    pub(crate) tokens: Vec<Issued>,
     pub(crate) last_client: Option<usize>,
     /// True once a ticket for it was made: what such a ticket leaves lives for its ttl.
     pub(crate) had_ticket: bool,
@@ -132,6 +134,7 @@ pub(crate) struct Judge {
     pub(crate) counts: Counts,
     pub(crate) trace: Arc<Trace>,
     pub(crate) fenced: bool,
+    pub(crate) fencing: FencingConditions,
     /// True if the Deadline oracle applies.
     pub(crate) checks_deadlines: bool,
     pub(crate) numbered: u64,
@@ -167,6 +170,7 @@ impl Judge {
             counts: Counts::default(),
             trace: Arc::clone(trace),
             fenced,
+            fencing: FencingConditions::default(),
             checks_deadlines: false,
             numbered: 0,
             calls_looked_at: 0,

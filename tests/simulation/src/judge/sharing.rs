@@ -1,4 +1,4 @@
-//! Read/write locks: who may be inside together, the order of tokens by mode, and whose turn it is.
+//! Read/write locks: who may be inside together, and whose turn it is.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,6 @@ const WRITERS_MAX: u32 = 2;
 /// One read/write lock, as the oracles know it.
 #[derive(Default)]
 pub(crate) struct Shared {
-    /// The largest token of a holder in each mode so far.
-    tokens: BTreeMap<Mode, u64>,
     /// Calls that wait for it.
     wants: BTreeMap<u64, Want>,
     /// When a writer was last seen to be done.
@@ -51,21 +49,6 @@ pub(crate) fn together(one: Mode, other: Mode) -> bool {
         (one, other),
         (Mode::Read, Mode::Read | Mode::Upgradeable) | (Mode::Upgradeable, Mode::Read)
     )
-}
-
-impl Shared {
-    /// What is wrong with `token` in `mode`: later holders have larger ones, and readers hold at the
-    /// same time as others that are no writers.
-    pub(crate) fn object_to(&mut self, mode: Mode, token: u64) -> Option<u64> {
-        let earlier = self
-            .tokens
-            .iter()
-            .filter(|(other, _)| !together(mode, **other));
-        let largest = earlier.map(|(_, token)| *token).max().unwrap_or(0);
-        let last = self.tokens.entry(mode).or_default();
-        *last = token.max(*last);
-        (token <= largest).then_some(largest)
-    }
 }
 
 impl Judge {

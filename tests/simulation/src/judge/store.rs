@@ -1,12 +1,13 @@
 //! A store that checks fencing tokens, as the documentation tells users to build one.
 
 use crate::counts::Count;
+use crate::judge::fencing::Issued;
 use crate::judge::{Judge, Oracle};
 
 /// What the store has seen.
 #[derive(Default)]
 pub(crate) struct FencedStore {
-    largest_token: u64,
+    largest: Issued,
     /// The lease that came with it.
     lease: u64,
     /// The latest holder in order whose write was accepted.
@@ -33,12 +34,13 @@ impl Judge {
         now: u64,
         (client, number): (usize, u64),
         (resource, order): (usize, Option<u64>),
-        (token, is_held): (u64, bool),
+        (issued, is_held): (Issued, bool),
     ) {
         let name = self.resources[resource].name.clone();
         let store = &mut self.resources[resource].store;
+        let token = issued.token;
         let accepted =
-            token > store.largest_token || (token == store.largest_token && store.lease == number);
+            token > store.largest.token || (token == store.largest.token && store.lease == number);
         let numbers = [
             client as u64,
             resource as u64,
@@ -49,19 +51,19 @@ impl Judge {
         self.trace.note(now, "write", &numbers, String::new);
         let mut objection = None;
         if accepted {
-            store.largest_token = token;
+            store.largest = issued;
             store.lease = number;
             let newest = store.newest;
             match order {
-                Some(order) if order < newest => {
+                Some(order) if order < newest && !self.fencing.may_be_lost(issued) => {
                     objection = Some(format!(
                         "{name}: the store took a write of holder {order} after one of {newest}"
                     ));
                 }
-                Some(order) => store.newest = order,
+                Some(order) => store.newest = newest.max(order),
                 None => {}
             }
-        } else if is_held {
+        } else if is_held && !self.fencing.may_be_lost(store.largest) {
             objection = Some(format!(
                 "{name}: the store rejected token {token} of client {client}, which holds the lock"
             ));

@@ -213,6 +213,7 @@ impl Server {
             run: None,
             compares_run: true,
             is_durable: None,
+            promotion: None,
         };
         let told = run_on(
             &mut look,

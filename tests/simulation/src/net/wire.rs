@@ -7,7 +7,8 @@ use quorlock::testing::node::{
     ConnectionState, LastMarkerCheck, Responder, Submission, VoteStatus,
 };
 use quorlock::testing::protocol::{
-    Capabilities, Claim, Command, RenewStatus, Reply, Request, RespValue, max_proposal, parse,
+    Capabilities, Claim, Command, RenewStatus, Reply, Request, RespValue, is_plausible_proposal,
+    parse,
 };
 use quorlock::testing::types::InjectedBug;
 use quorlock::{Fault, FaultClass};
@@ -204,7 +205,7 @@ impl Wire {
         }
     }
 
-    /// What the server can do with `command`: a proposal far ahead of its clock is cut by a script.
+    /// What the server can do with `command`: a proposal far from its clock is corrected by a script.
     pub(crate) fn abilities_for(&self, command: &Command) -> Capabilities {
         let mut can = self.abilities;
         if let Command::Acquire(Claim {
@@ -213,7 +214,7 @@ impl Wire {
         }) = command
         {
             let (micros, since) = self.server_clock;
-            can.plain &= *proposal <= max_proposal(micros, since.elapsed());
+            can.plain &= is_plausible_proposal(*proposal, micros, since.elapsed());
         }
         can
     }

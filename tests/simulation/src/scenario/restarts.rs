@@ -15,9 +15,6 @@ impl Scenario {
             unguarded: 0,
             short_ttl: 400,
             cuts: (0, 6),
-            // Lost counters and wall clocks that disagree would cost the order of tokens.
-            wall_ms: 0,
-            wall_steps: (0, 0),
             unfenced: 500,
             hold_ms: (50, 800),
             overstay: 300,
@@ -120,9 +117,6 @@ impl Scenario {
             overstay: 300,
             hand_over: 100,
             unguarded: 500,
-            // Counters that a new server lacks, and wall clocks that disagree, would cost the order of tokens.
-            wall_ms: 0,
-            wall_steps: (0, 0),
             unfenced: 300,
             cuts: (2, 10),
             trouble_percent: (20, 200),

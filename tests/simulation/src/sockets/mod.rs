@@ -176,7 +176,7 @@ fn node_at(address: SocketAddr) -> usize {
 /// Returns the URL of `node`. `alias` selects one of the server's addresses.
 pub(crate) fn url(plan: &Plan, node: usize, alias: u16) -> String {
     match plan.scenario.sockets {
-        Some(scenario) if scenario.has_sentinels() => sentinel::url(node),
+        Some(scenario) if scenario.has_sentinels() => sentinel::url(plan, node),
         Some(scenario) if scenario.has_clusters() => cluster::url(node),
         Some(_) => format!("redis://{}", address(node, SERVER_PORT + alias)),
         None => format!("memory://node-{node}"),

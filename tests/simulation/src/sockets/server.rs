@@ -15,11 +15,14 @@ use crate::judge::Oracle;
 use crate::net::Net;
 use crate::net::server::{Health, Server};
 use crate::sockets::resp::{self, Parsed, Reply, bulk};
+use crate::sockets::sentinel::balance;
 
 /// A process that accepts connections.
 pub(super) struct Host {
     pub(super) node: usize,
     pub(super) role: Role,
+    /// The number of runs of the node that passed while this process was a replica. They do not change its run id.
+    pub(super) runs_as_replica: u64,
     /// The names of the scripts in the script cache.
     scripts: BTreeSet<&'static str>,
     last_connection_id: usize,
@@ -45,6 +48,7 @@ impl Host {
         Host {
             node,
             role,
+            runs_as_replica: 0,
             scripts: BTreeSet::new(),
             last_connection_id: 0,
             first_proxy_port: 10_000,
@@ -94,6 +98,7 @@ impl Net {
 
     /// Opens a session for `socket`. Returns false if no process listens on `address`.
     pub(super) fn accept(&mut self, socket: usize, address: SocketAddr) -> bool {
+        let address = balance(address, &mut self.rng);
         let listener = self.sockets.listeners.get(&address).copied();
         let Some(host) = listener.filter(|host| self.health_of(*host) != Health::Down) else {
             return false;
@@ -323,7 +328,16 @@ impl Net {
             format!("redis_version:{version}\r\nrole:master\r\nconnected_slaves:{replicas}\r\n");
         let run = self.server_of(host).run_number();
         if !profile.hides_run_id {
+            let run = run - self.sockets.hosts[host].runs_as_replica;
             info += &format!("run_id:a{host:019}{run:020}\r\n");
+        }
+        if self
+            .sockets
+            .groups
+            .get(node)
+            .is_some_and(|group| group.epoch() > 0)
+        {
+            info += "second_repl_offset:1\r\n";
         }
         if !self.plan.nameless {
             info += &format!("master_replid:b{host:019}{run:020}\r\n");

@@ -283,10 +283,15 @@ async fn drive(
         };
         was_up |= matches!(combined, ConnectionState::Up { .. });
         // If a shard is down, a replica may have taken over its slots. Keep refreshing the map, with backoff.
-        let is_healthy = query_error.is_none()
-            && !states
-                .iter()
-                .any(|state| matches!(state, ConnectionState::Down(_)));
+        // Do the same while a shard is guarded. It gets no new locks, so no redirect would show that its slots changed.
+        let may_be_outdated = |state: &ConnectionState| match state {
+            ConnectionState::Connecting => false,
+            ConnectionState::Up { vote_status, .. } => {
+                !vote_status.votes() && !vote_status.is_unsettled()
+            }
+            ConnectionState::Down(_) => true,
+        };
+        let is_healthy = query_error.is_none() && !states.iter().any(may_be_outdated);
         if query_at.is_none() && (is_moved || !is_healthy && !is_querying) {
             let (Pause::Short(pause) | Pause::Long(pause)) = backoff.next();
             query_at = Some(Instant::now() + pause);

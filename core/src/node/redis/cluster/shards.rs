@@ -18,6 +18,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::redis::cluster::slot_map::{SlotRange, fetch_slots};
 use crate::node::redis::dialer::Dialer;
 use crate::node::redis::driver::{Driver, RedisNode};
+use crate::node::redis::faults::slots_moved;
 use crate::node::redis::settings::{ClusterKind, NodeConfig, RedisSettings, ShardSettings};
 use crate::node::{CancelFlag, ConnectionState, Listener, Node, Responder, Response, Submission};
 use crate::protocol::{Redirect, Reply, Request};
@@ -317,10 +318,8 @@ impl Shards {
             return fault;
         }
         Fault {
-            class: FaultClass::Transient,
-            detail: "slots have moved within the cluster, and the slot map is being refreshed"
-                .into(),
-            ..fault
+            may_have_run: fault.may_have_run,
+            ..slots_moved()
         }
     }
 
@@ -481,6 +480,11 @@ impl Listener for RoutedCommand {
                     detail: why.into(),
                     ..fault
                 }));
+            }
+            Err(mut fault) if fault.class == FaultClass::Guarded => {
+                let advice = "If you have moved slots, see \"Resharding a cluster\" in docs/operations/changing-servers.md";
+                fault.detail = format!("{}. {advice}", fault.detail).into();
+                self.respond(Err(fault));
             }
             result => self.respond(result.map_err(|fault| self.shards.retryable_if_moved(fault))),
         }
