@@ -2,8 +2,12 @@
 //!
 //! The call first reads the lock and chooses its *targets*. It then repeats two steps until each target is gone from a
 //! majority of the nodes: break the targets that still have their token on a node, and read the lock again. Holders
-//! that acquire the lock after the first read are never affected. `quorum/breaking.rs` has the steps.
+//! that acquire the lock after the first read are not affected. `quorum/breaking.rs` has the steps.
+//!
+//! A node lists at most 1,000 readers. If there are more, each read adds targets until one read has listed all readers.
+//! Those targets can include readers that arrived after the first read.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,13 +22,15 @@ use crate::quorum::{
     read_lock, read_ticket_note, swap_owner,
 };
 use crate::report::{BreakOutcome, BreakReport, ListedHolder};
-use crate::types::{BreakNotice, Keys, PERMITS_MAX, Ticket};
+use crate::types::{BreakNotice, Keys, Mode, PERMITS_MAX, Ticket};
 
 /// The first and the longest pause between two reads of the lock.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 
 const RETRY_ADVICE: &str = "The holder may or may not have lost the lock. It is safe to try again";
+const TOO_MANY_READERS: &str = "timed out while the lock still had 1,000 or more readers. Readers are broken in groups \
+                                of 1,000, so some may still hold the lock. Try again with a longer wait";
 const FORCE_WARNING: &str = "the lock's keys were deleted by force. If the previous holder is still running, the \
                              lock can have two holders until that holder's next renewal";
 
@@ -79,27 +85,13 @@ pub(crate) async fn break_lock(
         reading
             .holders
             .retain(|holder| breaker.selects(holder, replied));
-        let notes = join_all(
-            reading
-                .holders
-                .iter()
-                .map(|holder| read_ticket_note(&nodes, holder)),
-        )
-        .await;
-        for (holder, ticket) in reading.holders.iter().zip(notes) {
-            let listed = ListedHolder::new(
-                &nodes,
-                nodes.not_guarded(),
-                holder,
-                ticket.is_some(),
-                nodes.env.clock.wall_micros(),
-            );
-            if ticket.is_none() && !options.force {
+        for (listed, is_ticket) in breaker.describe(&reading.holders).await {
+            if !is_ticket && !options.force {
                 breaker.check_expires_in_time(listed.remaining)?;
             }
             report.holders.push(listed);
         }
-        if !reading.holders.is_empty() {
+        if !reading.holders.is_empty() || reading.is_truncated {
             targets.push((keys, reading));
         }
     }
@@ -115,8 +107,13 @@ pub(crate) async fn break_lock(
     let ends = targets
         .into_iter()
         .map(|(keys, reading)| breaker.break_until(keys, reading, deadline));
-    for remaining in join_all(ends).await {
-        report.remaining = report.remaining.max(remaining?);
+    for end in join_all(ends).await {
+        let (remaining, added) = end?;
+        report.remaining = report.remaining.max(remaining);
+        report.holders.extend(added);
+    }
+    if report.holders.is_empty() {
+        return Ok(report);
     }
     report.outcome = match report.remaining {
         Some(_) => BreakOutcome::Expiring,
@@ -152,6 +149,24 @@ impl Breaker<'_> {
             }
         }
         reading
+    }
+
+    /// Returns the report's entry for each of `holders`, and whether that holder is a ticket.
+    async fn describe(&self, holders: &[Holder]) -> Vec<(ListedHolder, bool)> {
+        let nodes = self.nodes;
+        let notes = join_all(holders.iter().map(|holder| read_ticket_note(nodes, holder))).await;
+        let (voters, now) = (nodes.not_guarded(), nodes.env.clock.wall_micros());
+        let entry = |(holder, is_ticket)| {
+            (
+                ListedHolder::new(nodes, voters, holder, is_ticket, now),
+                is_ticket,
+            )
+        };
+        holders
+            .iter()
+            .zip(notes.iter().map(Option::is_some))
+            .map(entry)
+            .collect()
     }
 
     /// Returns true if `nodes`, given as one bit for each, are a majority.
@@ -191,14 +206,15 @@ impl Breaker<'_> {
     }
 
     /// Breaks the holders in `reading` until they are gone, or until `deadline`. Returns the time that their
-    /// placeholders have left then.
+    /// placeholders have left then, and the broken readers that `reading` did not list.
     async fn break_until(
         &self,
         keys: Keys,
         mut reading: LockReading,
         deadline: Instant,
-    ) -> Result<Option<Duration>> {
-        let targets = reading.holders.clone();
+    ) -> Result<(Option<Duration>, Vec<ListedHolder>)> {
+        let mut targets: BTreeSet<_> = reading.holders.iter().map(Holder::id).collect();
+        let (mut has_unlisted, mut added) = (reading.is_truncated, Vec::new());
         let mut pause = POLL_INTERVAL_MIN;
         loop {
             let attempts = reading
@@ -209,15 +225,35 @@ impl Breaker<'_> {
                 self.check_not_rejected(&outcomes)?;
             }
             reading = self.read(&keys).await;
+            if has_unlisted {
+                let is_new = |holder: &&Holder| {
+                    holder.mode == Some(Mode::Read)
+                        && self.selects(holder, reading.replied)
+                        && targets.insert(holder.id())
+                };
+                let new: Vec<_> = reading.holders.iter().filter(is_new).cloned().collect();
+                added.extend(
+                    self.describe(&new)
+                        .await
+                        .into_iter()
+                        .map(|(listed, _)| listed),
+                );
+                has_unlisted = reading.is_truncated || !self.has_majority(reading.replied);
+            }
             reading
                 .holders
-                .retain(|holder| targets.iter().any(|target| target.is(holder)));
+                .retain(|holder| targets.contains(&holder.id()));
             let is_gone = |holder: &Holder| self.has_majority(reading.replied & !holder.nodes());
-            if self.has_majority(reading.replied) && reading.holders.iter().all(is_gone) {
-                return Ok(None);
+            // A reader that is missing from a truncated list may still hold the lock.
+            let is_complete = self.has_majority(reading.replied) && !reading.is_truncated;
+            if is_complete && reading.holders.iter().all(is_gone) {
+                return Ok((None, added));
             }
             if Instant::now() >= deadline {
-                return self.time_left(&reading).map(Some);
+                if reading.is_truncated {
+                    return Err(Error::new(ErrorKind::Timeout, TOO_MANY_READERS));
+                }
+                return Ok((Some(self.time_left(&reading)?), added));
             }
             sleep_until(deadline.min(Instant::now() + pause)).await;
             pause = POLL_INTERVAL_MAX.min(2 * pause);

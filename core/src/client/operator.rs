@@ -70,6 +70,7 @@ impl Client {
     /// * `InvalidArgument` if an argument is invalid, if a holder has more time left than [`BreakOptions::wait`], or if
     ///   another program wrote the key. Nothing is changed.
     /// * `QuorumUnavailable` if too few nodes responded. It is safe to try again.
+    /// * `Timeout` if the lock still has 1,000 or more readers after the wait. Some readers may have been broken.
     /// * `Closed` if the client is closed.
     pub async fn break_lock(
         &self,

@@ -13,10 +13,15 @@ use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::{Round, Sent};
 use crate::types::{BreakNotice, Keys, Mode, OwnerToken, Ticket, placeholder_id};
 
+/// The maximum number of readers that `shared_inspect.lua` lists.
+const LISTED_READERS_MAX: usize = 1000;
+
 /// The state of one mutex, semaphore or read/write lock on all nodes.
 pub struct LockReading {
     /// The holders, including those that only a minority of the nodes stores.
     pub holders: Vec<Holder>,
+    /// Whether a node may have more readers than it listed.
+    pub is_truncated: bool,
     /// The nodes that replied, one bit for each.
     pub replied: u32,
     /// The length of the longest wait queue, and the node that stores it.
@@ -89,6 +94,11 @@ impl Holder {
         self.identity == other.identity && self.keys == other.keys
     }
 
+    /// Returns a value that identifies this holder in every reading of the same lock.
+    pub fn id(&self) -> (Option<u32>, Vec<u8>) {
+        (self.slot(), self.identity.clone())
+    }
+
     /// Returns the time until the entries no longer block a majority of `nodes`, or `None` if they never expire. For a
     /// holder on fewer nodes than that, returns the time until its first entry expires.
     pub fn remaining(&self, nodes: &NodeSet) -> Option<Duration> {
@@ -111,6 +121,7 @@ pub async fn read_lock(nodes: &NodeSet, keys: &Keys, timeout: Duration) -> LockR
     };
     let mut round = ask_all(nodes, command, timeout);
     let (mut holders, mut replied, mut queue) = (BTreeMap::new(), 0, (0, 0));
+    let mut is_truncated = false;
     while let Some(response) = round.next().await {
         let node = response.node;
         let mut add = |slot: Option<u32>, mode, value: Vec<u8>, ttl_ms: Option<u64>| {
@@ -146,6 +157,7 @@ pub async fn read_lock(nodes: &NodeSet, keys: &Keys, timeout: Duration) -> LockR
                 view.waiters.unwrap_or(0)
             }
             Ok(Reply::RwLockHolders(view)) => {
+                is_truncated |= view.holders.len() >= LISTED_READERS_MAX;
                 for holder in view.holders {
                     add(None, Some(holder.mode), holder.owner, Some(holder.ttl_ms));
                 }
@@ -162,6 +174,7 @@ pub async fn read_lock(nodes: &NodeSet, keys: &Keys, timeout: Duration) -> LockR
     }
     LockReading {
         holders: holders.into_values().collect(),
+        is_truncated,
         replied,
         queue,
         outcomes: round.outcomes(),
