@@ -88,15 +88,43 @@ impl Guard {
     /// Returns true if the lock is held now. Reads the local clock, with no I/O. If the lease expired while the process
     /// was paused, this is false immediately, even before the loss is reported.
     pub fn is_held(&self) -> bool {
-        !self.share.has_left() && self.lease().is_held()
+        !self.remaining().is_zero()
     }
 
     /// Returns how long the lock stays valid without another renewal, or zero if it is not held. Does no I/O.
     pub fn remaining(&self) -> Duration {
-        if self.share.has_left() {
+        if self.share.has_left() || self.lease().is_interrupted() {
             return Duration::ZERO;
         }
         self.lease().remaining()
+    }
+
+    /// Returns the time until the lease's deadline, even after a loss. Returns zero once the last guard is released.
+    #[doc(hidden)]
+    pub fn time_to_deadline(&self) -> Duration {
+        match self.is_stale() || self.share.was_handed_over() {
+            true => Duration::ZERO,
+            false => self.lease().time_to_deadline(),
+        }
+    }
+
+    /// Returns another guard like [`Guard::reenter`], even after a loss. A wrapper keeps that guard while work is
+    /// running. Returns `None` if this guard was released or the deadline has passed.
+    #[doc(hidden)]
+    pub fn retain(&self) -> Option<Guard> {
+        if self.is_stale() {
+            return None;
+        }
+        Some(Guard::new(&self.engine, self.share.retain()?))
+    }
+
+    /// Keeps a lost lock occupied until its deadline, even if its guards are released. A wrapper calls this if it
+    /// cannot observe the end of the work. Does nothing unless the lock was lost.
+    #[doc(hidden)]
+    pub fn keep_until_deadline(&self) {
+        if self.loss().is_some() {
+            self.share.keep_until_deadline();
+        }
     }
 
     /// Returns the fencing token, which is larger than the token of every earlier holder. Pass it with every write, so
@@ -186,8 +214,8 @@ impl Guard {
     /// Releases the lock on all nodes, and waits up to one node timeout for their replies.
     ///
     /// For an adopted ticket or a [`Once`](crate::Once) job, this also marks the job as done, so that duplicates are
-    /// rejected. If the lock has other guards ([`Guard::reenter`]), the lock stays held for those guards, and the
-    /// result is [`Released::StillHeld`].
+    /// rejected. A job whose lock was lost is never marked. If the lock has other guards ([`Guard::reenter`]), the lock
+    /// stays held for those guards, and the result is [`Released::StillHeld`].
     ///
     /// Calling it again returns the same result. Once started, the release continues even if the future is dropped.
     ///
@@ -301,7 +329,7 @@ impl Guard {
         if let Err(lost) = self.check_for("complete")
             && lost.kind() == ErrorKind::LeaseLost
         {
-            // The caller will treat the job as failed, so it must not be recorded as done.
+            // Report the reason for the loss, which the result of a release does not include.
             let abandoning = self.start_abandon();
             return self
                 .engine

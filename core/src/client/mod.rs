@@ -410,6 +410,17 @@ impl Client {
         }
     }
 
+    /// Begins to close the client without freeing locks, for a framework whose shutdown has timed out. New and waiting
+    /// calls fail with `Closed`, and all guards report `Loss::Closed`. Each lock is still renewed until its last guard
+    /// is released or [`Client::close`] is called.
+    #[doc(hidden)]
+    pub fn interrupt(&self) {
+        match self.shared.engine.get() {
+            Some(engine) => engine.context.interrupt(),
+            None => self.shared.closed.store(true, Ordering::SeqCst),
+        }
+    }
+
     /// Calls `run` with the engine and the validated arguments. If validation failed or the client is closed, returns
     /// that error, annotated with `operation` and `resource`.
     pub(crate) fn start_call<R, T>(

@@ -182,12 +182,11 @@ impl Engine {
     /// and expire with their TTL. Their cleanup continues in the background until `limit`.
     pub(crate) async fn close(self: &Arc<Self>, limit: Duration) -> bool {
         let deadline = Instant::now().checked_add(limit);
-        if self.calls.close() {
-            for lease in self.context.leases.all() {
-                // Report the loss first, because the holder may still be working under the lock.
-                lease.lose_now(Loss::Closed);
-                lease.abandon_in_background();
-            }
+        self.calls.close();
+        for lease in self.context.leases.all() {
+            // Report the loss first, because the holder may still be working under the lock.
+            lease.lose_now(Loss::Closed);
+            lease.abandon_in_background();
         }
         let is_finished = timeout(limit, self.drain()).await.is_ok();
         let nodes = self.membership.current();

@@ -53,6 +53,9 @@ impl Lease {
     /// Loses the lease and deletes its keys, as if they had expired on the nodes.
     fn simulate_loss(&self) {
         self.lose_now(Loss::Majority);
+        let now = self.context.nodes.env.now();
+        locked(&self.state).lease.limit_deadline(now);
+        self.changed.notify_waiters();
         let _gate = locked(&self.context.renewal_gate);
         let (nodes, mut held) = self.snapshot();
         held.to_mut().leave_job_undone();

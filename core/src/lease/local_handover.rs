@@ -128,7 +128,7 @@ impl Lease {
         } else {
             ttl - ttl / 10
         };
-        let held = state.lease.status() == LeaseStatus::Held;
+        let held = self.reported_status(state) == LeaseStatus::Held;
         if !held
             || state.lease.deadline().since(now) < min_remaining
             || !state.handover.may_pass(now)

@@ -24,6 +24,7 @@ mod local_queue;
 mod migration;
 mod release;
 mod renewal;
+mod running_work;
 
 pub(crate) use context::{LeaseContext, describe_local_holder, register_client};
 pub(crate) use extend::{detach, extend};
@@ -33,7 +34,7 @@ pub(crate) use release::{LeaveOutcome, Share};
 pub(crate) use renewal::Due;
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -59,6 +60,8 @@ pub(crate) struct Lease {
     pub(crate) options: LeaseOptions,
     /// A copy of the deadline for lock-free reads, in nanoseconds since boot. 0 once the lease is not held.
     pub(super) deadline_nanos: AtomicU64,
+    /// See [`Lease::is_interrupted`]. It is written while `state` is locked.
+    is_interrupted: AtomicBool,
     state: Mutex<State>,
     /// Notified when the lease is lost, ends or migrates, and when its release finishes.
     pub(super) changed: Notify,
@@ -191,6 +194,7 @@ impl Lease {
             context: Arc::clone(context),
             options,
             deadline_nanos: AtomicU64::new(acquired.deadline.as_nanos()),
+            is_interrupted: AtomicBool::new(false),
             state: Mutex::new(State {
                 lease: LeaseState::held_until(acquired.deadline),
                 mode: acquired.held.rw_state.map(HeldMode::new),
@@ -260,7 +264,7 @@ impl Lease {
     pub(crate) fn loss(&self) -> Option<Loss> {
         let mut state = locked(&self.state);
         self.expire(&mut state);
-        match state.lease.status() {
+        match self.reported_status(&state) {
             LeaseStatus::Lost(loss) => Some(loss),
             LeaseStatus::Held | LeaseStatus::Ended => None,
         }
@@ -278,9 +282,9 @@ impl Lease {
 
     /// Returns the error for a lease that is no longer held: `LeaseLost` or `NotHeld`.
     pub(crate) fn ended_error(&self) -> Error {
-        match self.status() {
-            LeaseStatus::Lost(loss) => self.lost_error(loss),
-            _ => Error::new(
+        match self.loss() {
+            Some(loss) => self.lost_error(loss),
+            None => Error::new(
                 ErrorKind::NotHeld,
                 "the lock was already released or detached",
             ),
@@ -290,7 +294,7 @@ impl Lease {
     /// Returns an error if the lease is not held. The caller adds context with [`Lease::annotate`].
     pub(crate) fn check(&self) -> Result<()> {
         match self.status() {
-            LeaseStatus::Held => Ok(()),
+            LeaseStatus::Held if !self.is_interrupted() => Ok(()),
             _ => Err(self.ended_error()),
         }
     }
@@ -388,7 +392,7 @@ impl Lease {
     pub(crate) async fn ended(&self) -> Option<Loss> {
         loop {
             let changed = self.changed.notified();
-            match locked(&self.state).lease.status() {
+            match self.reported_status(&locked(&self.state)) {
                 LeaseStatus::Held => {}
                 LeaseStatus::Lost(loss) => return Some(loss),
                 LeaseStatus::Ended => return None,
@@ -401,7 +405,7 @@ impl Lease {
     /// immediately. The callback is dropped if the lease or `share` is released first.
     pub(crate) fn on_lost(&self, share: &Share, callback: LossCallback) {
         let mut state = locked(&self.state);
-        match state.lease.status() {
+        match self.reported_status(&state) {
             LeaseStatus::Held if share.has_left() => {}
             LeaseStatus::Held => state.on_lost.push((share.id, callback)),
             LeaseStatus::Ended => {}

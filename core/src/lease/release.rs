@@ -5,16 +5,17 @@
 //! Only then is the release sent to the nodes.
 //!
 //! Releasing and abandoning differ only for jobs (an adopted ticket or a run-once job). Releasing records on the nodes
-//! that the job is done. Abandoning does not, so the job can run again.
+//! that the job is done. Abandoning does not, so the job can run again. Releasing a lease that was lost counts as
+//! abandoning it, because its job may have stopped partway.
 
 use std::sync::{Arc, OnceLock};
 
 use tokio::time::timeout;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::lease::Lease;
 use crate::lease::extend::confirm;
 use crate::lease::local_queue::LocalWaiter;
+use crate::lease::{Lease, State};
 use crate::protocol::TurnAction;
 use crate::quorum::{
     Cleanup, LeaseStatus, Loss, Released, release_outcome, report_turn, start_release,
@@ -75,9 +76,21 @@ impl Share {
         if state.end.is_some() || state.lease.status() != LeaseStatus::Held {
             return Err(Error::new(ErrorKind::NotHeld, "the lock is no longer held"));
         }
+        Ok(self.another(&mut state))
+    }
+
+    /// Creates another share, even after a loss. Returns `None` if this share was given up, or if the lease has ended
+    /// or passed its deadline.
+    pub(crate) fn retain(&self) -> Option<Share> {
+        let mut state = locked(&self.lease.state);
+        let has_time = !self.lease.time_to_deadline_of(&state).is_zero();
+        (has_time && self.outcome.get().is_none()).then(|| self.another(&mut state))
+    }
+
+    fn another(&self, state: &mut State) -> Share {
         state.guards += 1;
         state.shares += 1;
-        Ok(Share::new(&self.lease, state.shares, self.fence))
+        Share::new(&self.lease, state.shares, self.fence)
     }
 
     /// Returns true if this share was given up and the lease continued without it.
@@ -103,11 +116,13 @@ impl Share {
             return (outcome, false);
         }
         state.guards -= 1;
-        let outcome = match (state.guards, state.lease.status()) {
+        let outcome = match (state.guards, self.lease.reported_status(&state)) {
             (0, _) => self.lease.hand_to_next_caller(&mut state, &mut wake),
             (_, LeaseStatus::Held) => LeaveOutcome::Shared,
-            (_, LeaseStatus::Lost(Loss::Broken | Loss::Majority)) => LeaveOutcome::LostWithOthers,
-            _ => LeaveOutcome::Last,
+            // Resigning is an explicit release of the whole term.
+            (_, LeaseStatus::Lost(Loss::Resigned)) => LeaveOutcome::Last,
+            _ if self.lease.time_to_deadline_of(&state).is_zero() => LeaveOutcome::Last,
+            _ => LeaveOutcome::LostWithOthers,
         };
         let outcome = self.outcome.get_or_init(|| outcome);
         if !outcome.ends_lease() {
@@ -176,7 +191,7 @@ impl Drop for Share {
 pub(super) enum End {
     /// The holder released it, which marks its job as done.
     Released,
-    /// The holder dropped or abandoned it. Its job may have failed or never started.
+    /// The holder dropped or abandoned it, or released it after a loss. Its job may have failed or never started.
     Abandoned,
     /// The holder with this [`Lease::holder_id`] turned it into a ticket.
     Detached(u32),
@@ -211,8 +226,11 @@ impl Lease {
         if state.end.is_some() || is_shared {
             return None;
         }
-        state.end = Some(end);
         let held = state.lease.end(self.context.nodes.env.now());
+        state.end = Some(match end {
+            End::Released if !held || self.is_interrupted() => End::Abandoned,
+            end => end,
+        });
         let callbacks = std::mem::take(&mut state.on_lost);
         self.stop_holding(&mut state);
         let mut local_waiter = state.local_waiter.take();
@@ -265,7 +283,7 @@ impl Lease {
             return Err(lost);
         }
         let released = self.finish_release(self.begin_release(End::Released)).await;
-        // `close` may have abandoned the lease first. The job was then not recorded as done.
+        // The lease may have been lost, or abandoned by `close`. The job was then not recorded as done.
         let was_abandoned = locked(&self.state).end == Some(End::Abandoned);
         match released {
             Some(Released::Released) if was_abandoned && self.held.ticket.is_some() => {
@@ -302,10 +320,13 @@ impl Lease {
         let (_, local_waiter) = self.end(end)?;
         let (nodes, mut held) = self.snapshot();
         let started = nodes.env.clock.now();
+        let (end, done_ms) = {
+            let state = locked(&self.state);
+            (state.end.unwrap_or(end), state.done_ms)
+        };
         if end == End::Abandoned && held.ticket.is_some() {
             held.to_mut().leave_job_undone();
         }
-        let done_ms = locked(&self.state).done_ms;
         if let (End::Released, Some(_), Some(ms)) = (end, self.options.once_retention_ms, done_ms)
             && let Some(mark) = &mut held.to_mut().ticket
         {

@@ -29,7 +29,8 @@ use crate::types::{BootTime, FencingToken, InjectedBug, Keys};
 /// candidate take over immediately.
 ///
 /// The client's `hold_max` and `renewals_max` do not apply to a leader. To make leaders take turns, set `hold_max` in
-/// the options of [`Client::elect`].
+/// the options of [`Client::elect`]. After a term is lost, for example by `hold_max` or a break, the next leader starts
+/// when that term's lease has expired. This takes at most one TTL.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -443,10 +444,13 @@ impl Candidate {
         true
     }
 
-    /// Drops the guard of a term that has ended, which deletes any keys that remain on the nodes.
+    /// Drops the guard of a term that was lost. The lock stays occupied until the term's deadline, because the
+    /// application may have started a step when `is_leader` was still true.
     fn end_term(&self) {
         let term = locked(&self.state).term.take();
-        drop(term);
+        if let Some(term) = term {
+            term.keep_until_deadline();
+        }
     }
 
     /// Records why the last attempt failed, or clears the error.

@@ -184,7 +184,8 @@ impl<K> Lock<K> {
 
     /// Acquires the lock, runs `work`, releases the lock and returns the result of `work`.
     ///
-    /// If the lock is lost meanwhile, `work` is cancelled (its future is dropped).
+    /// If the lock is lost meanwhile, `work` is cancelled (its future is dropped). The lock then stays occupied until
+    /// its lease expires, because an operation that `work` was awaiting may still run.
     ///
     /// ```
     /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -304,6 +305,8 @@ pub(super) async fn while_held<T>(
     match select(work, lost).await {
         Either::Left((value, _)) => Ok(value),
         Either::Right((loss, _)) => {
+            // Dropping the future does not stop what it awaits, such as a query or `spawn_blocking`.
+            guard.keep_until_deadline();
             let error = guard.lost_error(loss).with_operation(operation);
             Err(error.with_resource(guard.resource()))
         }

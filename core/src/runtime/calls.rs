@@ -87,13 +87,10 @@ impl Calls {
         check_open(&self.closed)
     }
 
-    /// Marks the client as closed and wakes the calls that wait for a lock. Returns false if it was already closed.
-    pub(crate) fn close(&self) -> bool {
-        let is_first = !self.closed.swap(true, Ordering::SeqCst);
-        if is_first {
-            self.closing.notify_waiters();
-        }
-        is_first
+    /// Marks the client as closed and wakes the calls that wait for a lock.
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Ordering::SeqCst);
+        self.closing.notify_waiters();
     }
 
     /// Closes the connections to all nodes.

@@ -274,3 +274,47 @@ async fn simulate_loss_ends_the_guard_and_lets_a_rival_acquire() {
         assert_eq!(error.kind(), ErrorKind::NotHeld, "{kind}");
     }
 }
+
+#[tokio::test]
+async fn a_cancelled_using_keeps_the_lock_until_its_deadline() {
+    let client = client("cancelled", "worker");
+    let mutex = client.mutex("mutex");
+    let mut breaking = None;
+    let work = async |_: &Guard| {
+        breaking = Some(client.start_break_lock("mutex", because("it hangs")));
+        std::future::pending::<()>().await;
+    };
+    let error = mutex.using((), work).await.expect_err("broken");
+    assert_eq!(error.kind(), ErrorKind::LeaseLost);
+    let briefly = AcquireOptions::new().wait(Duration::from_millis(300));
+    let error = mutex.acquire(briefly).await.expect_err("occupied");
+    assert_eq!(error.kind(), ErrorKind::Timeout);
+}
+
+#[tokio::test]
+async fn a_break_reaches_more_readers_than_a_node_lists() {
+    let client = client_of("readers", "worker", &[0]);
+    let mut readers = Vec::new();
+    for _ in 0..1200 {
+        let guard = try_acquire(&client, "read").await.expect("shared");
+        readers.push(guard);
+    }
+    let hurried = because("leaked")
+        .force(true)
+        .holder("another")
+        .wait(Duration::from_millis(10));
+    let error = client
+        .break_lock("read", hurried)
+        .await
+        .expect_err("some readers are not listed");
+    assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
+    let report = client
+        .break_lock("read", because("leaked").force(true))
+        .await
+        .expect("freed");
+    assert_eq!(
+        (report.outcome, report.holders.len()),
+        (BreakOutcome::Freed, 1200)
+    );
+    assert!(!readers.iter().any(Guard::is_held));
+}

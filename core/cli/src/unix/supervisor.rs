@@ -44,6 +44,9 @@ const NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// The delay before SIGCONT is repeated, for processes that were still handling the stop signal the first time.
 const RESUME_REPEAT_DELAY: Duration = Duration::from_millis(100);
 
+/// With `--end-before`, SIGKILL is sent this long before the lease's deadline, so that it takes effect in time.
+const KILL_MARGIN: Duration = Duration::from_millis(100);
+
 /// Spawns the command and supervises it until it exits. The caller releases the lock.
 pub(crate) async fn supervise(
     command: Command,
@@ -156,14 +159,17 @@ impl Supervisor<'_> {
                     key_signal: self.key_signal,
                 });
             }
-            Termination::GracePeriod(kill_at) if self.is_lost => kill_at,
-            Termination::GracePeriod(kill_at) => {
-                kill_at.min(Instant::now() + self.lock.guard.remaining())
-            }
-            Termination::Killed => Instant::now(),
+            _ => self.kill_at(Instant::now()).unwrap_or_else(Instant::now),
         };
         if self.child.drain_group(limit).await == Survivors::OtherUsers {
             self.log("cannot terminate processes that the command started as another user. They keep running without the lock");
+            // Exiting releases the lock, so wait for those processes until the lease's deadline.
+            let deadline = Instant::now() + self.lock.guard.time_to_deadline();
+            while Instant::now() < deadline
+                && self.child.drain_group(limit).await == Survivors::OtherUsers
+            {
+                sleep(GROUP_POLL_INTERVAL).await;
+            }
         }
         Ok(Outcome::from_code(exit::LOST))
     }
@@ -194,18 +200,28 @@ impl Supervisor<'_> {
         }
     }
 
+    /// Returns when the grace period ends. With `--end-before`, that is before the lease's deadline, even if the lock
+    /// was lost earlier, for example by a break.
+    fn kill_at(&self, now: Instant) -> Option<Instant> {
+        let Termination::GracePeriod(at) = self.termination else {
+            return None;
+        };
+        let end_before = self.lock.arguments.end_before;
+        if end_before.is_zero() {
+            return Some(at);
+        }
+        let left = self.lock.guard.time_to_deadline();
+        Some(at.min(now + left.saturating_sub(KILL_MARGIN.min(end_before / 2))))
+    }
+
     /// Returns the earliest pending deadline.
     fn next_deadline(&self) -> Option<Instant> {
-        let kill_at = match self.termination {
-            Termination::GracePeriod(at) => Some(at),
-            Termination::NotStarted | Termination::Killed => None,
-        };
         let deadlines = [
             self.forwarder.next_deadline(),
             self.stop_check_at,
             self.resume_again_at,
             self.early_termination_at(Instant::now()),
-            kill_at,
+            self.kill_at(Instant::now()),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -234,7 +250,7 @@ impl Supervisor<'_> {
         if self.early_termination_at(now).is_some_and(|at| at <= now) {
             self.terminate_early(now);
         }
-        if matches!(self.termination, Termination::GracePeriod(kill_at) if kill_at <= now) {
+        if self.kill_at(now).is_some_and(|at| at <= now) {
             self.kill();
         }
     }

@@ -188,10 +188,8 @@ fn a_stopped_command_can_be_ended() {
     assert!(!is_locked("signals:still"));
 }
 
-/// As a user who cannot signal the command knows it: it is another user's, by `sudo` for instance.
-#[test]
-fn a_command_out_of_reach_is_said_to_go_on_without_its_lock() {
-    let folder = TempDir::new().expect("a folder");
+/// Returns a `quorlock` command whose signals all fail with `EPERM`.
+fn quorlock_without_signals(folder: &TempDir) -> Command {
     let refuses = folder.path().join("refuses.so");
     // Any user can run this test, and nobody but root can start another user's process.
     let source = "#include <errno.h>\nint kill(int p, int s) { errno = EPERM; return -1; }\n\
@@ -205,6 +203,34 @@ fn a_command_out_of_reach_is_said_to_go_on_without_its_lock() {
     assert!(cc.expect("a C compiler is there").success());
     let mut command = quorlock();
     command.env("LD_PRELOAD", &refuses);
+    command
+}
+
+#[test]
+fn processes_that_cannot_be_terminated_keep_a_lost_lock_until_its_deadline() {
+    let folder = TempDir::new().expect("a folder");
+    let mut command = quorlock_without_signals(&folder);
+    // The lock is lost after 3.5 s. It was renewed after 3 s, so its deadline is at about 6 s.
+    command.args([
+        "run",
+        "signals:survivors",
+        "--ttl=3s",
+        "--hold-max=3500ms",
+        "--",
+        "sleep",
+        "4",
+    ]);
+    let started = std::time::Instant::now();
+    let ended = Running::spawn(command).end();
+    assert_eq!(ended.code, Some(80), "{ended:?}");
+    assert!(started.elapsed() > Duration::from_millis(4800), "{ended:?}");
+}
+
+/// As a user who cannot signal the command knows it: it is another user's, by `sudo` for instance.
+#[test]
+fn a_command_out_of_reach_is_said_to_go_on_without_its_lock() {
+    let folder = TempDir::new().expect("a folder");
+    let mut command = quorlock_without_signals(&folder);
     let script = "echo ready; read line; echo done";
     command.args([
         "run",
