@@ -130,6 +130,14 @@ impl NativeGuard {
         Ok(NativeGuard::new(self.guard.reenter()?))
     }
 
+    fn retain(&self) -> Option<NativeGuard> {
+        self.guard.retain().map(NativeGuard::new)
+    }
+
+    fn time_to_deadline(&self) -> f64 {
+        self.guard.time_to_deadline().as_secs_f64()
+    }
+
     /// Returns the reason why the lock was lost, if it was.
     fn loss(&self) -> Option<&'static str> {
         self.guard.loss().map(|loss| loss.name())

@@ -173,6 +173,8 @@ class Holding:
             raise invalid(
                 "future", f"must be a future, task, thread or process, but is a {kind.__name__}"
             )
+        if self.loss is not None:
+            self.check()
 
     def _hold(self) -> Hold:
         """Keeps the lock until the returned hold is finished."""

@@ -22,7 +22,7 @@ from quorlock import _running
 from quorlock._events import logger
 from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading, locked_coroutine
 from quorlock._iterators import LAZY, WRAPPERS, reads_lazy_source
-from quorlock.errors import invalid
+from quorlock.errors import LeaseLostError, invalid
 
 __all__: list[str] = []
 
@@ -49,7 +49,7 @@ def follow(result: Any, guard: Any, *, is_current: bool) -> Any:
     Returns `result`, with generators and coroutines replaced by wrappers that run under the lock.
     If `is_current` is true, `Guard.current()` returns `guard` inside those wrappers.
     """
-    if type(result) in _SCALARS or not guard.is_held:
+    if type(result) in _SCALARS or _is_released(guard):
         return result
 
     def wrap(source: Any) -> Any:
@@ -99,8 +99,13 @@ def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: 
         )
         return source
 
-    if inspect_result and guard.is_held:
+    if inspect_result and not _is_released(guard):
         _Inspection(guard, leave).run(result)
+
+
+def _is_released(guard: Any) -> bool:
+    """Returns whether the function released its lock. A lost lock is still kept for running work."""
+    return not guard.is_held and guard.loss is None
 
 
 class _Inspection:
@@ -115,7 +120,9 @@ class _Inspection:
     def run(self, result: Any) -> Any:
         result = self._visit(result, _DEPTH_MAX)
         if self._polled:
-            _running.hold_while_running(self._polled, self._guard._hold())
+            # The guard raises this error when its block ends.
+            with contextlib.suppress(LeaseLostError):
+                _running.hold_while_running(self._polled, self._guard._hold())
         return result
 
     def _visit(self, part: object, depth: int) -> Any:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import threading
 from typing import Any
+
+from quorlock.errors import LeaseLostError
 
 __all__: list[str] = []
 
@@ -22,17 +25,19 @@ class Retention:
         self._has_failed = False
 
     def add(self, guard: Any) -> Hold:
-        """Registers one piece of work.
+        """Registers one piece of work, even if the lock was lost.
 
         Raises:
-            LeaseLostError: The lock was lost.
+            LeaseLostError: The lock was lost, and its deadline has passed.
             NotHeldError: The guard was released or detached.
         """
         token = object()
         with self._mutex:
-            guard.check()
+            with contextlib.suppress(LeaseLostError):
+                guard.check()
             if self._share is None:
-                self._share = guard._native.reenter()
+                # If there is nothing left to keep, `reenter` raises the reason.
+                self._share = guard._native.retain() or guard._native.reenter()
                 self._has_failed = False
             self._pending.add(token)
         return Hold(guard, self, token)
@@ -80,7 +85,8 @@ class Hold:
         """Reports the end of the work. Only the first call counts.
 
         `has_run` means that the work was not cancelled or interrupted. A schedule records such work
-        even if it failed, or every replica would repeat the failure in turn.
+        even if it failed, or every replica would repeat the failure in turn. The engine never records
+        work whose lock was lost.
         """
         if self.pid != os.getpid():
             # A forked child does not hold the lock, and may have inherited a locked mutex.

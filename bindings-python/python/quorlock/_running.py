@@ -106,20 +106,20 @@ def poll_of(kind: type[object]) -> Poll | None:
 
 def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
     """Finishes `hold` when all work in `polled` has ended. One thread polls all of it."""
+    native = hold.guard._native
 
     def watch() -> None:
         outcomes: list[bool | None] = []
         has_run = False
         try:
             for poll, work in polled:
-                while (outcome := _poll_safely(poll, work)) is None and hold.guard.loss is None:
+                # After a loss, the work can still rely on the lock until its deadline.
+                while (outcome := _poll_safely(poll, work)) is None and native.time_to_deadline() > 0:
                     time.sleep(_POLL_SECONDS)
                     park_if_forked(hold.pid)
                 outcomes.append(outcome)
             # A pool result that is still not ready was cancelled by terminating its pool.
-            has_run = None not in outcomes and all(
-                work.ready() for poll, work in polled if poll is _poll_pool_result
-            )
+            has_run = all(work.ready() for poll, work in polled if poll is _poll_pool_result)
         finally:
             hold.finish(len(outcomes) == len(polled) and all(outcomes), has_run=has_run)
 

@@ -164,6 +164,10 @@ class _TracedGuard:
     def reenter(self) -> _TracedGuard:
         return _TracedGuard(self._native.reenter(), self._hold)
 
+    def retain(self) -> _TracedGuard | None:
+        native = self._native.retain()
+        return None if native is None else _TracedGuard(native, self._hold)
+
     def release(self) -> NativeCall:
         return self._end_by(self._native.release, "released")
 

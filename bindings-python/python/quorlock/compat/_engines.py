@@ -70,7 +70,7 @@ class Engine:
             except (KeyError, RuntimeError, StopIteration):
                 # Another thread changed the guards. A mutex would be unsafe across a fork.
                 break
-            if not guard.is_held:
+            if guard._native.time_to_deadline() == 0:
                 found.append((guard.resource.encode(), token))
         return found
 

@@ -58,16 +58,6 @@ class _DropIn:
             raise
         discard(_as_bytes(token))
 
-    @contextlib.contextmanager
-    def _extending(self) -> Generator[None, None, None]:
-        lock: Any = self
-        token = lock.local.token
-        try:
-            yield
-        except self._not_owned:
-            discard(_as_bytes(token))
-            raise
-
 
 class BlockingDropIn(_DropIn):
     """Precedes a blocking `Lock` class among the bases."""
@@ -104,15 +94,13 @@ class BlockingDropIn(_DropIn):
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
         """Adds `additional_time` seconds to the TTL, or replaces the TTL."""
         original: Any = super()
-        with self._extending():
-            original.do_extend(additional_time, replace_ttl)
+        original.do_extend(additional_time, replace_ttl)
         return True
 
     def do_reacquire(self) -> Literal[True]:
         """Resets the TTL to `timeout`."""
         original: Any = super()
-        with self._extending():
-            original.do_reacquire()
+        original.do_reacquire()
         return True
 
 
@@ -150,15 +138,13 @@ class AsyncDropIn(_DropIn):
     async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
         """Adds `additional_time` seconds to the TTL, or replaces the TTL."""
         original: Any = super()
-        with self._extending():
-            await original.do_extend(additional_time, replace_ttl)
+        await original.do_extend(additional_time, replace_ttl)
         return True
 
     async def do_reacquire(self) -> Literal[True]:
         """Resets the TTL to `timeout`."""
         original: Any = super()
-        with self._extending():
-            await original.do_reacquire()
+        await original.do_reacquire()
         return True
 
 

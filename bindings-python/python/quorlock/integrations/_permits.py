@@ -151,6 +151,13 @@ class _NativePair:
         self.check()
         return _NativePair(self.adopted.reenter(), self.permit.reenter())
 
+    def retain(self) -> _NativePair:
+        # A lock that has passed its deadline has nothing left to keep.
+        return _NativePair(self.adopted.retain() or self.adopted, self.permit.retain() or self.permit)
+
+    def time_to_deadline(self) -> float:
+        return max(self.adopted.time_to_deadline(), self.permit.time_to_deadline())
+
     def watch(self, *listener: Any) -> None:
         self.adopted.watch(*listener)
         self.permit.watch(*listener)

@@ -56,7 +56,6 @@ from quorlock._mistakes import warn_of_old_version
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
-from quorlock.guard import lost_in_block
 from quorlock.integrations._calls import call_locked, covers
 from quorlock.integrations._jobs import (
     FIELD,
@@ -431,10 +430,8 @@ class QuorlockMiddleware(Middleware):
         if guard is None:
             return
         if exception is None:
+            # This raises if the lock was lost. The message has run, so Dramatiq only logs that error.
             self._complete(guard, broker.actors.get(message.actor_name), message, result)
-            if guard.loss is not None:
-                # The message has run and can no longer fail. Dramatiq logs this error as critical.
-                raise lost_in_block(guard)
         elif FIELD in message.options and _has(broker, Retries):
             # `Retries` decides after this hook. If it does not retry, `after_nack` releases the lock.
             message.options[TRIED] = True
@@ -450,9 +447,6 @@ class QuorlockMiddleware(Middleware):
         self, guard: Guard, actor: Actor[..., Any] | None, message: MessageProxy, result: Any
     ) -> None:
         """Releases the lock after the actor has returned, or after its unfinished work."""
-        if guard.loss is not None:
-            guard.release()
-            return
         with guard:
             try:
                 inspect_returned(result, guard, self._policy_of(actor), actor and _body(actor))

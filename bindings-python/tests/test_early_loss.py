@@ -1,0 +1,141 @@
+"""A lock that is lost before its deadline is not freed under running work, and its job is not done."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING
+
+import pytest
+import redis
+from quorlock import Client, Guard, LeaseLostError, LockTimeoutError
+from quorlock.compat.redis import Lock
+from servers import Servers, eventually
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+# No lock with this TTL expires during a test.
+TTL = 120
+
+
+@pytest.fixture
+def break_lock(client: Client) -> Iterator[Callable[[Guard], None]]:
+    """Returns a function that starts a break, and waits until the guard reports it."""
+
+    def start(guard: Guard) -> None:
+        pool.submit(client.break_lock, guard.resource, reason="test", wait=TTL * 2)
+        assert guard.lost.wait(30)
+
+    with ThreadPoolExecutor() as pool:
+        yield start
+        client.close()
+
+
+def assert_occupied(client: Client, name: str = "a") -> None:
+    with pytest.raises(LockTimeoutError):
+        client.mutex(name).acquire(wait=0.2)
+
+
+@pytest.mark.parametrize("case", ["lost after return", "lost before return", "lost before keep_until"])
+def test_a_thread_keeps_a_broken_lock_until_it_ends(
+    client: Client, break_lock: Callable[[Guard], None], case: str
+) -> None:
+    finish = threading.Event()
+    guards: list[Guard] = []
+
+    @client.locked("a", ttl=TTL)
+    def export() -> threading.Thread:
+        guards.append(Guard.current())
+        thread = threading.Thread(target=finish.wait, args=(30,), daemon=True)
+        thread.start()
+        if case != "lost after return":
+            break_lock(guards[0])
+        if case == "lost before keep_until":
+            guards[0].keep_until(thread)
+            pytest.fail("keep_until must report the loss")
+        return thread
+
+    if case == "lost after return":
+        export()
+        break_lock(guards[0])
+    else:
+        with pytest.raises(LeaseLostError):
+            export()
+    assert_occupied(client)
+    finish.set()
+    client.mutex("a").acquire().release()
+
+
+def test_a_future_keeps_the_lock_after_hold_max(client: Client) -> None:
+    future: Future[None] = Future()
+    with contextlib.suppress(LeaseLostError), client.mutex("a").acquire(ttl=1, hold_max=1) as guard:
+        guard.extend(TTL)
+        guard.keep_until(future)
+        guard.lost.wait(30)
+    assert guard.loss == "hold_limit"
+    assert_occupied(client)
+    future.set_result(None)
+    client.mutex("a").acquire().release()
+
+
+def test_a_broken_term_blocks_the_next_leader_until_its_deadline(client: Client) -> None:
+    with client.elect("a", ttl=1.5) as election:
+        with election.wait_until_leader() as term:
+            deadline = time.monotonic() + term.remaining
+        client.break_lock("a", reason="test")
+        election.wait_until_leader(30)
+        assert time.monotonic() >= deadline
+
+
+def test_an_interrupted_firing_is_not_recorded(
+    client: Client, break_lock: Callable[[Guard], None]
+) -> None:
+    schedule, due = client.schedule("a"), datetime.now(timezone.utc)
+    future: Future[None] = Future()
+    guards: list[Guard] = []
+
+    def settle(guard: Guard, _: datetime) -> Future[None]:
+        guards.append(guard)
+        return future
+
+    schedule.run(settle, due, ttl=TTL)
+    break_lock(guards[0])
+    future.set_exception(RuntimeError("stopped partway"))
+    assert schedule.run(lambda *_: None, due)
+
+
+def test_releasing_a_lost_once_job_does_not_record_it(client: Client) -> None:
+    job = client.once("a", TTL)
+    guard = job.begin()
+    assert guard is not None
+    client.simulate_loss("a")
+    guard.release()
+    assert not job.is_done()
+
+
+def test_releasing_a_lost_ticket_does_not_consume_it(client: Client) -> None:
+    ticket = client.mutex("a").acquire().detach()
+    guard = client.adopt(ticket)
+    client.simulate_loss("a")
+    guard.release()
+    with client.adopt(ticket, relock=True) as again:
+        assert again.is_held
+
+
+def test_a_failed_extension_does_not_free_a_broken_drop_in_lock() -> None:
+    with Servers(1) as servers, ThreadPoolExecutor() as pool, Client(servers.urls) as operator:
+        with redis.Redis.from_url(servers.urls[0]) as connection:
+            lock = Lock(connection, "a", timeout=TTL)
+            assert lock.acquire()
+            breaking = pool.submit(operator.break_lock, "a", reason="test", wait=TTL * 2)
+            eventually(lambda: not lock.owned())
+            with pytest.raises(redis.exceptions.LockNotOwnedError):
+                lock.extend(1)
+            assert_occupied(operator)
+            with pytest.raises(redis.exceptions.LockNotOwnedError):
+                lock.release()
+        assert breaking.result(30).outcome == "freed"
