@@ -324,6 +324,11 @@ impl NativeClient {
     }
 
     #[napi]
+    pub fn interrupt(&self) {
+        self.client.interrupt();
+    }
+
+    #[napi]
     pub fn close(&self, env: Env, id: i64, limit_ms: f64) {
         let limit = span_from_ms("close.limit_ms", limit_ms);
         let pending = limit.map(|limit| self.client.start_close(limit));

@@ -83,6 +83,21 @@ impl NativeGuard {
         }
     }
 
+    #[napi]
+    pub fn retain(&self) -> Option<NativeGuard> {
+        self.guard.retain().map(NativeGuard::new)
+    }
+
+    #[napi]
+    pub fn keep_until_deadline(&self) {
+        self.guard.keep_until_deadline();
+    }
+
+    #[napi]
+    pub fn ms_to_deadline(&self) -> f64 {
+        self.guard.time_to_deadline().as_secs_f64() * 1e3
+    }
+
     /// Returns why the lock was lost, or `None` if it was not lost.
     #[napi]
     pub fn loss(&self) -> Option<&'static str> {

@@ -183,7 +183,7 @@ test(
       assert.ok(tookMs >= 100 && tookMs < 2_500, `${path}: ${tookMs} ms`)
       assert.ok(aborted.has(path))
       assert.equal((await answer).status, 500, 'the caller is told')
-      assert.ok(await outside.mutex(path).tryAcquire())
+      assert.equal((await outside.mutex(path).tryAcquire()) === null, path === 'hangs')
     }
     await Promise.all([closes('heeds'), closes('hangs')])
     await outside.close()
@@ -191,21 +191,22 @@ test(
 )
 
 test(
-  'a job that hangs keeps neither the application nor its lock',
+  'a job that outlasts the shutdown keeps its lock until it ends',
   { timeout: 20_000 },
   async () => {
     const name = `hanging-${++last}`
     const nodes = memory()
+    let finish: (() => void) | undefined
 
     @Processor(name)
     class Orders extends LockedWorkerHost<Payment, void> {
       protected override work(): Promise<void> {
-        return new Promise(() => undefined)
+        return new Promise((resolve) => (finish = resolve))
       }
     }
 
     @Module({
-      imports: [QuorlockModule.forRoot({ nodes, shutdownMs: 50 }), ...bull(name)],
+      imports: [QuorlockModule.forRoot({ nodes, shutdownMs: 50, ttlMs: 1_500 }), ...bull(name)],
       providers: [Orders],
     })
     class App {}
@@ -214,12 +215,17 @@ test(
     const queue = app.get<Queue<LockedData<Payment>>>(getQueueToken(name))
     const job = await addLocked(queue, app.get(Client).mutex('payment:1'), 'pay', { id: 1 })
     assert.ok(job)
-    await waitUntil('the job starts', async () => (await job.getState()) === 'active')
+    await waitUntil('the job starts', () => finish)
     const since = Date.now()
     await app.close()
     assert.ok(Date.now() - since < 2_000)
     const outside = new Client(nodes)
-    assert.ok(await outside.mutex('payment:1').tryAcquire())
+    const mutex = outside.mutex('payment:1')
+    await assert.rejects(app.get(Client).mutex('other').acquire(), { code: 'QUORLOCK_CLOSED' })
+    // This wait is longer than the TTL, so the lock is still being renewed.
+    await assert.rejects(mutex.acquire({ waitMs: 1_600 }), { code: 'QUORLOCK_TIMEOUT' })
+    finish?.()
+    await mutex.acquire()
     await outside.close()
   },
 )

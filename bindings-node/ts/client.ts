@@ -441,6 +441,11 @@ export class Client {
     await this.close()
   }
 
+  /** @internal Acts like `close`, except that each lock is renewed until its last guard is released. */
+  interrupt(): void {
+    this.#native.interrupt()
+  }
+
   /** @internal Sets the event listener of `owner`, which runs in addition to `onEvent`. `undefined` removes it. */
   observe(owner: object, listener: ((event: LockEvent) => void) | undefined): void {
     const observers = (this.#observers ??= new Map())

@@ -208,6 +208,9 @@ function classifyResponse(response: { body: unknown }): ReturnType<typeof classi
 function supervise(guard: Guard, progress: Progress, unreadMs?: number, isOptional = false): void {
   const { signal } = guard
   const onLoss = (): void => {
+    // Stopping takes time: a process can handle the signal, and a stream or generator can be in the middle of a step.
+    if (progress.exited !== undefined) guard.retainUntil(progress.exited)
+    else if (unreadMs === undefined || progress.isStarted) guard.keepUntilDeadline()
     progress.stop(signal.reason as Error)
   }
   const onUnread = (): void => {

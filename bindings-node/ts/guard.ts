@@ -73,6 +73,8 @@ interface FinalizerData {
 const openGuards = new FinalizationRegistry<FinalizerData>(({ native, resource, count }) => {
   const isLastGuard = native.isHeld() && --count.guards === 0
   native.trace?.end(native, 'abandoned')
+  // A lost guard can be collected while work that has only its signal is still stopping.
+  native.keepUntilDeadline()
   native.abandon()
   if (!isLastGuard) return
   const message =
@@ -284,8 +286,15 @@ export class Guard {
     if (typeof (promise as Partial<PromiseLike<unknown>> | undefined)?.then !== 'function') {
       throw invalid('keep_until.promise', `must be a promise, but is ${input.kind(promise)}`)
     }
-    this.check()
-    const inner = this.reenter()
+    let inner: Guard
+    try {
+      this.check()
+      inner = this.reenter()
+    } catch (error) {
+      // The work has already started.
+      this.retainUntil(promise)
+      throw error
+    }
     const kept = (this.#kept ??= new Set())
     const settled = Promise.resolve(promise)
       .then(
@@ -380,7 +389,7 @@ export class Guard {
    * same result.
    *
    * An expired lease and unreachable nodes are reported in the result, not as errors. For a {@link Once} job or an
-   * adopted ticket, releasing records the work as done.
+   * adopted ticket, releasing records the work as done, unless the lock was lost.
    *
    * @throws {NotHeldError} if the lock was detached
    */
@@ -452,6 +461,26 @@ export class Guard {
   /** @internal The value of the lock's key on the nodes. It is a secret. */
   get value(): string {
     return this.#native.value()
+  }
+
+  /** @internal The time until the lease's deadline in milliseconds, even after a loss. 0 once the lock is released. */
+  get msToDeadline(): number {
+    return this.#native.msToDeadline()
+  }
+
+  /** @internal Keeps a lost lock occupied until `work` settles or the lease expires, even if this guard is released. */
+  retainUntil(work: PromiseLike<unknown>): void {
+    const native = this.#native.retain()
+    if (native === null) return
+    const abandon = (): void => {
+      native.abandon()
+    }
+    work.then(abandon, abandon)
+  }
+
+  /** @internal Keeps a lost lock occupied until its deadline, for work whose end cannot be observed. */
+  keepUntilDeadline(): void {
+    this.#native.keepUntilDeadline()
   }
 
   /** @internal True once this guard was released, abandoned or detached. */

@@ -212,15 +212,24 @@ export async function hold<T>(
   { field = 'using.work', within = (part) => part(), inspectResult }: HoldOptions = {},
 ): Promise<T> {
   let result: Result<T>
+  let isHeld: boolean
   try {
     result = await within(() => Result.of(work, { field, inspectResult }))
     // A guard that `work` released or detached is not held either, and that is not an error.
-    if (!guard.isHeld && guard.loss !== null) guard.check()
+    isHeld = guard.isHeld
+    if (!isHeld && guard.loss !== null) {
+      if (result.deferred.size > 0) {
+        // Stop the returned work now, because the engine's notification may not have arrived yet.
+        guard.handleEvent()
+        result.releaseLater(guard)
+      }
+      guard.check()
+    }
   } catch (error) {
     await guard[Symbol.asyncDispose]()
     throw error
   }
-  if ((result.deferred.size === 0 && !guard.hasKeptWork) || !guard.isHeld) {
+  if ((result.deferred.size === 0 && !guard.hasKeptWork) || !isHeld) {
     await guard.release().catch(() => undefined)
     return result.value
   }

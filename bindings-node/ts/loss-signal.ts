@@ -58,6 +58,17 @@ function isOpen(lease: Lease, signal: AbortSignal): boolean {
   return !signal.aborted && !lease.isEnded && (lease.isHeld || lease.loss !== null)
 }
 
+/** Resolves once the lock of `guard` is released or has expired. Does not keep the process alive. */
+export function waitUntilFreed(guard: { readonly msToDeadline: number }): Promise<void> {
+  return new Promise((resolve) => {
+    const timer = setInterval(() => {
+      if (guard.msToDeadline > 0) return
+      clearInterval(timer)
+      resolve()
+    }, POLL_MS).unref()
+  })
+}
+
 function keepAliveWhile(isWaiting: () => boolean): Promise<void> {
   return new Promise((resolve) => {
     const timer = setInterval(() => {

@@ -28,6 +28,7 @@ import {
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
 import { hold, type Lock } from '../lock.js'
+import { waitUntilFreed } from '../loss-signal.js'
 import { TTL_MAX_MS } from '../option-types.js'
 import type { AcquireOptions } from '../options.js'
 import { checkPeer } from '../peers.js'
@@ -298,6 +299,8 @@ async function deliver<T extends object, R>(
   } finally {
     // Unlike the signals of the guards, this signal may outlive the job.
     signal?.removeEventListener('abort', forwardAbort)
+    // Work that outlives a failed job keeps the job's lock, and needs the permit for just as long.
+    if (permit !== undefined && guard.msToDeadline > 0) permit.retainUntil(waitUntilFreed(guard))
     await permit?.release().catch(() => undefined)
   }
 }

@@ -23,12 +23,14 @@ export function deferredEmitter(emitter: EventEmitter): Deferred | undefined {
     if (emitter.exitCode !== null || emitter.signalCode !== null) return undefined
     return runningWork('a child process', (progress) => {
       progress.attach(emitter, { stop: kill })
+      if (emitter.pid !== undefined) progress.exited = exitOf(emitter)
       trackProcess(emitter, progress)
     })
   }
   if (!(emitter instanceof Worker) || emitter.threadId < 0) return undefined
   return runningWork('a worker', (progress) => {
     progress.attach(emitter, { stop: terminate })
+    progress.exited = exitOf(emitter)
     emitter.once('exit', (code) => {
       progress.finish(code === 0 ? undefined : exitError('worker thread', `code ${code}`))
     })
@@ -171,6 +173,10 @@ function trackProcess(child: ChildProcess, progress: Progress): void {
     // Without a pid it failed to start. After other errors, such as a failed `send`, it is still running.
     if (child.pid === undefined) progress.finish(error)
   })
+}
+
+function exitOf(emitter: EventEmitter): Promise<unknown> {
+  return new Promise((resolve) => emitter.once('exit', resolve))
 }
 
 function exitError(what: string, status: string): Error {

@@ -36,6 +36,8 @@ const collected = new FinalizationRegistry<Progress>((progress) => {
 export class Progress {
   /** The error that further reads fail with, set once the lock is gone. */
   reason: Error | undefined
+  /** Resolves when a process or worker has exited. For other work, the end after a `stop` cannot be observed. */
+  exited: Promise<unknown> | undefined
   #isStarted = false
   #outcome: { readonly error: Error | undefined } | undefined
   #listeners: Listener[] = []

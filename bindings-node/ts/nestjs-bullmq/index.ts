@@ -114,7 +114,7 @@ export abstract class LockedWorkerHost<T extends object, R>
     this.#processor()
   }
 
-  /** Stops taking jobs, and waits for running jobs. Jobs that outlast `shutdownMs` lose their locks. */
+  /** Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. */
   async onModuleDestroy(): Promise<void> {
     await this.#worker()?.close()
   }
@@ -157,7 +157,10 @@ export abstract class LockedWorkerHost<T extends object, R>
       // With `whenUnlocked: 'run'`, a job may have no lock.
       if ((guard as Guard | null) === null) return shutdownOf(client).run(null, run)
       const holder = new Holder(guard)
-      return shutdownOf(client).run(guard.resource, () => holder.within(holder.withFrameName(run)))
+      return shutdownOf(client).run(guard.resource, (track) => {
+        track(guard)
+        return holder.within(holder.withFrameName(run))
+      })
     }
     return lockedProcessor(client, work, this.#options as LockedProcessorOptions)
   }

@@ -156,10 +156,10 @@ export function Locked<Args extends readonly any[]>(
         return holders.length > 0 ? acquireNested(holders, lock, acquire) : lock.acquire(acquire)
       }
       const work = (): Promise<unknown> => method.apply(self, args) as Promise<unknown>
-      const shutdown = shutdownOf(owner)
-      return shutdown.run([names].flat().join(', '), async () => {
+      return shutdownOf(owner).run([names].flat().join(', '), async (track) => {
         const guard = await acquireGuard()
         if (guard === null) return undefined
+        track(guard)
         const holder = new Holder(guard, methodCall)
         const field = `${target.constructor.name}.${String(property)}`
         const result = await hold(guard, holder.withFrameName(work), {
@@ -167,7 +167,6 @@ export function Locked<Args extends readonly any[]>(
           within: holder.within,
           inspectResult,
         })
-        shutdown.trackGuard(guard)
         // BullMQ stores the result of a `@Processor()` class's `process` method.
         const [job, token] = args as unknown[]
         return property === 'process' && isDelivery(job, token) ? storable(job, result) : result

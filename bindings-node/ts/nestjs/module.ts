@@ -26,8 +26,8 @@ import { quorlockToken } from './tokens.js'
  * Modules that pass equal options share one client. To create a client with different options, give it a `name`.
  *
  * On shutdown, the client closes after running requests, jobs and the hooks of all other modules. After `shutdownMs`,
- * it releases all remaining locks and aborts their signals. Call `app.enableShutdownHooks()` so that SIGTERM shuts down
- * in this order.
+ * it aborts the signals of all locks, but a running method keeps its lock. Call `app.enableShutdownHooks()` so that
+ * SIGTERM shuts down in this order.
  */
 @Module({})
 export class QuorlockModule {

@@ -12,8 +12,8 @@ export interface QuorlockOptions extends ClientOptions {
    * How long `@Locked()` methods and locked jobs may keep running after shutdown starts, in milliseconds. Default:
    * 5,000.
    *
-   * After that, their locks are released and their signals are aborted. Calls that are still running one second later
-   * reject with `LeaseLostError`.
+   * After that, their signals are aborted. Calls that are still running one second later reject with `LeaseLostError`.
+   * Each lock is kept until its method ends or the process exits.
    */
   readonly shutdownMs?: number | undefined
 }

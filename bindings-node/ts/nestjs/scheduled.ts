@@ -139,9 +139,10 @@ export function Scheduled(
       const firing = { ...acquire, inspectResult, signal, due: plannedTime() }
       const call = { hasStarted: false, result: undefined as unknown }
       try {
-        await shutdown.run(name, () =>
+        await shutdown.run(name, (track) =>
           schedule.run(firing, (guard, _signal, due) => {
             call.hasStarted = true
+            track(guard)
             const holder = new Holder(guard, { self: this, property, method })
             const work = holder.withFrameName(
               async () => (call.result = await method.apply(this, args)),

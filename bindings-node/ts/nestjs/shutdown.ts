@@ -1,9 +1,9 @@
 /**
  * Tracks the locked calls of one client, so that a shutdown can wait for them.
  *
- * A shutdown waits up to `shutdownMs` for running calls. It then closes the client, which releases every lock and
- * aborts its signal. Calls that are still running a second later are rejected, so that they cannot block the process
- * from exiting.
+ * A shutdown waits up to `shutdownMs` for running calls. It then aborts every signal and rejects new calls, but each
+ * lock is renewed until its work ends or the process exits. Calls that are still running a second later are rejected,
+ * so that they cannot block the process from exiting. The client closes after the last work has ended.
  */
 
 import { setTimeout as later } from 'node:timers/promises'
@@ -12,6 +12,7 @@ import { inspect } from 'node:util'
 import type { Client } from '../client.js'
 import { LeaseLostError } from '../errors.js'
 import type { Guard } from '../guard.js'
+import { waitUntilFreed } from '../loss-signal.js'
 
 /** The default of `shutdownMs`. */
 export const SHUTDOWN_MS = 5_000
@@ -30,17 +31,24 @@ interface Call {
   readonly resource: string | null
   /** Rejects the caller's promise, even if the work is still running. */
   reject?: (error: Error) => void
+  guard?: Guard
+  /** Called when the work ends. */
+  onEnd?: () => void
 }
+
+type Work<T> = (track: (guard: Guard) => void) => Promise<T>
 
 /** The running calls of one client, and the state of its shutdown. */
 export class Shutdown {
   limitMs = Infinity
-  /** Called after `limitMs` has elapsed and the client has closed. */
+  /** Called after `limitMs` has elapsed. */
   onExpired: (() => void) | undefined
   readonly #client: Client
   readonly #calls = new Set<Call>()
-  /** Guards of calls that have returned unfinished work, such as a stream. */
-  readonly #deferredGuards = new Set<Guard>()
+  /** Rejected calls whose work still runs. This reference prevents garbage collection from releasing their locks. */
+  readonly #overdue = new Set<Call>()
+  /** Guards whose lock outlives their call, for example because it returned a stream. */
+  readonly #guards = new Set<Guard>()
   readonly #started = new AbortController()
   #timer: NodeJS.Timeout | undefined
   #closed: Promise<unknown> | undefined
@@ -55,8 +63,8 @@ export class Shutdown {
     return this.#started.signal
   }
 
-  /** Runs `work`, and makes a shutdown wait for it. */
-  run<T>(resource: string | null, work: () => Promise<T>): Promise<T> {
+  /** Runs `work`, and makes a shutdown wait for it. `work` passes its guard to `track` as soon as it has one. */
+  run<T>(resource: string | null, work: Work<T>): Promise<T> {
     const call: Call = { resource }
     // Pass `resolve` and `reject` directly, and attach no other handler. V8 then continues async stack traces through
     // this promise, which deadlock detection relies on.
@@ -66,17 +74,14 @@ export class Shutdown {
     })
   }
 
-  /** Makes a shutdown wait until `guard` is no longer held. */
-  trackGuard(guard: Guard): void {
-    for (const one of this.#deferredGuards) if (!one.isHeld) this.#deferredGuards.delete(one)
-    if (guard.isHeld) this.#deferredGuards.add(guard)
-  }
-
   /** Starts the shutdown timer. Later calls do nothing. */
   begin(): void {
     if (this.signal.aborted) return
     this.#started.abort()
-    if (this.limitMs <= TIMER_MS_MAX) this.#after(this.limitMs, () => void this.#expire())
+    if (this.limitMs <= TIMER_MS_MAX)
+      this.#after(this.limitMs, () => {
+        this.#expire()
+      })
   }
 
   /** Waits for running calls until the timer expires, and then closes the client. */
@@ -88,29 +93,42 @@ export class Shutdown {
         this.#onIdle = resolve
       })
     }
-    // The timer bounds this loop: closing the client releases every guard.
-    while ([...this.#deferredGuards].some((guard) => guard.isHeld)) await later(POLL_MS)
+    // The timer bounds this loop: after it has expired, no guard is held.
+    while ([...this.#guards].some((guard) => guard.isHeld)) await later(POLL_MS)
     clearTimeout(this.#timer)
-    await this.#close()
+    const inUse = [...this.#guards].filter((guard) => guard.msToDeadline > 0)
+    if (inUse.length === 0) {
+      await this.#close()
+      return
+    }
+    // Closing now would free the locks of work that is still running.
+    this.#client.interrupt()
+    void Promise.all(inUse.map(waitUntilFreed)).then(() => this.#close())
   }
 
-  async #track<T>(call: Call, work: () => Promise<T>): Promise<T> {
+  async #track<T>(call: Call, work: Work<T>): Promise<T> {
     this.#calls.add(call)
     try {
-      return await work()
+      return await work((guard) => {
+        call.guard = guard
+      })
     } finally {
+      call.onEnd?.()
+      this.#overdue.delete(call)
       this.#finish(call)
     }
   }
 
   #finish(call: Call): void {
+    for (const guard of this.#guards) if (guard.msToDeadline === 0) this.#guards.delete(guard)
+    if (call.guard !== undefined && call.guard.msToDeadline > 0) this.#guards.add(call.guard)
     this.#calls.delete(call)
     if (this.#calls.size === 0) this.#onIdle?.()
   }
 
-  /** Handles the timeout: closes the client, which releases every lock and aborts its signal. */
-  async #expire(): Promise<void> {
-    await this.#close()
+  /** Handles the timeout: aborts every signal, and cancels the calls that wait for a lock. */
+  #expire(): void {
+    this.#client.interrupt()
     this.onExpired?.()
     // A request or job whose work ignores the signal would block the shutdown.
     if (this.#calls.size > 0) {
@@ -126,6 +144,9 @@ export class Shutdown {
       const work = resource === null ? 'the work' : `the work on ${inspect(resource)}`
       const message = `the application shut down, and ${work} did not finish within shutdownMs (${this.limitMs} ms)`
       const details = { code: 'QUORLOCK_LEASE_LOST', loss: 'closed', resource } as const
+      // A job's processor releases its guard as soon as the call is rejected.
+      call.guard?.retainUntil(new Promise<void>((resolve) => (call.onEnd = resolve)))
+      this.#overdue.add(call)
       call.reject?.(new LeaseLostError(message, details))
       this.#finish(call)
     }

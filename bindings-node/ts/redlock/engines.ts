@@ -44,7 +44,7 @@ export class Engine {
 
   get isIdle(): boolean {
     if (this.#calls > 0) return false
-    for (const lease of this.leases.values()) if (lease.guard.isHeld) return false
+    for (const lease of this.leases.values()) if (lease.guard.msToDeadline > 0) return false
     return true
   }
 

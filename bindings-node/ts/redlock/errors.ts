@@ -1,5 +1,6 @@
 /** Reproduces the error and result types of redlock 4 and 5, which report each server's reply as a vote. */
 
+import { QuorumUnavailableError } from '../errors.js'
 import type { NodeOutcome } from '../reports.js'
 import type { RedisClient } from './clients.js'
 
@@ -83,11 +84,12 @@ export function statsOf(
 }
 
 /** @internal Returns a node's vote against. There is no outcome if the engine did not have to ask the node. */
-export function voteAgainstOf(
-  outcome: NodeOutcome | undefined,
-  message: string,
-): Error | undefined {
+export function voteAgainstOf(outcome: NodeOutcome | undefined, error: Error): Error | undefined {
   if (outcome?.status === 'granted') return undefined
-  if (outcome?.status !== 'faulted') return new ResourceLockedError(message)
-  return new Error(`${outcome.node}: ${outcome.detail ?? 'no response'}`)
+  if (outcome?.status === 'faulted')
+    return new Error(`${outcome.node}: ${outcome.detail ?? 'no response'}`)
+  // Without a quorum, only a node's own reply shows that the lock is held.
+  const hasReplied = !['unheard', 'not_asked', undefined].includes(outcome?.status)
+  const isUnknown = error instanceof QuorumUnavailableError && !hasReplied
+  return isUnknown ? new Error(error.message) : new ResourceLockedError(error.message)
 }

@@ -55,7 +55,7 @@ export class Lease {
 
   /** Unregisters the lease once other code has released its guard. */
   unregisterWhenReleased(): void {
-    if (!this.guard.isHeld) {
+    if (this.guard.msToDeadline === 0) {
       this.#unregister()
       return
     }

@@ -219,6 +219,9 @@ export class Lock {
 
   /** Releases the keys that a lost lock still has, as redlock 4 does after a failed extension. */
   async #releaseRemainder(): Promise<void> {
+    // The application has not released the lock, and may rely on its expiration. A break preserves that time.
+    const guard = this.#lease?.guard
+    if (guard?.loss === 'broken' || guard?.loss === 'hold_limit') return
     // `release` rejects only for a guard that was handed over, whose keys belong to its ticket.
     await this.#lease?.release().catch(() => undefined)
     await this.#updateStored()

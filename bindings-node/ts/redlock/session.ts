@@ -114,7 +114,7 @@ export class Session {
     }
     if (error.field !== null) return error
     const outcomes = nodes.urls.map((url) => error.outcomes[engine.urls.indexOf(url)])
-    const votesAgainst = outcomes.map((outcome) => voteAgainstOf(outcome, error.message))
+    const votesAgainst = outcomes.map((outcome) => voteAgainstOf(outcome, error))
     return this.failure(call, error.message, statsOf(this.clients, votesAgainst), error)
   }
 
