@@ -190,6 +190,13 @@ test-breaks: | $(SERVERS) ## Break 5,000 locks under faults, and show that DEL c
 	@echo 'injected bug: DEL instead of break_lock'
 	{ target/debug/breaks $(RELEASES:%=--release %) --breaks 500 --plant delete || true; } | grep -E ' [1-9][0-9]* overlaps'
 
+BREAK_WRAPPERS := tests/servers/src/bin/breaks/wrappers
+.PHONY: test-breaks-wrappers
+test-breaks-wrappers: build-python build-node ## Break 1,000 locks that decorators, elections, adapters and the command hold
+	$(CARGO) build $(TESTED) --bin breaks --test layering
+	target/debug/breaks --names 1 --breaks 1000 --wrappers 'node --no-warnings $(BREAK_WRAPPERS).mjs' \
+		--wrappers '.venv/bin/python3 $(BREAK_WRAPPERS).py target/debug/quorlock' $(ARGS)
+
 # What a change in the core needs, or one of its tests: make quick ARGS="--test api mutex"
 QUICK := $(CARGO) test --profile quick --all-features --locked -p quorlock
 .PHONY: quick

@@ -117,3 +117,22 @@ fn work(guard: &Guard, stop: Duration, dice: &mut Dice, record: &dyn Fn(Holding)
         });
     }
 }
+
+/// Waits for the mutex `name` and holds it briefly. This reveals a wrapper that frees the mutex under running work.
+pub fn probe(client: &Client, name: &str, record: &dyn Fn(Holding)) -> Result<()> {
+    let guard = client
+        .mutex(name)
+        .acquire(AcquireOptions::new().wait(TTL * 4))?;
+    let start = now();
+    let deadline = start + guard.remaining();
+    record(Holding {
+        place: name.to_owned(),
+        mode: "write".to_owned(),
+        start,
+        end: deadline.min(now()),
+        version: CURRENT.to_owned(),
+    });
+    guard.release()?;
+    sleep(TTL / 3);
+    Ok(())
+}

@@ -16,7 +16,7 @@ use quorlock::{BreakOptions, HolderState};
 use quorlock_server_tests::{Dice, Worker};
 use quorlock_test_support::{Proxy, Server, ServerKind};
 
-use crate::holder::{KINDS, LIMIT, hold};
+use crate::holder::{KINDS, LIMIT, hold, probe};
 use crate::holdings::{Holding, overlaps};
 
 const USAGE: &str = "\
@@ -26,6 +26,8 @@ breaks: breaks locks under faults, and exits with 1 if two holders overlap
   --names N                  how many locks of each type are used concurrently (4)
   --seconds N                fail if the campaign takes longer (1800)
   --release NAME=DIRECTORY   also hold locks with the Python package in DIRECTORY; can be repeated
+  --wrappers COMMAND         hold locks through the wrappers of this program, such as
+                             `python3 wrappers.py`; can be repeated
   --plant delete             use DEL instead of break_lock, which must cause an overlap";
 
 const TTL: Duration = Duration::from_millis(600);
@@ -38,6 +40,7 @@ struct Arguments {
     names: u64,
     seconds: u64,
     releases: Vec<(String, String)>,
+    wrappers: Vec<String>,
     deletes: bool,
 }
 
@@ -48,6 +51,7 @@ impl Arguments {
             names: 4,
             seconds: 1800,
             releases: Vec::new(),
+            wrappers: Vec::new(),
             deletes: false,
         };
         for pair in words.chunks(2) {
@@ -59,6 +63,7 @@ impl Arguments {
                     let (name, directory) = release.split_once('=')?;
                     arguments.releases.push((name.into(), directory.into()));
                 }
+                ("--wrappers", command) => arguments.wrappers.push(command.into()),
                 ("--plant", "delete") => arguments.deletes = true,
                 _ => return None,
             }
@@ -95,17 +100,20 @@ fn main() -> ExitCode {
     for holding in holdings.iter() {
         campaign.count(format!("holding periods: {}", holding.version));
     }
+    let overlaps = overlaps(&holdings);
+    for (earlier, _) in &overlaps {
+        campaign.count(format!("overlapping periods: {}", earlier.version));
+    }
     for (name, count) in &*locked(&campaign.counts) {
         println!("{count:>8} {name}");
     }
-    let overlaps = overlaps(&holdings);
     for (earlier, later) in overlaps.iter().take(5) {
         println!("VIOLATION: two holders: {earlier:?} and {later:?}");
     }
     let (periods, found, seconds) = (holdings.len(), overlaps.len(), started.elapsed().as_secs());
     println!("{periods} holding periods and {found} overlaps in {seconds} s");
     if !is_complete {
-        println!("INCOMPLETE: the time ran out, or the process of an earlier release exited");
+        println!("INCOMPLETE: the time ran out, or a holder's process exited");
     }
     ExitCode::from(u8::from(!is_complete || found > 0))
 }
@@ -122,14 +130,27 @@ impl Campaign {
         let (operator, holders) = (connect(&urls(0)), [connect(&urls(1)), connect(&urls(2))]);
         // A client that lists only one server leaves the same state as a break that stops after that server.
         let partial = Vec::from_iter(direct.chunks(1).map(connect));
+        let (mut processes, mut kinds) = (Vec::new(), Vec::new());
+        for command in &self.arguments.wrappers {
+            let (nodes, names) = (urls(1).join(","), self.arguments.names);
+            let line = format!("exec {command} {nodes} {} {names}", TTL.as_secs_f64());
+            let mut process = Worker::start("sh", &["-c".to_owned(), line]);
+            let announced = process.hear("kinds", Duration::from_secs(120));
+            kinds.extend(announced.split_whitespace().map(str::to_owned));
+            processes.push(process);
+        }
+        if kinds.is_empty() {
+            kinds.extend(KINDS.map(str::to_owned));
+        }
         let numbers = 0..self.arguments.names;
-        let names = numbers.flat_map(|number| KINDS.map(|kind| format!("{kind}:{number}")));
+        let names =
+            numbers.flat_map(|number| kinds.iter().map(move |kind| format!("{kind}:{number}")));
         let names = Vec::from_iter(names);
         // A local handover needs several callers in one client.
         let handovers = names.iter().filter(|name| name.starts_with("handover"));
         let callers = Vec::from_iter(names.iter().chain(handovers).cloned());
         let releases = self.arguments.releases.iter().zip(3..);
-        let mut releases = Vec::from_iter(releases.map(|((version, directory), route)| {
+        processes.extend(releases.map(|((version, directory), route)| {
             let script = include_str!("holder.py");
             let (nodes, ttl) = (urls(route).join(","), TTL.as_secs_f64().to_string());
             let fixed = ["-c", script, directory, version, &nodes, &ttl].map(str::to_owned);
@@ -142,11 +163,12 @@ impl Campaign {
                 .flat_map(|name| holders.iter().map(move |client| (name, client)))
             {
                 self.repeat(scope, &mut seeds, move |dice| {
-                    if hold(client, name, dice, &|holding| {
-                        locked(&self.holdings).push(holding)
-                    })
-                    .is_err()
-                    {
+                    let record = |holding| locked(&self.holdings).push(holding);
+                    let result = match self.arguments.wrappers.is_empty() {
+                        true => hold(client, name, dice, &record),
+                        false => probe(client, name, &record),
+                    };
+                    if result.is_err() {
                         sleep(TTL / 20);
                     }
                 });
@@ -167,10 +189,10 @@ impl Campaign {
                 let fault = faults::inject(&self.servers, &routes, dice);
                 self.count(format!("faults: {fault}"));
             });
-            let is_complete = self.wait(&mut releases);
+            let is_complete = self.wait(&mut processes, &kinds);
             self.is_over.store(true, Ordering::Relaxed);
-            for release in &mut releases {
-                let periods = release
+            for process in &mut processes {
+                let periods = process
                     .heard()
                     .iter()
                     .filter_map(|line| Holding::parse(line));
@@ -197,15 +219,19 @@ impl Campaign {
 
     /// Waits for the required number of breaks, which must include every lock type and every version. With `DEL`, waits
     /// for the required number of deletions and an overlap.
-    fn wait(&self, releases: &mut [Worker]) -> bool {
+    fn wait(&self, processes: &mut [Worker], kinds: &[String]) -> bool {
         let deadline = Instant::now() + Duration::from_secs(self.arguments.seconds);
         let versions = self
             .arguments
             .releases
             .iter()
             .map(|(name, _)| name.as_str());
-        let required = Vec::from_iter(versions.chain([CURRENT]).chain(KINDS));
-        while Instant::now() < deadline && !releases.iter_mut().any(Worker::has_ended) {
+        let required = Vec::from_iter(
+            versions
+                .chain([CURRENT])
+                .chain(kinds.iter().map(String::as_str)),
+        );
+        while Instant::now() < deadline && !processes.iter_mut().any(Worker::has_ended) {
             sleep(TTL / 4);
             let counts = locked(&self.counts).clone();
             let is_covered = match self.arguments.deletes {

@@ -1,0 +1,142 @@
+"""Holds locks through the Python package's wrappers and through `quorlock run`, for `breaks --wrappers`.
+
+Arguments: the `quorlock` program, the nodes, the TTL in seconds, and the number of locks of each kind.
+Prints the kinds, and then one line for each period of work. Exits when its standard input closes.
+"""
+
+import logging
+import os
+import random
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
+
+import quorlock
+from celery import Celery
+from quorlock import Guard
+from quorlock.integrations.celery import locked_task
+
+PROGRAM, NODES, TTL_TEXT, COUNT = sys.argv[1:]
+TTL, STEP = float(TTL_TEXT), 0.04
+client = quorlock.Client(NODES.split(","), ttl=TTL, node_timeout=TTL / 3, owner="current")
+pool = ThreadPoolExecutor(int(COUNT))
+app = Celery(broker="memory://")
+
+# A command that ignores SIGTERM, and prints the time while it runs.
+STUBBORN = """
+import signal, time
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+for _ in range(100):
+    print(time.monotonic(), flush=True)
+    time.sleep(0.04)
+"""
+
+
+def record(name: str, start: float, end: float) -> None:
+    """Prints one period of work."""
+    os.write(1, f"held {name} write {start * 1e9:.0f} {end * 1e9:.0f} {name.split(':')[0]}\n".encode())
+
+
+def work(name: str, remaining: Callable[[], float]) -> None:
+    """Works until the lock is lost, and then finishes a step that fits before the last deadline."""
+    start = deadline = time.monotonic()
+    while (checked := time.monotonic()) < start + TTL * 3:
+        if (left := remaining()) <= 0:
+            time.sleep(max(0, deadline - checked) * random.choice([0.5, 1]))
+            break
+        deadline = checked + left
+        time.sleep(STEP)
+    record(name, start, min(deadline, time.monotonic()))
+
+
+def start_thread(name: str) -> threading.Thread:
+    """Returns running work. Half of the calls return only after the lock is lost."""
+    guard = Guard.current()
+    thread = threading.Thread(target=work, args=(name, lambda: guard.remaining))
+    thread.start()
+    guard.lost.wait(TTL * random.randrange(2))
+    return thread
+
+
+task = app.task(base=locked_task(client, key="{name}", when_held="wait"), lazy=False)(start_thread)
+
+
+def using(name: str) -> None:
+    """Passes a future to `keep_until`."""
+    with client.mutex(name).using() as guard:
+        guard.keep_until(pool.submit(work, name, lambda: guard.remaining))
+
+
+def schedule(name: str) -> None:
+    """Runs a firing that returns a thread."""
+    client.schedule(name).run(lambda *_: start_thread(name), datetime.now(timezone.utc))
+
+
+def election(name: str) -> None:
+    """Leads without keeping a guard, like an application that checks `is_leader`."""
+    with client.elect(name) as candidate:
+        candidate.wait_until_leader().release()
+        term = candidate.fencing_token
+
+        def remaining() -> float:
+            if not candidate.is_leader:
+                return 0
+            with candidate.wait_until_leader(STEP) as guard:
+                return guard.remaining if guard.fencing_token == term else 0
+
+        work(name, remaining)
+
+
+def command(name: str) -> None:
+    """Runs a command that only `--end-before` stops in time."""
+    options = [f"--ttl={TTL * 2500:.0f}ms", f"--end-before={TTL * 500:.0f}ms", "--quiet"]
+    times = subprocess.run(
+        [PROGRAM, "run", name, *options, "--", sys.executable, "-Sc", STUBBORN],
+        env={**os.environ, "QUORLOCK_NODES": NODES},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        check=False,
+    ).stdout.split()
+    if times:
+        record(name, float(times[0]), float(times[-1]))
+
+
+KINDS: dict[str, Callable[[str], object]] = {
+    "python-decorator": client.locked("{name}")(start_thread),
+    "python-using": using,
+    "python-schedule": schedule,
+    "python-election": election,
+    "python-celery": lambda name: task.apply(args=(name,), throw=True),
+    "command": command,
+}
+
+
+def repeat(kind: str, name: str) -> None:
+    """Holds the lock repeatedly. Faults make many calls fail, and any other error ends the process."""
+    while True:
+        try:
+            KINDS[kind](name)
+        except (quorlock.InvalidArgumentError, quorlock.ConfigError):
+            raise
+        except quorlock.QuorlockError:
+            time.sleep(STEP)
+
+
+def fail(arguments: threading.ExceptHookArgs) -> None:
+    """Ends the process after an exception in a thread."""
+    threading.__excepthook__(arguments)
+    os._exit(1)
+
+
+logging.disable()
+threading.excepthook = fail
+os.write(1, f"kinds {' '.join(KINDS)}\n".encode())
+for each in KINDS:
+    for number in range(int(COUNT)):
+        threading.Thread(target=repeat, args=(each, f"{each}:{number}"), daemon=True).start()
+sys.stdin.read()
+os._exit(0)
