@@ -1,4 +1,4 @@
-"""Holds locks through the Python package's wrappers and through `quorlock run`, for `breaks --wrappers`.
+"""Holds locks through the Python package's wrappers and `quorlock run`, for `breaks --wrappers`.
 
 Arguments: the `quorlock` program, the nodes, the TTL in seconds, and the number of locks of each kind.
 Prints the kinds, and then one line for each period of work. Exits when its standard input closes.
