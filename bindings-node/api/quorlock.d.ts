@@ -1017,7 +1017,7 @@ export declare class Guard {
      * same result.
      *
      * An expired lease and unreachable nodes are reported in the result, not as errors. For a {@link Once} job or an
-     * adopted ticket, releasing records the work as done.
+     * adopted ticket, releasing records the work as done, unless the lock was lost.
      *
      * @throws {NotHeldError} if the lock was detached
      */
@@ -1298,7 +1298,7 @@ export declare abstract class LockedWorkerHost<T extends object, R> extends Work
     protected abstract work(job: Job<Locked<T>, R>, guard: Guard, signal: AbortSignal): Promise<R>;
     /** Acquires the job's lock and calls {@link work}. BullMQ calls this method for each delivery. */
     process(job: Job<Locked<T>, R>, token?: string, signal?: AbortSignal): Promise<R | undefined>;
-    /** Stops taking jobs, and waits for running jobs. Jobs that outlast `shutdownMs` lose their locks. */
+    /** Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. */
     onModuleDestroy(): Promise<void>;
 }
 
@@ -1568,8 +1568,8 @@ import type { QuorlockAsyncOptions, QuorlockNaming, QuorlockOptions } from './op
  * Modules that pass equal options share one client. To create a client with different options, give it a `name`.
  *
  * On shutdown, the client closes after running requests, jobs and the hooks of all other modules. After `shutdownMs`,
- * it releases all remaining locks and aborts their signals. Call `app.enableShutdownHooks()` so that SIGTERM shuts down
- * in this order.
+ * it aborts the signals of all locks, but a running method keeps its lock. Call `app.enableShutdownHooks()` so that
+ * SIGTERM shuts down in this order.
  */
 export declare class QuorlockModule {
     /** Registers a client with the given options. */
@@ -1590,8 +1590,8 @@ export interface QuorlockOptions extends ClientOptions {
      * How long `@Locked()` methods and locked jobs may keep running after shutdown starts, in milliseconds. Default:
      * 5,000.
      *
-     * After that, their locks are released and their signals are aborted. Calls that are still running one second later
-     * reject with `LeaseLostError`.
+     * After that, their signals are aborted. Calls that are still running one second later reject with `LeaseLostError`.
+     * Each lock is kept until its method ends or the process exits.
      */
     readonly shutdownMs?: number | undefined;
 }
@@ -2536,7 +2536,7 @@ export interface NodeHealth {
 /** A problem that a health check found. */
 export interface HealthWarning {
     /** The stable name of the problem. */
-    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl';
+    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl' | 'hostname_unchecked' | 'prefix_whitespace';
     /**
      * A description of the problem and its fix, for people to read. The wording can change
      * between versions.
