@@ -27,3 +27,13 @@ pub mod quorum {
 pub use crate::engine::Parts;
 pub use crate::guard::owner_of;
 pub use crate::runtime::SimulatedRuntime;
+
+/// Returns the current node list of `client`, or `None` if the client is closed.
+pub fn nodes_of(client: &crate::Client) -> Option<std::sync::Arc<quorum::NodeSet>> {
+    Some(client.engine().ok()?.membership.current())
+}
+
+/// Returns true if the lease of `guard` is renewed automatically.
+pub fn renews(guard: &crate::Guard) -> bool {
+    guard.lease().options.renew
+}

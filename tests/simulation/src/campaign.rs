@@ -27,9 +27,9 @@ pub struct Campaign {
 
 /// How a campaign chooses the scenario of a seed.
 pub enum Scenarios {
-    /// The seed chooses a preset of the message mode.
+    /// The seed chooses a scenario of the message mode.
     Messages,
-    /// The seed chooses a preset of the socket mode.
+    /// The seed chooses a scenario of the socket mode.
     Sockets,
     /// All seeds use this scenario.
     One(Box<Scenario>),
@@ -69,6 +69,15 @@ impl Campaign {
 
     /// Runs until all is done or an oracle objects; `progress` hears of every run that ended.
     pub fn run(&self, progress: &(dyn Fn(u64) + Sync)) -> Summary {
+        self.run_while(progress, &|_| false)
+    }
+
+    /// Runs like [`Campaign::run`], but continues after each violation for which `keeps_going` returns true.
+    pub fn run_while(
+        &self,
+        progress: &(dyn Fn(u64) + Sync),
+        keeps_going: &(dyn Fn(&Outcome) -> bool + Sync),
+    ) -> Summary {
         let next = AtomicU64::new(0);
         // No seed behind the smallest that was caught needs to be run.
         let end = AtomicU64::new(self.seeds);
@@ -85,7 +94,9 @@ impl Campaign {
                 summary.counts.merge(&outcome.counts);
                 progress(summary.runs);
                 if outcome.violation.is_some() {
-                    end.fetch_min(index, Ordering::Relaxed);
+                    if !keeps_going(&outcome) {
+                        end.fetch_min(index, Ordering::Relaxed);
+                    }
                     let earlier = summary.caught.take();
                     summary.caught = earlier
                         .filter(|earlier| earlier.seed < outcome.seed)

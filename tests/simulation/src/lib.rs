@@ -19,6 +19,7 @@ pub mod scenario;
 mod sharing;
 mod sockets;
 mod trace;
+mod truth;
 mod user;
 mod wanted;
 mod world;

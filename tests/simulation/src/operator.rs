@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use quorlock::ErrorKind;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::counts::Count;
+use crate::net::disturbances::NEVER;
+use crate::net::micros;
 use crate::rng::Rng;
 use crate::sockets::url;
 use crate::user::{Stage, User};
@@ -56,11 +58,17 @@ impl Operator {
             let mut both = self.listed.clone();
             both[gone] = self.spare;
             let hurries = self.rng.chance(300);
-            let done = match hurries && self.tell_all(&both).await {
-                true => both,
-                false if self.tell_all(&wanted).await => wanted,
-                false => continue,
-            };
+            let mut done = None;
+            for list in [both, wanted].into_iter().skip(usize::from(!hurries)) {
+                match self.tell_all(&list).await {
+                    Change::Done => done = Some(list),
+                    Change::Rejected => continue,
+                    // The next step is safe only after every client has completed this one.
+                    Change::Stuck => return self.stage.world.net().retired.extend(0..=self.spare),
+                }
+                break;
+            }
+            let Some(done) = done else { continue };
             let is_gone = |node: &usize| !done.contains(node);
             let gone = self.listed.iter().copied().filter(is_gone);
             self.stage.world.net().retired.extend(gone);
@@ -71,8 +79,8 @@ impl Operator {
         }
     }
 
-    /// Tells every client of the list, each at its own time; false where it is refused. Ends once all have done it.
-    async fn tell_all(&mut self, wanted: &[usize]) -> bool {
+    /// Tells every client of the list, each at its own time; returns the worst result of the running clients.
+    async fn tell_all(&mut self, wanted: &[usize]) -> Change {
         let plan = Arc::clone(&self.stage.world.plan);
         let (said, mut heard) = mpsc::unbounded_channel();
         let nodes: Vec<String> = wanted.iter().map(|node| url(&plan, *node, 0)).collect();
@@ -90,21 +98,46 @@ impl Operator {
                 Box::pin(async move {
                     sleep(late).await;
                     // Nobody is left to hear it where the run has ended.
-                    let _ = said.send(change(&user, &nodes).await);
+                    let _ = said.send((client, change(&user, &nodes).await));
                 })
             });
         }
-        drop(said);
-        let mut is_done = true;
-        while let Some(done) = heard.recv().await {
-            is_done &= done;
+        let (mut pending, mut worst) = (Vec::from_iter(0..=plan.clients), Change::Done);
+        while !pending.is_empty() {
+            match timeout(plan.longest_life(), heard.recv()).await {
+                Ok(Some((client, change))) => {
+                    pending.retain(|other| *other != client);
+                    worst = worst.max(change);
+                }
+                _ => {
+                    let net = self.stage.world.net();
+                    let died_by = self
+                        .stage
+                        .world
+                        .now()
+                        .saturating_sub(micros(plan.longest_life()));
+                    pending.retain(|client| {
+                        !net.processes[*client].is_dead()
+                            || net.disturbances.healed(*client) > died_by
+                    });
+                }
+            }
         }
-        is_done
+        worst
     }
 }
 
-/// Changes the list of one client, however often it has to be asked; false where it refuses.
-pub(crate) async fn change(user: &User, nodes: &[String]) -> bool {
+/// The result of changing a node list.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Change {
+    Done,
+    Rejected,
+    /// A fault that never heals prevents the change.
+    Stuck,
+}
+
+/// Changes the list of one client. Retries until the temporary faults have ended.
+pub(crate) async fn change(user: &User, nodes: &[String]) -> Change {
     let world = &user.stage.world;
     let wait = world.plan.ttl * 2;
     loop {
@@ -113,11 +146,17 @@ pub(crate) async fn change(user: &User, nodes: &[String]) -> bool {
         match done.and_then(Result::err).map(|error| error.kind()) {
             None => {
                 world.judge().count(Count::Relisted);
-                return true;
+                return Change::Done;
             }
-            Some(ErrorKind::Closed) => return true,
-            Some(ErrorKind::Config) => return false,
-            Some(_) => {}
+            Some(ErrorKind::Closed) => return Change::Done,
+            Some(ErrorKind::Config) => return Change::Rejected,
+            Some(_) => {
+                let net = world.net();
+                let is_permanent = |node| net.disturbances.until(user.client, node) == NEVER;
+                if net.is_quiet && (0..net.servers.len()).any(is_permanent) {
+                    return Change::Stuck;
+                }
+            }
         }
     }
 }

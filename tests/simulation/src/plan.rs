@@ -178,7 +178,7 @@ pub struct Plan {
     pub scenario: Scenario,
 }
 
-/// The time a connection may take in every run.
+/// The time a connection may take, unless the run uses the defaults.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The longest pause of the real connection layer between two attempts to connect.
@@ -212,7 +212,12 @@ impl Plan {
             (ttl_ms / 10).clamp(2, 50)
         };
         let steps = users.iter().map(|(_, steps)| *steps).max().unwrap_or(1);
-        let quiet_ms = 100 + steps * rng.within((ttl_ms / 2, ttl_ms * 2)).min(1500);
+        let step_ms_max = if scenario.shipped_defaults {
+            5000
+        } else {
+            1500
+        };
+        let quiet_ms = 100 + steps * rng.within((ttl_ms / 2, ttl_ms * 2)).min(step_ms_max);
         let closing = rng.chance(scenario.close) && !calm;
         let own = &mut Rng::stream(seed, 8);
         let permits = u32::try_from(own.within(scenario.permits)).unwrap_or(1);
@@ -308,10 +313,48 @@ impl Plan {
             ttl: ttl_of(self.ttls[client]),
             restart_guard: self.restart_guard,
             node_timeout: (!self.has_default_timeouts).then_some(self.node_timeout),
-            connect_timeout: CONNECT_TIMEOUT,
+            connect_timeout: self.connect_timeout(),
+            waiters_max: self
+                .scenario
+                .waiters_max
+                .filter(|_| client < self.clients)
+                .unwrap_or(Settings::default().waiters_max),
             fencing: self.fencing,
             ..Settings::default()
         }
+    }
+
+    /// Returns the name of a lock. In a cluster, the names of a multi-resource lock need a common hash tag.
+    pub fn name(&self, resource: usize) -> String {
+        let has_clusters = self
+            .scenario
+            .sockets
+            .is_some_and(|sockets| sockets.has_clusters());
+        match has_clusters && self.scenario.multi > 0 {
+            true => format!("{{lock}}-{resource}"),
+            false => format!("lock-{resource}"),
+        }
+    }
+
+    /// Returns the interval of the checks that run even if nothing happens.
+    pub fn tick(&self) -> Duration {
+        Duration::from_millis(if self.scenario.shipped_defaults {
+            100
+        } else {
+            20
+        })
+    }
+
+    fn connect_timeout(&self) -> Duration {
+        match self.scenario.shipped_defaults {
+            true => Settings::default().connect_timeout,
+            false => CONNECT_TIMEOUT,
+        }
+    }
+
+    /// Returns how long a client may need to use a server again after a fault has ended.
+    pub fn recovery(&self) -> Duration {
+        Duration::from_millis(200) + self.reconnect_slack()
     }
 
     /// Returns how long a connection may be silent before it accepts no new acquire.
@@ -330,13 +373,13 @@ impl Plan {
     /// How long a call may take beyond the time it was told to wait.
     pub fn call_slack(&self) -> Duration {
         // The clock's tick rounds every timer up.
-        CONNECT_TIMEOUT + self.node_timeout * 2 + Duration::from_millis(5)
+        self.connect_timeout() + self.node_timeout * 2 + Duration::from_millis(5)
     }
 
     /// Returns how much longer a reconnect can take than in the message mode: one backoff, a dial and a handshake.
     pub fn reconnect_slack(&self) -> Duration {
         match self.scenario.sockets {
-            Some(_) => BACKOFF_MAX + CONNECT_TIMEOUT * 2,
+            Some(_) => BACKOFF_MAX + self.connect_timeout() * 2,
             None => Duration::ZERO,
         }
     }

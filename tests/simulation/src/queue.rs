@@ -10,10 +10,11 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::counts::Count;
+use crate::judge::causes::Demand;
 use crate::rng::Rng;
 use crate::scenario::QueueScenario;
 use crate::user::{Stage, User};
-use crate::wanted::{POOL, places_of};
+use crate::wanted::{POOL, Wanted, places_of};
 
 /// The default time for which the job at the front of the line waits in its worker.
 const WAIT: Duration = Duration::from_secs(2);
@@ -73,12 +74,12 @@ impl User {
     async fn deliver_until_run(&mut self, job: u64, scenario: QueueScenario) {
         let world = Arc::clone(&self.stage.world);
         let mut stored_turn = None;
-        loop {
+        while !(0..world.plan.clients).all(|worker| self.stage.is_stranded(worker)) {
             world.judge().job_delivered(world.now(), job);
             world.stop_if_violated();
             match self.deliver(job, stored_turn).await {
                 Delivery::Ran => return,
-                Delivery::Failed => sleep(REDELIVERY).await,
+                Delivery::Failed => sleep(REDELIVERY.max(world.plan.ttl / 8)).await,
                 Delivery::Requeued { turn, delay } => {
                     world.judge().job_requeued(world.now(), job);
                     stored_turn = Some(match self.rng.chance(scenario.wrong_turn) {
@@ -117,7 +118,15 @@ impl User {
         // The call may read the hint, try the lock, wait for it, and read the hint again.
         let limit = WAIT + plan.call_slack() * 4;
         let acquiring = permits.acquire_in_turn(turn, ());
-        match self.call("acquire_in_turn", limit, None, acquiring).await {
+        let acquiring = self.call("acquire_in_turn", limit, None, acquiring);
+        let demand = Demand {
+            may_fail_early: true,
+            ..Wanted::Permits(permits.clone(), 1).demand(&stage.names, WAIT)
+        };
+        match self
+            .demand(demand, |turn| matches!(turn, Turn::Later { .. }), acquiring)
+            .await
+        {
             Some(Ok(Turn::Acquired(guard))) => self.run_job(job, Arc::new(guard)).await,
             Some(Ok(Turn::Later { turn, delay })) => Delivery::Requeued { turn, delay },
             _ => Delivery::Failed,

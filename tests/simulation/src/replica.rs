@@ -7,15 +7,15 @@ use quorlock::{Firing, Guard, Schedule};
 use tokio::time::sleep;
 
 use crate::clock::BEGAN_MICROS;
-use crate::counts::Count;
 use crate::judge::Oracle;
+use crate::judge::causes::Demand;
 use crate::net::micros;
 use crate::rng::Rng;
 use crate::scenario::ScheduleScenario;
 use crate::user::{Stage, User};
 
-/// A replica waits for its firing for much less than this, because all faults stop.
-const WAIT_MAX: Duration = Duration::from_secs(120);
+/// Longer than any run. The Progress oracle limits the wait of a replica that can use a majority.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The replica that is never killed and never abandons a firing.
 const SURVIVOR: usize = 0;
@@ -83,7 +83,10 @@ impl User {
             }
             let due = UNIX_EPOCH + Duration::from_micros(planned);
             let firing = schedule.firing((!timer.by_window).then_some(due));
-            let firing = firing.expect("the time is within the retention");
+            let firing = match firing {
+                Err(error) if error.kind() == quorlock::ErrorKind::Closed => return,
+                firing => firing.expect("the time is within the retention"),
+            };
             // Like a real scheduler, the timer does not wait for the previous run.
             let run = User::new(&stage, self.client, self.rng.draw());
             run.start(move |mut user| Box::pin(async move { user.fire(timer, firing).await }));
@@ -94,7 +97,13 @@ impl User {
         let world = Arc::clone(&self.stage.world);
         let due = unix_micros(firing.due());
         world.judge().firing_called(self.client, due);
-        let begun = self.call("begin", WAIT_MAX, None, firing.begin(())).await;
+        let begun = self.call("begin", WAIT_MAX, None, firing.begin(()));
+        // Without takeover, a replica that may have recorded the firing must not try again.
+        let demand = Demand {
+            may_fail_early: !timer.takeover,
+            ..Demand::name(0, WAIT_MAX)
+        };
+        let begun = self.demand(demand, |_| false, begun).await;
         world.judge().firing_returned(self.client, due);
         match begun {
             Some(Ok(Some(guard))) => self.run_firing(timer, due, Arc::new(guard)).await,
@@ -126,8 +135,7 @@ impl User {
                 let ttl = world.plan.ttl;
                 world.judge().runner_killed(world.now(), client, due, ttl);
             }
-            world.judge().count(Count::Died);
-            world.net().processes[client].kill();
+            world.with_net(|net, now| net.kill_process(now, client));
             return std::future::pending().await;
         }
         world.judge().giving_up(number, true);

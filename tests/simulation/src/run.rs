@@ -18,6 +18,7 @@ use crate::clock::ClientClock;
 use crate::counts::{Count, Counts};
 use crate::judge::{Oracle, Violation};
 use crate::net::calendar::Event;
+use crate::net::disturbances::NEVER;
 use crate::net::node::SimulatedNode;
 use crate::net::server::Server;
 use crate::net::wire::Wire;
@@ -72,7 +73,7 @@ pub fn run(order: &Order) -> Outcome {
 
 async fn play(order: &Order) -> Outcome {
     let plan = Plan::draw(order.seed, &order.scenario);
-    let names: Vec<String> = (0..plan.resources).map(|n| format!("lock-{n}")).collect();
+    let names: Vec<String> = (0..plan.resources).map(|n| plan.name(n)).collect();
     let places = places(&names, plan.permits);
     let world = World::new(order, plan, &places);
     world.trace.note(0, "plan", &[], || {
@@ -95,6 +96,7 @@ async fn play(order: &Order) -> Outcome {
         names,
     });
     drop(tokio::spawn(Arc::clone(&world).pump()));
+    drop(tokio::spawn(Arc::clone(&stage).sample_truth()));
     match order.scenario.workload {
         Workload::Users => start_users(&stage, order.seed),
         Workload::Schedule(scenario) => start_replicas(&stage, scenario, order.seed),
@@ -263,14 +265,19 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
         let _ = operating.await;
     }
     let quiet = Duration::from_micros(world.plan.quiet_micros);
-    while !world.is_idle() || world.began.elapsed() < quiet || world.net().sockets.is_failing_over()
+    // A client without a majority would wait for a firing for a day. It keeps trying while the other clients finish.
+    let is_finished = |client| world.is_idle(client) || stage.is_stranded(client);
+    while !(0..stage.clients.len()).all(is_finished)
+        || world.began.elapsed() < quiet
+        || world.net().sockets.is_failing_over()
     {
-        sleep(Duration::from_millis(20)).await;
+        sleep(world.plan.tick()).await;
     }
     world.judge().look_at_tickets(world.now());
     world.judge().look_at_firings(world.now());
+    world.judge().look_at_split_votes(world.now());
     world.stop_if_violated();
-    if world.plan.hostile {
+    if world.plan.hostile || stage.is_stranded(world.plan.clients) {
         return;
     }
     let probes = async {
@@ -297,6 +304,9 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
         }
     };
     tokio::join!(biased; probes, clean_up);
+    for client in (0..world.plan.clients).filter(|client| stage.is_stranded(*client)) {
+        world.with_net(|net, now| net.kill_process(now, client));
+    }
     // What dead connections still deliver may bring keys back, for the last time.
     while world.with_net(|net, _| net.calendar.has_arrivals(&net.sockets)) {
         sleep(Duration::from_millis(20)).await;
@@ -380,6 +390,10 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
                 // The one that probes is still at work.
                 net.processes[**client].is_dead()
                     || **client == world.plan.clients
+                    || (0..net.servers.len()).any(|node| {
+                        net.disturbances.until(**client, node) == NEVER
+                            && !net.failed.contains(&node)
+                    })
                     || undrained.contains(client)
             })
             .map(|(id, _)| id.0.to_string())
@@ -389,7 +403,12 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
             locks.into_iter().map(move |lock| (node, lock))
         };
         let found: Vec<_> = net.servers.iter().enumerate().flat_map(locks).collect();
-        (found, excused, net.stale.clone(), net.retired.clone())
+        (
+            found,
+            excused,
+            net.stale.clone(),
+            &net.retired | &net.failed,
+        )
     };
     let mut judge = world.judge();
     for (node, lock) in found {
@@ -407,7 +426,7 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
             // The places of a read/write lock have keys of their own.
             .any(|resource| lock.key.contains(&resource.name) && resource.had_ticket);
         let text = String::from_utf8_lossy(&lock.value);
-        // A server that was taken off the list may not have heard of the last releases.
+        // A server that has failed or was removed from the list may have missed the last releases.
         let is_excused = is_excused || retired.contains(&node);
         let token = OwnerToken::parse(&text);
         // A placeholder expires with the lease unless its holder notices the break.

@@ -7,8 +7,10 @@ use quorlock::{AcquireOptions, ErrorKind, Guard, Mode, Result};
 
 use crate::counts::Count;
 use crate::judge::Oracle;
+use crate::judge::causes::Demand;
 use crate::judge::order::Subject;
 use crate::user::User;
+use quorlock::testing::owner_of;
 
 /// A wait that nobody's turn takes, where nothing fails.
 const LONG_WAIT: Duration = Duration::from_secs(60);
@@ -37,16 +39,22 @@ impl User {
         // Readers are served together; the Turns check covers them.
         let queues = (mode != Mode::Read).then(|| Subject::Names(vec![resource]));
         let arrival = queues.and_then(|subject| self.arrives(subject));
+        let demand = |wait| Demand {
+            mode: Some(mode),
+            ..Demand::name(resource, wait)
+        };
         let guard = if self.rng.chance(scenario.try_share) {
             let trying = async { lock.try_acquire(options).await };
             let tried = self.call("try_acquire", Duration::ZERO, patience, trying);
+            let tried = self.demand(demand(Duration::ZERO), Option::is_none, tried);
             tried.await.and_then(|tried| tried.ok().flatten())
         } else {
             let want = world
                 .judge()
                 .wants(world.now(), (self.client, resource), mode, false);
             let acquiring = lock.acquire(options);
-            let acquired = self.call("acquire", wait, patience, acquiring).await;
+            let acquired = self.call("acquire", wait, patience, acquiring);
+            let acquired = self.demand(demand(wait), |_| false, acquired).await;
             self.had_turn(resource, want, wait, acquired.as_ref());
             acquired.and_then(Result::ok)
         };
@@ -110,7 +118,12 @@ impl User {
             .judge()
             .wants(world.now(), (self.client, resource), Mode::Write, true);
         let upgrading = guard.upgrade(AcquireOptions::new().wait(wait));
-        let done = self.call("upgrade", wait, patience, upgrading).await;
+        let upgrading = self.call("upgrade", wait, patience, upgrading);
+        let demand = Demand {
+            owner: Some(owner_of(guard)),
+            ..Demand::name(resource, wait)
+        };
+        let done = self.demand(demand, |_| false, upgrading).await;
         self.had_turn(resource, want, wait, done.as_ref());
         let mut judge = world.judge();
         if matches!(done, Some(Ok(()))) {

@@ -4,13 +4,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorlock::testing::owner_of;
 use quorlock::testing::quorum::Spawn;
+use quorlock::testing::{owner_of, renews};
 use quorlock::{AcquireOptions, Client, Error, Guard, Mode, Released, Result, Ticket};
 use tokio::time::{sleep, timeout};
 
 use crate::counts::Count;
 use crate::judge::Oracle;
+use crate::judge::causes::Demand;
 use crate::judge::order::Subject;
 use crate::rng::Rng;
 use crate::wanted::{Wanted, places_of};
@@ -129,10 +130,16 @@ impl User {
             let tried = self.call("try_acquire", spare, patience, async {
                 wanted.try_acquire(options).await
             });
+            let tried = self.demand(
+                wanted.demand(&stage.names, Duration::ZERO),
+                Option::is_none,
+                tried,
+            );
             tried.await.and_then(|tried| tried.ok().flatten())
         } else {
             let limit = wait + wanted.second_round(plan);
             let acquired = self.call("acquire", limit, patience, wanted.acquire(options));
+            let acquired = self.demand(wanted.demand(&stage.names, wait), |_| false, acquired);
             acquired.await.and_then(Result::ok)
         };
         self.departs(arrival, guard.is_some());
@@ -179,10 +186,14 @@ impl User {
         let election = Arc::new(election);
         let watched = (self.client, resource, Arc::downgrade(&election));
         world.judge().elections.push(watched);
-        let won = self
-            .call("won", wait, None, election.won_within(wait))
-            .await;
-        let Some(Ok(guard)) = won else {
+        // A timeout here only means that this candidate does not lead yet. It does not claim that another one does.
+        let won = async {
+            self.call("won", wait, None, election.won_within(wait))
+                .await
+                .filter(Result::is_ok)
+        };
+        let demand = Demand::name(resource, RETENTION);
+        let Some(Ok(guard)) = self.demand(demand, |_| false, won).await else {
             return;
         };
         let guard = Arc::new(guard);
@@ -214,10 +225,11 @@ impl User {
         let job = self.stage.clients[self.client].once(&self.stage.names[resource], RETENTION);
         // The nodes are asked before and under the lock, in two steps each.
         let limit = wait + world.plan.node_timeout * 4 + world.plan.call_slack();
-        let begun = self
-            .call("begin", limit, patience, job.begin(options))
-            .await;
-        match begun {
+        let begun = self.call("begin", limit, patience, job.begin(options));
+        match self
+            .demand(Demand::name(resource, wait), |_| false, begun)
+            .await
+        {
             Some(Ok(Some(guard))) => {
                 // A guard whose client is closing may have ended, and then says nothing.
                 if guard.is_held() {
@@ -285,17 +297,15 @@ impl User {
             let (world, guard) = (Arc::clone(&self.stage.world), Arc::new(guard));
             let scenario = world.plan.scenario.clone();
             let places = places_of(&self.stage.names, &guard);
-            let number = {
+            {
                 let mut judge = world.judge();
                 judge.count(Count::Acquired);
                 if let Some(ticket) = &self.ticket {
                     judge.ticket_work_begins(world.now(), ticket, self.client, &guard);
                 }
-                judge.acquired(world.now(), (self.client, &places), &guard)
-            };
+            }
+            let number = self.watch(&places, &guard);
             world.stop_if_violated();
-            let told = Arc::clone(&world);
-            guard.on_lost(move |loss| told.judge().lost(told.now(), number, loss));
             let hold = self.some_ms(scenario.hold_ms);
             let overstays = self.rng.chance(scenario.overstay);
             for _ in 0..3 {
@@ -354,6 +364,9 @@ impl User {
         let number = world
             .judge()
             .acquired(world.now(), (self.client, places), guard);
+        if renews(guard) {
+            world.judge().causes.expect_renewal(world.now(), number);
+        }
         guard.on_lost(move |loss| world.judge().lost(world.now(), number, loss));
         number
     }
@@ -440,17 +453,17 @@ impl User {
                 most * plan.scenario.delivered_percent / 100
             });
             let receiver = User::new(&self.stage, self.rng.index(plan.clients), self.rng.draw());
-            let text = text.clone();
+            let (text, places) = (text.clone(), places.to_vec());
             receiver.start(move |mut user| {
                 Box::pin(async move {
                     sleep(Duration::from_millis(delay)).await;
-                    user.adopt(&text, depth + 1).await;
+                    user.adopt(&text, places, depth + 1).await;
                 })
             });
         }
     }
 
-    async fn adopt(&mut self, text: &str, depth: u32) {
+    async fn adopt(&mut self, text: &str, mut places: Vec<usize>, depth: u32) {
         let world = Arc::clone(&self.stage.world);
         let Ok(ticket) = Ticket::decode(text) else {
             let what = "a ticket's own text is refused".to_owned();
@@ -467,7 +480,19 @@ impl User {
             false => ("adopt", wait + Duration::from_millis(200)),
         };
         let adopting = self.stage.clients[self.client].adopt_with(&ticket, options);
-        if let Some(Ok(guard)) = self.call(what, limit, None, adopting).await {
+        let names = self.stage.names.len();
+        if places.iter().any(|place| *place >= names) {
+            // A worker that relocks can take any slot.
+            places = (names..).take(world.plan.permits as usize).collect();
+        }
+        let demand = Demand {
+            places,
+            wait,
+            ticket: Some(ticket.id().to_owned()),
+            ..Demand::default()
+        };
+        let adopting = self.call(what, limit, None, adopting);
+        if let Some(Ok(guard)) = self.demand(demand, |_| false, adopting).await {
             let now = world.now();
             world.net().old_owners.replace(ticket.id());
             let relocks = world.plan.scenario.relock > 0;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Client, Guard, Multi, Mutex, Result, Semaphore};
 
+use crate::judge::causes::Demand;
 use crate::judge::order::Subject;
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -78,6 +79,24 @@ impl Wanted {
                     .collect(),
             ),
             Wanted::Permits(..) => Subject::Permit,
+        }
+    }
+
+    /// Returns what the Refusal and Progress oracles know this lock by.
+    pub(crate) fn demand(&self, names: &[String], wait: Duration) -> Demand {
+        let (places, permits) = match (self, self.subject(names)) {
+            (Wanted::Permits(semaphore, wanted), _) => {
+                let slots = (names.len()..).take(semaphore.permits() as usize);
+                (slots.collect(), Some(*wanted as usize))
+            }
+            (_, Subject::Names(places)) => (places, None),
+            (_, Subject::Permit) => unreachable!("only a semaphore has permits"),
+        };
+        Demand {
+            places,
+            permits,
+            wait,
+            ..Demand::default()
         }
     }
 

@@ -8,6 +8,7 @@ use quorlock::testing::types::OwnerToken;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use crate::counts::Count;
 use crate::judge::{Judge, Oracle};
 use crate::net::calendar::Event;
 use crate::net::server::Server;
@@ -41,9 +42,7 @@ impl World {
         net.processes = (0..=plan.clients).map(|_| Process::new(began)).collect();
         faults::enter_all(&mut net, &plan, order.seed);
         net.calendar.enter(0, Event::Look);
-        let fenced = plan.fencing != quorlock::Fencing::Off;
-        let mut judge = Judge::new(net.processes.clone(), names, &trace, fenced);
-        judge.checks_deadlines = plan.scenario.lock_breaks.1 > 0;
+        let mut judge = Judge::new(net.processes.clone(), names, &trace, &plan);
         judge.observe_fencing(0, &net);
         Arc::new(World {
             began,
@@ -139,8 +138,11 @@ impl World {
                         .map(|what| (Oracle::Break, what)))
                     .or(net.sockets.violation.take());
                 self.judge().observe_fencing(now, &net);
+                let losses = [Count::Wiped, Count::Tailed, Count::Replaced];
+                let has_lost_data = losses.iter().any(|loss| net.counts.of(*loss) > 0);
                 self.tell(net);
                 let mut judge = self.judge();
+                judge.has_lost_records = has_lost_data && self.plan.scenario.may_lose_records;
                 if let Some((oracle, what)) = objection {
                     judge.object(now, oracle, what);
                 }
@@ -187,14 +189,10 @@ impl World {
         self.users()[client] -= 1;
     }
 
-    /// True once every user of a client that lives has gone.
-    pub(crate) fn is_idle(&self) -> bool {
-        let processes = self.net().processes.clone();
-        let users = self.users();
-        users
-            .iter()
-            .zip(&processes)
-            .all(|(&users, process)| users == 0 || process.is_dead())
+    /// Returns true if `client` has no running user, or its process has ended.
+    pub(crate) fn is_idle(&self, client: usize) -> bool {
+        let users = self.users()[client];
+        users == 0 || self.net().processes[client].is_dead()
     }
 
     fn users(&self) -> MutexGuard<'_, Vec<usize>> {

@@ -54,7 +54,11 @@ fn no_oracle_objects_to_the_engine() {
 #[test]
 fn no_oracle_objects_to_the_connection_layer() {
     let presets = Scenario::all_over_sockets().len() as u64;
-    let counts = run_clean(Scenarios::Sockets, "sockets", presets.max(seeds() / 10));
+    let counts = run_clean(
+        Scenarios::Sockets,
+        "sockets",
+        (4 * presets).max(seeds() / 10),
+    );
     let shared = [
         Count::Acquired,
         Count::Broken,
@@ -75,6 +79,7 @@ fn a_seed_gives_the_same_run_bit_for_bit() {
     let sockets = Scenario::all_over_sockets()
         .into_iter()
         .map(|(_, scenario)| scenario);
+    let mut events = 0;
     for (seed, scenario) in messages.chain((60..).zip(sockets)) {
         let order = Order {
             seed,
@@ -83,12 +88,13 @@ fn a_seed_gives_the_same_run_bit_for_bit() {
             verbose: true,
         };
         let (first, second) = (run(&order), run(&order));
-        assert!(first.events > 100, "seed {seed} does next to nothing");
+        events += first.events;
         if first != second {
             let differs = first.lines.iter().zip(&second.lines).find(|(a, b)| a != b);
             panic!("seed {seed} gave two runs; first difference: {differs:#?}");
         }
     }
+    assert!(events > 50_000, "the runs have only {events} events");
 }
 
 #[test]

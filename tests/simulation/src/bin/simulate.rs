@@ -23,6 +23,7 @@ simulate: runs the engine in a simulated world, each seed a run of its own
   --bug NAME       injects a bug into every client
   --break WHAT     breaks an assumption: data-loss, clock-step, drift,
                    nameless-runs, forgotten-jobs or forgotten-tickets
+  --keep-going     prints every violation instead of stopping at the first
   --seed S         runs one seed
   --trace          prints every event of it
   --list           lists scenarios and bugs
@@ -33,6 +34,7 @@ struct Request {
     campaign: Campaign,
     one: Option<u64>,
     trace: bool,
+    keeps_going: bool,
     /// What a replay needs besides the seed.
     extra: String,
 }
@@ -70,12 +72,17 @@ fn read(arguments: &[String]) -> Result<Request, String> {
         },
         one: None,
         trace: false,
+        keeps_going: false,
         extra: String::new(),
     };
     let mut rest = arguments.iter();
     while let Some(option) = rest.next() {
         if option == "--trace" {
             request.trace = true;
+            continue;
+        }
+        if option == "--keep-going" {
+            request.keeps_going = true;
             continue;
         }
         let value = rest
@@ -175,7 +182,12 @@ fn many(request: &Request) -> ExitCode {
             eprint!("\r{runs} of {seeds} seeds");
         }
     };
-    let summary = request.campaign.run(&progress);
+    let summary = request.campaign.run_while(&progress, &|outcome| {
+        if let Some(violation) = outcome.violation.as_ref().filter(|_| request.keeps_going) {
+            println!("seed {}: {violation}", outcome.seed);
+        }
+        request.keeps_going
+    });
     if shows_progress {
         eprintln!("\r{} of {seeds} seeds", summary.runs);
     }

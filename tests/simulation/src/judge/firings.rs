@@ -69,7 +69,7 @@ impl Judge {
         let again = (!takeover && log.starts > 1)
             .then(|| format!("client {client} starts it again although takeover is off"));
         if let Some(what) = again.or(log.job.begin(now, client)) {
-            self.object_to_firing(now, due, &what);
+            self.object_to_repeat(now, Oracle::Schedule, format!("firing {due}: {what}"));
         }
     }
 
@@ -93,7 +93,7 @@ impl Judge {
         let log = self.firing(due);
         log.is_completed = true;
         if let Some(what) = log.job.finish(now, by) {
-            self.object_to_firing(now, due, &what);
+            self.object_to_repeat(now, Oracle::Schedule, format!("firing {due}: {what}"));
         }
     }
 

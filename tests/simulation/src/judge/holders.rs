@@ -41,6 +41,7 @@ impl Judge {
     ) -> u64 {
         let number = self.number();
         self.handed_over(&owner_of(guard));
+        self.causes.granted(now, owner_of(guard), resources);
         let is_held = guard.is_held();
         let mode = guard.mode();
         let token = self.fencing.issued(now, client, guard);
@@ -152,6 +153,7 @@ impl Judge {
         holder.signals += 1;
         let (client, signals) = (holder.client, holder.signals);
         let is_held = holder.guard.upgrade().is_some_and(|guard| guard.is_held());
+        self.causes.lost(now, (number, client), loss);
         if signals > 1 {
             let what = format!("client {client} was told {signals} times of one loss");
             self.object(now, Oracle::Loss, what);

@@ -45,7 +45,7 @@ impl Judge {
         let log = &mut self.resources[resource];
         if let Some(what) = log.job.begin(now, client) {
             let what = format!("{}: {what}", log.name);
-            self.object(now, Oracle::Once, what);
+            self.object_to_repeat(now, Oracle::Once, what);
         }
     }
 
@@ -68,7 +68,7 @@ impl Judge {
         let log = &mut self.resources[resource];
         if let Some(what) = log.job.finish(now, by) {
             let what = format!("{}: {what}", log.name);
-            self.object(now, Oracle::Once, what);
+            self.object_to_repeat(now, Oracle::Once, what);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod breaks;
 pub(crate) mod calls;
+pub(crate) mod causes;
 pub(crate) mod fencing;
 pub(crate) mod firings;
 pub(crate) mod holders;
@@ -21,6 +22,7 @@ use quorlock::Election;
 
 use crate::counts::{Count, Counts};
 use crate::judge::calls::Call;
+use crate::judge::causes::Causes;
 use crate::judge::fencing::{FencingConditions, Issued};
 use crate::judge::firings::Firings;
 use crate::judge::holders::Holder;
@@ -31,6 +33,7 @@ use crate::judge::returns::Return;
 use crate::judge::sharing::Shared;
 use crate::judge::store::FencedStore;
 use crate::judge::tickets::TicketLog;
+use crate::plan::Plan;
 use crate::process::Process;
 use crate::trace::Trace;
 
@@ -75,6 +78,10 @@ pub enum Oracle {
     Deadline,
     /// No holder survives a break that reports the lock as free.
     Break,
+    /// "Held", "already adopted" and "already done" are true.
+    Refusal,
+    /// A client that can use a majority acquires a free lock, and keeps a lock that it renews.
+    Progress,
 }
 
 /// What an oracle saw.
@@ -120,6 +127,9 @@ pub(crate) struct Judge {
     /// Candidates: the client, the resource, and what says whether it leads.
     pub(crate) elections: Vec<(usize, usize, Weak<Election>)>,
     pub(crate) calls: BTreeMap<u64, Call>,
+    pub(crate) causes: Causes,
+    /// True if a server has lost data, in a scenario that then allows a completed job to run again.
+    pub(crate) has_lost_records: bool,
     pub(crate) arrivals: Arrivals,
     pub(crate) tickets: BTreeMap<String, TicketLog>,
     pub(crate) returns: Vec<Return>,
@@ -146,7 +156,7 @@ impl Judge {
         processes: Vec<Arc<Process>>,
         names: &[String],
         trace: &Arc<Trace>,
-        fenced: bool,
+        plan: &Arc<Plan>,
     ) -> Self {
         let resource = |name: &String| Resource {
             name: name.clone(),
@@ -169,9 +179,11 @@ impl Judge {
             drained: BTreeSet::new(),
             counts: Counts::default(),
             trace: Arc::clone(trace),
-            fenced,
             fencing: FencingConditions::default(),
-            checks_deadlines: false,
+            fenced: plan.fencing != quorlock::Fencing::Off,
+            checks_deadlines: plan.scenario.lock_breaks.1 > 0,
+            causes: Causes::new(plan),
+            has_lost_records: false,
             numbered: 0,
             calls_looked_at: 0,
         }
@@ -182,6 +194,13 @@ impl Judge {
         self.trace
             .note(at, "VIOLATION", &[oracle as u64], || what.clone());
         self.violation.get_or_insert(Violation { oracle, at, what });
+    }
+
+    /// Reports that a job has run twice, unless the record of its first run may have been lost.
+    pub(crate) fn object_to_repeat(&mut self, at: u64, oracle: Oracle, what: String) {
+        if !self.has_lost_records {
+            self.object(at, oracle, what);
+        }
     }
 
     pub(crate) fn number(&mut self) -> u64 {

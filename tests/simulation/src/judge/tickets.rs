@@ -55,7 +55,7 @@ impl Judge {
         log.adopters.push(client);
         if let Some(what) = log.job.begin(now, client) {
             let what = format!("{}: {what}", self.resources[log.resource].name);
-            return self.object(now, Oracle::Adoption, what);
+            return self.object_to_repeat(now, Oracle::Adoption, what);
         }
         if log.adopters.len() > 1 && !relocks {
             let what = format!(
@@ -98,8 +98,15 @@ impl Judge {
         };
         if let Some(what) = log.job.finish(now, by) {
             let what = format!("{}: {what}", self.resources[log.resource].name);
-            self.object(now, Oracle::Adoption, what);
+            self.object_to_repeat(now, Oracle::Adoption, what);
         }
+    }
+
+    /// Returns true if a worker has received a guard for `ticket`.
+    pub(crate) fn was_ticket_adopted(&self, ticket: &str) -> bool {
+        self.tickets
+            .get(ticket)
+            .is_some_and(|log| !log.adopters.is_empty())
     }
 
     /// At the end: tickets that should have been taken were.

@@ -12,9 +12,6 @@ use crate::net::wire::Remains;
 use crate::net::{GIVE_UP_MIN_MICROS, Net, closed, micros};
 use crate::rng::{Rng, SeededEntropy};
 
-/// A dial of a server that hangs or cannot be reached is tried again after so long.
-const REDIAL_MICROS: u64 = 20_000;
-
 impl Net {
     /// Ends a connection. Some of its first undelivered commands may still be run, late.
     pub(crate) fn break_wire(&mut self, at: u64, index: usize, class: FaultClass) {
@@ -50,6 +47,7 @@ impl Net {
             return;
         }
         self.counts.add(Count::Broken);
+        self.disturbances.route(index, at);
         let numbers = [wire.client as u64, wire.node as u64, wire.epoch];
         self.trace
             .note(at, "break", &numbers, || format!("{remains:?}"));
@@ -86,7 +84,10 @@ impl Net {
             return;
         }
         let blocked = wire.blocked_until > at;
-        let health = self.servers[wire.node].health;
+        let health = match wire.rejected_until > at {
+            true => Health::Down,
+            false => self.servers[wire.node].health,
+        };
         let frozen = self.processes[wire.client].is_frozen();
         if health == Health::Up && !blocked && !frozen {
             self.connections += 1;
@@ -113,7 +114,7 @@ impl Net {
             wire.set_link(ConnectionState::Down(fault));
         }
         self.calendar
-            .enter(at + REDIAL_MICROS, Event::Dial { wire: index });
+            .enter(at + micros(self.plan.tick()), Event::Dial { wire: index });
     }
 
     /// What a new connection's greeting tells: which run of the server it is, and where it stands.

@@ -8,6 +8,7 @@ use quorlock::{FaultClass, Mode};
 
 use crate::counts::Count;
 use crate::net::calendar::Event;
+use crate::net::disturbances::NEVER;
 use crate::net::server::{Health, Kept};
 use crate::net::words::owner_of;
 use crate::net::{Net, micros};
@@ -42,6 +43,14 @@ pub(crate) enum Trouble {
         nodes: u64,
         until: u64,
     },
+    /// Some servers reset and refuse the connections of one client until then.
+    Reject {
+        client: usize,
+        nodes: u64,
+        until: u64,
+    },
+    /// A server hangs or crashes, and never comes back.
+    Fail { node: usize, hangs: bool },
     /// A client's wall clock steps.
     StepWall { client: usize, micros: i64 },
     /// A server's elapsed time jumps.
@@ -141,6 +150,23 @@ pub(crate) fn enter_all(net: &mut Net, plan: &Plan, seed: u64) {
     some(scenario.idle_wipes, &mut |_, _| Trouble::WipeWhenIdle {
         node: forgetful,
     });
+    some(scenario.stalls, &mut |rng, at| {
+        let until = until(rng, at);
+        second.extend((1..nodes).map(|node| (at, Trouble::Hang { node, until })));
+        Trouble::Hang { node: 0, until }
+    });
+    some(scenario.rejections, &mut |rng, at| Trouble::Reject {
+        client: rng.index(clients),
+        nodes: rng.draw(),
+        until: match rng.chance(500) {
+            true => NEVER,
+            false => until(rng, at).min(plan.quiet_micros),
+        },
+    });
+    some(scenario.server_failures, &mut |rng, _| Trouble::Fail {
+        node: rng.index(nodes),
+        hangs: rng.chance(500),
+    });
     for (at, trouble) in second {
         net.calendar.enter(at, Event::Trouble(trouble));
     }
@@ -157,7 +183,7 @@ fn leave_behind(net: &mut Net, plan: &Plan, seed: u64) {
     for _ in 0..rng.within(plan.scenario.leftovers) {
         let slot = u32::try_from(rng.below(plan.permits.into())).unwrap_or(0);
         let keys = match rng.index(plan.resources + 1) {
-            resource if resource < plan.resources => Keys::new("", &format!("lock-{resource}")),
+            resource if resource < plan.resources => Keys::new("", &plan.name(resource)),
             _ => Keys::semaphore("", POOL, plan.permits, 1).map(|pool| pool.with_slots(&[slot])),
         };
         let claim = Command::Acquire(Claim {
@@ -190,7 +216,34 @@ impl Net {
         if self.is_quiet && !matches!(trouble, Trouble::Thaw { .. } | Trouble::Resume { .. }) {
             return;
         }
+        if let Trouble::Hang { node, until } | Trouble::Crash { node, until, .. } = *trouble {
+            self.disturbances
+                .server(node, until.min(self.plan.quiet_micros));
+        }
         match *trouble {
+            Trouble::Reject {
+                client,
+                nodes,
+                until,
+            } => {
+                self.counts.add(Count::Firewalled);
+                for node in (0..self.servers.len()).filter(|node| nodes >> node & 1 == 1) {
+                    let wire = client * self.servers.len() + node;
+                    self.wires[wire].rejected_until = self.wires[wire].rejected_until.max(until);
+                    self.disturbances.route(wire, until);
+                    self.trouble(at, &Trouble::Break { wire });
+                }
+            }
+            Trouble::Fail { node, hangs } => {
+                self.counts.add(Count::NeverHealed);
+                self.failed.insert(node);
+                self.disturbances.server(node, at);
+                self.disturbances.server(node, NEVER);
+                match hangs {
+                    true => self.servers[node].health = Health::Hung,
+                    false => self.crash(at, node, Kept::All),
+                }
+            }
             Trouble::Break { wire } => {
                 self.break_wire(at, wire, FaultClass::Disconnected);
                 self.reset_route(at, wire);
@@ -209,7 +262,9 @@ impl Net {
                 let is_up = self.servers[node].health == Health::Up;
                 if is_up && self.is_survived(at, node, Kept::Saved) {
                     self.counts.add(Count::Replaced);
+                    self.disturbances.server(node, at);
                     self.servers[node].restart(Kept::Saved);
+                    self.excuse_restored_keys(at, node);
                     self.move_sessions(node);
                 }
             }
@@ -225,8 +280,7 @@ impl Net {
             Trouble::Kill { client } => {
                 // The last one lives, so that the run goes on.
                 if client != 0 {
-                    self.counts.add(Count::Died);
-                    self.processes[client].kill();
+                    self.kill_process(at, client);
                 }
             }
             Trouble::Cut {
@@ -235,7 +289,9 @@ impl Net {
                 until,
             } => {
                 for node in (0..self.servers.len()).filter(|node| nodes >> node & 1 == 1) {
-                    let wire = &mut self.wires[client * self.servers.len() + node];
+                    let route = client * self.servers.len() + node;
+                    self.disturbances.route(route, until);
+                    let wire = &mut self.wires[route];
                     wire.blocked_until = wire.blocked_until.max(until);
                 }
             }
@@ -247,9 +303,19 @@ impl Net {
         }
     }
 
+    /// Ends a client's process without any cleanup.
+    pub(crate) fn kill_process(&mut self, at: u64, client: usize) {
+        self.counts.add(Count::Died);
+        self.disturbances.client(client, at);
+        self.disturbances.client(client, NEVER);
+        self.processes[client].kill();
+    }
+
     /// Stops a client's process; it goes on by itself.
     pub(crate) fn freeze(&mut self, client: usize, until: u64) {
         self.counts.add(Count::Frozen);
+        self.disturbances
+            .client(client, until.min(self.plan.quiet_micros));
         self.processes[client].freeze(until);
         self.calendar
             .enter(until, Event::Trouble(Trouble::Thaw { client }));
@@ -274,6 +340,9 @@ impl Net {
     }
 
     fn resume(&mut self, at: u64, node: usize) {
+        if self.failed.contains(&node) {
+            return;
+        }
         let server = &mut self.servers[node];
         server.health = Health::Up;
         // At once: what arrives at this very moment must not go before.
@@ -293,6 +362,14 @@ impl Net {
         others.any(|(other, server)| other != node && server.remembers(at, &terms.key))
     }
 
+    /// Excuses the keys of an older snapshot from the Leftover check. Their owners may have released them since.
+    fn excuse_restored_keys(&mut self, at: u64, node: usize) {
+        for lock in self.servers[node].locks(at) {
+            self.stale
+                .extend(OwnerToken::parse(&String::from_utf8_lossy(&lock.value)));
+        }
+    }
+
     fn crash(&mut self, at: u64, node: usize, kept: Kept) {
         self.counts.add(Count::Crashed);
         let server = &mut self.servers[node];
@@ -301,7 +378,10 @@ impl Net {
         server.restart(kept);
         match kept {
             Kept::All => {}
-            Kept::Saved => self.counts.add(Count::Tailed),
+            Kept::Saved => {
+                self.counts.add(Count::Tailed);
+                self.excuse_restored_keys(at, node);
+            }
             Kept::Nothing => self.counts.add(Count::Wiped),
         }
         for wire in 0..self.wires.len() {
@@ -322,6 +402,7 @@ impl Net {
                 .all(|server| server.locks(at).is_empty());
         if idle {
             self.counts.add(Count::Wiped);
+            self.disturbances.server(node, at);
             self.servers[node].wipe();
         } else {
             self.calendar
@@ -337,8 +418,10 @@ impl Net {
             }
             _ => {
                 let claim = Box::new(claim.clone());
-                self.calendar
-                    .enter(at + 1000, Event::Trouble(Trouble::Leave { node, claim }));
+                self.calendar.enter(
+                    at + if self.plan.calm { 1000 } else { 100_000 },
+                    Event::Trouble(Trouble::Leave { node, claim }),
+                );
             }
         }
     }

@@ -6,6 +6,7 @@
 
 pub(crate) mod calendar;
 mod connecting;
+pub(crate) mod disturbances;
 pub(crate) mod faults;
 pub(crate) mod node;
 mod sending;
@@ -26,6 +27,7 @@ use crate::counts::{Count, Counts};
 use crate::judge::breaks::BrokenOwners;
 use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
+use crate::net::disturbances::Disturbances;
 use crate::net::server::{Health, Server};
 use crate::net::wire::{Remains, Told, Wire};
 use crate::net::words::{filled_in, owner_of, sum_of, word_of};
@@ -63,7 +65,10 @@ pub(crate) struct Net {
     pub(crate) told: Told,
     /// Servers that were taken off the list.
     pub(crate) retired: BTreeSet<usize>,
-    /// The faults have stopped.
+    /// Servers that never come back.
+    pub(crate) failed: BTreeSet<usize>,
+    pub(crate) disturbances: Disturbances,
+    /// The faults have stopped, except those that never heal.
     pub(crate) is_quiet: bool,
     /// The run has ended: nothing is sent any more.
     pub(crate) is_over: bool,
@@ -110,6 +115,8 @@ impl Net {
             trace: Arc::clone(trace),
             told: Told::new(),
             retired: BTreeSet::new(),
+            failed: BTreeSet::new(),
+            disturbances: Disturbances::new(plan.clients + 1, plan.servers()),
             is_quiet: false,
             is_over: false,
             looks_at: 0,
@@ -149,7 +156,7 @@ impl Net {
     }
 
     /// The longest one way through a network on which every round is in time.
-    fn healthy_delay(&self) -> u64 {
+    pub(crate) fn healthy_delay(&self) -> u64 {
         self.stall_after / 4
     }
 
@@ -186,7 +193,9 @@ impl Net {
                 Event::Silence { wire, connection } => self.look_for_silence(at, wire, connection),
                 Event::Trouble(trouble) => self.trouble(at, &trouble),
                 Event::Socket(event) => self.socket_event(at, event),
-                Event::Look => self.calendar.enter(at + 20_000, Event::Look),
+                Event::Look => self
+                    .calendar
+                    .enter(at + micros(self.plan.tick()), Event::Look),
             }
         }
         self.calendar.next()

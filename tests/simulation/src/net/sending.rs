@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorlock::testing::node::{CancelFlag, Mailbox, Responder, Submission};
 use quorlock::testing::protocol::{Command, Encoded};
@@ -17,7 +18,7 @@ use crate::rng::{Rng, SeededEntropy};
 
 impl Net {
     /// Submits a command: sends it, or lets it wait.
-    pub(crate) fn submit(&mut self, now: u64, index: usize, submission: Submission) {
+    pub(crate) fn submit(&mut self, now: u64, index: usize, mut submission: Submission) {
         let wire = &mut self.wires[index];
         if self.is_over || wire.is_closed {
             let fault = Fault::refused(FaultClass::Closed, "the client was closed");
@@ -33,7 +34,11 @@ impl Net {
         } else if let Some(fault) = &wire.resting {
             self.told.push((submission.responder, Err(fault.clone())));
         } else {
-            let by = submission.connect_by;
+            // A real node fails its queued commands when an attempt to connect times out.
+            let by = submission
+                .connect_by
+                .min(Instant::now() + Duration::from_micros(GIVE_UP_MIN_MICROS));
+            submission.connect_by = by;
             let left = by.saturating_duration_since(tokio::time::Instant::now());
             wire.waiting.push_back(submission);
             self.calendar
@@ -231,6 +236,7 @@ impl Net {
                 0..7 => self.rng.within((500, 20_000)),
                 _ => self.rng.within((500, 400_000)),
             };
+            self.disturbances.route(index, now + noticed);
             self.calendar.enter(
                 now + noticed,
                 Event::Break {

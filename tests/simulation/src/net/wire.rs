@@ -79,6 +79,10 @@ pub(crate) struct Wire {
     pub(crate) last_reply: u64,
     /// Nothing gets through before.
     pub(crate) blocked_until: u64,
+    /// The server rejects this client's connections until this time.
+    pub(crate) rejected_until: u64,
+    /// The last time at which the restart guard had a cause to exclude the server.
+    pub(crate) guarded_at: u64,
     /// Sent into a connection that is already cut.
     pub(crate) swallowed: Vec<Arrival>,
     pub(crate) is_cut: bool,
@@ -123,6 +127,8 @@ impl Wire {
             replies: 0,
             last_reply: 0,
             blocked_until: 0,
+            rejected_until: 0,
+            guarded_at: 0,
             swallowed: Vec::new(),
             is_cut: false,
             is_outdated: false,

@@ -4,6 +4,7 @@ mod breaks;
 mod faults;
 mod lock_types;
 mod ordering;
+mod random;
 mod renewals;
 mod restarts;
 mod sockets;
@@ -52,6 +53,10 @@ pub struct Scenario {
     pub patient: u64,
     /// Runs whose clients set no node timeout.
     pub default_timeouts: u64,
+    /// Whether clients use the default connect timeout, and faults last long enough for the default TTL.
+    pub shipped_defaults: bool,
+    /// The option `waiters_max`, if it is set.
+    pub waiters_max: Option<usize>,
     /// Whether each client has one user and the order of acquisitions is judged.
     pub ordered: bool,
     /// Runs without any fault.
@@ -68,6 +73,14 @@ pub struct Scenario {
     pub breaks: Span,
     /// Servers that hang.
     pub hangs: Span,
+    /// Times that all servers hang together.
+    pub stalls: Span,
+    /// Servers that crash or hang, and never come back.
+    pub server_failures: Span,
+    /// Times that some servers reject the connections of one client. Half of these faults never heal.
+    pub rejections: Span,
+    /// Whether a job may run again after a server has lost data, which may include the job's completion record.
+    pub may_lose_records: bool,
     /// Servers that crash and come back with their data.
     pub crashes: Span,
     /// Processes that are frozen.
@@ -187,6 +200,12 @@ impl Scenario {
             breaks: (0, 6),
             hangs: (0, 3),
             crashes: (0, 2),
+            stalls: (0, 0),
+            server_failures: (0, 0),
+            rejections: (0, 0),
+            may_lose_records: false,
+            shipped_defaults: false,
+            waiters_max: None,
             freezes: (0, 4),
             deaths: (0, 1),
             cuts: (0, 3),
@@ -325,18 +344,14 @@ impl Scenario {
         self.data_losses.1 > 0 || self.tails.1 > 0 || self.has_proxies()
     }
 
-    /// The preset that a seed of a general campaign draws from: the general one half of the time.
+    /// Returns the scenario that a general campaign uses for `seed`: a preset for every eighth seed, and otherwise a
+    /// random scenario.
     pub fn of_seed(seed: u64) -> Scenario {
-        let all = Scenario::all();
-        let count = all.len() as u64;
-        let chosen = if seed.is_multiple_of(2) {
-            0
-        } else {
-            seed / 2 % count
-        };
-        let chosen = usize::try_from(chosen).unwrap_or(0);
-        all.into_iter()
-            .nth(chosen)
-            .map_or_else(Scenario::mixed, |(_, scenario)| scenario)
+        if !seed.is_multiple_of(8) {
+            return Scenario::random(seed);
+        }
+        let mut all = Scenario::all();
+        let index = usize::try_from(seed / 8 % all.len() as u64).unwrap_or(0);
+        all.swap_remove(index).1
     }
 }

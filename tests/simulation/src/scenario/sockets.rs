@@ -66,7 +66,7 @@ impl Scenario {
         self.with_sockets(SocketScenario::MIXED)
     }
 
-    fn with_sockets(self, sockets: SocketScenario) -> Self {
+    pub(super) fn with_sockets(self, sockets: SocketScenario) -> Self {
         Scenario {
             sockets: Some(sockets),
             // TCP neither reorders nor duplicates commands.
@@ -237,10 +237,13 @@ impl Scenario {
         all
     }
 
-    /// Returns the preset of the socket mode that a general campaign uses for `seed`.
+    /// Returns the scenario of the socket mode for `seed`: a preset for every fourth seed, and otherwise a random one.
     pub fn over_sockets_of_seed(seed: u64) -> Scenario {
+        if !seed.is_multiple_of(4) {
+            return Scenario::random_over_sockets(seed);
+        }
         let mut all = Scenario::all_over_sockets();
-        let index = usize::try_from(seed % all.len() as u64).unwrap_or(0);
+        let index = usize::try_from(seed / 4 % all.len() as u64).unwrap_or(0);
         all.swap_remove(index).1
     }
 }

@@ -153,8 +153,14 @@ impl Net {
             SocketEvent::Writable(socket) => self.sockets.sockets[socket].unblock_writes(),
             SocketEvent::Reset(socket) => self.reset_socket(at, socket),
             SocketEvent::FlushScripts(node) => self.flush_scripts(node),
-            SocketEvent::Failover(node, step) => self.fail_over(at, node, step),
-            SocketEvent::MoveSlots(node) => self.move_slots(at, node),
+            SocketEvent::Failover(node, step) => {
+                self.disturbances.server(node, at);
+                self.fail_over(at, node, step);
+            }
+            SocketEvent::MoveSlots(node) => {
+                self.disturbances.server(node, at);
+                self.move_slots(at, node);
+            }
         }
     }
 }
@@ -171,6 +177,15 @@ fn node_at(address: SocketAddr) -> usize {
         SocketAddr::V4(address) => usize::from(address.ip().octets()[3]) - 1,
         SocketAddr::V6(_) => unreachable!("all simulated addresses are IPv4"),
     }
+}
+
+/// Returns the node that a client displays as `url`, in either mode.
+pub(crate) fn node_of_url(url: &str) -> usize {
+    let (_, rest) = url.split_once("://").expect("a URL has a scheme");
+    let first = rest.split([',', '/']).next().unwrap_or(rest);
+    first
+        .parse()
+        .unwrap_or_else(|_| node_at(first.parse().expect("an address")))
 }
 
 /// Returns the URL of `node`. `alias` selects one of the server's addresses.

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::counts::Count;
-use crate::operator::change;
+use crate::operator::{Change, change};
 use crate::rng::Rng;
 use crate::sockets::{ADDRESSES_PER_SERVER, url};
 use crate::user::{Stage, User};
@@ -54,7 +54,7 @@ async fn change_all_clients(stage: &Arc<Stage>, rng: &mut Rng, urls: &[String]) 
         user.start(move |user| {
             Box::pin(async move {
                 sleep(delay).await;
-                while !change(&user, &urls).await {
+                while change(&user, &urls).await == Change::Rejected {
                     sleep(RETRY_DELAY).await;
                 }
                 drop(running);

@@ -210,6 +210,7 @@ impl Net {
             // After a second of silence the client closes the connection itself.
             let longest = [20_000, 20_000, 400_000, 2_000_000][self.rng.index(4)];
             let noticed = now + self.rng.within((500, longest));
+            self.disturbances.route(socket.route, noticed);
             self.calendar
                 .enter(noticed, Event::Socket(SocketEvent::Reset(id)));
         }
@@ -274,6 +275,7 @@ impl Net {
         }
         socket.state = State::Failed(io::ErrorKind::ConnectionReset);
         socket.is_black_hole = false;
+        self.disturbances.route(socket.route, at);
         socket.to_client.clear();
         socket.wake_reader();
         socket.unblock_writes();
@@ -315,8 +317,10 @@ impl Net {
         {
             match next.packet {
                 Packet::Connect => {
-                    let remote = self.sockets.sockets[id].remote;
-                    let reply = match self.accept(id, remote) {
+                    let Socket { remote, route, .. } = self.sockets.sockets[id];
+                    let is_rejected =
+                        self.wires[route].rejected_until > at && !sentinel::is_sentinel(remote);
+                    let reply = match !is_rejected && self.accept(id, remote) {
                         true => Packet::Accept,
                         false => Packet::Refuse,
                     };

@@ -1,0 +1,156 @@
+//! Reads the true state of a run for the Refusal and Progress oracles: which servers each client can use, and which
+//! keys the servers store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorlock::testing::nodes_of;
+use quorlock::testing::types::{OwnerLabel, OwnerToken};
+use quorlock::{Error, ErrorKind, Result, TicketState};
+use tokio::time::sleep;
+
+use crate::judge::causes::{Answer, Demand, Reach, StoredKey, Truth};
+use crate::net::disturbances::NEVER;
+use crate::net::micros;
+use crate::sockets::node_of_url;
+use crate::user::{Stage, User};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Stage {
+    /// Shows the true state to the oracles at regular intervals, until the run ends.
+    pub(crate) async fn sample_truth(self: Arc<Self>) {
+        loop {
+            sleep(SAMPLE_INTERVAL).await;
+            if self.world.judge().has_work_in_progress() {
+                let truth = self.truth(None);
+                self.world.judge().sample(&truth);
+                self.world.stop_if_violated();
+            }
+        }
+    }
+
+    /// Returns true if `client` is closed, or if faults that never heal keep it from a majority.
+    pub(crate) fn is_stranded(&self, client: usize) -> bool {
+        let (listed, net) = (self.listed(client), self.world.net());
+        let is_usable = |(node, _): &&(usize, bool)| net.disturbances.until(client, *node) < NEVER;
+        2 * listed.iter().filter(is_usable).count() <= listed.len()
+    }
+
+    /// Returns the servers on the node list of `client`, and whether the restart guard excludes each.
+    fn listed(&self, client: usize) -> Vec<(usize, bool)> {
+        let Some(nodes) = nodes_of(&self.clients[client]) else {
+            return Vec::new();
+        };
+        let all = nodes.all.iter();
+        all.map(|node| {
+            (
+                node_of_url(node.address()),
+                !node.votes() && node.epoch().is_some(),
+            )
+        })
+        .collect()
+    }
+
+    /// Returns the current state, for one client or for all.
+    fn truth(&self, only: Option<usize>) -> Truth {
+        let reach = |client| {
+            only.is_none_or(|only| only == client)
+                .then(|| self.reach(client))
+        };
+        let reach = (0..self.clients.len()).map(reach).collect();
+        let (now, net) = (self.world.now(), self.world.net());
+        let mut keys = Vec::new();
+        for (node, server) in net.servers.iter().enumerate() {
+            for lock in server.locks(now) {
+                let label = OwnerLabel::from_lock_value(&lock.value);
+                let id = label
+                    .as_ref()
+                    .and_then(|label| label.as_str().rsplit('/').next());
+                let client = net.clients.iter().find(|(known, _)| Some(&*known.0) == id);
+                let owner = OwnerToken::parse(&String::from_utf8_lossy(&lock.value));
+                let is_stale = owner
+                    .as_ref()
+                    .is_some_and(|owner| net.stale.contains(owner));
+                keys.push(StoredKey {
+                    node,
+                    name: lock.key,
+                    owner,
+                    client: client.filter(|_| !is_stale).map(|(_, client)| *client),
+                });
+            }
+        }
+        let healed = (0..self.clients.len()).map(|client| net.disturbances.healed(client));
+        Truth {
+            now,
+            reach,
+            keys,
+            healed: healed.collect(),
+        }
+    }
+
+    fn reach(&self, client: usize) -> Reach {
+        let (listed, plan, now) = (self.listed(client), &self.world.plan, self.world.now());
+        let mut net = self.world.net();
+        // The guard's wait can start only when the client reaches the servers again.
+        let guard_ends =
+            net.disturbances.healed(client) + 2 * micros(plan.longest_life() + plan.recovery());
+        let mut nodes = Vec::new();
+        for (node, is_guarded) in listed {
+            let route = client * plan.servers() + node;
+            if is_guarded && now < guard_ends {
+                net.wires[route].guarded_at = now + micros(SAMPLE_INTERVAL);
+            }
+            if net.wires[route].delay.1 > net.healthy_delay() {
+                net.disturbances
+                    .route(route, plan.quiet_micros + plan.scenario.delay_micros.1 * 4);
+            }
+            let usable_from = match net.disturbances.until(client, node) {
+                0 => micros(SAMPLE_INTERVAL),
+                until => until + micros(plan.recovery()),
+            };
+            nodes.push((node, usable_from.max(net.wires[route].guarded_at)));
+        }
+        Reach(nodes)
+    }
+}
+
+impl User {
+    /// Runs `call`, which asks for `demand`, and lets the oracles check that a negative result has a cause.
+    /// `is_refusal` returns true for a successful result that means "held".
+    pub(crate) async fn demand<T>(
+        &self,
+        demand: Demand,
+        is_refusal: fn(&T) -> bool,
+        call: impl Future<Output = Option<Result<T>>>,
+    ) -> Option<Result<T>> {
+        let world = &self.stage.world;
+        if world.plan.hostile {
+            return call.await;
+        }
+        let truth = self.stage.truth(Some(self.client));
+        let number = world.judge().demanded(self.client, demand, &truth);
+        let result = call.await;
+        let answer = match &result {
+            Some(Ok(value)) if is_refusal(value) => Answer::Held,
+            Some(Err(error)) => answer_of(error),
+            _ => Answer::Other,
+        };
+        let truth = (answer != Answer::Other).then(|| self.stage.truth(Some(self.client)));
+        world
+            .judge()
+            .answered(world.now(), number, answer, truth.as_ref());
+        world.stop_if_violated();
+        result
+    }
+}
+
+fn answer_of(error: &Error) -> Answer {
+    match (error.kind(), error.ticket_state()) {
+        (_, Some(TicketState::Adopted)) => Answer::Adopted,
+        (_, Some(TicketState::Spent)) => Answer::Spent,
+        (ErrorKind::Contended | ErrorKind::Timeout, _) => Answer::Held,
+        (ErrorKind::QuorumUnavailable, _) => Answer::Unavailable,
+        _ => Answer::Other,
+    }
+}
