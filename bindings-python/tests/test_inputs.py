@@ -69,7 +69,7 @@ CLIENT_CASES: list[tuple[str, Any, str]] = [
     *(("tls_verify", value, "tls_verify") for value in NO_FLAGS),
     *(("cohort", value, "cohort") for value in NO_FLAGS),
     *(("renewals_max", value, "renewals_max") for value in NO_COUNTS),
-    *(("waiters_max", value, "waiters_max") for value in [*NO_COUNTS, 10_001]),
+    *(("waiters_max", value, "waiters_max") for value in [*NO_COUNTS, 10_000_001]),
     *(("key_prefix", value, "key_prefix") for value in [*NO_TEXTS, "a{b", "}", "x" * 257]),
     *(("owner", value, "owner") for value in NO_TEXTS),
     *(("fencing", value, "fencing") for value in [*NO_TEXTS, "", "AUTO", "on", "never"]),

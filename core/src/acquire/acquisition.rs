@@ -1,4 +1,4 @@
-//! The life of one `acquire`, `try_acquire` or `upgrade` call.
+//! The life of one `acquire` or `upgrade` call. `without_waiting.rs` has the calls that do not wait.
 //!
 //! 1. The caller joins its client's local queue. Only the first caller there contacts the nodes.
 //! 2. Unless the lock is known to be contended, it sends one attempt to all nodes.
@@ -26,16 +26,12 @@ use crate::lease::{
 };
 use crate::protocol::SpentTicket;
 use crate::quorum::{
-    Acquired, ClaimFailure, ClaimTarget, FailReason, GRANTED_TOO_LATE, NodeSet, Refusals, Released,
-    SlowNodeRetry, Strategy, TaskToken, VoteFailure, claim, has_waiters, no_quorum_message,
+    Acquired, ClaimFailure, ClaimTarget, FailReason, GRANTED_TOO_LATE, NodeSet, Released,
+    SlowNodeRetry, Strategy, TaskToken, VoteFailure, claim, no_quorum_message,
 };
 use crate::report::WaitingCall;
 use crate::runtime::return_to_engine;
-use crate::types::{BootTime, InjectedBug, Keys, Mode, RwState, TicketId};
-
-/// The maximum number of slots that a non-waiting semaphore call tries after its first guess. A slot can be free on the
-/// queue node and held on the others.
-const SLOT_ATTEMPTS_MAX: usize = 4;
+use crate::types::{BootTime, Keys, Mode, RwState, TicketId};
 
 /// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
 const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
@@ -73,21 +69,21 @@ impl LockRequest {
     }
 
     /// Returns true if this requests read mode.
-    fn is_read(&self) -> bool {
+    pub(super) fn is_read(&self) -> bool {
         self.rw_state
             .is_some_and(|rw_state| rw_state.mode == Mode::Read)
     }
 }
 
 /// The state of one call that acquires or upgrades a lock.
-struct Acquisition {
-    engine: Arc<Engine>,
+pub(super) struct Acquisition {
+    pub(super) engine: Arc<Engine>,
     /// The node list for the current attempt.
-    nodes: Arc<NodeSet>,
-    request: LockRequest,
+    pub(super) nodes: Arc<NodeSet>,
+    pub(super) request: LockRequest,
     /// The lease to upgrade, if this call is an upgrade.
     upgraded_lease: Option<Arc<Lease>>,
-    options: LeaseOptions,
+    pub(super) options: LeaseOptions,
     operation: &'static str,
     started: BootTime,
     deadline: Instant,
@@ -109,37 +105,6 @@ pub(crate) async fn upgrade(
         .await
 }
 
-/// Acquires the lock without waiting. Returns `None` if it is contended.
-pub(crate) async fn try_acquire(
-    engine: Arc<Engine>,
-    request: impl Into<LockRequest>,
-    options: LeaseOptions,
-) -> Result<Option<Share>> {
-    let mut acquisition = Acquisition::new(engine, request.into(), options, "try_acquire");
-    let Ok(local_waiter) = acquisition.join_queue() else {
-        return Ok(acquisition.contended());
-    };
-    // Readers do not exclude each other, so they need no turn in the local queue.
-    let reads = acquisition.request.is_read();
-    let turn = local_waiter.try_turn().filter(|_| !reads);
-    // A semaphore may have a free slot even while another local caller has the turn.
-    if turn.is_none() && !reads && !acquisition.request.keys.is_slot_choice_pending() {
-        return Ok(acquisition.contended());
-    }
-    acquisition.connect().await?;
-    let _voting = acquisition.refresh_nodes();
-    match acquisition.try_once().await {
-        Ok(acquired) => acquisition.begin_lease(acquired, local_waiter).map(Some),
-        Err(failure) => match acquisition.check_retryable(failure) {
-            Ok(failure) if matches!(failure.reason, FailReason::Vote(VoteFailure::Contended)) => {
-                Ok(acquisition.contended())
-            }
-            Ok(failure) => Err(acquisition.final_error(&failure)),
-            Err(error) => Err(error),
-        },
-    }
-}
-
 /// Acquires the lock. Waits until `options.wait` has passed or the client is closed.
 pub(crate) async fn acquire(
     engine: Arc<Engine>,
@@ -152,18 +117,22 @@ pub(crate) async fn acquire(
         None => "acquire",
     };
     let mut acquisition = Acquisition::new(engine, request, options, operation);
-    let full = |error| acquisition.report_failure(error, Vec::new());
-    let mut local_waiter = acquisition.join_queue().map_err(full)?;
+    let mut local_waiter = acquisition.join_queue()?;
+    if options.wait.is_zero() {
+        return Box::pin(acquisition.last_attempt(local_waiter)).await;
+    }
     if acquisition.accepts_handover() {
         local_waiter.expect_hand_over();
     }
     // Readers do not exclude each other, so they need no turn in the local queue.
     let reads = acquisition.request.is_read();
-    let turn = match local_waiter.try_turn().filter(|_| !reads) {
-        Some(turn) => Some(turn),
-        None if reads => None,
-        None => Some(acquisition.turn(&local_waiter).await?),
-    };
+    let mut turn = (!reads).then(|| local_waiter.try_turn()).flatten();
+    if turn.is_none() && !reads {
+        turn = acquisition.turn(&local_waiter).await?;
+        if turn.is_none() {
+            return Box::pin(acquisition.last_attempt(local_waiter)).await;
+        }
+    }
     acquisition.connect().await?;
     if local_waiter.is_held_locally() && acquisition.accepts_handover() {
         let handover = Box::pin(
@@ -187,17 +156,20 @@ pub(crate) async fn acquire(
     let would_fail = is_contended || !needs_slots && local_waiter.is_held_locally();
     if reads || !would_fail {
         let _voting = acquisition.refresh_nodes();
-        let first = match needs_slots && acquisition.options.wait.is_zero() {
-            true => Box::pin(acquisition.try_once()).await,
-            false => acquisition.attempt(Strategy::Newcomer).await,
+        let on_outage = |_: &ClaimFailure| {
+            local_waiter.set_contended(false);
+            false
         };
-        match first {
+        match acquisition.attempt_or(Strategy::Newcomer, on_outage).await {
             Ok(acquired) => return acquisition.begin_lease(acquired, local_waiter),
-            Err(failure) => last = Some(acquisition.check_retryable(failure)?),
+            Err(failure) => {
+                local_waiter.set_contended(failure.is_contended());
+                last = Some(acquisition.check_retryable(failure)?);
+            }
         }
     }
     let turn = match turn {
-        None if !reads => Some(acquisition.turn(&local_waiter).await?),
+        None if !reads => acquisition.turn(&local_waiter).await?,
         turn => turn,
     };
     let source = Box::pin(acquisition.wait_with_handover(&local_waiter, last)).await;
@@ -210,7 +182,7 @@ pub(crate) async fn acquire(
 }
 
 impl Acquisition {
-    fn new(
+    pub(super) fn new(
         engine: Arc<Engine>,
         request: LockRequest,
         options: LeaseOptions,
@@ -253,10 +225,12 @@ impl Acquisition {
 
     /// Upgrades immediately if there are no other readers. Otherwise waits ahead of all other writers.
     async fn upgrade(mut self) -> Result<()> {
-        let local_waiter = self
-            .join_queue()
-            .map_err(|full| self.report_failure(full, Vec::new()))?;
-        let failure = match self.attempt(Strategy::Newcomer).await {
+        let local_waiter = self.join_queue()?;
+        let first = match self.options.wait.is_zero() {
+            true => self.try_until_decided().await,
+            false => self.attempt(Strategy::Newcomer).await,
+        };
+        let failure = match first {
             Ok(_) => return Ok(()),
             Err(failure) => self.check_retryable(failure)?,
         };
@@ -266,6 +240,16 @@ impl Acquisition {
         self.wait(&local_waiter, Some(failure)).await.map(|_| ())
     }
 
+    /// Acquires the lock if it is free now, and otherwise returns the call's error.
+    async fn last_attempt(&mut self, local_waiter: LocalWaiter) -> Result<Share> {
+        let result = self.without_waiting(local_waiter).await?;
+        result.map_err(|failure| self.final_error(&failure))
+    }
+
+    pub(super) fn is_upgrade(&self) -> bool {
+        self.upgraded_lease.is_some()
+    }
+
     /// Returns true if this call can receive the lock by local handover.
     fn accepts_handover(&self) -> bool {
         let request = &self.request;
@@ -273,26 +257,28 @@ impl Acquisition {
         self.options.local_handover && is_plain && !request.keys.is_multi()
     }
 
-    fn contended<T>(&self) -> Option<T> {
-        self.engine.events.contended(&self.request.keys);
-        None
-    }
-
-    fn join_queue(&self) -> Result<LocalWaiter> {
+    pub(super) fn join_queue(&self) -> Result<LocalWaiter> {
         let limit = self.engine.env.settings.waiters_max;
         // A semaphore has one local queue for each request size. Only the queue node decides whether a small request
         // may overtake a large one.
-        self.engine.local_queues.join(&self.request.keys, limit)
+        let joined = self.engine.local_queues.join(&self.request.keys, limit);
+        joined.map_err(|full| self.report_failure(full, Vec::new()))
     }
 
-    /// Waits for this caller's turn to contact the nodes.
-    async fn turn(&self, local_waiter: &LocalWaiter) -> Result<OwnedSemaphorePermit> {
+    /// Waits for this caller's turn to contact the nodes. Returns `None` if the wait was too short for the caller ahead
+    /// to find out whether the lock is held.
+    async fn turn(&self, local_waiter: &LocalWaiter) -> Result<Option<OwnedSemaphorePermit>> {
         // Rare paths are boxed throughout this file. That keeps the future small, and every call allocates one.
         let turn = Box::pin(self.unless_closed(timeout_at(self.deadline, local_waiter.turn())));
         match turn.await? {
-            Ok(Some(turn)) => Ok(turn),
+            Ok(Some(turn)) => Ok(Some(turn)),
+            _ if !local_waiter.is_contended()
+                && self.options.wait < self.nodes.env.settings.stall_timeout(self.options.ttl) =>
+            {
+                Ok(None)
+            }
             // The caller ahead is blocked by unreachable nodes, so report that instead of contention.
-            _ if !self.engine.membership.current().can_vote() => {
+            _ if !local_waiter.is_contended() || !self.engine.membership.current().can_vote() => {
                 let error =
                     Self::no_quorum_error(&self.engine.membership.current().connection_outcomes());
                 Err(self.report_failure(error, Vec::new()))
@@ -305,7 +291,7 @@ impl Acquisition {
     }
 
     /// Waits for the initial connections, so that connecting does not consume the first attempt's timeout.
-    async fn connect(&mut self) -> Result<()> {
+    pub(super) async fn connect(&mut self) -> Result<()> {
         self.nodes = self.engine.membership.current();
         let nodes = &self.nodes;
         if nodes.is_connected() {
@@ -318,7 +304,7 @@ impl Acquisition {
     /// Switches to the client's current node list, or for an upgrade to the lease's list. Keep the returned token until
     /// the attempt is over: a node list change waits for it.
     #[must_use]
-    fn refresh_nodes(&mut self) -> Option<TaskToken> {
+    pub(super) fn refresh_nodes(&mut self) -> Option<TaskToken> {
         if let Some(lease) = &self.upgraded_lease {
             self.nodes = lease.nodes();
             return None;
@@ -340,11 +326,21 @@ impl Acquisition {
     }
 
     /// Runs one attempt, and repeats it within the node timeout while only slow nodes prevent a majority.
-    async fn attempt(&mut self, strategy: Strategy) -> Result<Acquired, ClaimFailure> {
+    pub(super) async fn attempt(&mut self, strategy: Strategy) -> Result<Acquired, ClaimFailure> {
+        self.attempt_or(strategy, |_| false).await
+    }
+
+    /// Like [`Acquisition::attempt`], and calls `on_outage` whenever too few nodes respond. If `on_outage` returns true,
+    /// the caller has left the queue and retries as a newcomer.
+    async fn attempt_or(
+        &mut self,
+        strategy: Strategy,
+        on_outage: impl FnMut(&ClaimFailure) -> bool,
+    ) -> Result<Acquired, ClaimFailure> {
         let retry = SlowNodeRetry::start(&self.nodes.env.settings, self.options.ttl);
         match self.attempt_once(strategy.clone()).await {
             Err(failure) if self.lacked_responses(&strategy, &failure) => {
-                Box::pin(self.retry_for_slow_nodes(strategy, failure, retry)).await
+                Box::pin(self.retry_for_slow_nodes(strategy, failure, retry, on_outage)).await
             }
             result => result,
         }
@@ -363,7 +359,11 @@ impl Acquisition {
 
     /// Returns true if only `queue_node` has failed, so that a call must try the other nodes before it gives up. An
     /// explicit node timeout allows no further attempt.
-    fn can_do_without_queue_node(&self, queue_node: Option<usize>, failure: &ClaimFailure) -> bool {
+    pub(super) fn can_do_without_queue_node(
+        &self,
+        queue_node: Option<usize>,
+        failure: &ClaimFailure,
+    ) -> bool {
         let has_failed =
             matches!(failure.reason, FailReason::QueueNodeFailed) && !failure.refusals.foreign;
         let is_spare = queue_node.is_some_and(|queue_node| !self.nodes.is_needed(queue_node));
@@ -372,11 +372,15 @@ impl Acquisition {
 
     async fn retry_for_slow_nodes(
         &mut self,
-        strategy: Strategy,
+        mut strategy: Strategy,
         mut last: ClaimFailure,
         mut retry: SlowNodeRetry,
+        mut on_outage: impl FnMut(&ClaimFailure) -> bool,
     ) -> Result<Acquired, ClaimFailure> {
         while let Some(pause) = retry.next_pause(&self.nodes, &last.outcomes) {
+            if on_outage(&last) {
+                strategy = Strategy::Newcomer;
+            }
             return_to_engine();
             sleep(pause).await;
             if self.engine.calls.check_open().is_err() {
@@ -407,7 +411,7 @@ impl Acquisition {
         Box::pin(claim(&self.nodes, target, &self.options, strategy)).await
     }
 
-    fn waiter(&self) -> Waiter {
+    pub(super) fn waiter(&self) -> Waiter {
         let request = &self.request;
         Waiter::new(&self.engine, &self.nodes, &request.keys, request.rw_state)
     }
@@ -421,84 +425,11 @@ impl Acquisition {
         writes.then(|| WriteIntents::new(&self.nodes, &request.keys, self.upgraded_lease.is_some()))
     }
 
-    /// Returns true if a lock that was contended a moment ago still has waiters. An attempt would fail then, and would
-    /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
-    async fn yields_to_waiters(&self) -> bool {
-        let (contention, keys) = (&self.engine.env.contention, &self.request.keys);
-        // This check would hide the two injected bugs from most newcomers.
-        let bugs = [
-            InjectedBug::WaitingFlagIgnored,
-            InjectedBug::PositionLeftEarly,
-        ];
-        let is_injected = bugs.into_iter().any(|bug| self.nodes.env.bugs.has(bug));
-        if is_injected || self.request.is_read() || !contention.contains(&keys.queue_key()) {
-            return false;
-        }
-        // A semaphore may have slots to spare, which its queue node decides in the next step.
-        keys.is_slot_choice_pending() && self.nodes.queue_node(keys, |_| false).is_some()
-            || Box::pin(has_waiters(&self.nodes, keys)).await == Some(true)
-    }
-
-    /// Makes one attempt on all nodes. If the guessed slots of a semaphore are held, lets the queue node choose others.
-    async fn try_once(&mut self) -> Result<Acquired, ClaimFailure> {
-        let first = match self.yields_to_waiters().await {
-            true => Err(ClaimFailure {
-                reason: FailReason::Vote(VoteFailure::Contended),
-                refusals: Refusals::default(),
-                outcomes: Vec::new(),
-            }),
-            false => self.attempt(Strategy::Newcomer).await,
-        };
-        if !self.request.keys.is_slot_choice_pending() {
-            return first;
-        }
-        match first {
-            Err(failure) if matches!(failure.reason, FailReason::Vote(VoteFailure::Contended)) => {
-                let mut waiter = self.waiter();
-                let (mut last, mut full_on) = (failure, None);
-                for _ in 0..SLOT_ATTEMPTS_MAX {
-                    let queue_node = match full_on {
-                        Some(queue_node) => Some(waiter.alternative_to(queue_node)),
-                        None => waiter.queue_node(),
-                    };
-                    let Some(queue_node) = queue_node else { break };
-                    let position = waiter.position_on(queue_node);
-                    last = match self
-                        .attempt(Strategy::QueueFirst(queue_node, position))
-                        .await
-                    {
-                        Ok(acquired) => return Ok(acquired),
-                        Err(failure) => failure,
-                    };
-                    if self.can_do_without_queue_node(Some(queue_node), &last) {
-                        waiter.leave_queues();
-                        return self.attempt(Strategy::Newcomer).await;
-                    }
-                    let is_contended =
-                        matches!(last.reason, FailReason::Vote(VoteFailure::Contended));
-                    if !is_contended {
-                        break;
-                    }
-                    // Either the chosen slot was free only on the queue node, and another slot may work. Or the queue
-                    // node has no free slot, possibly because of stale keys, and one other node is asked.
-                    let nodes = &self.nodes;
-                    let is_last = full_on.is_some() || nodes.size() == nodes.quorum();
-                    if let Some(ahead) = last.refusals.waiters_ahead {
-                        // With waiters ahead, a slot that is free on the other nodes is theirs.
-                        if is_last || ahead > 0 {
-                            break;
-                        }
-                        full_on = Some(queue_node);
-                    }
-                    waiter.record_failure(Some(queue_node), &last);
-                }
-                Err(last)
-            }
-            first => first,
-        }
-    }
-
-    fn begin_lease(&self, mut acquired: Acquired, local_waiter: LocalWaiter) -> Result<Share> {
+    pub(super) fn begin_lease(
+        &self,
+        mut acquired: Acquired,
+        local_waiter: LocalWaiter,
+    ) -> Result<Share> {
         if let Some((ticket, retention_ms)) = &self.request.consumes_ticket {
             acquired.held.ticket = Some(SpentTicket {
                 ticket: ticket.clone(),
@@ -588,11 +519,23 @@ impl Acquisition {
                 Some((queue_node, position)) => Strategy::QueueFirst(queue_node, position),
                 None => {
                     waiter.leave_queues();
+                    intents.iter_mut().for_each(WriteIntents::withdraw);
                     Strategy::Newcomer
                 }
             };
             seen = local_waiter.releases();
-            match self.attempt(strategy).await {
+            let mut has_left = false;
+            let on_outage = |failure: &ClaimFailure| {
+                local_waiter.set_contended(false);
+                has_left |= waiter.leave_without_majority(failure);
+                if has_left {
+                    intents.iter_mut().for_each(WriteIntents::withdraw);
+                }
+                has_left
+            };
+            let result = self.attempt_or(strategy, on_outage).await;
+            let queue_node = queue_node.filter(|_| !has_left);
+            match result {
                 Ok(mut acquired) => {
                     acquired.queued = queue_node.is_some() && last.is_some();
                     acquired.held.position =
@@ -618,6 +561,10 @@ impl Acquisition {
                         };
                     }
                     waiter.record_failure(queue_node, &failure);
+                    waiter.leave_without_majority(&failure);
+                    if !matches!(failure.reason, FailReason::QueueNodeFailed) {
+                        local_waiter.set_contended(failure.is_contended());
+                    }
                     // The waiter may have moved to the front.
                     if let Some(queue_node) =
                         queue_node.filter(|_| failure.refusals.waiters_ahead.is_some())
@@ -638,7 +585,7 @@ impl Acquisition {
     }
 
     /// Converts a permanent failure into the call's error, and returns any other failure unchanged.
-    fn check_retryable(&self, failure: ClaimFailure) -> Result<ClaimFailure> {
+    pub(super) fn check_retryable(&self, failure: ClaimFailure) -> Result<ClaimFailure> {
         match failure.reason {
             FailReason::Misconfigured(error) => Err(self.report_failure(error, failure.outcomes)),
             FailReason::Vote(VoteFailure::Permanent) => {
@@ -649,7 +596,7 @@ impl Acquisition {
     }
 
     /// Returns the error for a call whose last attempt ended with `failure`.
-    fn final_error(&self, failure: &ClaimFailure) -> Error {
+    pub(super) fn final_error(&self, failure: &ClaimFailure) -> Error {
         let outcomes = failure.outcomes.clone();
         match &failure.reason {
             FailReason::Vote(VoteFailure::Contended) => self.contention_error(

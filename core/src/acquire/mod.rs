@@ -10,8 +10,10 @@ mod adopt;
 mod break_lock;
 mod upgrade;
 mod waiter;
+mod without_waiting;
 
-pub(crate) use acquisition::{LockRequest, acquire, try_acquire, upgrade};
+pub(crate) use acquisition::{LockRequest, acquire, upgrade};
 pub(crate) use adopt::adopt;
 pub(crate) use break_lock::{break_lock, locks_named};
 pub(crate) use upgrade::downgrade;
+pub(crate) use without_waiting::try_acquire;

@@ -9,6 +9,9 @@
 //!
 //! The queue only provides fairness. Safety never depends on it, because every acquisition needs a majority.
 //!
+//! A waiter that cannot get the votes of a majority leaves the queue, because it would keep healthy clients from a free
+//! lock. It retries as a newcomer, and returns to its old position when the nodes respond again.
+//!
 //! A waiter normally polls only the queue node. If that node missed a release, it reports the lock as held until the
 //! key expires, although a majority is free. So the first waiter also tries the other nodes ([`StaleKeyCheck`]): after
 //! about 50 ms, and then with exponential backoff.
@@ -26,10 +29,10 @@ use crate::error::NodeStatus;
 use crate::lease::LocalWaiter;
 use crate::protocol::{Command, QueuePosition, Request, WaiterId};
 use crate::quorum::{
-    ClaimFailure, FailReason, HolderPosition, NodeSet, VoteFailure, announce_waiter,
+    ClaimFailure, Evidence, FailReason, HolderPosition, NodeSet, VoteFailure, announce_waiter,
     pick_queue_node,
 };
-use crate::types::{Keys, Mode, RwState};
+use crate::types::{InjectedBug, Keys, Mode, RwState};
 
 /// The maximum time between polls. Each poll keeps the waiter's position alive.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -56,6 +59,9 @@ const RETRY_MIN: Duration = Duration::from_millis(4);
 /// How long a waiter avoids a queue node that has failed.
 const QUEUE_NODE_COOLDOWN: Duration = Duration::from_secs(1);
 
+/// How many attempts in a row may lack the deciding votes before the waiter lets other waiters try.
+const UNDECIDED_MAX: u32 = 3;
+
 /// How many times in a row a multi-resource waiter may switch queues before it backs off.
 const IMMEDIATE_MOVES_MAX: u32 = 2;
 
@@ -75,6 +81,10 @@ pub(crate) struct Waiter {
     avoided_until: Vec<Option<Instant>>,
     /// The number of consecutive attempts that the queue node granted but the majority did not.
     minority_grants: u32,
+    /// Whether too few nodes responded to its last attempt.
+    lacks_majority: bool,
+    /// The number of consecutive votes in which only a minority refused, and the deciding nodes failed.
+    undecided: u32,
     /// The number of consecutive switches to another resource's queue.
     moves: u32,
     /// Whether it was first in the queue at its last poll.
@@ -116,6 +126,8 @@ impl Waiter {
             queued_on: BTreeSet::new(),
             avoided_until: vec![None; nodes.size()],
             minority_grants: 0,
+            lacks_majority: false,
+            undecided: 0,
             moves: 0,
             is_first: false,
             last_progress: (None, Instant::now()),
@@ -126,8 +138,19 @@ impl Waiter {
         }
     }
 
-    /// Returns the lock's queue node, or the next usable node in the lock's ranking.
+    /// Returns the lock's queue node, or the next usable node in the lock's ranking. Returns `None` if the waiter must
+    /// stay out of the queue.
     pub(crate) fn queue_node(&self) -> Option<usize> {
+        if self.lacks_majority
+            || !self.nodes.can_vote()
+                && !self
+                    .nodes
+                    .env
+                    .bugs
+                    .has(InjectedBug::WaiterWithoutMajorityStays)
+        {
+            return None;
+        }
         let now = Instant::now();
         let avoided = |node: usize| self.avoided_until[node].is_some_and(|until| until > now);
         pick_queue_node(&self.nodes, self.keys.queue_at(self.key_index), avoided)
@@ -343,6 +366,37 @@ impl Waiter {
         }
     }
 
+    /// Leaves all queues if `failure` shows that this waiter could not acquire even a free lock. Returns true if so.
+    pub(crate) fn leave_without_majority(&mut self, failure: &ClaimFailure) -> bool {
+        if self
+            .nodes
+            .env
+            .bugs
+            .has(InjectedBug::WaiterWithoutMajorityStays)
+        {
+            return false;
+        }
+        self.score = failure.refusals.score.or(self.score);
+        self.lacks_majority = matches!(failure.reason, FailReason::Vote(VoteFailure::Unavailable));
+        match failure.refusals.evidence {
+            _ if !failure.is_contended() => {}
+            Evidence::Queue => {}
+            Evidence::Holder | Evidence::SplitVote => self.undecided = 0,
+            Evidence::Minority => self.undecided += 1,
+        }
+        let is_stuck = self.undecided >= UNDECIDED_MAX;
+        if is_stuck {
+            // The next waiter may reach the nodes that this one lacks.
+            self.undecided = 0;
+            self.avoided_until
+                .fill(Some(Instant::now() + QUEUE_NODE_COOLDOWN));
+        }
+        if is_stuck || self.lacks_majority {
+            self.leave_queues();
+        }
+        is_stuck || self.lacks_majority
+    }
+
     /// Leaves all queues. Call it before an attempt as a newcomer, which would otherwise yield to its own position.
     pub(crate) fn leave_queues(&mut self) {
         self.send_leave();
@@ -494,6 +548,12 @@ impl WriteIntents {
         self.send(&others, position.heartbeat_ms);
     }
 
+    /// Removes the intents.
+    pub(crate) fn withdraw(&mut self) {
+        let nodes = Vec::from_iter(std::mem::take(&mut self.announced_on));
+        self.send(&nodes, 0);
+    }
+
     /// Sets the intent on `nodes` for `heartbeat_ms` milliseconds. 0 removes the intent.
     fn send(&self, nodes: &[usize], heartbeat_ms: u64) {
         let Some(waiter) = &self.waiter else {
@@ -513,8 +573,7 @@ impl WriteIntents {
 
 impl Drop for WriteIntents {
     fn drop(&mut self) {
-        let nodes: Vec<usize> = self.announced_on.iter().copied().collect();
-        self.send(&nodes, 0);
+        self.withdraw();
     }
 }
 

@@ -85,9 +85,10 @@ options! {
             field: "ticket_retention_ms", default: [1 h], min: [1 s], max: [7 days],
         }
 
-        /// Maximum number of calls of this client that can wait for locks at the same time.
+        /// Maximum number of calls of this client that can try or wait for locks at the same time. A further call fails
+        /// with `QUORLOCK_QUORUM_UNAVAILABLE`, without contacting the nodes.
         waiters_max(usize) -> usize {
-            default: [10_000], min: [1], max: [10_000],
+            default: [10_000], min: [1], max: [10_000_000],
         }
 
         /// Free-form description of this client. When you inspect a lock, the holder's description appears with its

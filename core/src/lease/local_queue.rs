@@ -31,6 +31,8 @@ struct LocalQueue {
     /// One permit: the turn to contact the nodes. Tokio's semaphore serves waiters in order.
     turn: Arc<Semaphore>,
     holders: AtomicUsize,
+    /// True if the caller with the turn waits because of a holder or of other waiters, and not because of the nodes.
+    is_contended: AtomicBool,
     /// The number of waiters that would accept a local handover.
     expecting: AtomicUsize,
     /// Whether the latest holder received the lock by local handover.
@@ -64,13 +66,13 @@ pub(crate) struct LocalWaiter {
 }
 
 impl LocalQueues {
-    /// Joins the queue for `keys`. Returns `Contended` if `limit` callers of this client are already waiting, counted
-    /// over all locks.
+    /// Joins the queue for `keys`. Fails if `limit` callers of this client are already waiting, counted over all locks.
+    /// The error is `QuorumUnavailable`, because the state of the lock is unknown.
     pub(crate) fn join(self: &Arc<Self>, keys: &Keys, limit: usize) -> Result<LocalWaiter> {
         if self.waiting.fetch_add(1, Ordering::Relaxed) >= limit {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             return Err(Error::new(
-                ErrorKind::Contended,
+                ErrorKind::QuorumUnavailable,
                 format!(
                     "too many waiting calls: this client already has {limit}, which is the limit that waiters_max \
                      sets. Raise the limit, or make fewer concurrent calls"
@@ -83,6 +85,7 @@ impl LocalQueues {
                 members: AtomicUsize::new(0),
                 turn: Arc::new(Semaphore::new(1)),
                 holders: AtomicUsize::new(0),
+                is_contended: AtomicBool::new(false),
                 expecting: AtomicUsize::new(0),
                 was_handed_over: AtomicBool::new(false),
                 next_caller: Mutex::default(),
@@ -112,7 +115,22 @@ impl LocalWaiter {
 
     /// Takes the turn if no other caller has it or is waiting for it.
     pub(crate) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.queue.turn).try_acquire_owned().ok()
+        let turn = Arc::clone(&self.queue.turn).try_acquire_owned().ok()?;
+        self.set_contended(self.is_held_locally());
+        Some(turn)
+    }
+
+    /// Records whether the latest attempt found the lock in use, or found too few nodes.
+    pub(crate) fn set_contended(&self, is_contended: bool) {
+        self.queue
+            .is_contended
+            .store(is_contended, Ordering::Relaxed);
+    }
+
+    /// Returns true if a caller that does not get the turn may report the lock as held.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.queue.is_contended.load(Ordering::Relaxed)
+            || self.is_held_locally() && !self.keys.is_semaphore()
     }
 
     /// Returns true if a guard of this client holds the lock.
@@ -195,6 +213,7 @@ impl LocalWaiter {
     /// Counts this caller as a holder instead of a waiter.
     pub(crate) fn start_holding(&mut self) {
         self.stop_waiting();
+        self.set_contended(true);
         if !replace(&mut self.holding, true) {
             self.queue.holders.fetch_add(1, Ordering::Relaxed);
         }

@@ -213,9 +213,14 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
         // The gate keeps a lease from ending between the check that it is held and the submission of its renewal.
         let _gate = locked(&context.renewal_gate);
         let (mut turns, mut renewals, mut unsure) = (Vec::new(), Vec::new(), 0);
-        let mut timeout = Duration::MAX;
+        let (mut timeout, mut interval) = (Duration::MAX, Duration::MAX);
         for (id, lease) in batch {
             timeout = timeout.min(lease.renewal_timeout());
+            interval = interval.min(
+                min_renewal_interval(lease.ttl())
+                    .min(lease.remaining() / 2)
+                    .max(BATCH_WINDOW),
+            );
             if let Some((turn, renewal)) = lease.begin_renewal(&nodes, lease.renewal_ttl()) {
                 renewals.push(renewal);
                 unsure |= turn.unsure;
@@ -228,6 +233,7 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
         let backings = turns.iter().map(|(_, turn)| turn.backing).collect();
         let mut round = RenewalRound::start(&nodes, renewals, unsure, fill_in, timeout);
         round.set_backings(backings);
+        round.end_early(interval);
         (turns, round)
     };
     let replies = round.finish().await;
@@ -590,15 +596,16 @@ impl Lease {
         let missing: Vec<usize> = missing.map(|(node, _)| node).collect();
         // The gate keeps these requests from being sent after a release.
         let _gate = locked(&self.context.renewal_gate);
-        let mode = self.mode();
-        // Restoring repeats the original request. After an upgrade or downgrade, that would set the wrong mode.
-        let mode_is_unchanged = self.held.rw_state.map(|rw_state| rw_state.mode) == mode;
-        if missing.is_empty() || !mode_is_unchanged || self.status() != LeaseStatus::Held {
+        let rw_state = locked(&self.state).mode.as_ref().map(HeldMode::rw_state);
+        let is_skipped = nodes.env.bugs.has(InjectedBug::ChangedModeNotRestored)
+            && rw_state != self.held.rw_state;
+        if missing.is_empty() || is_skipped || self.status() != LeaseStatus::Held {
             return;
         }
         // An adopted lock was acquired with the ticket's TTL, which may be longer than the lease's.
         let held = HeldLock {
             ttl: self.ttl(),
+            rw_state,
             ..self.held.clone()
         };
         let sent = restore_keys(nodes, &held, &missing);

@@ -164,7 +164,7 @@ impl<K> Lock<K> {
     ///
     /// # Errors
     /// * `Timeout` if the lock was not free within the wait.
-    /// * `Contended` if the lock is not free and the wait is zero, or if the client has `waiters_max` waiting callers.
+    /// * `Contended` if the lock is not free and the wait is zero.
     /// * `QuorumUnavailable` if too few nodes responded.
     /// * `InvalidArgument` if the name or an option is invalid.
     /// * `Config` if the nodes are misconfigured, for example if two URLs reach the same server.

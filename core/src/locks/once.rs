@@ -169,7 +169,7 @@ pub(super) fn start_is_done(mutex: &Mutex, ready: Result<(Keys, LeaseOptions)>) 
             engine.clone().calls.run(async move {
                 connect(&engine).await;
                 let call = ("is_done", Instant::now());
-                is_done(&engine, &keys, &options.done_mark(), None, call).await
+                Ok(is_done(&engine, &keys, &options.done_mark(), None, call).await? == Some(true))
             })
         })
 }
@@ -183,33 +183,36 @@ pub(super) async fn begin(
     let call = ("begin", Instant::now() + options.wait);
     let mark = options.done_mark();
     connect(&engine).await;
-    // Check without the lock first, so that callers of a completed job do not queue behind each other.
-    if is_done(&engine, &keys, &mark, None, call).await? {
-        return Ok(None);
+    loop {
+        // Check without the lock first, so that callers of a completed job do not queue behind each other.
+        if is_done(&engine, &keys, &mark, None, call).await? == Some(true) {
+            return Ok(None);
+        }
+        options.wait = call.1.saturating_duration_since(Instant::now());
+        // From here on, dropping the guard releases the lock without recording the job.
+        let share = acquire(Arc::clone(&engine), keys.clone(), options).await?;
+        let guard = Guard::new(&engine, share);
+        if engine.env.bugs.has(InjectedBug::OnceChecksTooEarly) {
+            return Ok(Some(guard));
+        }
+        // Check again now that we hold the lock: the previous holder may have completed the job.
+        match is_done(&engine, &keys, &mark, Some(&guard), call).await? {
+            Some(true) => return Ok(None),
+            Some(false) if guard.is_held() => return Ok(Some(guard)),
+            _ => engine.calls.check_open()?,
+        }
+        // The lock was lost before the job started, so the caller can still use the rest of its wait.
+        if Instant::now() >= call.1 || engine.env.bugs.has(InjectedBug::LostGrantDropsJob) {
+            let message = GRANTED_TOO_LATE.to_owned();
+            return Err(unavailable_error(
+                &engine,
+                &keys,
+                "begin",
+                message,
+                Vec::new(),
+            ));
+        }
     }
-    options.wait = call.1.saturating_duration_since(Instant::now());
-    // From here on, an early return drops the guard, which releases the lock without recording the job.
-    let share = acquire(Arc::clone(&engine), keys.clone(), options).await?;
-    let guard = Guard::new(&engine, share);
-    if engine.env.bugs.has(InjectedBug::OnceChecksTooEarly) {
-        return Ok(Some(guard));
-    }
-    // Check again now that we hold the lock: the previous holder may have completed the job.
-    if is_done(&engine, &keys, &mark, Some(&guard), call).await? {
-        return Ok(None);
-    }
-    if !guard.is_held() {
-        engine.calls.check_open()?;
-        let message = GRANTED_TOO_LATE.to_owned();
-        return Err(unavailable_error(
-            &engine,
-            &keys,
-            "begin",
-            message,
-            Vec::new(),
-        ));
-    }
-    Ok(Some(guard))
 }
 
 /// Records the job of `guard` as done before it runs, so that it never starts twice. Retries while the lock is held.
@@ -247,14 +250,14 @@ async fn connect(engine: &Engine) {
 }
 
 /// Returns whether the job is done. Retries until `deadline` while too few nodes respond. With a `guard`, only nodes
-/// that have its key can report that the job is not done.
+/// that have its key can report that the job is not done, and the result is `None` if the guard is lost first.
 async fn is_done(
     engine: &Engine,
     keys: &Keys,
     mark: &TicketId,
     guard: Option<&Guard>,
     (operation, deadline): (&'static str, Instant),
-) -> Result<bool> {
+) -> Result<Option<bool>> {
     let owner = guard.map(|guard| &guard.lease().held.token);
     loop {
         engine.calls.check_open()?;
@@ -269,12 +272,13 @@ async fn is_done(
             permanent,
             outcomes,
         } = match result {
-            Ok(is_done) => return Ok(is_done),
+            Ok(is_done) => return Ok(Some(is_done)),
             Err(failure) => failure,
         };
-        let must_stop =
-            permanent || Instant::now() >= deadline || guard.is_some_and(|guard| !guard.is_held());
-        if !must_stop {
+        if !permanent && Instant::now() < deadline {
+            if guard.is_some_and(|guard| !guard.is_held()) {
+                return Ok(None);
+            }
             sleep(DONE_POLL_INTERVAL).await;
             continue;
         }

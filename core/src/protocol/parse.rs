@@ -168,7 +168,7 @@ fn parse_check_done(
 }
 
 /// Parses the result of a claim script. In a refusal, the fifth element is the holder's token if `is_adopt` is true,
-/// and the waiter's score otherwise.
+/// and the waiter's score otherwise. The holder's token is then the seventh element.
 fn parse_claim(list: Vec<RespValue>, keys: &Keys, is_adopt: bool) -> Result<Reply, Fault> {
     let text = |response: Option<&RespValue>| match response {
         Some(RespValue::Bytes(bytes)) => Ok(bytes.clone()),
@@ -206,8 +206,8 @@ fn parse_claim(list: Vec<RespValue>, keys: &Keys, is_adopt: bool) -> Result<Repl
                 b"spent" => RefusalKind::Spent,
                 _ => return Err(unexpected_reply()),
             };
-            let owner = is_adopt
-                .then(|| text(list.get(4)))
+            let owner = (is_adopt || list.len() > 6)
+                .then(|| text(list.get(if is_adopt { 4 } else { 6 })))
                 .transpose()?
                 .filter(|owner| !owner.is_empty());
             Ok(Reply::Refused(Refusal {

@@ -336,13 +336,17 @@ fn parse_msetex(
 
 /// Returns the refusal for a lock key that contains another owner's `value`.
 fn refusal_for(value: &[u8]) -> Refusal {
-    Refusal::new(if is_own_format(value) {
+    let kind = if is_own_format(value) {
         RefusalKind::Held
     } else if is_newer_format(value) {
         RefusalKind::Newer
     } else {
         RefusalKind::Foreign
-    })
+    };
+    Refusal {
+        owner: Some(value.to_vec()),
+        ..Refusal::new(kind)
+    }
 }
 
 /// Parses the responses to [`release`].

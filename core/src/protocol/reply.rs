@@ -112,7 +112,7 @@ pub struct Refusal {
     pub waiters_ahead: Option<u64>,
     /// The waiter's queue score, which lets it keep its position.
     pub score: Option<u64>,
-    /// The holder's token. Set only for adoptions, which must find out whether one other adopter has a majority.
+    /// The holder's token, if known. It shows whether one owner has a majority, or several have split the vote.
     pub owner: Option<Vec<u8>>,
     /// For a multi-resource lock, the index of the name that was unavailable, if known.
     pub key_index: Option<usize>,

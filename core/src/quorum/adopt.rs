@@ -18,7 +18,7 @@ use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
 use crate::protocol::{Claim, Command, Refusal, RefusalKind, Reply, Request, SpentTicket};
 use crate::quorum::ballot::{
-    Acquired, Ballot, FailReason, Tally, Verdict, Vote, duplicate_node_error,
+    Acquired, Ballot, FailReason, Tally, Verdict, Vote, VoteFailure, duplicate_node_error,
 };
 use crate::quorum::cleanup::Cleanup;
 use crate::quorum::lease::HeldLock;
@@ -149,7 +149,7 @@ impl Adoption<'_> {
             // expired.
         }
         self.ballot.tally.close(|_| false);
-        let failure = AdoptFailReason::NoQuorum(FailReason::Vote(self.ballot.tally.failure()));
+        let failure = self.refusals.no_quorum(&self.ballot.tally);
         let reason = self.refusals.reason().unwrap_or(failure);
         Err(self.failure(reason))
     }
@@ -264,6 +264,19 @@ impl AdoptRefusals {
         self.by_node.len() - self.quorum + 1
     }
 
+    /// Returns the reason for a vote that decided nothing. That is contention only if another adopter took part.
+    fn no_quorum(&self, tally: &Tally) -> AdoptFailReason {
+        let has_rival = self
+            .by_node
+            .iter()
+            .flatten()
+            .any(|refusal| refusal.waiters_ahead.is_some());
+        AdoptFailReason::NoQuorum(FailReason::Vote(match tally.failure() {
+            VoteFailure::Contended if !has_rival => VoteFailure::Unavailable,
+            failure => failure,
+        }))
+    }
+
     /// Returns the reason why the ticket cannot be adopted, or `None` if the refusals do not determine it.
     fn reason(&self) -> Option<AdoptFailReason> {
         let all = || self.by_node.iter().flatten();
@@ -349,7 +362,7 @@ pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<()
             AdoptFailReason::NoQuorum(FailReason::ValidityExpired)
         }
         Some(reason) => reason,
-        None => AdoptFailReason::NoQuorum(FailReason::Vote(tally.failure())),
+        None => refusals.no_quorum(&tally),
     };
     let outcomes = round.outcomes();
     Err(AdoptFailure { reason, outcomes })

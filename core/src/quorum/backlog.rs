@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 use crate::protocol::Command;
+use crate::quorum::overdue::Overdue;
 
 /// The most lock keys whose marks are kept for one node. If there are more, the oldest marks are dropped.
 const KEYS_MAX: usize = 16_384;
@@ -32,10 +33,12 @@ pub(super) struct State {
     pub(super) has_task: bool,
 }
 
-/// A release that writes a mark.
+/// A release that writes a mark, or that undoes an unanswered request.
 pub(super) struct Mark {
     pub(super) release: Command,
     pub(super) released_at: Instant,
+    /// Set if the release undoes a request that a hung server may still run. It is then sent even without a mark.
+    pub(super) overdue: Option<Overdue>,
 }
 
 impl Mark {
@@ -88,6 +91,7 @@ mod tests {
             state.push(Mark {
                 release: Command::CheckQueue { keys },
                 released_at: Instant::now(),
+                overdue: None,
             });
         }
         assert_eq!((state.marks.len(), state.keys), (KEYS_MAX, KEYS_MAX));

@@ -86,6 +86,20 @@ pub struct ClaimFailure {
 }
 
 impl ClaimFailure {
+    /// Returns true if the attempt failed because of other owners or waiters.
+    pub fn is_contended(&self) -> bool {
+        matches!(self.reason, FailReason::Vote(VoteFailure::Contended))
+    }
+
+    /// Returns true if some nodes refused, but the lock may be free.
+    pub fn is_undecided(&self) -> bool {
+        self.is_contended()
+            && matches!(
+                self.refusals.evidence,
+                Evidence::SplitVote | Evidence::Minority
+            )
+    }
+
     /// If this attempt asked only the queue node, copies the other nodes' outcomes from the `earlier` attempt that
     /// found no majority. An error can then name the fault of every node.
     pub fn inherit_outcomes(&mut self, earlier: &ClaimFailure) {
@@ -118,6 +132,22 @@ pub struct Refusals {
     /// For a multi-resource lock, the index of the name that was refused, if a node reported it. For a semaphore, the
     /// last slot that the queue node picked.
     pub blocked_index: Option<usize>,
+    /// How well the refusals show that the lock is held.
+    pub evidence: Evidence,
+}
+
+/// What the refusals of a contended attempt show.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Evidence {
+    /// One node reported waiters that are ahead, or only the queue node was asked.
+    #[default]
+    Queue,
+    /// A majority reported the same holder.
+    Holder,
+    /// Other owners block every majority, but none of them is known to have one. They may all fail.
+    SplitVote,
+    /// Only a minority refused. The lock may be free, because the deciding nodes did not vote.
+    Minority,
 }
 
 impl Refusals {
@@ -175,6 +205,8 @@ struct Attempt<'a> {
     retry_at: Option<Instant>,
     retry_delay: Duration,
     refusals: Refusals,
+    /// The nodes that reported another owner's key, each with that owner if it is known.
+    holders: Vec<(usize, Option<Vec<u8>>)>,
     won: bool,
 }
 
@@ -235,6 +267,7 @@ impl<'a> Attempt<'a> {
             retry_at: None,
             retry_delay: Duration::ZERO,
             refusals: Refusals::default(),
+            holders: Vec::new(),
             won: false,
         };
         attempt.send_first_requests(claim);
@@ -348,7 +381,12 @@ impl<'a> Attempt<'a> {
                         Verdict::Won => return self.finish().await,
                         Verdict::Lost if !self.may_retry() && !self.queue_node_is_pending() => {
                             let failure = self.ballot.tally.failure();
-                            return Err(self.failure(FailReason::Vote(failure)));
+                            let evidence = self.evidence();
+                            if failure != VoteFailure::Contended || !self.awaits_evidence(evidence)
+                            {
+                                self.refusals.evidence = evidence;
+                                return Err(self.failure(FailReason::Vote(failure)));
+                            }
                         }
                         _ => {}
                     }
@@ -362,6 +400,7 @@ impl<'a> Attempt<'a> {
                     }
                     self.ballot.tally.close(|node| self.retried.contains(&node));
                     let failure = self.ballot.tally.failure();
+                    self.refusals.evidence = self.evidence();
                     let reason = if is_pending {
                         FailReason::QueueNodeFailed
                     } else {
@@ -371,6 +410,37 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
+    }
+
+    /// Returns what the refusals so far show.
+    fn evidence(&self) -> Evidence {
+        let (nodes, tally) = (self.ballot.nodes, &self.ballot.tally);
+        let holders = self
+            .holders
+            .iter()
+            .filter(|(node, _)| tally.vote(*node) != Vote::For);
+        let has_majority = |(_, owner): &(usize, _)| {
+            holders.clone().filter(|(_, other)| other == owner).count() >= nodes.quorum()
+        };
+        if holders.clone().any(has_majority) || self.has_bug(InjectedBug::AnyRefusalCountsAsHeld) {
+            Evidence::Holder
+        } else if holders.count() >= nodes.blocking_count() {
+            Evidence::SplitVote
+        } else {
+            Evidence::Minority
+        }
+    }
+
+    /// Returns true if the vote is lost, but the remaining replies may show whether the lock is held.
+    fn awaits_evidence(&mut self, evidence: Evidence) -> bool {
+        if evidence == Evidence::SplitVote {
+            let settings = &self.ballot.nodes.env.settings;
+            self.ballot
+                .round
+                .shorten(settings.minority_timeout(self.ballot.held.ttl));
+        }
+        evidence == Evidence::Minority
+            || evidence == Evidence::SplitVote && self.queue_node().is_none()
     }
 
     /// Returns true if a majority is not enough yet, because a queue node may still report waiters that are ahead.
@@ -415,6 +485,7 @@ impl<'a> Attempt<'a> {
             Err(fault) if fault.class == FaultClass::ForeignFormat => {
                 self.ballot.tally.set(node, Vote::Against);
                 self.refusals.foreign = true;
+                self.holders.push((node, None));
             }
             Err(fault) => {
                 let permanent = fault.class.is_permanent();
@@ -491,7 +562,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Records a refusal. Returns true if this refusal alone fails the attempt.
-    fn record_refusal(&mut self, node: usize, refusal: Refusal) -> bool {
+    fn record_refusal(&mut self, node: usize, mut refusal: Refusal) -> bool {
         let counts_partial_grant = self.has_bug(InjectedBug::SomeOfMultiCount);
         if counts_partial_grant && refusal.key_index > Some(0) && refusal.kind == RefusalKind::Held
         {
@@ -502,6 +573,10 @@ impl<'a> Attempt<'a> {
         self.ballot.tally.set(node, Vote::Against);
         let is_queue_node = self.queue_node() == Some(node);
         self.refusals.record(&refusal, is_queue_node);
+        self.holders.retain(|(other, _)| *other != node);
+        if !matches!(refusal.kind, RefusalKind::Missing | RefusalKind::Tombstoned) {
+            self.holders.push((node, refusal.owner.take()));
+        }
         if is_queue_node {
             // The queue node decides the order of waiters. But its key may be stale, so the majority decides whether
             // the lock is held, if the other nodes were asked too. A notified waiter of a read/write lock is an

@@ -20,6 +20,7 @@ use crate::node::{ConnectionState, Listener, Mailbox, Response};
 use crate::protocol::{Command, ReleaseStatus, Reply, Request};
 use crate::quorum::backlog::Mark;
 use crate::quorum::node_set::{CleanupGuard, NodeSet, PerNode};
+use crate::quorum::overdue::Overdue;
 use crate::quorum::round::Sent;
 use crate::types::{Keys, Ttl};
 
@@ -97,7 +98,7 @@ impl Cleanup {
             let is_skipped =
                 |node: &usize| late.iter().chain(&in_order).all(|sent| sent.node != *node);
             for node in (0..nodes.size()).filter(is_skipped) {
-                send_mark_later(nodes, node, &command, started_at);
+                send_mark_later(nodes, node, &command, started_at, None);
             }
         }
         let job = Arc::new(Job {
@@ -180,8 +181,10 @@ impl Listener for Job {
             self.notify_waiter(node, &release.keys, *status);
         }
         if is_clean && reply.result.is_err() {
-            send_mark_later(&self.nodes, node, &self.command, self.started_at);
+            send_mark_later(&self.nodes, node, &self.command, self.started_at, None);
         }
+        let keys = self.command.keys().filter(|_| !resolved);
+        let overdue = keys.map(|keys| self.nodes.overdue[node].insert(keys));
         self.mailbox.on_response(reply);
         if resolved {
             self.nodes.end_cleanup(node);
@@ -193,8 +196,9 @@ impl Listener for Job {
         };
         let with_tombstone = self.command.with_tombstone(self.ttl.as_millis());
         let (started_at, deadline, ttl) = (self.started_at, self.deadline, self.ttl);
+        let may_run_later = overtook || self.late.iter().any(|sent| sent.node == node);
         self.nodes.env.spawner.spawn(Box::pin(async move {
-            retry_on_node(
+            let has_timed_out = retry_on_node(
                 &guard.nodes,
                 node,
                 (&with_tombstone, started_at),
@@ -202,6 +206,12 @@ impl Listener for Job {
                 ttl,
             )
             .await;
+            if has_timed_out {
+                // The keys have expired. But a mark is needed for much longer, and a server that is only paused runs
+                // the original request whenever it resumes.
+                let overdue = overdue.filter(|_| may_run_later);
+                send_mark_later(&guard.nodes, node, &with_tombstone, started_at, overdue);
+            }
             drop(guard);
         }));
     }
@@ -226,14 +236,15 @@ impl Job {
     }
 }
 
-/// Retries the cleanup on one node until it succeeds, the keys have expired, or the client is closed.
+/// Retries the cleanup on one node until it succeeds, the keys have expired, or the client is closed. Returns true
+/// if the keys have expired.
 async fn retry_on_node(
     nodes: &Arc<NodeSet>,
     index: usize,
     (with_tombstone, started_at): (&Command, Instant),
     deadline: Instant,
     ttl: Ttl,
-) {
+) -> bool {
     let node = &nodes.all[index];
     let mut due = Instant::now();
     // Allow time for one attempt, even if the first reply came after the deadline.
@@ -248,8 +259,7 @@ async fn retry_on_node(
         was_suspended |= now > due + SUSPEND_THRESHOLD;
         if now >= deadline {
             if !was_suspended {
-                // The keys have expired, but a mark is needed for much longer.
-                return send_mark_later(nodes, index, with_tombstone, started_at);
+                return true;
             }
             // The original request may have arrived while the process was suspended, so wait for another TTL.
             (deadline, was_suspended) = (now + ttl.as_duration(), false);
@@ -261,15 +271,15 @@ async fn retry_on_node(
             Ok(Ok(_)) => {}
             Err(_) => continue,
             // The client is closed.
-            Ok(Err(_)) => return,
+            Ok(Err(_)) => return false,
         }
         let (mailbox, asked) = (Mailbox::new(), Instant::now());
         // Make the mark expire at the same time as on the nodes that got it immediately.
         let with_tombstone = with_remaining_retention(with_tombstone, started_at.elapsed()).into();
         nodes.submit(index, &with_tombstone, deadline, Arc::clone(&mailbox) as _);
         let (min_delay, max_delay) = match release_status(mailbox.next().await.result) {
-            Ok(_) => return,
-            Err(fault) if fault.class == FaultClass::Closed => return,
+            Ok(_) => return false,
+            Err(fault) if fault.class == FaultClass::Closed => return false,
             Err(fault) if fault.class == FaultClass::Operator => {
                 (RETRY_DELAY_MAX, READ_ONLY_RETRY_DELAY_MAX)
             }
@@ -311,15 +321,22 @@ fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStatus, Fault> 
 const MARK_RETRY_MIN: Duration = Duration::from_millis(100);
 const MARK_RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// Sends the mark of `release` to `node` when the node is reachable again. Does nothing if `release` writes no mark.
-fn send_mark_later(nodes: &Arc<NodeSet>, node: usize, release: &Command, released_at: Instant) {
-    if !release.marks_done() {
+/// Sends `release` to `node` when the node is reachable again, if it writes a mark or is `overdue`.
+fn send_mark_later(
+    nodes: &Arc<NodeSet>,
+    node: usize,
+    release: &Command,
+    released_at: Instant,
+    overdue: Option<Overdue>,
+) {
+    if !release.marks_done() && overdue.is_none() {
         return;
     }
     let mut state = nodes.backlogs[node].state();
     state.push(Mark {
         release: release.for_node(false, false),
         released_at,
+        overdue,
     });
     let has_task = std::mem::replace(&mut state.has_task, true);
     drop(state);
@@ -349,7 +366,7 @@ async fn send_backlog(nodes: Arc<NodeSet>, node: usize) {
         for mark in batch {
             let release = with_remaining_retention(&mark.release, mark.released_at.elapsed());
             // Skip a mark whose retention has expired in the meantime.
-            if release.marks_done() {
+            if release.marks_done() || mark.overdue.is_some() {
                 let mailbox = Mailbox::new();
                 let listener = Arc::clone(&mailbox) as _;
                 nodes.submit(node, &release.into(), Instant::now(), listener);
@@ -357,11 +374,13 @@ async fn send_backlog(nodes: Arc<NodeSet>, node: usize) {
             }
         }
         let mut has_failed = false;
-        for (mark, mailbox) in sent {
+        for (mut mark, mailbox) in sent {
             match release_status(mailbox.next().await.result) {
                 Ok(_) => {}
                 Err(fault) if fault.class == FaultClass::Closed => return,
-                Err(_) => {
+                Err(fault) => {
+                    // A server that replies is no longer paused, so its key expires.
+                    mark.overdue.take_if(|_| !fault.may_have_run);
                     has_failed = true;
                     backlog.state().push(mark);
                 }

@@ -38,6 +38,7 @@ mod holders;
 mod lease;
 mod node_set;
 mod once;
+mod overdue;
 mod queue_node;
 mod release;
 mod renewal;
@@ -52,7 +53,7 @@ pub use breaking::{
     delete_holder, find_break_notice, free_ticket, release_placeholders, store_ticket_note,
     swap_owner,
 };
-pub use claim::{ClaimFailure, ClaimTarget, Refusals, Strategy, claim};
+pub use claim::{ClaimFailure, ClaimTarget, Evidence, Refusals, Strategy, claim};
 pub use cleanup::Cleanup;
 pub use environment::{
     CallerPolled, ContentionCache, Environment, Spawn, Task, TaskToken, TaskTracker,

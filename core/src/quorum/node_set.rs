@@ -34,6 +34,7 @@ use crate::protocol::Request;
 use crate::quorum::aliases::Aliases;
 use crate::quorum::backlog::Backlog;
 use crate::quorum::environment::{Environment, TaskToken, TaskTracker};
+use crate::quorum::overdue::OverdueCleanups;
 use crate::types::{InjectedBug, Keys, fnv_1a, quorum};
 
 /// How long to wait for the restart guard's decision about a node, if a majority can already vote.
@@ -51,6 +52,8 @@ pub struct NodeSet {
     pub(super) ranking: NodeRanking,
     /// The number of unfinished cleanups on each node.
     unclean: Vec<Arc<AtomicUsize>>,
+    /// The locks whose cleanup is being retried on each node.
+    pub(super) overdue: Vec<Arc<OverdueCleanups>>,
     /// The marks of completed jobs that each node has missed.
     pub(super) backlogs: Vec<Arc<Backlog>>,
     /// The running operations that count votes on this list. A list change waits for them.
@@ -76,6 +79,7 @@ impl NodeSet {
         NodeSet {
             ranking: NodeRanking::new(all.iter().map(|node| node.address())),
             unclean: all.iter().map(|_| Arc::default()).collect(),
+            overdue: all.iter().map(|_| Arc::default()).collect(),
             backlogs: all.iter().map(|_| Arc::default()).collect(),
             voting: Arc::default(),
             aliases: Aliases::default(),
@@ -91,6 +95,7 @@ impl NodeSet {
         for (index, node) in changed.all.iter().enumerate() {
             if let Some(old_index) = self.index_of(&**node) {
                 changed.unclean[index] = Arc::clone(&self.unclean[old_index]);
+                changed.overdue[index] = Arc::clone(&self.overdue[old_index]);
                 changed.backlogs[index] = Arc::clone(&self.backlogs[old_index]);
             }
         }

@@ -24,8 +24,8 @@ use crate::node::Response;
 use crate::protocol::{Claim, Command, RenewStatus, Renewal, Reply, Request};
 use crate::quorum::lease::{HeldLock, LeaseVotes};
 use crate::quorum::node_set::NodeSet;
-use crate::quorum::round::{Round, Sent};
-use crate::types::{BootTime, FencingToken, InjectedBug, TicketId};
+use crate::quorum::round::{Round, RoundEvent, Sent};
+use crate::types::{BootTime, FencingToken, InjectedBug, Mode, RwState, TicketId};
 
 /// The votes on a batch of renewals, at the time when every lease was decided or the round timed out.
 pub struct RenewalVotes {
@@ -60,6 +60,8 @@ pub struct RenewalRound<'a> {
     /// How long to wait for the remaining nodes after the majority. Set only before a lease is detached into a ticket,
     /// because the ticket should be on as many nodes as possible.
     wait_for_all: Option<Duration>,
+    /// The interval of the checks of [`RenewalRound::end_early`].
+    check_interval: Option<Duration>,
     /// The backing of each lease, in batch order. A guarded node does not count for a lease without an entry.
     backings: Vec<Backing>,
     report: RenewalReport,
@@ -121,6 +123,7 @@ impl<'a> RenewalRound<'a> {
             sent_at: sent,
             lease_count: count,
             wait_for_all,
+            check_interval: None,
             backings: Vec::new(),
             report,
             workers,
@@ -133,6 +136,33 @@ impl<'a> RenewalRound<'a> {
             workers.set_backings(&backings);
         }
         self.backings = backings;
+    }
+
+    /// Makes the round stop waiting for slow nodes if one of its leases can do without them, which it checks every
+    /// `interval`. The caller must soon renew the undecided leases again.
+    pub fn end_early(&mut self, interval: Duration) {
+        if let Some(workers) = &mut self.workers {
+            workers.round.end_early(interval);
+        }
+        self.check_interval = Some(interval).filter(|_| {
+            !self
+                .nodes
+                .env
+                .bugs
+                .has(InjectedBug::RenewalWaitsForSlowNode)
+        });
+    }
+
+    /// Returns true if a lease is renewed, or if its next renewal can succeed on the nodes that are not slow.
+    fn can_do_without_slow_nodes(&self, lease: usize, votes: &LeaseVotes) -> bool {
+        let will_vote = |&node: &usize| {
+            let is_missing = self
+                .report
+                .missing
+                .contains(&(lease, node, RenewStatus::Missing));
+            (is_missing || self.round.has_recovered(node)) && self.nodes.all[node].votes()
+        };
+        votes.renewed + (0..self.nodes.size()).filter(will_vote).count() >= votes.quorum
     }
 
     /// Counts replies until every lease is decided or the round times out.
@@ -150,7 +180,23 @@ impl<'a> RenewalRound<'a> {
             renewed_by: 0,
         };
         let mut votes = vec![blank; self.lease_count];
-        while let Some(reply) = self.round.next().await {
+        loop {
+            let check_at = self
+                .check_interval
+                .filter(|_| self.round.is_pending())
+                .map(|interval| Instant::now() + interval);
+            let reply = match self.round.next_or(check_at).await {
+                RoundEvent::Reply(reply) => reply,
+                RoundEvent::Timer
+                    if !votes
+                        .iter()
+                        .enumerate()
+                        .any(|(lease, votes)| self.can_do_without_slow_nodes(lease, votes)) =>
+                {
+                    continue;
+                }
+                RoundEvent::Timer | RoundEvent::Finished => break,
+            };
             let statuses = self.record_reply(reply);
             for (votes, status) in votes.iter_mut().zip(statuses) {
                 match status {
@@ -259,6 +305,14 @@ impl<'a> RenewalRound<'a> {
 /// The request behaves like a late arrival of the original acquire, so the same cleanup rules cover it. Its reply is
 /// not a vote. The node counts again after it has renewed the key.
 pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<Sent> {
+    // A node accepts an unknown owner only with the first operation number. The next renewal stores the current one.
+    let upgraded = held
+        .rw_state
+        .filter(|state| state.mode == Mode::Write && state.op > 1);
+    let held = &HeldLock {
+        rw_state: held.rw_state.map(|state| RwState::initial(state.mode)),
+        ..held.clone()
+    };
     let claim = Claim {
         keys: held.keys.clone(),
         token: held.token.clone(),
@@ -279,6 +333,13 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
         };
         Arc::<Request>::from(held.wrap_command(adopt))
     });
+    // A node that missed the upgrade still has the owner in its earlier mode.
+    let upgrade = upgraded.map(|state| {
+        Arc::<Request>::from(Command::RwLock(
+            state,
+            Box::new(Command::Acquire(claim.clone())),
+        ))
+    });
     let request = Arc::<Request>::from(held.wrap_command(Command::Acquire(claim)));
     let registration = held.worker_lock().and_then(|_| held.registration());
     let timeout = nodes.env.settings.minority_timeout(held.ttl);
@@ -288,8 +349,8 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
             round.send(node, adoption);
         }
         round.send(node, &request);
-        if let Some(registration) = &registration {
-            round.send(node, registration);
+        for request in upgrade.iter().chain(&registration) {
+            round.send(node, request);
         }
     }
     let mut sent = round.sent();

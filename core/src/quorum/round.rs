@@ -21,7 +21,7 @@ use crate::node::{
 };
 use crate::protocol::{RefusalKind, Reply, Request};
 use crate::quorum::node_set::NodeSet;
-use crate::types::{BootTime, Keys};
+use crate::types::{BootTime, InjectedBug, Keys};
 
 /// A round in progress. Dropping it does not cancel its requests, but their replies are ignored.
 pub struct Round<'a> {
@@ -50,7 +50,7 @@ struct ReplyListener {
 }
 
 impl Listener for ReplyListener {
-    fn on_response(&self, reply: Response) {
+    fn on_response(&self, mut reply: Response) {
         if let (Some((nodes, keys)), Ok(Reply::Refused(refusal))) =
             (&self.contention, &reply.result)
         {
@@ -63,6 +63,16 @@ impl Listener for ReplyListener {
         match &reply.result {
             Err(fault) if !fault.may_have_run => {
                 self.not_run.fetch_or(bit(reply.node), Ordering::AcqRel);
+            }
+            Ok(Reply::Refused(refusal)) if refusal.kind == RefusalKind::Held => {
+                if let Some((nodes, keys)) = &self.contention
+                    && nodes.overdue[reply.node].contains(keys)
+                    && !nodes.env.bugs.has(InjectedBug::OwnKeyCountsAsHeld)
+                {
+                    let reason =
+                        "the node has not yet confirmed this client's previous release of the lock";
+                    reply.result = Err(Fault::refused(FaultClass::Stalled, reason));
+                }
             }
             _ => {}
         }
@@ -173,6 +183,7 @@ impl<'a> Round<'a> {
     }
 
     /// Creates a round that also marks `keys` as contended if any reply reports waiters, even a reply after the round.
+    /// A refusal that this client's own key may have caused becomes a fault.
     pub fn tracking_contention(nodes: &'a Arc<NodeSet>, timeout: Duration, keys: &Keys) -> Self {
         let replies = ReplyListener {
             contention: Some((Arc::clone(nodes), keys.queue_key())),
@@ -262,6 +273,21 @@ impl<'a> Round<'a> {
     /// Returns how many requests were sent to `node`.
     pub fn request_count(&self, node: usize) -> u32 {
         self.progress[node].requests
+    }
+
+    /// Returns true if a request has no reply yet.
+    pub fn is_pending(&self) -> bool {
+        self.pending > 0
+    }
+
+    /// Returns true if the last request to `node` has failed, and the node has a new connection.
+    pub fn has_recovered(&self, node: usize) -> bool {
+        let progress = &self.progress[node];
+        matches!(progress.last, Some((NodeStatus::Faulted(_), _)))
+            && self
+                .nodes
+                .epoch(node)
+                .is_some_and(|epoch| Some(epoch) != progress.epoch)
     }
 
     /// Returns a record for each node that was sent a request.

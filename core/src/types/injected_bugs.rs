@@ -170,6 +170,18 @@ injected_bugs! {
     WaitingFlagIgnored,
     /// A notified waiter leaves the queue before it holds the lock.
     PositionLeftEarly,
+    /// A retry that overtakes the rollback of the previous attempt reports the lock as held.
+    OwnKeyCountsAsHeld,
+    /// A split vote, or a refusal by a minority, is reported as a held lock.
+    AnyRefusalCountsAsHeld,
+    /// A waiter stays in the queue although it cannot reach a majority.
+    WaiterWithoutMajorityStays,
+    /// A job or firing fails if its lock is lost before the job starts, although the caller could still wait.
+    LostGrantDropsJob,
+    /// A batch of renewals waits for a slow node until every lease is decided.
+    RenewalWaitsForSlowNode,
+    /// An upgraded or downgraded lock is not restored on a node that has lost it.
+    ChangedModeNotRestored,
     /// The queue node reports a held lock without reporting the waiters that are ahead of the caller.
     WaitersOfHeldLockHidden,
     /// A waiter for several names ignores earlier waiters in the queues of its other names.

@@ -22,6 +22,7 @@ mod names;
 mod once;
 mod positions;
 mod reenter;
+mod refusals;
 mod relisting;
 mod runtimes;
 mod rwlock;

@@ -45,17 +45,11 @@ async fn more_waiters_than_allowed_are_refused_and_make_room_when_they_leave() {
     let error = client.mutex("b").acquire(()).await.expect_err("full");
     assert_eq!(
         (error.kind(), error.operation()),
-        (ErrorKind::Contended, Some("acquire"))
+        (ErrorKind::QuorumUnavailable, Some("acquire"))
     );
-    assert!(
-        client
-            .mutex("b")
-            .try_acquire(())
-            .await
-            .expect("a result")
-            .is_none()
-    );
-    assert_eq!(client.stats().expect("open").failed, 1);
+    let error = client.mutex("b").try_acquire(()).await.expect_err("full");
+    assert_eq!(error.kind(), ErrorKind::QuorumUnavailable);
+    assert_eq!(client.stats().expect("open").failed, 2);
     drop(waiting.pop());
     let next = timeout(LONG, async {
         loop {

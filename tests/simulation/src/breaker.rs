@@ -63,7 +63,8 @@ impl User {
                 _ => Count::HolderBroken,
             });
         }
-        if report.outcome != BreakOutcome::Expiring {
+        // Servers whose data loss the breaker has not noticed yet can hide a holder.
+        if report.outcome != BreakOutcome::Expiring && !judge.has_lost_records {
             judge.reported_free(world.now(), name, &holders);
         }
         drop(judge);

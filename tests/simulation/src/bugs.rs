@@ -82,6 +82,12 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             Scenario::disagreeing()
         }
         TokenSharedInHandover | TokensNotReserved => Scenario::cohorts(),
+        OwnKeyCountsAsHeld => Scenario::stalls(),
+        AnyRefusalCountsAsHeld => Scenario::split_votes(),
+        WaiterWithoutMajorityStays => Scenario::firewalls(),
+        LostGrantDropsJob => Scenario::schedules(),
+        RenewalWaitsForSlowNode => Scenario::uneven_renewals(),
+        ChangedModeNotRestored => Scenario::changed_modes(),
         ReleasedTooEarly => Scenario::returning(),
         WaitingFlagIgnored | PositionLeftEarly => Scenario::queueing_alone(),
         WaitersOfHeldLockHidden | OtherQueuesIgnored => Scenario::queueing_multi(),

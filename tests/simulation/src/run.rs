@@ -264,11 +264,10 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
         // Where it panicked, that was reported.
         let _ = operating.await;
     }
-    let quiet = Duration::from_micros(world.plan.quiet_micros);
     // A client without a majority would wait for a firing for a day. It keeps trying while the other clients finish.
     let is_finished = |client| world.is_idle(client) || stage.is_stranded(client);
     while !(0..stage.clients.len()).all(is_finished)
-        || world.began.elapsed() < quiet
+        || !world.with_net(|net, _| net.is_quiet)
         || world.net().sockets.is_failing_over()
     {
         sleep(world.plan.tick()).await;
@@ -349,7 +348,9 @@ async fn forgotten(stage: &Arc<Stage>) {
 /// After the faults the lock can be had within a ttl and two rounds.
 async fn probe(stage: &Arc<Stage>, name: &str, wanted: &Wanted) {
     let world = &stage.world;
-    let bound = world.plan.longest_life()
+    // If a proxy replaces a server that does not vote, clients notice that only when its first wait has ended.
+    let guard_waits = 1 + u32::from(world.plan.scenario.has_proxies());
+    let bound = world.plan.longest_life() * guard_waits
         + world.plan.node_timeout * 2
         + RETRY_SLACK
         + world.plan.reconnect_slack();

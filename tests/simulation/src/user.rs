@@ -489,6 +489,8 @@ impl User {
             places,
             wait,
             ticket: Some(ticket.id().to_owned()),
+            // An adoption whose lease expires before the call returns has consumed the ticket's keys.
+            may_fail_early: true,
             ..Demand::default()
         };
         let adopting = self.call(what, limit, None, adopting);

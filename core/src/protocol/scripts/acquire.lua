@@ -4,7 +4,7 @@
 --      4 waiters with priority: '' = none, '1' = all, otherwise those with a smaller score
 --      5 channel prefix  6 n  7 q  8 '1' = EXISTS is allowed  from 9: distinct counter indexes
 -- -> fencing token (fast path) | {1, fencing token} granted | {2, fencing token} already owned
---    | {0, reason, remaining ms, waiters ahead, score, lock index}
+--    | {0, reason, remaining ms, waiters ahead, score, lock index, holder}
 local function queue_ahead()
   for queue = 3 + n, ARGV[4] ~= '' and 2 + n + q or 0 do
     if has_waiter_before(KEYS[queue], KEYS[queue + q], ARGV[4] ~= '1' and ARGV[4]) then return queue end

@@ -52,13 +52,13 @@ local function next_token(fence, counters, first, proposed, now)
 end
 
 -- Returns the refusal for a held key: {0, 'held' | 'newer' | 'foreign', remaining ms, waiters ahead, score, lock
--- index}.
+-- index, holder}.
 local function refusal(lock, value, place, score, at)
   local kind = 'held'
   if string.sub(value, 1, 3) ~= 'q1.' then kind = string.match(value, '^q%d+%.') and 'newer' or 'foreign' end
   local left = redis.pcall('PTTL', lock)
   if type(left) ~= 'number' then left = -1 end
-  return {0, kind, left, place or -1, score, at}
+  return {0, kind, left, place or -1, score, at or 0, value}
 end
 
 -- Returns the first eight waiters with their scores.

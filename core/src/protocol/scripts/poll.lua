@@ -6,7 +6,7 @@
 --      6 previous score or ''  7 channel prefix  8 1-based index of the queue's lock  9 n
 --      from 10: distinct counter indexes
 -- -> {1, fencing token, score} granted | {2, fencing token, score} already owned
---    | {0, reason, remaining ms, waiters ahead, score, lock index}
+--    | {0, reason, remaining ms, waiters ahead, score, lock index, holder}
 local queue, beats, waiter, n, mine = KEYS[2], KEYS[3], ARGV[4], tonumber(ARGV[9]), 0
 -- A tombstone means that this attempt was already rolled back.
 if redis.call('GET', KEYS[4]) then return {0, 'buried', -1, -1, ''} end

@@ -5,7 +5,7 @@
 --      6 '1' = waiters have priority  7 waiter or ''  8 its heartbeat ms  9 its previous score or ''
 --      10 channel prefix  11 counter index
 -- -> {1, fencing token, score} granted | {2, fencing token, score} already owned
---    | {0, reason, remaining ms, waiters ahead, score}
+--    | {0, reason, remaining ms, waiters ahead, score, 0, exclusive holder}
 local token, mode, op, waiter = ARGV[1], ARGV[2], tonumber(ARGV[3]), ARGV[7]
 -- A tombstone means that this attempt was already rolled back.
 if redis.call('GET', KEYS[8]) then return {0, 'buried', -1, -1, ''} end
@@ -50,7 +50,7 @@ if held then
   elseif not newcomer_is_first() then
     before = 1
   end
-  return {0, string.sub(held, 1, 3) == 'q1.' and 'held' or 'newer', left, before, score}
+  return {0, string.sub(held, 1, 3) == 'q1.' and 'held' or 'newer', left, before, score, 0, held == holder and held or ''}
 end
 
 -- Check for waiters with priority.

@@ -344,9 +344,7 @@ impl Judge {
                 .as_ref()
                 .map_or(u64::MAX, |reach| reach.majority_since(0));
             self.count(Count::CauseChecked);
-            // A fault since the last sample may have hit a server that this lease needed.
-            let is_recent = truth.healed[client] + 200_000 > at && loss == Loss::Majority;
-            if at > since.max(blocked_at).saturating_add(limit) && !is_recent {
+            if at > since.max(blocked_at).saturating_add(limit) {
                 let what = format!(
                     "client {client} lost its lease ({loss:?}) although it could use a majority"
                 );
@@ -450,7 +448,8 @@ impl Judge {
             })
     }
 
-    /// Returns a bit mask of the servers with a key that conflicts with `demand`. Ignores the attempts of `caller`.
+    /// Returns a bit mask of the servers with a key that conflicts with `demand`. With a `caller`, ignores the attempts
+    /// of that caller and of clients without faults, which either succeed or are rolled back.
     fn nodes_with_key(
         &self,
         place: usize,
@@ -462,9 +461,10 @@ impl Judge {
             !self.causes.granted.contains(owner) && BreakNotice::of(owner).is_none()
         };
         let conflicts = |key: &&StoredKey| {
-            let is_own = caller.is_some()
-                && key.client == caller
-                && key.owner.as_ref().is_some_and(is_attempt);
+            let is_ignored =
+                |client| Some(client) == caller || caller.is_some() && truth.healed[client] == 0;
+            let is_own =
+                key.client.is_some_and(is_ignored) && key.owner.as_ref().is_some_and(is_attempt);
             key.name.contains(&self.resources[place].name)
                 && !is_own
                 && (key.owner.is_none() || key.owner != demand.owner)

@@ -157,7 +157,7 @@ pub(crate) fn enter_all(net: &mut Net, plan: &Plan, seed: u64) {
     });
     some(scenario.rejections, &mut |rng, at| Trouble::Reject {
         client: rng.index(clients),
-        nodes: rng.draw(),
+        nodes: [rng.draw(), !(1 << rng.index(nodes))][rng.index(2)],
         until: match rng.chance(500) {
             true => NEVER,
             false => until(rng, at).min(plan.quiet_micros),
@@ -443,7 +443,10 @@ impl Net {
             let (low, high) = self.wires[wire].delay;
             let fast = self.healthy_delay();
             self.wires[wire].delay = (low.min(fast), high.min(fast));
-            if self.wires[wire].is_cut {
+            // A real node closes a connection on which a reply is missing.
+            if self.wires[wire].is_cut
+                || self.plan.hostile && !self.wires[wire].unanswered.is_empty()
+            {
                 self.break_wire(at, wire, FaultClass::Disconnected);
             }
         }

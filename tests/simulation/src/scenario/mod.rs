@@ -4,6 +4,7 @@ mod breaks;
 mod faults;
 mod lock_types;
 mod ordering;
+mod progress;
 mod random;
 mod renewals;
 mod restarts;

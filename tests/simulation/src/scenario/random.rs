@@ -37,7 +37,7 @@ impl Scenario {
         let mut rng = Rng::stream(seed, 60);
         let shipped_defaults = rng.chance(DEFAULTS);
         let nodes = [1, 2, 3, 3, 3, 3, 4, 5][rng.index(8)];
-        let workload = match rng.below(12) {
+        let workload = match rng.below(20) {
             0 => Scenario::schedules().workload,
             1 => Scenario::turns().workload,
             _ => Scenario::mixed().workload,
@@ -48,7 +48,7 @@ impl Scenario {
             rng.within((300, 3000))
         };
         let mut switch = Switches(rng);
-        Scenario {
+        let scenario = Scenario {
             shipped_defaults,
             workload,
             nodes: (nodes, nodes),
@@ -117,7 +117,20 @@ impl Scenario {
             saves: (0, 4),
             may_lose_records: true,
             ..Scenario::mixed()
-        }
+        };
+        // Several callers queue for one lock for most of the run.
+        let contended = Scenario {
+            resources: (1, 1),
+            permits: (1, 2),
+            users: (3, 4),
+            steps: (1, 2),
+            think_ms: (0, ttl_ms / 20),
+            hold_ms: (ttl_ms / 20, ttl_ms / 4),
+            wait_ms: (ttl_ms, ttl_ms * 2),
+            try_share: 100,
+            ..scenario.clone()
+        };
+        switch.either(contended, scenario)
     }
 
     /// Returns the scenario of `seed` in the socket mode.

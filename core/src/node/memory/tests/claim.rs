@@ -177,6 +177,7 @@ fn foreign_locks_are_respected() {
     rig.store.set_foreign(rig.now, "t:door", b"uuid", Some(500));
     let why = Refusal {
         ttl_ms: Some(500),
+        owner: Some(b"uuid".to_vec()),
         ..Refusal::new(RefusalKind::Foreign)
     };
     assert_eq!(rig.acquire(1), Reply::Refused(why));

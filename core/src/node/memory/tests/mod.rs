@@ -196,6 +196,7 @@ fn refused(why: RefusalKind) -> Reply {
 fn held(ttl_ms: u64) -> Reply {
     Reply::Refused(Refusal {
         ttl_ms: Some(ttl_ms),
+        owner: Some(token(1).as_bytes().to_vec()),
         ..Refusal::new(RefusalKind::Held)
     })
 }

@@ -1,0 +1,116 @@
+//! A free lock is never reported as held. Time is virtual.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorlock::testing::protocol::Command;
+use quorlock::{AcquireOptions, ErrorKind};
+use tokio::time::{Instant, sleep};
+
+use crate::breaking::{KINDS, try_acquire};
+use crate::slow_nodes::{Delivery, Servers};
+
+/// Returns a network that loses the replies to the first attempt, and delays all cleanups by a second.
+fn overtaken_rollback() -> impl Fn(usize, &Command) -> Delivery {
+    let start = Instant::now();
+    move |_, command| match command.inner() {
+        Command::Acquire(_) | Command::Adopt { .. } if start.elapsed().is_zero() => {
+            Delivery::LostReply
+        }
+        Command::Release(_) | Command::Unadopt { .. }
+            if start.elapsed() < Duration::from_secs(1) =>
+        {
+            Delivery::Stalled
+        }
+        _ => Delivery::Normal,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_that_overtakes_its_rollback_acquires_the_lock() {
+    for kind in KINDS {
+        let client = Servers::start().client(overtaken_rollback());
+        assert!(try_acquire(&client, kind).await.is_some(), "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn adoption_that_overtakes_its_rollback_succeeds() {
+    for kind in KINDS {
+        let servers = Servers::start();
+        let publisher = servers.healthy_client();
+        let guard = try_acquire(&publisher, kind).await.expect("free");
+        let ticket = guard.detach().await.expect("held");
+        let worker = servers.client(overtaken_rollback());
+        assert!(worker.adopt(&ticket).await.expect(kind).is_held());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn caller_behind_a_stalled_caller_gets_an_error() {
+    let client = Servers::start().client(|_, _| Delivery::Stalled);
+    let mutex = client.mutex("a");
+    let briefly = AcquireOptions::new().wait(Duration::from_secs(1));
+    let (first, tried, waited) = tokio::join!(
+        mutex.acquire(()),
+        mutex.try_acquire(()),
+        mutex.acquire(briefly)
+    );
+    for error in [first.err(), tried.err(), waited.err()] {
+        assert_eq!(
+            error.map(|error| error.kind()),
+            Some(ErrorKind::QuorumUnavailable)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_by_a_minority_is_an_error_and_by_a_majority_is_not() {
+    let servers = Servers::start();
+    let without = |down| {
+        servers.client(move |node, _| {
+            if node == down {
+                Delivery::Stalled
+            } else {
+                Delivery::Normal
+            }
+        })
+    };
+    let holder = without(2);
+    let _guard = holder.mutex("a").acquire(()).await.expect("free");
+    let error = without(0)
+        .mutex("a")
+        .try_acquire(())
+        .await
+        .expect_err("undecided");
+    assert_eq!(error.kind(), ErrorKind::QuorumUnavailable);
+    assert!(
+        without(2)
+            .mutex("a")
+            .try_acquire(())
+            .await
+            .expect("decided")
+            .is_none()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_is_sent_after_a_stall_of_several_ttls() {
+    let (start, was_sent) = (Instant::now(), Arc::new(AtomicBool::new(false)));
+    let flag = Arc::clone(&was_sent);
+    let client = Servers::start().client(move |_, command| {
+        if start.elapsed() < Duration::from_secs(60) {
+            return Delivery::LostReply;
+        }
+        flag.fetch_or(matches!(command, Command::Release(_)), Ordering::Relaxed);
+        Delivery::Normal
+    });
+    client
+        .mutex("a")
+        .try_acquire(())
+        .await
+        .expect_err("no reply");
+    sleep(Duration::from_secs(100)).await;
+    assert!(was_sent.load(Ordering::Relaxed));
+}
