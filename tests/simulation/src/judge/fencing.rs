@@ -102,7 +102,14 @@ impl FencingConditions {
 /// then keeps the token.
 fn survives_idle_wipes(net: &Net) -> bool {
     let (plan, scenario) = (&net.plan, &net.plan.scenario);
-    let outages = [Count::Crashed, Count::Hung, Count::Frozen, Count::Died];
+    let outages = [
+        Count::Crashed,
+        Count::Hung,
+        Count::Frozen,
+        Count::Died,
+        Count::Firewalled,
+        Count::NeverHealed,
+    ];
     plan.nodes >= 3
         && !plan.hostile
         && scenario.sockets.is_none()
