@@ -45,8 +45,9 @@ pub struct ClientOptions {
     /// restarting one such server, wait for this retention time before you restart the next. The
     /// unit is milliseconds. Default: 1 h. Range: 1 s to 7 days.
     pub ticket_retention_ms: u64,
-    /// Maximum number of calls of this client that can wait for locks at the same time. Default:
-    /// 10000. Range: 1 to 10000.
+    /// Maximum number of calls of this client that can try or wait for locks at the same time. A
+    /// further call fails with `QUORLOCK_QUORUM_UNAVAILABLE`, without contacting the nodes.
+    /// Default: 10000. Range: 1 to 10000000.
     pub waiters_max: u64,
     /// Whether locks are renewed in the background until they are released. The client renews a
     /// lock each time a third of its TTL has passed. Default: `1`.

@@ -1868,7 +1868,8 @@ export interface EngineClientOptions {
      */
     readonly ticketRetentionMs?: number | undefined;
     /**
-     * Maximum number of calls of this client that can wait for locks at the same time. Default: 10000. Range: 1 to 10000.
+     * Maximum number of calls of this client that can try or wait for locks at the same time. A further call fails with
+     * `QUORLOCK_QUORUM_UNAVAILABLE`, without contacting the nodes. Default: 10000. Range: 1 to 10000000.
      */
     readonly waitersMax?: number | undefined;
     /**
@@ -1922,7 +1923,8 @@ export interface EngineClientOptions {
     /**
      * Whether to protect locks against a node that restarts without its data. With this protection, the restarted node
      * does not count towards a majority until every lock that it may have lost has expired. `'auto'` enables this
-     * protection if the client has three or more nodes. Default: `'auto'`.
+     * protection if the client has three or more nodes, and for a node with sentinels that the client cannot watch.
+     * Default: `'auto'`.
      */
     readonly restartGuard?: 'auto' | 'on' | 'off' | undefined;
     /**
@@ -2536,7 +2538,7 @@ export interface NodeHealth {
 /** A problem that a health check found. */
 export interface HealthWarning {
     /** The stable name of the problem. */
-    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl' | 'hostname_unchecked' | 'prefix_whitespace';
+    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl' | 'hostname_unchecked' | 'prefix_whitespace' | 'sentinel_down' | 'sentinel_unwatched';
     /**
      * A description of the problem and its fix, for people to read. The wording can change
      * between versions.

@@ -91,7 +91,8 @@ export interface EngineClientOptions {
    */
   readonly ticketRetentionMs?: number | undefined
   /**
-   * Maximum number of calls of this client that can wait for locks at the same time. Default: 10000. Range: 1 to 10000.
+   * Maximum number of calls of this client that can try or wait for locks at the same time. A further call fails with
+   * `QUORLOCK_QUORUM_UNAVAILABLE`, without contacting the nodes. Default: 10000. Range: 1 to 10000000.
    */
   readonly waitersMax?: number | undefined
   /**

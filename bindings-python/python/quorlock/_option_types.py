@@ -82,8 +82,9 @@ class ClientOptions(TypedDict, total=False):
     without persistence forgets completed jobs when it restarts. After restarting one such server, wait
     for this retention time before you restart the next. Default: 1 h. Range: 1 s to 7 days."""
     waiters_max: int | None
-    """Maximum number of calls of this client that can wait for locks at the same time. Default: 10000.
-    Range: 1 to 10000."""
+    """Maximum number of calls of this client that can try or wait for locks at the same time. A further
+    call fails with ``QUORLOCK_QUORUM_UNAVAILABLE``, without contacting the nodes. Default: 10000.
+    Range: 1 to 10000000."""
     label: str | None
     """Free-form description of this client. When you inspect a lock, the holder's description appears
     with its host, process ID and language. The combined string (host, process ID, language and
