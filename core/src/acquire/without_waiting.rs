@@ -17,6 +17,7 @@ use crate::quorum::{
     Acquired, ClaimFailure, Evidence, FailReason, Refusals, Strategy, VoteFailure, has_waiters,
 };
 use crate::runtime::return_to_engine;
+use crate::types::Mode;
 
 /// The maximum number of slots that a non-waiting semaphore call tries after its first guess. A slot can be free on the
 /// queue node and held on the others.
@@ -134,7 +135,12 @@ impl Acquisition {
     /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
     async fn yields_to_waiters(&self) -> bool {
         let (contention, keys) = (&self.engine.env.contention, &self.request.keys);
-        if self.request.is_read() || self.is_upgrade() || !contention.contains(&keys.queue_key()) {
+        // The waiters may be readers, which do not block a shared mode.
+        let is_shared = self
+            .request
+            .rw_state
+            .is_some_and(|state| state.mode != Mode::Write);
+        if is_shared || self.is_upgrade() || !contention.contains(&keys.queue_key()) {
             return false;
         }
         // A semaphore may have slots to spare, which its queue node decides in the next step.

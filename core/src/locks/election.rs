@@ -20,7 +20,7 @@ use crate::guard::Guard;
 use crate::quorum::{Released, no_quorum_message};
 use crate::report::NodeView;
 use crate::runtime::{Pending, forked_error, locked};
-use crate::types::{BootTime, FencingToken, InjectedBug, Keys};
+use crate::types::{BootTime, BreakNotice, FencingToken, InjectedBug, Keys};
 
 /// A candidate in a leader election among all processes that use the same nodes and name.
 ///
@@ -198,7 +198,7 @@ impl Election {
                 let error = Error::new(ErrorKind::QuorumUnavailable, message);
                 return Err(candidate.annotate(error, "leader"));
             }
-            Ok(inspection.holder)
+            Ok(inspection.holder.filter(|label| !BreakNotice::is_in(label)))
         })
     }
 

@@ -42,6 +42,11 @@ impl BreakNotice {
         })
     }
 
+    /// Returns true if `label` is the label of a placeholder.
+    pub(crate) fn is_in(label: &str) -> bool {
+        label.contains(SEPARATOR)
+    }
+
     /// Returns the placeholder that replaces `owner`.
     pub fn placeholder_for(&self, owner: &OwnerToken) -> OwnerToken {
         let (id, by) = (placeholder_id(owner), &self.by);

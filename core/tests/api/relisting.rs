@@ -106,9 +106,8 @@ async fn locks_of_every_kind_follow_from_list_to_list() {
     assert!(next.fencing_token() > token, "{next:?}");
 }
 
-/// It is not written back, so it has the nodes that it was upgraded on, and a majority of them for two steps.
 #[tokio::test]
-async fn a_writer_that_was_upgraded_holds_up_the_third_step() {
+async fn upgraded_writer_moves_to_each_new_node_list() {
     let ours = client("upgraded", &[0, 1, 2]);
     let guard = ours
         .rwlock("a")
@@ -117,7 +116,7 @@ async fn a_writer_that_was_upgraded_holds_up_the_third_step() {
         .await
         .expect("free");
     guard.upgrade(()).await.expect("nobody reads");
-    for nodes in &STEPS[..2] {
+    for nodes in STEPS {
         ours.change_nodes(list("upgraded", nodes), None)
             .await
             .expect("one step");
@@ -128,17 +127,6 @@ async fn a_writer_that_was_upgraded_holds_up_the_third_step() {
             .await;
         assert!(guard.is_held() && reader.expect("they answer").is_none());
     }
-    let third = || ours.change_nodes(list("upgraded", STEPS[2]), Duration::from_millis(300));
-    let error = third().await.expect_err("it does not follow");
-    assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
-    let next = ours.change_nodes(list("upgraded", STEPS[3]), None).await;
-    assert_eq!(
-        next.expect_err("the last is not done").kind(),
-        ErrorKind::Config
-    );
-    assert!(guard.is_held(), "on the list before");
-    guard.release().await.expect("held");
-    third().await.expect("nothing is left there");
 }
 
 #[tokio::test]

@@ -129,7 +129,11 @@ fn in_plain_commands_the_counter_goes_up_to_exactly_the_proposal_or_not_at_all()
         }))
     };
     assert_eq!(claim(&mut rig, 1, 5), granted(5));
-    assert_eq!(claim(&mut rig, 2, 7), refused(RefusalKind::Held));
+    let held = Refusal {
+        owner: Some(token(1).as_bytes().to_vec()),
+        ..Refusal::new(RefusalKind::Held)
+    };
+    assert_eq!(claim(&mut rig, 2, 7), Reply::Refused(held));
     let behind = Reply::Granted(Grant {
         fence: FenceStatus::ProposalTooLow,
         already_owned: true,
@@ -180,10 +184,16 @@ fn foreign_locks_are_respected() {
         owner: Some(b"uuid".to_vec()),
         ..Refusal::new(RefusalKind::Foreign)
     };
-    assert_eq!(rig.acquire(1), Reply::Refused(why));
+    assert_eq!(rig.acquire(1), Reply::Refused(why.clone()));
     assert_eq!(rig.release(1), released(ReleaseStatus::OtherOwner));
     rig.store.set_foreign(rig.now, "t:door", b"uuid", None);
-    assert_eq!(rig.acquire(1), refused(RefusalKind::Foreign));
+    assert_eq!(
+        rig.acquire(1),
+        Reply::Refused(Refusal {
+            ttl_ms: None,
+            ..why
+        })
+    );
     rig.store.set_other_type(rig.now, "t:door", Some(500));
     assert_eq!(
         class(rig.try_run(&Command::Acquire(claim(1)))),

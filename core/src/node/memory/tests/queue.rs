@@ -8,7 +8,6 @@ fn standing(reply: Reply) -> (RefusalKind, Option<u64>, u64) {
             kind: why,
             waiters_ahead: place,
             score: Some(score),
-            owner: None,
             ..
         }) => (why, place, score),
         other => panic!("{other:?}"),
