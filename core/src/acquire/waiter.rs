@@ -1,8 +1,8 @@
 //! A caller's position in a lock's wait queue, and the timing of its attempts.
 //!
-//! The queue is stored on one node, the lock's *queue node*. A release notifies the first waiter over pub/sub. Waiters
-//! also poll, which keeps their position alive and covers lost notifications. If the queue node fails, waiters move to
-//! the next node and keep their order through their score (arrival time).
+//! The queue is stored on one node, the lock's *queue node*. A release notifies the first waiter over pub/sub. That
+//! waiter also polls, which covers lost notifications and expired holders. The others send heartbeats. If the queue
+//! node fails, waiters move to the next node and keep their order through their score (arrival time).
 //!
 //! Waiters also set a *waiting flag* on some other nodes. A *newcomer* (a caller without a queue position) that sees
 //! the flag waits for the queue node's reply, and so does not overtake the queue.
@@ -11,12 +11,6 @@
 //!
 //! A waiter that cannot get the votes of a majority leaves the queue, because it would keep healthy clients from a free
 //! lock. It retries as a newcomer, and returns to its old position when the nodes respond again.
-//!
-//! A waiter normally polls only the queue node. If that node missed a release, it reports the lock as held until the
-//! key expires, although a majority is free. So the first waiter also tries the other nodes ([`StaleKeyCheck`]): after
-//! about 50 ms, and then with exponential backoff.
-//!
-//! A writer that waits for a read/write lock also keeps [`WriteIntents`] on the nodes, which block new readers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,27 +18,29 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
+use crate::acquire::stale_key::{HeldReply, StaleKeyCheck};
+use crate::acquire::write_intents::WriteIntents;
 use crate::engine::{Engine, WakeListener};
 use crate::error::NodeStatus;
 use crate::lease::LocalWaiter;
-use crate::protocol::{Command, QueuePosition, Request, WaiterId};
+use crate::protocol::{Command, QueuePosition, WaiterId};
 use crate::quorum::{
-    ClaimFailure, Evidence, FailReason, HolderPosition, NodeSet, VoteFailure, announce_waiter,
-    pick_queue_node,
+    ClaimFailure, Evidence, FailReason, HolderPosition, NodeSet, Strategy, VoteFailure,
+    announce_waiter, pick_queue_node,
 };
 use crate::types::{InjectedBug, Keys, Mode, RwState};
 
 /// The maximum time between polls. Each poll keeps the waiter's position alive.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest time between polls, for a waiter near the front that cannot receive notifications.
-const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Slows down fast polling while the queue does not move. The interval is the time without progress divided by this
 /// number, for example 100 ms after one second.
 const IDLE_BACKOFF_DIVISOR: u32 = 10;
 /// The number of missed polls after which a waiter counts as dead and loses its position.
 const MISSED_POLLS_MAX: u32 = 3;
 /// How long a waiter keeps its position without polling. Requests send it as `heartbeat_ms`.
-const POSITION_TTL: Duration = POLL_INTERVAL.saturating_mul(MISSED_POLLS_MAX);
+pub(super) const POSITION_TTL: Duration = POLL_INTERVAL.saturating_mul(MISSED_POLLS_MAX);
 /// The minimum time between two updates of a lock's waiting flag by one client.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(150);
 /// The TTL of the waiting flag. If the first waiters die, the flag lasts until their positions have expired and the
@@ -65,14 +61,36 @@ const UNDECIDED_MAX: u32 = 3;
 /// How many times in a row a multi-resource waiter may switch queues before it backs off.
 const IMMEDIATE_MOVES_MAX: u32 = 2;
 
+/// The most callers for which one poll reserves semaphore slots.
+const FOLLOWERS_MAX: usize = 256;
+
+/// The round trip from which a waiter needs a latency allowance, and the largest allowance.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(50);
+const ALLOWANCE_MAX: Duration = Duration::from_millis(2500);
+
+/// The reason for a waiter's attempt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trigger {
+    Timer,
+    Notification,
+    StaleKeyCheck,
+}
+
 /// A caller's queue position and its subscription to notifications. Dropping it leaves the queue.
 pub(crate) struct Waiter {
-    engine: Arc<Engine>,
-    nodes: Arc<NodeSet>,
-    keys: Keys,
+    pub(super) engine: Arc<Engine>,
+    pub(super) nodes: Arc<NodeSet>,
+    pub(super) keys: Keys,
     /// The requested mode of a read/write lock. `None` for other lock types.
     rw_state: Option<RwState>,
-    listener: WakeListener,
+    pub(super) listener: Arc<WakeListener>,
+    intents: Option<WriteIntents>,
+    /// The duration of its latest request.
+    round_trip: Duration,
+    /// The time that slow servers add to the lifetime of its position, and to its backoff.
+    allowance: Duration,
+    /// The node that reported its position in the last attempt.
+    pub(super) confirmed_by: Option<usize>,
     /// The waiter's sort key in the queue, lowest first. `None` until a queue node assigns one, except for an upgrade.
     score: Option<u64>,
     /// The nodes on which it may have a queue position.
@@ -90,15 +108,15 @@ pub(crate) struct Waiter {
     /// Whether it was first in the queue at its last poll.
     is_first: bool,
     /// The number of waiters ahead at the last poll, and when that number last changed.
-    last_progress: (Option<u64>, Instant),
+    pub(super) last_progress: (Option<u64>, Instant),
     /// When the queue node last confirmed its position.
-    confirmed_at: Instant,
+    pub(super) confirmed_at: Instant,
     /// When it last sent a request to the queue node.
     polled_at: Instant,
     /// The schedule for checking whether the queue node has a stale key.
-    recheck: StaleKeyCheck,
+    pub(super) recheck: StaleKeyCheck,
     /// For a multi-resource lock, the index of the resource it waits for. For a semaphore, its preferred slot.
-    key_index: usize,
+    pub(super) key_index: usize,
 }
 
 impl Waiter {
@@ -121,7 +139,11 @@ impl Waiter {
             nodes: Arc::clone(nodes),
             keys: keys.clone(),
             rw_state,
-            listener: engine.wakeups.listen(),
+            listener: Arc::new(engine.wakeups.listen()),
+            intents: None,
+            round_trip: Duration::MAX,
+            allowance: Duration::ZERO,
+            confirmed_by: None,
             score: upgrades.then_some(0),
             queued_on: BTreeSet::new(),
             avoided_until: vec![None; nodes.size()],
@@ -179,30 +201,151 @@ impl Waiter {
                 .is_some_and(|next| next <= Instant::now())
     }
 
-    /// Makes a semaphore's waiter poll the queue node before its next stale-key check, which requires `is_first`. The
-    /// check asks another node, so it does not refresh the position.
-    pub(crate) fn require_poll(&mut self) {
-        self.is_first = false;
+    /// Returns the reason for the attempt that is about to start.
+    pub(super) fn trigger(&self, is_notified: bool) -> Trigger {
+        match is_notified {
+            true => Trigger::Notification,
+            false if self.is_recheck_due() => Trigger::StaleKeyCheck,
+            false => Trigger::Timer,
+        }
     }
 
-    /// Returns true if a notified waiter can acquire without polling. Otherwise its position may have expired, or would
-    /// expire during a series of notifications. Always true for a read/write lock, whose queue node also decides on the
-    /// attempt after a notification.
-    pub(crate) fn may_skip_poll(&self) -> bool {
-        self.rw_state.is_some() || self.confirmed_at.elapsed() < POSITION_TTL / 2
+    /// Refreshes the waiter's state on the other nodes, and returns the strategy of its next attempt. `followers` is the
+    /// number of local callers that wait behind it.
+    pub(super) fn prepare(&mut self, trigger: Trigger, followers: usize) -> Strategy {
+        let Some(mut queue_node) = self.queue_node() else {
+            self.leave_queues();
+            return Strategy::Newcomer;
+        };
+        self.announce(queue_node, trigger == Trigger::Notification);
+        self.renew_intents(queue_node);
+        let mut followers = followers.min(FOLLOWERS_MAX);
+        if trigger == Trigger::StaleKeyCheck && self.keys.is_semaphore() {
+            // A semaphore cannot check on all nodes, because one node must choose the slots. That other node does not
+            // know the queue, so it cannot tell which slots are spare.
+            (queue_node, followers) = (self.alternative_to(queue_node), 0);
+        }
+        let position = QueuePosition {
+            followers,
+            ..self.position_on(queue_node)
+        };
+        // An older position may have expired, or would expire during a series of notifications. A read/write lock
+        // always polls.
+        let is_fresh = self.rw_state.is_some() || self.confirmed_at.elapsed() < POSITION_TTL / 2;
+        match trigger {
+            Trigger::Notification if is_fresh => Strategy::Notified(queue_node, position),
+            Trigger::Notification | Trigger::StaleKeyCheck => {
+                Strategy::BypassQueueNode(queue_node, position)
+            }
+            Trigger::Timer => Strategy::QueueFirst(queue_node, position),
+        }
+    }
+
+    /// Updates all of the waiter's state after a failed attempt.
+    pub(super) fn after_failure(
+        &mut self,
+        queue_node: Option<usize>,
+        failure: &ClaimFailure,
+        trigger: Trigger,
+    ) {
+        self.record_failure(queue_node, failure);
+        self.leave_without_majority(failure);
+        // The waiter may have moved to the front.
+        if let Some(queue_node) = queue_node.filter(|_| failure.refusals.waiters_ahead.is_some()) {
+            self.announce(queue_node, false);
+        }
+        self.update_recheck(queue_node, failure, trigger);
+        if trigger == Trigger::StaleKeyCheck && self.keys.is_semaphore() {
+            // The check asked another node, so the waiter must poll the queue node before its next check.
+            self.is_first = false;
+        }
+    }
+
+    /// Blocks new readers on the other nodes, if this waiter is a writer.
+    pub(super) fn renew_intents(&mut self, queue_node: usize) {
+        if let Some(RwState {
+            mode: Mode::Write,
+            op,
+        }) = self.rw_state
+        {
+            let (id, heartbeat_ms) = (self.id(), self.heartbeat_ms(POSITION_TTL));
+            let intents = self
+                .intents
+                .get_or_insert_with(|| WriteIntents::new(&self.nodes, &self.keys, op > 1));
+            intents.renew(queue_node, id, heartbeat_ms);
+        }
+    }
+
+    pub(super) fn is_reader(&self) -> bool {
+        self.rw_state
+            .is_some_and(|rw_state| rw_state.mode == Mode::Read)
+    }
+
+    /// Records how long the fastest reply to a failed attempt took.
+    pub(super) fn record_latency(&mut self, failure: &ClaimFailure) {
+        let replies = failure.outcomes.iter().filter(|outcome| {
+            !matches!(
+                outcome.status,
+                NodeStatus::Faulted(_) | NodeStatus::Unheard | NodeStatus::NotAsked
+            )
+        });
+        if let Some(round_trip) = replies.map(|outcome| outcome.elapsed).min() {
+            self.record_round_trip(round_trip);
+        }
+    }
+
+    /// Updates the latency allowance. One late reply after a fast one does not raise it.
+    pub(super) fn record_round_trip(&mut self, round_trip: Duration) {
+        let typical = std::mem::replace(&mut self.round_trip, round_trip).min(round_trip);
+        let is_ignored = typical < SLOW_ROUND_TRIP
+            || self.nodes.env.bugs.has(InjectedBug::PositionIgnoresLatency);
+        self.allowance = if is_ignored {
+            Duration::ZERO
+        } else {
+            (typical * 2).min(ALLOWANCE_MAX)
+        };
+    }
+
+    /// Returns `ttl` plus the latency allowance, in milliseconds.
+    pub(super) fn heartbeat_ms(&self, ttl: Duration) -> u64 {
+        u64::try_from((ttl + self.allowance).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn record_progress(&mut self, waiters_ahead: Option<u64>) {
+        if self.last_progress.0 != waiters_ahead {
+            self.last_progress = (waiters_ahead, Instant::now());
+        }
+    }
+
+    /// Stops using `node` as the queue node for a while.
+    pub(super) fn avoid(&mut self, node: usize) {
+        self.avoided_until[node] = Some(Instant::now() + QUEUE_NODE_COOLDOWN);
+    }
+
+    /// Wraps `command` if the lock is a read/write lock.
+    pub(super) fn for_lock_type(&self, command: Command) -> Command {
+        match self.rw_state {
+            None => command,
+            Some(rw_state) => Command::RwLock(rw_state, Box::new(command)),
+        }
     }
 
     /// Sets the lock's waiting flag on some other nodes, which makes newcomers yield to the queue on `queue_node`. A
-    /// waiter with two or more waiters ahead of it does nothing, unless it was just `notified`.
-    pub(crate) fn announce(&self, queue_node: usize, notified: bool) {
-        if !notified && self.last_progress.0 > Some(1) {
+    /// waiter with two or more waiters ahead of it does nothing, unless it `may_be_first` by now.
+    pub(crate) fn announce(&self, queue_node: usize, may_be_first: bool) {
+        if !may_be_first && self.last_progress.0 > Some(1) {
             return;
         }
         let keys = self.keys.queue_at(self.key_index);
         let (announced, queue_key) = (&self.engine.announced, keys.queue_key());
         if !announced.contains(&queue_key) {
             announced.insert_for(&queue_key, ANNOUNCE_INTERVAL);
-            announce_waiter(&self.nodes, keys, queue_node, FLAG_LIFETIME);
+            announce_waiter(
+                &self.nodes,
+                keys,
+                queue_node,
+                FLAG_LIFETIME + self.allowance,
+            );
         }
     }
 
@@ -222,14 +365,17 @@ impl Waiter {
         skipped.last().copied().unwrap_or(queue_node)
     }
 
-    /// Updates the stale-key schedule after a failed attempt. `was_notified` means that a notification triggered the
-    /// attempt, and `was_recheck` that the attempt was itself a check of the other nodes.
-    pub(crate) fn update_recheck(
+    /// Updates the stale-key schedule after a failed attempt.
+    fn update_recheck(
         &mut self,
         queue_node: Option<usize>,
         failure: &ClaimFailure,
-        (was_notified, was_recheck): (bool, bool),
+        trigger: Trigger,
     ) {
+        let (was_notified, was_recheck) = (
+            trigger == Trigger::Notification,
+            trigger == Trigger::StaleKeyCheck,
+        );
         if was_recheck {
             self.recheck.record_failed_check();
         }
@@ -262,15 +408,19 @@ impl Waiter {
         }
     }
 
-    /// Returns the polling interval for a waiter with `waiters_ahead` others before it on `queue_node`.
-    fn poll_interval(&self, queue_node: usize, waiters_ahead: u64) -> Duration {
+    pub(super) fn gets_notifications(&self, queue_node: usize) -> bool {
         let capabilities = self.nodes.all[queue_node].capabilities();
         // A stale key on the queue node can suppress notifications.
         let is_stale = self
             .engine
             .bypassed_queue_nodes
             .contains(&self.keys.queue_key());
-        if capabilities.is_some_and(|server| server.wake) && !is_stale {
+        capabilities.is_some_and(|server| server.wake) && !is_stale
+    }
+
+    /// Returns the polling interval for a waiter with `waiters_ahead` others before it on `queue_node`.
+    pub(super) fn poll_interval(&self, queue_node: usize, waiters_ahead: u64) -> Duration {
+        if self.gets_notifications(queue_node) {
             return POLL_INTERVAL;
         }
         // A waiter further back can poll less often.
@@ -287,9 +437,10 @@ impl Waiter {
         self.polled_at = Instant::now();
         QueuePosition {
             waiter: self.id(),
-            heartbeat_ms: u64::try_from(POSITION_TTL.as_millis()).unwrap_or(u64::MAX),
+            heartbeat_ms: self.heartbeat_ms(POSITION_TTL),
             score: self.score,
             index: self.key_index,
+            followers: 0,
         }
     }
 
@@ -311,7 +462,7 @@ impl Waiter {
             .depart(&self.nodes, position, local_waiter.is_handover_likely())
     }
 
-    fn id(&self) -> WaiterId {
+    pub(super) fn id(&self) -> WaiterId {
         WaiterId {
             client: self.engine.id().clone(),
             number: self.listener.number(),
@@ -331,16 +482,16 @@ impl Waiter {
         if failure.refusals.waiters_ahead.is_some() {
             self.confirmed_at = Instant::now();
         }
-        if self.last_progress.0 != failure.refusals.waiters_ahead {
-            self.last_progress = (failure.refusals.waiters_ahead, Instant::now());
-        }
+        self.confirmed_by = queue_node
+            .filter(|_| failure.is_contended() && failure.refusals.waiters_ahead.is_some());
+        self.record_progress(failure.refusals.waiters_ahead);
         let reply = queue_node.and_then(|queue_node| failure.outcomes.get(queue_node));
         // A node that does not know the read lock cannot upgrade it.
         let lacks_read_lock = reply.is_some_and(|outcome| outcome.status == NodeStatus::Missing);
         if let Some(queue_node) = queue_node
             .filter(|_| lacks_read_lock || matches!(failure.reason, FailReason::QueueNodeFailed))
         {
-            self.avoided_until[queue_node] = Some(Instant::now() + QUEUE_NODE_COOLDOWN);
+            self.avoid(queue_node);
         }
         let contended = matches!(failure.reason, FailReason::Vote(VoteFailure::Contended));
         let is_queued = queue_node.is_some_and(|queue_node| self.queued_on.contains(&queue_node));
@@ -401,7 +552,7 @@ impl Waiter {
     pub(crate) fn leave_queues(&mut self) {
         self.send_leave();
         self.queued_on.clear();
-        self.is_first = false;
+        (self.is_first, self.confirmed_by, self.intents) = (false, None, None);
     }
 
     /// Moves to the queue of the resource at `key_index`, which blocked the last attempt. The waiter keeps its score.
@@ -417,7 +568,7 @@ impl Waiter {
     pub(crate) fn poll_by(&self, wanted: Instant) -> Instant {
         match self.queued_on.is_empty() {
             true => wanted,
-            false => wanted.min(self.polled_at + POSITION_TTL - POLL_INTERVAL),
+            false => wanted.min(self.polled_at + POSITION_TTL + self.allowance / 2 - POLL_INTERVAL),
         }
     }
 
@@ -431,7 +582,8 @@ impl Waiter {
             .max()
             .unwrap_or_default();
         let base = RETRY_MIN.max(slowest.min(RETRY_MAX / 4));
-        let jittered = |limit: Duration| base / 2 + nodes.env.jitter(limit.min(RETRY_MAX));
+        let jittered =
+            |limit: Duration| base / 2 + nodes.env.jitter(limit.min(RETRY_MAX) + self.allowance);
         let backed_off = base * 2u32.saturating_pow(tries.min(6));
         match &failure.reason {
             // Retry immediately with another queue node.
@@ -502,11 +654,8 @@ impl Waiter {
                 keys: self.keys.queue_at(self.key_index).clone(),
                 waiter: self.id(),
             };
-            let command = Arc::<Request>::from(match self.rw_state {
-                None => leave,
-                Some(rw_state) => Command::RwLock(rw_state, Box::new(leave)),
-            });
-            self.nodes.send_and_forget(node, &command);
+            self.nodes
+                .send_and_forget(node, &self.for_lock_type(leave).into());
         }
     }
 }
@@ -514,190 +663,5 @@ impl Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         self.send_leave();
-    }
-}
-
-/// A waiting writer's markers, which block new readers on every node so that the writer does not starve. Each poll
-/// renews them, and they expire with the queue position. Dropping this value removes them.
-pub(crate) struct WriteIntents {
-    nodes: Arc<NodeSet>,
-    keys: Keys,
-    upgrades: bool,
-    waiter: Option<WaiterId>,
-    announced_on: BTreeSet<usize>,
-}
-
-impl WriteIntents {
-    /// Creates an empty set. `upgrades` is true if the writer already holds the lock in a weaker mode.
-    pub(crate) fn new(nodes: &Arc<NodeSet>, keys: &Keys, upgrades: bool) -> Self {
-        WriteIntents {
-            nodes: Arc::clone(nodes),
-            keys: keys.clone(),
-            upgrades,
-            waiter: None,
-            announced_on: BTreeSet::new(),
-        }
-    }
-
-    /// Renews the intent on every node except `queue_node`, where the poll itself does that.
-    pub(crate) fn renew(&mut self, queue_node: usize, position: &QueuePosition) {
-        self.waiter = Some(position.waiter.clone());
-        let others = (0..self.nodes.size()).filter(|node| *node != queue_node);
-        let others: Vec<usize> = others.collect();
-        self.announced_on.extend(&others);
-        self.send(&others, position.heartbeat_ms);
-    }
-
-    /// Removes the intents.
-    pub(crate) fn withdraw(&mut self) {
-        let nodes = Vec::from_iter(std::mem::take(&mut self.announced_on));
-        self.send(&nodes, 0);
-    }
-
-    /// Sets the intent on `nodes` for `heartbeat_ms` milliseconds. 0 removes the intent.
-    fn send(&self, nodes: &[usize], heartbeat_ms: u64) {
-        let Some(waiter) = &self.waiter else {
-            return;
-        };
-        let command = Arc::<Request>::from(Command::WriteIntent {
-            keys: self.keys.clone(),
-            waiter: waiter.clone(),
-            upgrades: self.upgrades,
-            heartbeat_ms,
-        });
-        for &node in nodes {
-            self.nodes.send_and_forget(node, &command);
-        }
-    }
-}
-
-impl Drop for WriteIntents {
-    fn drop(&mut self) {
-        self.withdraw();
-    }
-}
-
-/// The delay before the first check. Delays are jittered by up to 50 % in either direction.
-const FIRST_CHECK_DELAY: Duration = Duration::from_millis(50);
-/// The delay before a writer's first check. Only the queue node knows about readers that go first, and an early check
-/// would overtake them.
-const FIRST_CHECK_DELAY_WRITER: Duration = Duration::from_millis(400);
-/// The upper limit of the backoff between checks.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The maximum delay before a check if the lock is still held after a notification. The release may still be in
-/// transit.
-const CHECK_DELAY_AFTER_WAKEUP: Duration = Duration::from_millis(10);
-/// The difference up to which two estimates of a key's expiry time count as equal.
-const EXPIRY_TOLERANCE: Duration = Duration::from_millis(30);
-
-/// One waiter's schedule for checking the other nodes.
-#[derive(Debug, Default)]
-pub(super) struct StaleKeyCheck {
-    /// When the next check is due.
-    next: Option<Instant>,
-    /// The number of checks that found the lock held, which determines the backoff.
-    failed_checks: u32,
-    /// The queue node's index and connection epoch at the last poll. The epoch changes with each reconnect.
-    queue_node: Option<(usize, Option<u64>)>,
-    /// When the key on the queue node expires. A change shows a renewal or a new holder, so the key is not stale.
-    expiry: Option<Instant>,
-}
-
-/// A node's reply that the lock is held.
-pub(super) struct HeldReply {
-    /// The queue node, or `None` if the reply came from a check of the other nodes.
-    pub(super) queue_node: Option<usize>,
-    /// The number of waiters ahead in the queue.
-    pub(super) waiters_ahead: u64,
-    /// The remaining TTL of the holder's key.
-    pub(super) key_ttl: Option<Duration>,
-    /// Whether the waiter wants a read/write lock in write or upgradeable mode.
-    pub(super) writes: bool,
-    /// Whether this client recently acquired the lock without the queue node, which suggests a stale key there.
-    pub(super) is_suspect: bool,
-}
-
-impl StaleKeyCheck {
-    /// Creates a schedule whose first check is due now.
-    pub(super) fn immediate() -> Self {
-        StaleKeyCheck {
-            next: Some(Instant::now()),
-            ..StaleKeyCheck::default()
-        }
-    }
-
-    /// Returns when the next check is due, if one is scheduled.
-    pub(super) fn next(&self) -> Option<Instant> {
-        self.next
-    }
-
-    /// Returns the number of checks that found the lock held.
-    pub(super) fn failed_checks(&self) -> u32 {
-        self.failed_checks
-    }
-
-    /// Records that a check found the lock held on the other nodes too.
-    pub(super) fn record_failed_check(&mut self) {
-        self.failed_checks += 1;
-        self.next = None;
-    }
-
-    /// Records that a node reports the lock as held. Only the first waiter checks that on the other nodes, because any
-    /// other waiter would overtake by winning there.
-    pub(super) fn record_held(&mut self, nodes: &NodeSet, reply: &HeldReply) {
-        if nodes.size() <= nodes.quorum() {
-            // A majority needs every node, so the others cannot outvote the queue node.
-            return;
-        }
-        if let Some(queue_node) = reply.queue_node {
-            self.reset_if_changed(nodes, queue_node, reply.key_ttl);
-        }
-        if reply.waiters_ahead > 0 {
-            self.next = None;
-        }
-        if reply.waiters_ahead > 0 || self.next.is_some() {
-            return;
-        }
-        let first = match reply.writes && !reply.is_suspect {
-            true => FIRST_CHECK_DELAY_WRITER,
-            false => FIRST_CHECK_DELAY,
-        };
-        let delay = match reply.is_suspect {
-            true => first,
-            false => {
-                (first * 2u32.saturating_pow(self.failed_checks.min(6))).min(CHECK_INTERVAL_MAX)
-            }
-        };
-        self.next = Some(Instant::now() + delay / 2 + nodes.env.jitter(delay));
-    }
-
-    /// Cancels the scheduled check if the queue node, its connection or the key's expiry time has changed.
-    fn reset_if_changed(&mut self, nodes: &NodeSet, queue_node: usize, key_ttl: Option<Duration>) {
-        let current = Some((queue_node, nodes.epoch(queue_node)));
-        let expiry = key_ttl.and_then(|key_ttl| Instant::now().checked_add(key_ttl));
-        let shift = self.expiry.zip(expiry).map(|(last, now)| {
-            let later = now.saturating_duration_since(last);
-            later.max(last.saturating_duration_since(now))
-        });
-        if self.queue_node.is_some() && self.queue_node != current {
-            // The node may have restarted, which is when releases get lost. Reset the backoff.
-            (self.next, self.failed_checks) = (None, 0);
-        } else if shift.is_some_and(|shift| shift > EXPIRY_TOLERANCE) {
-            self.next = None;
-        }
-        (self.queue_node, self.expiry) = (current, expiry);
-    }
-
-    /// Schedules an early check, because the queue node reports the lock as held right after notifying this waiter.
-    pub(super) fn record_held_after_wakeup(&mut self, nodes: &NodeSet) {
-        if nodes.size() > nodes.quorum() {
-            self.failed_checks = 0;
-            self.next = Some(Instant::now() + nodes.env.jitter(CHECK_DELAY_AFTER_WAKEUP));
-        }
-    }
-
-    /// Cancels the scheduled check, because the queue node no longer reports the lock as held.
-    pub(super) fn cancel(&mut self) {
-        self.next = None;
     }
 }

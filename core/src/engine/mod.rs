@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::{NodeAddress, RestartGuard, Settings, Target};
@@ -48,6 +48,10 @@ use crate::engine::connector::MakeNode;
 #[cfg(feature = "testing")]
 use crate::node::Node;
 
+/// The most attempts and heartbeats that one client has in flight. Renewals and releases are not limited, so they never
+/// wait behind more requests than this.
+const IN_FLIGHT_MAX: usize = 512;
+
 /// The running state of one client in one process.
 pub(crate) struct Engine {
     pub(crate) env: Arc<Environment>,
@@ -60,6 +64,8 @@ pub(crate) struct Engine {
     /// The part of the engine that leases can access.
     pub(crate) context: Arc<LeaseContext>,
     pub(crate) local_queues: Arc<LocalQueues>,
+    /// The unused part of [`IN_FLIGHT_MAX`].
+    pub(crate) in_flight: Semaphore,
     pub(crate) wakeups: Arc<WakeUps>,
     /// The locks that this client recently acquired although their queue node had another owner's key.
     pub(crate) bypassed_queue_nodes: ContentionCache,
@@ -126,6 +132,7 @@ impl Engine {
             events,
             context,
             local_queues: Arc::default(),
+            in_flight: Semaphore::new(IN_FLIGHT_MAX),
             wakeups,
             bypassed_queue_nodes: ContentionCache::default(),
             announced: ContentionCache::default(),

@@ -3,8 +3,11 @@
 //! Callers get the *turn* in order, and only the caller with the turn contacts the nodes. A thousand waiting tasks
 //! therefore cost the servers no more than one. A caller stays a member while it holds the lock, so that its release
 //! can wake the next caller or hand the lock over directly (see `local_handover.rs`).
+//!
+//! If a lock admits several holders, the callers behind the turn are *followers*. The caller with the turn can give them
+//! a [`Pass`]. Readers have a separate queue, so that they do not wait behind local writers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,13 +18,31 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use crate::config::LeaseOptions;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lease::local_handover::HandedLock;
+use crate::quorum::Reservation;
 use crate::runtime::locked;
 use crate::types::Keys;
+
+/// The right to contact the nodes for a local queue. Dropping it passes the turn on.
+pub(crate) type Turn = OwnedSemaphorePermit;
+
+/// A follower's permission to make one attempt that does not yield to the queue on the nodes.
+pub(crate) enum Pass {
+    Slots(Reservation),
+    /// A share of the queue position with which another reader has waited.
+    Read(Arc<dyn Send + Sync>),
+}
+
+/// What ends a follower's wait.
+pub(crate) enum Admission {
+    Turn(Turn),
+    Pass(Pass),
+}
 
 /// The local queues of one client, one for each lock in use.
 #[derive(Default)]
 pub(crate) struct LocalQueues {
-    queues: Mutex<HashMap<Keys, Arc<LocalQueue>>>,
+    /// The queues by lock, and by whether they are for readers.
+    queues: Mutex<HashMap<(Keys, bool), Arc<LocalQueue>>>,
     waiting: AtomicUsize,
 }
 
@@ -30,6 +51,10 @@ struct LocalQueue {
     members: AtomicUsize,
     /// One permit: the turn to contact the nodes. Tokio's semaphore serves waiters in order.
     turn: Arc<Semaphore>,
+    /// The number of callers that have ever joined.
+    arrivals: AtomicU64,
+    /// The followers in order of arrival.
+    followers: Mutex<BTreeMap<u64, oneshot::Sender<Pass>>>,
     holders: AtomicUsize,
     /// True if the caller with the turn waits because of a holder or of other waiters, and not because of the nodes.
     is_contended: AtomicBool,
@@ -59,6 +84,9 @@ pub(super) type WakeOnDrop = oneshot::Sender<Infallible>;
 pub(crate) struct LocalWaiter {
     queues: Arc<LocalQueues>,
     keys: Keys,
+    is_reader: bool,
+    /// The number of callers that joined earlier.
+    arrival: u64,
     queue: Arc<LocalQueue>,
     waiting: bool,
     expecting: bool,
@@ -68,7 +96,12 @@ pub(crate) struct LocalWaiter {
 impl LocalQueues {
     /// Joins the queue for `keys`. Fails if `limit` callers of this client are already waiting, counted over all locks.
     /// The error is `QuorumUnavailable`, because the state of the lock is unknown.
-    pub(crate) fn join(self: &Arc<Self>, keys: &Keys, limit: usize) -> Result<LocalWaiter> {
+    pub(crate) fn join(
+        self: &Arc<Self>,
+        keys: &Keys,
+        is_reader: bool,
+        limit: usize,
+    ) -> Result<LocalWaiter> {
         if self.waiting.fetch_add(1, Ordering::Relaxed) >= limit {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             return Err(Error::new(
@@ -84,6 +117,8 @@ impl LocalQueues {
             Arc::new(LocalQueue {
                 members: AtomicUsize::new(0),
                 turn: Arc::new(Semaphore::new(1)),
+                arrivals: AtomicU64::new(0),
+                followers: Mutex::default(),
                 holders: AtomicUsize::new(0),
                 is_contended: AtomicBool::new(false),
                 expecting: AtomicUsize::new(0),
@@ -93,11 +128,17 @@ impl LocalQueues {
                 released: Notify::new(),
             })
         };
-        let queue = Arc::clone(queues.entry(keys.clone()).or_insert_with(fresh));
+        let queue = Arc::clone(
+            queues
+                .entry((keys.clone(), is_reader))
+                .or_insert_with(fresh),
+        );
         queue.members.fetch_add(1, Ordering::Relaxed);
         Ok(LocalWaiter {
             queues: Arc::clone(self),
             keys: keys.clone(),
+            is_reader,
+            arrival: queue.arrivals.fetch_add(1, Ordering::Relaxed),
             queue,
             waiting: true,
             expecting: false,
@@ -108,13 +149,50 @@ impl LocalQueues {
 
 impl LocalWaiter {
     /// Waits for the turn to contact the nodes.
-    pub(crate) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn turn(&self) -> Option<Turn> {
         let turn = Arc::clone(&self.queue.turn);
         turn.acquire_owned().await.ok()
     }
 
+    /// Waits for the turn or for a pass.
+    pub(crate) async fn follow(&self) -> Option<Admission> {
+        let (sender, pass) = oneshot::channel();
+        locked(&self.queue.followers).insert(self.arrival, sender);
+        let _following = Following(self);
+        tokio::select! {
+            biased;
+            Ok(pass) = pass => Some(Admission::Pass(pass)),
+            turn = self.turn() => turn.map(Admission::Turn),
+        }
+    }
+
+    /// Gives `passes` to the earliest followers among the queue's first `arrivals` callers.
+    pub(crate) fn admit(&self, arrivals: u64, passes: impl Iterator<Item = Pass>) {
+        for pass in passes {
+            let follower = match locked(&self.queue.followers).first_entry() {
+                Some(first) if *first.key() < arrivals => first.remove(),
+                _ => return,
+            };
+            drop(follower.send(pass));
+        }
+    }
+
+    /// Returns the number of callers that have ever joined the queue.
+    pub(crate) fn arrivals(&self) -> u64 {
+        self.queue.arrivals.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of callers that would accept a pass.
+    pub(crate) fn followers(&self) -> usize {
+        locked(&self.queue.followers).len()
+    }
+
+    pub(crate) fn is_turn_taken(&self) -> bool {
+        self.queue.turn.available_permits() == 0
+    }
+
     /// Takes the turn if no other caller has it or is waiting for it.
-    pub(crate) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_turn(&self) -> Option<Turn> {
         let turn = Arc::clone(&self.queue.turn).try_acquire_owned().ok()?;
         self.set_contended(self.is_held_locally());
         Some(turn)
@@ -130,7 +208,7 @@ impl LocalWaiter {
     /// Returns true if a caller that does not get the turn may report the lock as held.
     pub(crate) fn is_contended(&self) -> bool {
         self.queue.is_contended.load(Ordering::Relaxed)
-            || self.is_held_locally() && !self.keys.is_semaphore()
+            || self.is_held_locally() && !self.keys.is_semaphore() && !self.is_reader
     }
 
     /// Returns true if a guard of this client holds the lock.
@@ -213,7 +291,7 @@ impl LocalWaiter {
     /// Counts this caller as a holder instead of a waiter.
     pub(crate) fn start_holding(&mut self) {
         self.stop_waiting();
-        self.set_contended(true);
+        self.set_contended(!self.is_reader);
         if !replace(&mut self.holding, true) {
             self.queue.holders.fetch_add(1, Ordering::Relaxed);
         }
@@ -236,13 +314,22 @@ impl LocalWaiter {
     }
 }
 
+/// Unregisters a follower when it is dropped.
+struct Following<'a>(&'a LocalWaiter);
+
+impl Drop for Following<'_> {
+    fn drop(&mut self) {
+        locked(&self.0.queue.followers).remove(&self.0.arrival);
+    }
+}
+
 impl Drop for LocalWaiter {
     fn drop(&mut self) {
         self.stop_waiting();
         self.stop_holding();
         let mut queues = locked(&self.queues.queues);
         if self.queue.members.fetch_sub(1, Ordering::Relaxed) == 1 {
-            queues.remove(&self.keys);
+            queues.remove(&(self.keys.clone(), self.is_reader));
         }
     }
 }
@@ -255,9 +342,9 @@ mod tests {
     async fn one_caller_has_the_turn_and_an_empty_queue_is_removed() {
         let queues = Arc::new(LocalQueues::default());
         let keys = Keys::new("", "a").expect("valid");
-        let first = queues.join(&keys, 2).expect("below the limit");
-        let second = queues.join(&keys, 2).expect("below the limit");
-        assert!(queues.join(&keys, 2).is_err());
+        let first = queues.join(&keys, false, 2).expect("below the limit");
+        let second = queues.join(&keys, false, 2).expect("below the limit");
+        assert!(queues.join(&keys, false, 2).is_err());
         let turn = first.turn().await;
         assert!(second.try_turn().is_none());
         drop(turn);
@@ -271,7 +358,7 @@ mod tests {
     async fn only_waiters_count_as_handover_candidates() {
         let queues = Arc::new(LocalQueues::default());
         let keys = Keys::new("", "a").expect("valid");
-        let join = || queues.join(&keys, 9).expect("below the limit");
+        let join = || queues.join(&keys, false, 9).expect("below the limit");
         let mut lost = join();
         lost.expect_hand_over();
         assert!(lost.has_handover_candidates());

@@ -29,7 +29,7 @@ mod running_work;
 pub(crate) use context::{LeaseContext, describe_local_holder, register_client};
 pub(crate) use extend::{detach, extend};
 pub(crate) use local_handover::{HandedLock, race_with_handover};
-pub(crate) use local_queue::{LocalQueues, LocalWaiter};
+pub(crate) use local_queue::{Admission, LocalQueues, LocalWaiter, Pass, Turn};
 pub(crate) use release::{LeaveOutcome, Share};
 pub(crate) use renewal::Due;
 

@@ -23,6 +23,15 @@ pub enum Command {
     /// Joins the queue or refreshes the position there. Acquires the lock if the caller is first and the lock is free.
     /// The caller keeps its position until it leaves.
     Poll(Claim, QueuePosition),
+    /// Keeps a waiter's position alive, and reads it.
+    Heartbeat {
+        /// The lock.
+        keys: Keys,
+        /// The waiter.
+        waiter: WaiterId,
+        /// How long the position stays alive, in milliseconds.
+        heartbeat_ms: u64,
+    },
     /// Removes a waiter from the queue.
     Leave {
         /// The lock.
@@ -101,7 +110,7 @@ pub enum Command {
         tombstone_ms: u64,
     },
     /// Applies a command to a read/write lock, for an owner in this state. The inner command is `Acquire`, `Poll`,
-    /// `Leave`, `Release`, `RaiseFence`, `Adopt` or `Unadopt`.
+    /// `Heartbeat`, `Leave`, `Release`, `RaiseFence`, `Adopt` or `Unadopt`.
     RwLock(RwState, Box<Command>),
     /// Registers a waiting writer of a read/write lock without requesting the lock. This blocks new readers.
     WriteIntent {
@@ -288,6 +297,8 @@ pub struct QueuePosition {
     /// For a multi-resource lock, the index of the name whose queue is used. For a semaphore, the slot (one permit's
     /// key) to try first. Otherwise 0.
     pub index: usize,
+    /// The number of other callers for which a semaphore's poll reserves spare slots.
+    pub followers: usize,
 }
 
 impl QueuePosition {
@@ -298,6 +309,7 @@ impl QueuePosition {
             heartbeat_ms: 0,
             score: None,
             index: 0,
+            followers: 0,
         }
     }
 
@@ -469,6 +481,7 @@ impl Command {
             },
             Command::Release(release) => defaults(Some(&release.keys)),
             Command::Leave { keys, .. }
+            | Command::Heartbeat { keys, .. }
             | Command::NotifyNext { keys, .. }
             | Command::CheckQueue { keys }
             | Command::Turn { keys, .. }

@@ -43,6 +43,15 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             poll_slots(out, claim, position, caps);
         }
         Command::Poll(claim, position) => poll(out, claim, position, caps),
+        Command::Heartbeat {
+            keys,
+            waiter,
+            heartbeat_ms,
+        } => {
+            out.call_script(&script::HEARTBEAT, [keys.heartbeats(), keys.queue()].iter());
+            waiter_arg(out, keys, waiter, caps);
+            out.number(*heartbeat_ms);
+        }
         Command::Leave { keys, waiter: id } => {
             begin_leave(out, keys);
             waiter_arg(out, keys, id, caps);
@@ -281,6 +290,7 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
             "this operation requires scripts, which the server or its ACL denies",
         ),
         Command::Poll(..)
+        | Command::Heartbeat { .. }
         | Command::Leave { .. }
         | Command::NotifyNext { .. }
         | Command::CheckQueue { .. }
@@ -336,13 +346,15 @@ fn poll_slots(out: &mut Encoded, claim: &Claim, position: &QueuePosition, caps: 
     let keys = &claim.keys;
     let mut key_names = poll_keys(claim, keys, caps);
     key_names.push(keys.bypass_counts());
-    key_names.extend(lock_keys(&all_slots(keys)));
+    key_names.extend((0..keys.total_permits()).map(|slot| keys.slot(slot)));
     out.call_script(&script::POLL_SLOTS, key_names.iter());
     poll_args(out, claim, position, caps);
     out.number(keys.requested_permits().into());
     out.number(position.index as u64);
     out.number(keys.hash() % caps.counter_count());
     out.number(caps.counter_count());
+    out.number(position.followers as u64);
+    out.arg(claim.token.for_reservations().as_bytes());
 }
 
 /// Returns the index of the queue that a waiter uses. A semaphore has one queue, and uses `index` for a slot instead.
@@ -402,7 +414,10 @@ fn release_script(out: &mut Encoded, release: &Release, caps: &Capabilities) {
     out.number(position.and_then(|position| position.score).unwrap_or(0));
     out.number(position.map_or(0, |position| position.heartbeat_ms));
     channel_prefix_arg(out, &keys, caps);
-    out.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
+    match release.keys.is_slot_choice_pending() {
+        true => out.arg(release.token.for_reservations().as_bytes()),
+        false => out.arg(spent.map_or(b"", |spent| spent.from.as_bytes())),
+    }
     out.number(n);
     out.number(q);
     out.number(position.map_or(0, |position| queue_index(&keys, position) as u64 + 1));

@@ -33,8 +33,8 @@ pub use marker::{Marker, MarkerOp, MarkerState, MarkerUpdate, is_same_run};
 pub(crate) use parse::config_value;
 pub use parse::{parse, waiter_number};
 pub use reply::{
-    FenceStatus, Grant, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
-    RwLockHolder, RwLockView, ServerInfo, TurnStatus,
+    FenceStatus, Grant, LockView, QueueStatus, Refusal, RefusalKind, ReleaseStatus, RenewStatus,
+    Reply, RwLockHolder, RwLockView, ServerInfo, TurnStatus,
 };
 pub use resp::{Encoded, Frame, RespValue};
 pub use scan::{SCAN_DENIED, scan_count};

@@ -15,8 +15,8 @@ use crate::protocol::command::Command;
 use crate::protocol::error_reply::{classify, to_fault, unexpected_reply};
 use crate::protocol::marker::{FORMAT, Marker, MarkerState, MarkerUpdate};
 use crate::protocol::reply::{
-    FenceStatus, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply, ServerInfo,
-    SlotView, TurnStatus, granted, per_lease,
+    FenceStatus, LockView, QueueStatus, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
+    ServerInfo, SlotView, TurnStatus, granted, per_lease,
 };
 use crate::protocol::resp::RespValue;
 use crate::protocol::{plain, rwlock, scan, trial};
@@ -99,6 +99,13 @@ fn parse_main(
             Command::Leave { .. } | Command::NotifyNext { .. } | Command::WriteIntent { .. },
             RespValue::Int(removed),
         ) => Ok(Reply::Left(removed == 1)),
+        (Command::Heartbeat { .. }, RespValue::List(list)) => match list[..] {
+            [RespValue::Int(ahead), RespValue::Int(overdue)] => Ok(Reply::Queued(QueueStatus {
+                waiters_ahead: u64::try_from(ahead).ok(),
+                is_any_overdue: overdue > 0,
+            })),
+            _ => Err(unexpected_reply()),
+        },
         (Command::CheckQueue { .. }, RespValue::Int(found)) => Ok(Reply::HasWaiters(found == 1)),
         (Command::Extend { leases, .. }, RespValue::List(list)) => {
             let responses = list.into_iter().map(|response| match response {

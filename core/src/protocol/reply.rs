@@ -25,6 +25,8 @@ pub enum Reply {
     Raised(Option<FencingToken>),
     /// Whether the waiter was in the queue.
     Left(bool),
+    /// The result of a waiter's heartbeat.
+    Queued(QueueStatus),
     /// Whether the lock has waiters.
     HasWaiters(bool),
     /// The state of a mutex or semaphore.
@@ -73,6 +75,15 @@ pub struct TurnStatus {
     pub since_end: std::time::Duration,
 }
 
+/// A waiter's view of its queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueueStatus {
+    /// The number of waiters ahead, or `None` if the waiter has lost its position.
+    pub waiters_ahead: Option<u64>,
+    /// True if some waiter has missed a heartbeat, so the queue may advance without a notification.
+    pub is_any_overdue: bool,
+}
+
 /// The details of a successful claim on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
@@ -83,7 +94,7 @@ pub struct Grant {
     pub already_owned: bool,
     /// The waiter's queue score, if the claim was made from the queue.
     pub score: Option<u64>,
-    /// The semaphore slots that the node chose.
+    /// The semaphore slots that the node chose: first the caller's, and then those reserved for its followers.
     pub slots: Vec<u32>,
     /// True if the claim checked the waiting flag, which shows that another node has a queue, and found it set.
     pub waiting_flag: bool,

@@ -70,6 +70,23 @@ pub(super) fn encode(
     match command.inner() {
         Command::Acquire(claim) => encode_claim(out, state, claim, None, caps),
         Command::Poll(claim, position) => encode_claim(out, state, claim, Some(position), caps),
+        Command::Heartbeat {
+            keys,
+            waiter,
+            heartbeat_ms,
+        } => {
+            let mut key_names = [
+                keys.rwlock_heartbeats(),
+                keys.reader_queue(),
+                keys.writer_queue(),
+            ];
+            if state.mode != Mode::Read {
+                key_names.swap(1, 2);
+            }
+            out.call_script(&script::HEARTBEAT, key_names.iter());
+            out.arg(queue_member(waiter, WaiterKind::of(state), caps.wake).as_bytes());
+            out.number(*heartbeat_ms);
+        }
         Command::Leave { keys, waiter } => {
             call_script(out, caps, &script::SHARED_LEAVE, keys, []);
             let kind = WaiterKind::of(state);

@@ -56,6 +56,8 @@ scripts! {
     POLL = "scripts/poll.lua";
     /// Waits in a semaphore's queue, and acquires slots if enough are free.
     POLL_SLOTS = "scripts/poll_slots.lua";
+    /// Keeps a position in a queue.
+    HEARTBEAT = "scripts/heartbeat.lua" alone;
     /// Leaves a queue.
     LEAVE = "scripts/leave.lua";
     /// Releases locks and notifies waiters.

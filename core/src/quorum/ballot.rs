@@ -27,6 +27,7 @@ use crate::quorum::environment::TaskToken;
 use crate::quorum::fencing::{Agreement, agree};
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{NodeSet, PerNode};
+use crate::quorum::reservation::Reservation;
 use crate::quorum::round::Round;
 use crate::types::{BootTime, Fencing, FencingToken, InjectedBug, Keys, OwnerToken, deadline};
 
@@ -43,6 +44,8 @@ pub struct Acquired {
     pub queued: bool,
     /// True if the majority granted the lock although the queue node has another owner's key.
     pub bypassed_queue_node: bool,
+    /// The spare semaphore slots that the queue node has reserved for the caller's followers.
+    pub reservations: Vec<Reservation>,
     /// The node list on which the lock was acquired.
     pub nodes: Arc<NodeSet>,
     /// A token that delays the completion of a node list change until the new lease is registered.
@@ -203,6 +206,7 @@ impl<'a> Ballot<'a> {
             granted_by: granted.fold(0, |all, node| all | 1 << node),
             queued: false,
             bypassed_queue_node: false,
+            reservations: Vec::new(),
             nodes: Arc::clone(self.nodes),
             voting: self.nodes.voting.token(),
         })

@@ -25,8 +25,9 @@ use crate::quorum::ballot::{
     Acquired, Ballot, FailReason, Verdict, Vote, VoteFailure, duplicate_node_error,
 };
 use crate::quorum::node_set::{NodeMask, NodeSet};
-use crate::quorum::queue_node::{queue_nodes, witnesses};
+use crate::quorum::queue_node::{queue_node_reply, queue_nodes, witnesses};
 use crate::quorum::release::{downgrade, undo_claim};
+use crate::quorum::reservation::Reservation;
 use crate::quorum::round::RoundEvent;
 use crate::types::{InjectedBug, Keys, Mode, OwnerToken, RwState};
 
@@ -46,11 +47,13 @@ pub struct ClaimTarget<'a> {
 pub enum Strategy {
     /// Asks all nodes concurrently, as a newcomer that yields to every waiter.
     Newcomer,
+    /// Asks all nodes concurrently and ignores the queue, in which another caller of this client has waited for it.
+    Admitted,
     /// Polls the queue node, and asks the other nodes once it grants. Briefly retries on nodes that refuse.
     QueueFirst(usize, QueuePosition),
     /// Asks all nodes concurrently, as the first waiter after its notification.
     Notified(usize, QueuePosition),
-    /// Asks all nodes concurrently, as a waiter that suspects a stale key on the queue node.
+    /// Asks all nodes concurrently, as a waiter that needs the queue node only to confirm its position.
     BypassQueueNode(usize, QueuePosition),
 }
 
@@ -66,7 +69,7 @@ impl Strategy {
 
     fn queue_entry(&self) -> Option<(usize, &QueuePosition)> {
         match self {
-            Strategy::Newcomer => None,
+            Strategy::Newcomer | Strategy::Admitted => None,
             Strategy::QueueFirst(queue_node, position)
             | Strategy::Notified(queue_node, position)
             | Strategy::BypassQueueNode(queue_node, position) => Some((*queue_node, position)),
@@ -207,6 +210,7 @@ struct Attempt<'a> {
     refusals: Refusals,
     /// The nodes that reported another owner's key, each with that owner if it is known.
     holders: Vec<(usize, Option<Vec<u8>>)>,
+    reservations: Vec<Reservation>,
     won: bool,
 }
 
@@ -236,7 +240,7 @@ impl<'a> Attempt<'a> {
         let yields_to_writers = target.rw_state.is_some_and(|rw_state| match strategy {
             Strategy::Newcomer => true,
             Strategy::BypassQueueNode(..) => rw_state.mode != Mode::Write,
-            Strategy::QueueFirst(..) | Strategy::Notified(..) => false,
+            Strategy::QueueFirst(..) | Strategy::Notified(..) | Strategy::Admitted => false,
         });
         // Each name of a multi-lock has its own queue. A waiter is in one, and yields to earlier waiters in the others.
         let checks_other_queues = target.keys.has_multiple_queues()
@@ -268,6 +272,7 @@ impl<'a> Attempt<'a> {
             retry_delay: Duration::ZERO,
             refusals: Refusals::default(),
             holders: Vec::new(),
+            reservations: Vec::new(),
             won: false,
         };
         attempt.send_first_requests(claim);
@@ -287,7 +292,10 @@ impl<'a> Attempt<'a> {
     /// Sends the requests with which the strategy starts.
     fn send_first_requests(&mut self, claim: Claim) {
         let Some((queue_node, position)) = self.strategy.queue_entry() else {
-            return self.send_as_newcomer(&claim);
+            return match self.strategy {
+                Strategy::Admitted => self.send_to_all_except(None),
+                _ => self.send_as_newcomer(&claim),
+            };
         };
         let nodes = self.ballot.nodes;
         if claim.keys.has_multiple_queues() {
@@ -309,13 +317,8 @@ impl<'a> Attempt<'a> {
                 .wrap_command(Command::Poll(claim, position.clone()));
             self.ballot.round.send(queue_node, &poll.into());
         }
-        match self.strategy {
-            Strategy::QueueFirst(..) if nodes.is_needed(queue_node) => {}
-            Strategy::QueueFirst(..) => {
-                let timeout = nodes.env.settings.stall_timeout(self.ballot.held.ttl);
-                self.ballot.round.shorten(timeout);
-            }
-            _ => self.send_to_all_except(Some(queue_node)),
+        if !matches!(self.strategy, Strategy::QueueFirst(..)) {
+            self.send_to_all_except(Some(queue_node));
         }
     }
 
@@ -371,7 +374,16 @@ impl<'a> Attempt<'a> {
         loop {
             let is_retrying = self.may_retry() && !self.to_retry.is_empty();
             let retry_at = self.retry_at.filter(|_| is_retrying);
-            match self.ballot.round.next_or(retry_at).await {
+            let Ballot {
+                nodes, round, held, ..
+            } = &mut self.ballot;
+            let event = match self.strategy {
+                Strategy::QueueFirst(node, _) if !self.queue_node_granted => {
+                    Box::pin(queue_node_reply(round, nodes, node, &held.keys, held.ttl)).await
+                }
+                _ => round.next_or(retry_at).await,
+            };
+            match event {
                 RoundEvent::Reply(reply) => {
                     if let Some(reason) = self.record_reply(reply) {
                         return Err(self.failure(reason));
@@ -539,9 +551,15 @@ impl<'a> Attempt<'a> {
         if self.queue_node() == Some(node) {
             self.queue_node_granted = true;
             if self.ballot.held.keys.is_slot_choice_pending() {
-                let keys = self.ballot.held.keys.with_slots(&grant.slots);
+                let Ballot { nodes, held, .. } = &self.ballot;
+                let groups = grant.slots.chunks(held.keys.requested_permits() as usize);
+                let mut groups = groups.map(|slots| held.keys.with_slots(slots));
+                let keys = groups.next().unwrap_or_else(|| held.keys.clone());
+                self.reservations = groups
+                    .map(|keys| Reservation::new(nodes, node, keys, &held.token))
+                    .collect();
                 self.claim = amended(&self.claim, |claim| claim.keys = keys.clone());
-                self.refusals.blocked_index = grant.slots.last().map(|slot| *slot as usize);
+                self.refusals.blocked_index = keys.slots().last().map(|slot| *slot as usize);
                 self.ballot.held.keys = keys;
             }
             self.refusals.score = grant.score.or(self.refusals.score);
@@ -584,7 +602,7 @@ impl<'a> Attempt<'a> {
             let queue_node_decides = match self.strategy {
                 Strategy::QueueFirst(..) => true,
                 Strategy::Notified(..) => self.ballot.held.rw_state.is_some(),
-                Strategy::Newcomer | Strategy::BypassQueueNode(..) => false,
+                Strategy::Newcomer | Strategy::Admitted | Strategy::BypassQueueNode(..) => false,
             };
             let trusts_queue_node = self.has_bug(InjectedBug::QueueNodeTrustedAlone);
             return queue_node_decides || trusts_queue_node || refusal.has_waiters_ahead();
@@ -614,6 +632,7 @@ impl<'a> Attempt<'a> {
                 let vote = self.queue_node().map(|node| self.ballot.tally.vote(node));
                 Ok(Acquired {
                     bypassed_queue_node: vote == Some(Vote::Against),
+                    reservations: std::mem::take(&mut self.reservations),
                     ..won
                 })
             }
@@ -692,12 +711,12 @@ fn amended(request: &Arc<Request>, change: impl FnOnce(&mut Claim)) -> Arc<Reque
     Command::Acquire(claim).into()
 }
 
-/// Returns true if the queue node picked the requested number of distinct slots, all within the semaphore's limit. Also
-/// returns true if there were no slots to pick.
+/// Returns true if the queue node picked the requested number of distinct slots for each caller, all within the
+/// semaphore's limit. Also returns true if there were no slots to pick.
 fn are_valid_slots(keys: &Keys, slots: &[u32]) -> bool {
     let distinct: BTreeSet<&u32> = slots.iter().collect();
-    let wanted =
-        usize::try_from(keys.requested_permits()).is_ok_and(|wanted| wanted == slots.len());
+    let wanted = usize::try_from(keys.requested_permits())
+        .is_ok_and(|wanted| !slots.is_empty() && slots.len().is_multiple_of(wanted));
     let possible =
         distinct.len() == slots.len() && slots.iter().all(|slot| *slot < keys.total_permits());
     !keys.is_slot_choice_pending() || wanted && possible
@@ -718,6 +737,7 @@ fn picked_per_node(claim: &Arc<Request>) -> Arc<Request> {
         heartbeat_ms: 0,
         score: None,
         index: 0,
+        followers: 0,
     };
     let keys = claim.keys.with_slots(&[]);
     let any = Claim {

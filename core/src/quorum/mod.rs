@@ -42,6 +42,7 @@ mod overdue;
 mod queue_node;
 mod release;
 mod renewal;
+mod reservation;
 mod restart_guard;
 mod round;
 mod turn;
@@ -69,10 +70,11 @@ pub use node_set::NodeRanking;
 pub use node_set::{Membership, NodeSet};
 pub use once::{DoneCheckFailure, is_job_done, mark_job_done};
 pub use queue_node::{
-    HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node,
+    HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node, send_heartbeat,
 };
 pub use release::{Released, downgrade, release_outcome, start_release, undo_claim};
 pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_keys};
+pub use reservation::Reservation;
 pub use restart_guard::{VotingChange, monitor_restarts};
 pub use round::{Round, Sent};
 pub use turn::{ask_for_turn, report_turn};

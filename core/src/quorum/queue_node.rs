@@ -16,13 +16,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::node::ConnectionState;
-use crate::protocol::{Command, QueuePosition, Reply, Request, WaiterId};
+use crate::error::FaultClass;
+use crate::node::{ConnectionState, Response};
+use crate::protocol::{ClientId, Command, QueuePosition, QueueStatus, Reply, Request, WaiterId};
 use crate::quorum::node_set::{NodeMask, NodeSet};
-use crate::quorum::round::Round;
-use crate::types::Keys;
+use crate::quorum::round::{Round, RoundEvent};
+use crate::types::{InjectedBug, Keys, Ttl};
 
 /// Returns the node in whose queue to wait for `keys`. Unlike [`NodeSet::queue_node`], it accepts a node whose first
 /// connection is still in progress, because other clients already wait there.
@@ -98,11 +99,107 @@ pub async fn has_waiters(nodes: &NodeSet, keys: &Keys) -> Option<bool> {
     for _ in keys.queue_keys() {
         match round.next().await?.result {
             Ok(Reply::HasWaiters(false)) => {}
-            Ok(Reply::HasWaiters(true)) => return Some(true),
+            Ok(Reply::HasWaiters(true)) => {
+                evict_expired(nodes, keys);
+                return Some(true);
+            }
             _ => return None,
         }
     }
     Some(false)
+}
+
+/// Removes dead waiters from the queues of `keys`, which may have no live waiter that does so.
+fn evict_expired(nodes: &NodeSet, keys: &Keys) {
+    // The attempts on a read/write lock already do this.
+    for keys in keys.queue_keys().iter().filter(|keys| !keys.is_rwlock()) {
+        if let Some(queue_node) = nodes.queue_node(keys, |_| false) {
+            let waiter = WaiterId {
+                client: ClientId("".into()),
+                number: 0,
+            };
+            let heartbeat = Command::Heartbeat {
+                keys: keys.clone(),
+                waiter,
+                heartbeat_ms: 0,
+            };
+            nodes.send_and_forget(queue_node, &heartbeat.into());
+        }
+    }
+}
+
+/// Sends a waiter's heartbeat. Returns `None` if `queue_node` fails, or is much slower than the other nodes.
+pub async fn send_heartbeat(
+    nodes: &NodeSet,
+    keys: &Keys,
+    queue_node: usize,
+    heartbeat: Command,
+) -> Option<QueueStatus> {
+    let ttl = nodes.env.settings.ttl;
+    let mut round = Round::new(nodes, nodes.env.settings.node_timeout(ttl));
+    round.send(queue_node, &heartbeat.into());
+    match queue_node_reply(&mut round, nodes, queue_node, keys, ttl).await {
+        RoundEvent::Reply(Response {
+            result: Ok(Reply::Queued(status)),
+            ..
+        }) => Some(status),
+        _ => None,
+    }
+}
+
+/// Waits for a round that has asked only `queue_node`. Ends the round early if a majority is much faster than that node.
+/// If all nodes are slow, moving to another queue would only add load.
+pub(super) async fn queue_node_reply(
+    round: &mut Round<'_>,
+    nodes: &NodeSet,
+    queue_node: usize,
+    keys: &Keys,
+    ttl: Ttl,
+) -> RoundEvent {
+    let settings = &nodes.env.settings;
+    let is_outpaced = async {
+        let half = settings.stall_timeout(ttl) / 2;
+        sleep(half).await;
+        let asked = Instant::now();
+        if !nodes.env.bugs.has(InjectedBug::SlowQueueNodeAlwaysLeft) {
+            majority_without(nodes, queue_node, keys, settings.node_timeout(ttl)).await?;
+        }
+        sleep(half.max(asked.elapsed())).await;
+        Some(())
+    };
+    tokio::select! {
+        biased;
+        event = round.next_or(None) => return event,
+        Some(()) = is_outpaced, if settings.node_timeout.is_none() && !nodes.is_needed(queue_node) => {}
+    }
+    round.shorten(Duration::ZERO);
+    RoundEvent::Finished
+}
+
+/// Waits until a majority without `excluded` has replied to a small request. Returns `None` if there is none.
+async fn majority_without(
+    nodes: &NodeSet,
+    excluded: usize,
+    keys: &Keys,
+    timeout: Duration,
+) -> Option<()> {
+    let mut round = Round::new(nodes, timeout);
+    let probe = Command::CheckQueue {
+        keys: keys.queue_at(0).clone(),
+    }
+    .into();
+    for node in (0..nodes.size()).filter(|node| *node != excluded) {
+        round.send(node, &probe);
+    }
+    for _ in 0..nodes.quorum() {
+        while round
+            .next()
+            .await?
+            .result
+            .is_err_and(|fault| fault.class != FaultClass::Unsupported)
+        {}
+    }
+    Some(())
 }
 
 /// How long a holder may remain in the queue.

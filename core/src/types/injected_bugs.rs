@@ -170,6 +170,16 @@ injected_bugs! {
     WaitingFlagIgnored,
     /// A notified waiter leaves the queue before it holds the lock.
     PositionLeftEarly,
+    /// A position at the back of the queue expires before its next heartbeat.
+    HeartbeatExpiresEarly,
+    /// A waiter keeps sending heartbeats after it has become first.
+    FirstWaiterNeverPolls,
+    /// A position expires while its waiter's request is on a slow network.
+    PositionIgnoresLatency,
+    /// A waiter leaves a slow queue node even if the other nodes are as slow.
+    SlowQueueNodeAlwaysLeft,
+    /// The reader that has waited for its client does not admit the other readers.
+    ReadersAdmittedSingly,
     /// A retry that overtakes the rollback of the previous attempt reports the lock as held.
     OwnKeyCountsAsHeld,
     /// A split vote, or a refusal by a minority, is reported as a held lock.

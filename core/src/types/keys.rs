@@ -207,6 +207,11 @@ impl Keys {
         }
     }
 
+    /// Returns the key of one slot of a semaphore.
+    pub fn slot(&self, number: u32) -> String {
+        self.companion(&number.to_string())
+    }
+
     /// Returns the key that counts how many times each semaphore waiter was bypassed by requests for fewer slots.
     pub fn bypass_counts(&self) -> String {
         self.companion("passes")
@@ -495,12 +500,7 @@ impl Keys {
         // Adjacent slots use different fencing counters, so that concurrent holders do not compete for one counter.
         let slot = |&number: &u32| {
             let hash = self.hash().wrapping_add(u64::from(number));
-            Keys::from_parts(
-                hash,
-                prefix_bytes,
-                self.companion(&number.to_string()),
-                None,
-            )
+            Keys::from_parts(hash, prefix_bytes, self.slot(number), None)
         };
         let chosen = MultiKeys {
             name: multi_keys.name.clone(),

@@ -98,6 +98,12 @@ impl OwnerToken {
         has_time.then(|| Duration::from_micros(units.max(0) as u64 * TIME_UNIT_MICROS))
     }
 
+    /// Returns the value of the semaphore slots that this owner's poll reserves. It differs in the first digit.
+    pub fn for_reservations(&self) -> Self {
+        let digit = if self.id().starts_with('0') { '1' } else { '0' };
+        OwnerToken(format!("{TOKEN_PREFIX}{digit}{}", &self.0[TOKEN_PREFIX.len() + 1..]).into())
+    }
+
     /// Returns the 40 hex digits.
     pub fn id(&self) -> &str {
         &self.0[TOKEN_PREFIX.len()..TOKEN_PREFIX.len() + 2 * ID_BYTES]

@@ -145,6 +145,7 @@ fn place(number: u8) -> QueuePosition {
         heartbeat_ms: 600,
         score: None,
         index: 0,
+        followers: 0,
     }
 }
 

@@ -10,6 +10,7 @@ mod closing;
 mod cohort;
 mod election;
 #[cfg(feature = "testing")]
+mod fleet;
 mod formats;
 #[cfg(feature = "testing")]
 mod interleavings;

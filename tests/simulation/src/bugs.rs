@@ -88,6 +88,13 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         LostGrantDropsJob => Scenario::schedules(),
         RenewalWaitsForSlowNode => Scenario::uneven_renewals(),
         ChangedModeNotRestored => Scenario::changed_modes(),
+        HeartbeatExpiresEarly => Scenario::long_queue(),
+        FirstWaiterNeverPolls => Scenario::long_queue_with_faults(),
+        PositionIgnoresLatency | SlowQueueNodeAlwaysLeft => Scenario::distant_queue(),
+        ReadersAdmittedSingly => Scenario {
+            clients: (2, 2),
+            ..Scenario::fair_sharing()
+        },
         ReleasedTooEarly => Scenario::returning(),
         WaitingFlagIgnored | PositionLeftEarly => Scenario::queueing_alone(),
         WaitersOfHeldLockHidden | OtherQueuesIgnored => Scenario::queueing_multi(),

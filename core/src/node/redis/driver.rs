@@ -607,11 +607,13 @@ impl Driver {
             in_flight.stalled = true;
         }
         let quiet_since = oldest.max(in_flight.last_reply);
-        let disconnect_at = quiet_since + DISCONNECT_AFTER_MIN.max(4 * stall_after);
+        // A server that replies as slowly as before is not silent.
+        let expected = self.latency.expected();
+        let disconnect_at = quiet_since + DISCONNECT_AFTER_MIN.max(5 * stall_after).max(expected);
         if disconnect_at <= now {
             return None;
         }
-        let stall = quiet_since + stall_after;
+        let stall = quiet_since + stall_after.max(expected);
         if !in_flight.stalled && stall <= now {
             in_flight.stalled = true;
         }

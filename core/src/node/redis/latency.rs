@@ -21,6 +21,9 @@ const PING_INTERVAL_FAST: Duration = Duration::from_secs(1);
 const STREAK_REPLIES_MIN: u32 = 3;
 const STREAK_DURATION_MIN: Duration = Duration::from_secs(1);
 
+/// The upper limit of [`LatencyTracker::expected`].
+const EXPECTED_MAX: Duration = Duration::from_millis(1750);
+
 /// The latency state of one node. It is kept across reconnects.
 pub(super) struct LatencyTracker {
     /// The latency above which a reply is late.
@@ -29,6 +32,8 @@ pub(super) struct LatencyTracker {
     late: Option<Duration>,
     /// The start time and the length of the current streak of replies that contradict `late`.
     streak: Option<(Instant, u32)>,
+    /// The latency of the latest reply.
+    latest: Duration,
     /// The timer for the next ping.
     ping_timer: Option<Pin<Box<Sleep>>>,
 }
@@ -39,6 +44,7 @@ impl LatencyTracker {
             threshold,
             late: None,
             streak: None,
+            latest: Duration::ZERO,
             ping_timer: None,
         }
     }
@@ -48,9 +54,15 @@ impl LatencyTracker {
         self.late
     }
 
+    /// Returns the time within which the next reply is expected, judging by the latest one.
+    pub(super) fn expected(&self) -> Duration {
+        (self.latest * 3 / 2).min(EXPECTED_MAX)
+    }
+
     /// Records that the reply to `command` arrived at `now`, after `took`. Returns true if the server changed between
     /// slow and fast.
     pub(super) fn record(&mut self, command: &Command, took: Duration, now: Instant) -> bool {
+        self.latest = took;
         // Only votes and pings count. Other commands can be fast while writes wait for the disk.
         if !command.votes() && !matches!(command, Command::Ping { .. }) {
             return false;

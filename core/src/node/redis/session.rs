@@ -24,6 +24,7 @@ use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::client_kill::ClientInfo;
 use crate::node::redis::connection::{Connection, Stream};
 use crate::node::redis::dialer::{Dialer, LocalAddr, within};
+use crate::node::redis::faults::timed_out;
 use crate::node::redis::handshake::{
     Handshake, HandshakeOutcome, check_wait_allowed, run_handshake,
 };
@@ -59,9 +60,7 @@ pub(super) async fn open_session(
     let identity = dialer.auth.identity(&dialer.config.address).await?;
     let (stream, local_addr, primary) = dialer.connect_to_node(&identity).await?;
     let is_first = previous.is_none();
-    let message = "timed out waiting for the replies to HELLO 3 and the handshake";
-    let logged_in = establish(dialer, stream, previous, &local_addr, &identity, primary);
-    let session = within(dialer.config.settings.connect_timeout, message, logged_in).await;
+    let session = establish(dialer, stream, previous, &local_addr, &identity, primary).await;
     match (session, &dialer.config.address.target) {
         // Suspect a wrong URL scheme only if no earlier connection is on record. Otherwise the server is just down.
         (Err(fault), Target::Tcp { at, tls: false }) if is_first => {
@@ -89,9 +88,18 @@ async fn establish(
     primary: Option<Primary>,
 ) -> Result<Opened, Fault> {
     let mut connection = dialer.new_connection(stream);
+    let (started, limit) = (Instant::now(), dialer.config.settings.connect_timeout);
+    let message = "timed out waiting for the replies to HELLO 3 and the handshake";
+    let login = async {
+        dialer
+            .auth
+            .record_login(connection.log_in(&identity.login).await)
+    };
+    let hello = within(limit, message, login).await;
+    // The handshake takes up to three more round trips.
+    let allowed = limit + 2 * started.elapsed();
     let outcome = async {
-        let logged_in = connection.log_in(&identity.login).await;
-        let hello = dialer.auth.record_login(logged_in)?;
+        let hello = hello?;
         let needs_guard = primary.as_ref().is_some_and(|primary| primary.needs_guard);
         let guard = dialer.config.settings.restart_guard.as_ref();
         let guard = guard.filter(|guard| needs_guard || !guard.is_fallback);
@@ -110,8 +118,11 @@ async fn establish(
         }
         Ok(outcome)
     };
+    let outcome = timeout(allowed, outcome)
+        .await
+        .unwrap_or_else(|_| Err(timed_out(message, limit)));
     // No caller's command was sent, so none of them may have run.
-    let outcome = outcome.await.map_err(|fault| Fault {
+    let outcome = outcome.map_err(|fault| Fault {
         may_have_run: false,
         ..fault
     })?;

@@ -1,10 +1,12 @@
 -- Joins or stays in a semaphore's queue, and acquires slots if enough remain after serving the waiters ahead. A waiter
--- that needs more slots than are free can be bypassed, at most PASSES_MAX times.
+-- that needs more slots than are free can be bypassed, at most PASSES_MAX times. Slots that no waiter needs are
+-- reserved, for one heartbeat, for the followers: the callers that wait behind this caller in its client.
 -- KEYS 1 fencing counters  2 queue  3 heartbeats  4 tombstone  5 bypass counts  from 6: all slots
 -- ARGV 1 owner token  2 ttl_ms  3 proposed fencing token, '' = no fencing  4 waiter  5 heartbeat ms
 --      6 previous score or ''  7 channel prefix  8 slots requested  9 slot to try first
---      10 counter index of slot 0  11 number of counters
--- -> {1, fencing token, score, slot ...} granted | {2, fencing token, score, slot ...} already owned
+--      10 counter index of slot 0  11 number of counters  12 number of followers  13 value of a reserved slot
+-- -> {1, fencing token, score, slot ..., reserved slot ...} granted
+--    | {2, fencing token, score, slot ...} already owned
 --    | {0, 'held' | 'queued' | 'buried', -1, waiters ahead, score}
 local PASSES_MAX, LOOKED_AT, BEFORE_SLOTS = 16, 64, 5
 if redis.call('GET', KEYS[4]) then return {0, 'buried', -1, -1, ''} end
@@ -52,8 +54,11 @@ end
 -- Assign the free slots to waiters in queue order.
 if #mine >= wanted then return take(2, mine) end
 local left, serve, passed, called = #free, false, {}, {}
+local are_all_served = false
 if left > 0 then
-  for _, other in ipairs(redis.call('ZRANGE', queue, 0, LOOKED_AT - 1)) do
+  local front = redis.call('ZRANGE', queue, 0, LOOKED_AT - 1)
+  are_all_served = #front < LOOKED_AT
+  for _, other in ipairs(front) do
     local alive = redis.call('ZSCORE', beats, other)
     -- A waiter in another format belongs to a newer version. Assume one slot; it checks its real need itself.
     local wants = tonumber(string.match(other, '^[^:]*:[^:]*:(%d+):') or 1)
@@ -64,6 +69,7 @@ if left > 0 then
       left = left - wants
       if other == waiter then serve = true else called[#called + 1] = other end
     else
+      are_all_served = false
       local times = redis.call('ZSCORE', passes, other)
       if times and tonumber(times) >= PASSES_MAX then break end
       -- The caller bypasses only waiters ahead of it. Notified waiters count their bypasses when they poll.
@@ -89,6 +95,11 @@ if serve then
     redis.call('PEXPIRE', passes, ARGV[5] + 1000)
   end
   local granted = take(1, {unpack(free, 1, wanted)})
+  local followers = are_all_served and math.min(tonumber(ARGV[12]), math.floor(left / wanted)) or 0
+  for index = wanted + 1, wanted * (1 + followers) do
+    redis.call('SET', key_of(free[index]), ARGV[13], 'PX', ARGV[5])
+    granted[#granted + 1] = free[index]
+  end
   call_the_served()
   return granted
 end

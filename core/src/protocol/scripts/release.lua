@@ -4,8 +4,8 @@
 -- ARGV 1 owner token  2 fencing token or '0'  3 tombstone ms or '0'
 --      4 notify: '0' = no, '1' = if the lock is free, '2' = always  5 ms to mark the ticket as spent, or '0'
 --      6 the caller's waiter or ''  7 its score  8 its heartbeat ms, '0' = leave the queue  9 channel prefix
---      10 owner that created the ticket, or ''  11 n  12 q  13 1-based index of the waiter's queue
---      from 14: distinct counter indexes
+--      10 owner that created the ticket, or of the caller's reserved slots, or ''  11 n  12 q
+--      13 1-based index of the waiter's queue  from 14: distinct counter indexes
 -- -> 1 all deleted | 0 some are missing | 2 some have another owner
 local n, q = tonumber(ARGV[11]), tonumber(ARGV[12])
 local gone, taken, found = {}, {}, 1

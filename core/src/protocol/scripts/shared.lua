@@ -112,10 +112,15 @@ end
 
 -- Returns true if a live writer is waiting, which blocks new readers.
 local function writer_waits()
-  for _, waiter in ipairs(redis.call('ZRANGE', writer_queue, 0, -1)) do
-    if kind_of(waiter) ~= 'u' and is_alive(waiter) then return true end
+  local from = 0
+  while true do
+    local page = redis.call('ZRANGE', writer_queue, from, from + 15)
+    for _, waiter in ipairs(page) do
+      if kind_of(waiter) ~= 'u' and is_alive(waiter) then return true end
+    end
+    if #page < 16 then return false end
+    from = from + 16
   end
-  return false
 end
 
 -- Returns true if a waiting reader has priority over the next writer.
@@ -131,20 +136,23 @@ local function tell(queue, waiter, channels)
   return false
 end
 
--- Notifies the waiters that can acquire the lock now. `ended` is true if a writer has just finished. `undone` is true
--- after the rollback of an upgrade, which retries automatically and would otherwise notify itself in a loop.
+-- Notifies the waiters that can acquire the lock now. `ended` is true if a writer has just finished or stopped waiting.
+-- Only then are all readers notified, so that admitting n readers does not take n * n commands. `undone` is true after
+-- the rollback of an upgrade, which retries automatically and would otherwise notify itself in a loop.
 local function call_next(ended, channels, undone)
   local taken = exclusive_holder()
   if taken == 'w' then return end
-  local blocked, until_turn, reading = writer_waits(), turn(), false
-  local waiters = redis.call('ZRANGE', reader_queue, 0, -1, 'WITHSCORES')
-  for index = 1, #waiters, 2 do
-    local waiter, first = waiters[index], tonumber(waiters[index + 1]) <= until_turn
-    if (first or not blocked) and is_alive(waiter) then
-      -- Readers with priority were already notified when their turn began.
-      local told = first and not ended and blocked
-      reading = told or tell(reader_queue, waiter, channels) or reading
+  local blocked, reading = writer_waits(), false
+  if ended then
+    local last = blocked and text(turn()) or '+inf'
+    for _, waiter in ipairs(redis.call('ZRANGEBYSCORE', reader_queue, '-inf', last)) do
+      reading = is_alive(waiter) and tell(reader_queue, waiter, channels) or reading
     end
+  elseif blocked then
+    reading = reader_first()
+  else
+    local first = live_head(reader_queue, beats, now)
+    reading = first and tell(reader_queue, first, channels)
   end
   reading = reading or redis.call('ZCARD', readers) > 0
   local head = live_head(writer_queue, beats, now)

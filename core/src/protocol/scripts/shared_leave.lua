@@ -6,5 +6,6 @@ expire_readers()
 local queue = writer_queue
 if kind_of(ARGV[1]) == 'r' then queue = reader_queue end
 local gone = leave(queue, beats, ARGV[1])
-call_next(turn_over(), ARGV[2])
+local unblocks = queue == writer_queue and kind_of(ARGV[1]) ~= 'u' and not writer_waits()
+call_next(turn_over() or unblocks, ARGV[2])
 return gone

@@ -33,7 +33,7 @@ if ARGV[7] ~= '' and ARGV[6] ~= '0' then
   leave(queue, beats, ARGV[7])
   enter(queue, beats, ARGV[7], ARGV[8], ARGV[9], now)
   -- Readers whose turn began in the meantime have not been notified yet.
-  if reader_first() then call_next(true, ARGV[12]) end
+  if ARGV[2] ~= 'r' and reader_first() then call_next(true, ARGV[12]) end
 else
   local ended = turn_over(ARGV[6] == '2' and had ~= 'w')
   if ARGV[6] ~= '0' then call_next(ended, ARGV[12]) end

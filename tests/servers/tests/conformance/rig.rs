@@ -236,6 +236,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         Command::Release(release) => Some(&release.keys),
         Command::Extend { leases, .. } => leases.first().map(|lease| &lease.keys),
         Command::Leave { keys, .. }
+        | Command::Heartbeat { keys, .. }
         | Command::NotifyNext { keys, .. }
         | Command::SetWaitingFlag { keys, .. }
         | Command::CheckQueue { keys }

@@ -97,6 +97,7 @@ pub(crate) fn place(client: &str, number: u64) -> QueuePosition {
         heartbeat_ms: 10 * LONG_MS,
         score: None,
         index: 0,
+        followers: 0,
     }
 }
 

@@ -233,6 +233,7 @@ pub(crate) fn place(number: u64, score: Option<u64>) -> QueuePosition {
         heartbeat_ms: 60_000,
         score,
         index: 0,
+        followers: 0,
     }
 }
 

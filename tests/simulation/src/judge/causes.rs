@@ -132,7 +132,7 @@ impl Request {
 
 /// The state of both oracles.
 pub(crate) struct Causes {
-    plan: Arc<Plan>,
+    pub(super) plan: Arc<Plan>,
     requests: Vec<Request>,
     open: BTreeSet<usize>,
     /// The owners that reached the application as guards. Every other owner belongs to an attempt.

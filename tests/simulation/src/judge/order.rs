@@ -9,6 +9,7 @@ use crate::counts::Count;
 use crate::judge::{Judge, Oracle};
 
 /// A waiter is certainly queued this long after its call began. That covers connecting, one attempt and one poll.
+/// On a slow network, the time is four round trips.
 const QUEUED_AFTER_MICROS: u64 = 100_000;
 
 /// What a call asks for.
@@ -67,15 +68,16 @@ impl Judge {
         if !acquired {
             return;
         }
+        let queued_after = QUEUED_AFTER_MICROS.max(8 * self.causes.plan.scenario.delay_micros.1);
         let mut objection = None;
-        if let Some(at) = call.passed_at.filter(|at| now > at + QUEUED_AFTER_MICROS) {
+        if let Some(at) = call.passed_at.filter(|at| now > at + queued_after) {
             let client = call.client;
             objection = Some(format!("client {client} was overtaken at {at} µs"));
         }
         let mut had_followers = false;
         for other in self.arrivals.0.values_mut() {
-            had_followers |= call.since + QUEUED_AFTER_MICROS <= other.since;
-            let was_queued = other.since + QUEUED_AFTER_MICROS <= call.since;
+            had_followers |= call.since + queued_after <= other.since;
+            let was_queued = other.since + queued_after <= call.since;
             if !was_queued || !call.subject.yields_to(&other.subject) {
                 continue;
             }

@@ -173,7 +173,7 @@ impl Net {
             return;
         };
         let give_up =
-            first.sent.max(wire.last_reply) + GIVE_UP_MIN_MICROS.max(4 * self.stall_after);
+            first.sent.max(wire.last_reply) + GIVE_UP_MIN_MICROS.max(5 * self.stall_after);
         if at >= give_up {
             self.break_wire(at, index, FaultClass::Disconnected);
         } else {

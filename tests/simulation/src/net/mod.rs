@@ -157,7 +157,11 @@ impl Net {
 
     /// The longest one way through a network on which every round is in time.
     pub(crate) fn healthy_delay(&self) -> u64 {
-        self.stall_after / 4
+        match self.plan.scenario.delay_micros {
+            // If every way is slow, no node is slower than the others.
+            (low, high) if low > self.stall_after && self.plan.scenario.shipped_defaults => high,
+            _ => self.stall_after / 4,
+        }
     }
 
     /// Lets everything happen that is due; gives the time of the next thing to come.

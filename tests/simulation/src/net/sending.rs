@@ -248,7 +248,7 @@ impl Net {
         }
         if !wire.is_watched {
             wire.is_watched = true;
-            let at = now + GIVE_UP_MIN_MICROS.max(4 * self.stall_after);
+            let at = now + GIVE_UP_MIN_MICROS.max(5 * self.stall_after);
             self.calendar.enter(
                 at,
                 Event::Silence {

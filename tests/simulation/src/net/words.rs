@@ -9,6 +9,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
     match command {
         Command::Acquire(_) => "acquire",
         Command::Poll(..) => "poll",
+        Command::Heartbeat { .. } => "heartbeat",
         Command::Leave { .. } => "leave",
         Command::NotifyNext { .. } => "call",
         Command::SetWaitingFlag { .. } => "announce",

@@ -1,6 +1,6 @@
 //! Scenarios that check the order in which waiters and local callers receive a lock.
 
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, SocketScenario};
 
 impl Scenario {
     /// Few clients with many callers each, who work for a moment: a lock is passed on within a client.
@@ -64,7 +64,66 @@ impl Scenario {
         }
     }
 
-    /// The same with short queues, so that the first waiter is often the only one.
+    /// So many waiters that most of them send only rare heartbeats.
+    pub fn long_queue() -> Self {
+        Scenario {
+            nodes: (3, 3),
+            users: (10, 12),
+            steps: (2, 3),
+            hold_ms: (0, 400),
+            think_ms: (0, 1500),
+            try_share: 100,
+            ..Scenario::queueing()
+        }
+    }
+
+    /// A long queue for any lock type, with lost notifications, dead and frozen waiters, and hung servers.
+    pub fn long_queue_with_faults() -> Self {
+        Scenario {
+            ordered: false,
+            calm: 0,
+            hostile: 0,
+            clients: (8, 10),
+            steps: (1, 2),
+            semaphore: 300,
+            shared: 300,
+            wake_loss: 500,
+            deaths: (0, 4),
+            cancel: 100,
+            ..Scenario::long_queue()
+        }
+    }
+
+    /// A queue on servers that all reply after about 700 ms.
+    pub fn distant_queue() -> Self {
+        Scenario {
+            users: (5, 6),
+            steps: (2, 2),
+            delay_micros: (340_000, 350_000),
+            ttl_ms: (10_000, 10_000),
+            wait_ms: (60_000, 60_000),
+            think_ms: (0, 8000),
+            try_share: 0,
+            shipped_defaults: true,
+            short_ttl: 0,
+            ..Scenario::long_queue().with_sockets(SocketScenario::default())
+        }
+    }
+
+    /// Many callers per client at a semaphore, so that polls reserve slots for followers.
+    pub fn permit_groups() -> Self {
+        Scenario {
+            semaphore: 1000,
+            permits: (4, 6),
+            clients: (1, 2),
+            users: (12, 16),
+            steps: (2, 4),
+            weights: (1, 2),
+            ..Scenario::cohorts()
+        }
+    }
+
+    /// Like [`Scenario::queueing`] with short queues, so that the first waiter is often the only one.
     pub fn queueing_alone() -> Self {
         Scenario {
             nodes: (3, 3),

@@ -229,6 +229,7 @@ impl Scenario {
             ("late-bytes", Scenario::late_bytes()),
             ("without-scripts", Scenario::without_scripts()),
             ("reused-connection-ids", Scenario::reused_connection_ids()),
+            ("distant-queue", Scenario::distant_queue()),
             ("renaming", Scenario::renaming()),
             ("sentinel-failovers", Scenario::sentinel_failovers()),
             ("resharding", Scenario::resharding()),

@@ -146,6 +146,7 @@ fn place(name: &str, number: u64) -> QueuePosition {
         heartbeat_ms: 100,
         score: None,
         index: 0,
+        followers: 0,
     }
 }
 

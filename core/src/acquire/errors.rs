@@ -1,0 +1,101 @@
+//! Chooses the error with which an acquisition ends.
+
+use tokio::time::Instant;
+
+use crate::acquire::acquisition::Acquisition;
+use crate::error::{Error, ErrorKind, NodeOutcome, Result};
+use crate::lease::{LocalWaiter, Share, describe_local_holder};
+use crate::quorum::{ClaimFailure, FailReason, GRANTED_TOO_LATE, VoteFailure, no_quorum_message};
+
+impl Acquisition {
+    /// Ends a call whose deadline has passed in the local queue. The call makes an attempt if the caller ahead has had
+    /// too little time to find out whether the lock is held, or is a reader that may not be blocked.
+    pub(super) async fn time_out_locally(&mut self, local_waiter: LocalWaiter) -> Result<Share> {
+        let nodes = self.engine.membership.current();
+        let stall_timeout = nodes.env.settings.stall_timeout(self.options.ttl);
+        let may_read = self.request.is_read() && Instant::now() < self.deadline + stall_timeout;
+        if !local_waiter.is_contended() && (self.options.wait < stall_timeout || may_read) {
+            return self.last_attempt(local_waiter).await;
+        }
+        if local_waiter.is_contended() && nodes.can_vote() {
+            let reason = "earlier calls on the same client are still waiting for the lock";
+            return Err(self.contention_error(Vec::new(), reason));
+        }
+        // The caller ahead is blocked by unreachable nodes, so report that instead of contention.
+        Err(self.report_failure(
+            Self::no_quorum_error(&nodes.connection_outcomes()),
+            Vec::new(),
+        ))
+    }
+
+    /// Converts a permanent failure into the call's error, and returns any other failure unchanged.
+    pub(super) fn check_retryable(&self, failure: ClaimFailure) -> Result<ClaimFailure> {
+        match failure.reason {
+            FailReason::Misconfigured(error) => Err(self.report_failure(error, failure.outcomes)),
+            FailReason::Vote(VoteFailure::Permanent) => {
+                Err(self.report_failure(Self::no_quorum_error(&failure.outcomes), failure.outcomes))
+            }
+            _ => Ok(failure),
+        }
+    }
+
+    /// Returns the error for a call whose last attempt ended with `failure`.
+    pub(super) fn final_error(&self, failure: &ClaimFailure) -> Error {
+        let outcomes = failure.outcomes.clone();
+        match &failure.reason {
+            FailReason::Vote(VoteFailure::Contended) => self.contention_error(
+                outcomes,
+                "another client holds the lock or is ahead in the queue",
+            ),
+            // The queue node has a key of another type under this name, so another program holds the lock.
+            FailReason::QueueNodeFailed if failure.refusals.foreign => self.contention_error(
+                outcomes,
+                "another client holds the lock or is ahead in the queue",
+            ),
+            FailReason::ValidityExpired => {
+                let error = Error::new(ErrorKind::QuorumUnavailable, GRANTED_TOO_LATE);
+                self.report_failure(error, outcomes)
+            }
+            _ => self.report_failure(Self::no_quorum_error(&outcomes), outcomes),
+        }
+    }
+
+    fn no_quorum_error(outcomes: &[NodeOutcome]) -> Error {
+        let message = no_quorum_message("acquire the lock", outcomes.len(), outcomes);
+        Error::new(ErrorKind::QuorumUnavailable, message)
+    }
+
+    /// Returns `Timeout`, or `Contended` if the wait is zero. Prefers naming a holder in this process over `reason`.
+    /// Returns `QuorumUnavailable` instead if a majority is down, because that is why the queue does not move.
+    fn contention_error(&self, outcomes: Vec<NodeOutcome>, reason: &'static str) -> Error {
+        let own = self.upgraded_lease.as_ref().map(|lease| lease.id);
+        let local_holder = describe_local_holder(&self.engine.context, &self.request.keys, own);
+        if local_holder.is_none() && self.nodes.is_majority_down() {
+            let outcomes = self.nodes.connection_outcomes();
+            return self.report_failure(Self::no_quorum_error(&outcomes), outcomes);
+        }
+        let reason = local_holder.unwrap_or(reason);
+        if self.options.wait.is_zero() {
+            return self.report_failure(Error::new(ErrorKind::Contended, reason), outcomes);
+        }
+        let message = format!(
+            "timed out after {} ms: {reason}",
+            self.options.wait.as_millis()
+        );
+        self.report_failure(Error::new(ErrorKind::Timeout, message), outcomes)
+    }
+
+    /// Adds the call's context to `error`, and emits the failure event.
+    pub(super) fn report_failure(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
+        let elapsed = self.engine.env.clock.now().since(self.started);
+        let error = error
+            .with_operation(self.operation)
+            .with_resource(self.request.keys.name())
+            .with_attempts(self.attempts, elapsed)
+            .with_outcomes(outcomes);
+        if !self.request.is_campaign || error.kind() != ErrorKind::Timeout {
+            self.engine.events.failed(&self.request.keys, &error);
+        }
+        error
+    }
+}

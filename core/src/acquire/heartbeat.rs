@@ -1,0 +1,99 @@
+//! Keeps the position of a waiter that is not first in its queue.
+//!
+//! A poll can grant the lock, so it needs the restart marker and the names of all slots. A *heartbeat* cannot, and costs
+//! five small commands. A waiter sends heartbeats until it is first or is notified.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::acquire::waiter::{FAST_POLL_INTERVAL, POLL_INTERVAL, POSITION_TTL, Waiter};
+use crate::protocol::{Command, QueueStatus};
+use crate::quorum::send_heartbeat;
+use crate::types::InjectedBug;
+
+/// The number of waiters that contact the queue node every [`POLL_INTERVAL`], because they may soon be first.
+pub(super) const FRONT: u64 = 4;
+/// The time between the heartbeats of all other waiters.
+const BACK_INTERVAL: Duration = Duration::from_millis(600);
+/// How long such a heartbeat keeps the position. The expiry is stored on the node, so all versions respect it.
+const BACK_POSITION_TTL: Duration = Duration::from_millis(1100);
+/// The time between heartbeats while some waiter is about to expire. Dead waiters then delay a lock by at most this
+/// time plus [`BACK_POSITION_TTL`].
+const OVERDUE_INTERVAL: Duration = Duration::from_millis(300);
+
+impl Waiter {
+    /// Returns the queue node if a heartbeat can replace the next poll.
+    pub(super) fn heartbeat_node(&self) -> Option<usize> {
+        // A poll does not report how many readers are ahead.
+        let may_be_behind = self.last_progress.0 > Some(0) || self.is_reader();
+        let is_idle = may_be_behind && !self.is_recheck_due();
+        self.confirmed_by
+            .filter(|node| is_idle && self.queue_node() == Some(*node))
+    }
+
+    /// Sends a heartbeat. Returns the time until the next one, or `None` if the waiter must poll now.
+    pub(super) async fn heartbeat(&mut self, queue_node: usize) -> Option<Duration> {
+        let ahead_before = self.last_progress.0.unwrap_or(0);
+        let is_too_short = self.nodes.env.bugs.has(InjectedBug::HeartbeatExpiresEarly);
+        let ttl = match ahead_before < FRONT {
+            true => POSITION_TTL,
+            false if is_too_short => POLL_INTERVAL,
+            false => BACK_POSITION_TTL,
+        };
+        let keys = self.keys.queue_at(self.key_index).clone();
+        let command = self.for_lock_type(Command::Heartbeat {
+            keys: keys.clone(),
+            waiter: self.id(),
+            heartbeat_ms: self.heartbeat_ms(ttl),
+        });
+        let permit = self.engine.in_flight.acquire().await;
+        let sent = Instant::now();
+        let status = send_heartbeat(&self.nodes, &keys, queue_node, command).await;
+        drop(permit);
+        let Some(QueueStatus {
+            waiters_ahead,
+            is_any_overdue,
+        }) = status
+        else {
+            self.avoid(queue_node);
+            return None;
+        };
+        self.record_round_trip(sent.elapsed());
+        self.record_progress(waiters_ahead);
+        let keeps_idling = self.nodes.env.bugs.has(InjectedBug::FirstWaiterNeverPolls);
+        let ahead = waiters_ahead.filter(|ahead| *ahead > 0 || keeps_idling)?;
+        if self.is_reader() && ahead < ahead_before {
+            // Readers are admitted together, so this one may have missed its notification.
+            return None;
+        }
+        self.recheck.cancel();
+        if ahead < FRONT {
+            self.confirmed_at = Instant::now();
+        }
+        self.announce(queue_node, is_any_overdue);
+        let interval = match ahead.min(ahead_before) < FRONT {
+            true => self.poll_interval(queue_node, ahead),
+            false => self.back_interval(queue_node, ahead, is_any_overdue),
+        };
+        self.nodes
+            .env
+            .contention
+            .insert_for(&self.keys.queue_key(), interval + POLL_INTERVAL);
+        Some(interval)
+    }
+
+    fn back_interval(&self, queue_node: usize, ahead: u64, is_any_overdue: bool) -> Duration {
+        let longest = if is_any_overdue {
+            OVERDUE_INTERVAL
+        } else {
+            BACK_INTERVAL
+        };
+        if self.gets_notifications(queue_node) {
+            return longest;
+        }
+        let until_first =
+            FAST_POLL_INTERVAL.saturating_mul(u32::try_from(ahead).unwrap_or(u32::MAX));
+        until_first.clamp(self.poll_interval(queue_node, ahead), longest)
+    }
+}

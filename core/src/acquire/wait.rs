@@ -1,0 +1,146 @@
+//! The loop of a caller that waits on the nodes: pause, attempt, and record the failure.
+//!
+//! Dropping the future at any point rolls back the current attempt. Dropping the [`Waiter`] leaves the queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::acquire::acquisition::Acquisition;
+use crate::acquire::heartbeat::FRONT;
+use crate::acquire::waiter::{Trigger, Waiter};
+use crate::error::Result;
+use crate::lease::LocalWaiter;
+use crate::quorum::{Acquired, ClaimFailure, FailReason, Strategy};
+
+/// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
+const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
+
+impl Acquisition {
+    /// Retries until the lock is acquired or the deadline passes. Waits on the queue node, or with jittered backoff if
+    /// no node can keep a queue. `last` is the failure of the previous attempt, if there was one.
+    pub(super) async fn wait(
+        &mut self,
+        waiter: &mut Waiter,
+        local_waiter: &LocalWaiter,
+        mut last: Option<ClaimFailure>,
+    ) -> Result<Acquired> {
+        let (mut tries, mut releases_seen) = (0, local_waiter.releases());
+        loop {
+            let mut is_notified = false;
+            if let Some(failure) = &last {
+                tries += 1;
+                waiter.record_latency(failure);
+                let pause = waiter.pause(failure, tries);
+                if !pause.is_zero() && Instant::now() < self.deadline {
+                    is_notified = self
+                        .unless_closed(self.idle(waiter, pause, local_waiter, releases_seen))
+                        .await?;
+                }
+                if !is_notified && Instant::now() >= self.deadline {
+                    return Err(self.final_error(failure));
+                }
+                let open = self.engine.calls.check_open();
+                open.map_err(|closed| self.report_failure(closed, failure.outcomes.clone()))?;
+            }
+            let _voting = self.refresh_nodes();
+            // A notification from a queue on the old node list does not count.
+            is_notified &= !waiter.switch_nodes(&self.nodes);
+            let trigger = waiter.trigger(is_notified);
+            releases_seen = local_waiter.releases();
+            let (queue_node, result) = self.attempt_as(waiter, trigger, local_waiter).await;
+            let mut failure = match result {
+                Ok(mut acquired) => {
+                    acquired.queued = queue_node.is_some() && last.is_some();
+                    acquired.held.position =
+                        queue_node.and_then(|queue_node| waiter.depart(queue_node, local_waiter));
+                    let keys = &self.request.keys;
+                    if acquired.bypassed_queue_node
+                        || trigger == Trigger::StaleKeyCheck && keys.is_semaphore()
+                    {
+                        self.engine
+                            .bypassed_queue_nodes
+                            .insert_for(&keys.queue_key(), STALE_KEY_SUSPECTED);
+                    }
+                    return Ok(acquired);
+                }
+                Err(failure) => self.check_retryable(failure)?,
+            };
+            if Instant::now() >= self.deadline
+                && self.can_do_without_queue_node(queue_node, &failure)
+            {
+                waiter.leave_queues();
+                return match self.attempt(Strategy::Newcomer).await {
+                    Ok(acquired) => Ok(acquired),
+                    Err(failure) => Err(self.final_error(&self.check_retryable(failure)?)),
+                };
+            }
+            waiter.after_failure(queue_node, &failure, trigger);
+            if !matches!(failure.reason, FailReason::QueueNodeFailed) {
+                local_waiter.set_contended(failure.is_contended());
+            }
+            if let Some(earlier) = &last {
+                failure.inherit_outcomes(earlier);
+            }
+            last = Some(failure);
+        }
+    }
+
+    /// Makes one attempt for `waiter`. Also returns the node in whose queue it is afterwards.
+    async fn attempt_as(
+        &mut self,
+        waiter: &mut Waiter,
+        trigger: Trigger,
+        local_waiter: &LocalWaiter,
+    ) -> (Option<usize>, Result<Acquired, ClaimFailure>) {
+        self.arrivals_at_attempt = local_waiter.arrivals();
+        let strategy = waiter.prepare(trigger, local_waiter.followers());
+        let mut queue_node = strategy.queue_node();
+        let on_outage = |failure: &ClaimFailure| {
+            local_waiter.set_contended(false);
+            if waiter.leave_without_majority(failure) {
+                queue_node = None;
+            }
+            queue_node.is_none()
+        };
+        let result = self.attempt_or(strategy, on_outage).await;
+        (queue_node, result)
+    }
+
+    /// Sleeps for `pause`, and then for as long as heartbeats show waiters ahead. Returns true for a notification.
+    async fn idle(
+        &self,
+        waiter: &mut Waiter,
+        pause: Duration,
+        local_waiter: &LocalWaiter,
+        releases_seen: u64,
+    ) -> bool {
+        let mut until = waiter.poll_by(Instant::now() + pause);
+        let listener = Arc::clone(&waiter.listener);
+        while !waiter
+            .sleep(until.min(self.deadline), local_waiter, releases_seen)
+            .await
+        {
+            let may_idle =
+                Instant::now() < self.deadline && self.engine.membership.is_current(&self.nodes);
+            let Some(queue_node) = waiter.heartbeat_node().filter(|_| may_idle) else {
+                return false;
+            };
+            if waiter.last_progress.0 < Some(FRONT) {
+                waiter.renew_intents(queue_node);
+            }
+            let interval = tokio::select! {
+                biased;
+                () = listener.notified() => return true,
+                interval = waiter.heartbeat(queue_node) => interval,
+                () = sleep_until(self.deadline) => None,
+            };
+            match interval {
+                Some(interval) => until = Instant::now() + interval,
+                None => return false,
+            }
+        }
+        true
+    }
+}

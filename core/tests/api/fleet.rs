@@ -1,0 +1,211 @@
+//! The cost and the progress of many waiters. Time is virtual.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorlock::testing::protocol::Command;
+use quorlock::{AcquireOptions, Client, Guard};
+use tokio::time::{Instant, sleep};
+
+use crate::slow_nodes::{Delivery, Servers};
+
+const KINDS: [&str; 4] = ["mutex", "multi", "semaphore", "write"];
+
+fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+async fn acquire(client: &Client, kind: &str) -> Guard {
+    let options = AcquireOptions::new().wait(ms(600_000));
+    let guard = match kind {
+        "mutex" => client.mutex("a").acquire(options).await,
+        "multi" => client.multi(["a", "b"]).acquire(options).await,
+        "semaphore" => client.semaphore("a", 1).acquire(options).await,
+        "write" => client.rwlock("a").write().acquire(options).await,
+        _ => client.rwlock("a").read().acquire(options).await,
+    };
+    guard.expect(kind)
+}
+
+/// Starts a caller that acquires and releases the lock, and returns when it acquired.
+fn spawn_waiter(client: Client, kind: &'static str) -> tokio::task::JoinHandle<Instant> {
+    tokio::spawn(async move {
+        let guard = acquire(&client, kind).await;
+        let acquired = Instant::now();
+        sleep(ms(1)).await;
+        guard.release().await.expect("held");
+        acquired
+    })
+}
+
+async fn results(waiters: Vec<tokio::task::JoinHandle<Instant>>) -> Vec<Instant> {
+    join_all(waiters)
+        .await
+        .into_iter()
+        .map(|result| result.expect("no panic"))
+        .collect()
+}
+
+/// Returns a client that counts its polls.
+fn counting(servers: &Servers, polls: &Arc<AtomicUsize>) -> Client {
+    let polls = Arc::clone(polls);
+    servers.client(move |_, command| {
+        polls.fetch_add(matches!(command.inner(), Command::Poll(..)).into(), Relaxed);
+        Delivery::Normal
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_waiter_polls_and_all_are_served_in_order() {
+    for kind in KINDS {
+        let (servers, polls) = (Servers::start(), Arc::default());
+        let holder = servers.healthy_client();
+        let guard = acquire(&holder, kind).await;
+        let mut waiters = Vec::new();
+        for _ in 0..30 {
+            waiters.push(spawn_waiter(counting(&servers, &polls), kind));
+            sleep(ms(37)).await;
+        }
+        polls.store(0, Relaxed);
+        sleep(ms(4000)).await;
+        assert!(polls.load(Relaxed) <= 30, "{kind}: {polls:?} polls");
+        guard.release().await.expect("held");
+        let released = Instant::now();
+        let times = results(waiters).await;
+        assert!(times.is_sorted(), "{kind}");
+        assert!(times[29] - released < ms(100), "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn frozen_waiters_delay_the_last_waiter_by_at_most_1500_ms() {
+    for (kind, phase) in KINDS
+        .into_iter()
+        .flat_map(|kind| (0..6).map(move |phase| (kind, phase)))
+    {
+        let servers = Servers::start();
+        let holder = servers.healthy_client();
+        let guard = acquire(&holder, kind).await;
+        let frozen_at = Instant::now() + ms(2500 + 100 * phase);
+        let mut frozen = Vec::new();
+        for _ in 0..12 {
+            let network = move |_, _: &Command| match Instant::now() < frozen_at {
+                true => Delivery::Normal,
+                false => Delivery::Stalled,
+            };
+            frozen.push(spawn_waiter(servers.client(network), kind));
+            sleep(ms(73)).await;
+        }
+        let last = spawn_waiter(servers.healthy_client(), kind);
+        tokio::time::sleep_until(frozen_at).await;
+        guard.release().await.expect("held");
+        let delay = last.await.expect("no panic") - frozen_at;
+        assert!(ms(500) < delay && delay <= ms(1500), "{kind}: {delay:?}");
+        frozen.iter().for_each(|waiter| waiter.abort());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_of_one_client_share_a_position_and_precede_the_next_writer() {
+    let (servers, polls) = (Servers::start(), Arc::default());
+    let (holder, client) = (servers.healthy_client(), counting(&servers, &polls));
+    let guard = acquire(&holder, "write").await;
+    let readers = (0..200)
+        .map(|_| spawn_waiter(client.clone(), "read"))
+        .collect();
+    let writer = spawn_waiter(servers.healthy_client(), "write");
+    sleep(ms(1000)).await;
+    guard.release().await.expect("held");
+    let written = writer.await.expect("no panic");
+    assert!(results(readers).await.iter().all(|read| *read < written));
+    assert!(polls.load(Relaxed) <= 15, "{polls:?} polls");
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_semaphore_stays_in_use_on_distant_servers() {
+    for client_count in [1, 4] {
+        let (servers, in_use) = (Servers::start(), Arc::new(AtomicUsize::new(0)));
+        let clients: Vec<_> = (0..client_count)
+            .map(|_| servers.client(|_, _| Delivery::LateReply(ms(3))))
+            .collect();
+        let call = |number: usize| {
+            let (semaphore, in_use) = (
+                clients[number % client_count].semaphore("a", 200),
+                Arc::clone(&in_use),
+            );
+            tokio::spawn(async move {
+                loop {
+                    let guard = semaphore.acquire(()).await.expect("a permit");
+                    assert!(in_use.fetch_add(1, Relaxed) < 200);
+                    sleep(ms(200 + 2 * number as u64)).await;
+                    in_use.fetch_sub(1, Relaxed);
+                    guard.release().await.expect("held");
+                }
+            })
+        };
+        let callers: Vec<_> = (0..300).map(call).collect();
+        sleep(ms(500)).await;
+        let mut total = 0;
+        for _ in 0..100 {
+            sleep(ms(13)).await;
+            total += in_use.load(Relaxed);
+        }
+        assert!(
+            total / 100 >= 190,
+            "{client_count} clients use {} permits",
+            total / 100
+        );
+        assert!(callers.iter().all(|caller| !caller.is_finished()));
+        callers.iter().for_each(|caller| caller.abort());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn handover_takes_at_most_four_round_trips_on_slow_servers() {
+    for (kind, latency) in KINDS
+        .into_iter()
+        .flat_map(|kind| [300, 1000].map(|latency| (kind, ms(latency))))
+    {
+        let servers = Servers::start();
+        let holder = servers.healthy_client();
+        let guard = acquire(&holder, kind).await;
+        let slow = || servers.client(move |_, _| Delivery::LateReply(latency));
+        let waiters = (0..12).map(|_| spawn_waiter(slow(), kind)).collect();
+        sleep(ms(5000)).await;
+        guard.release().await.expect("held");
+        let released = Instant::now();
+        let took = results(waiters)
+            .await
+            .into_iter()
+            .max()
+            .expect("12 waiters")
+            - released;
+        assert!(took <= latency * 4 * 12, "{kind} at {latency:?}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_of_attempts_does_not_cost_a_held_lock() {
+    // Each server needs 1 ms for a request, so the flood alone would keep it busy for longer than the TTL.
+    let busy_until = std::sync::Mutex::new([Instant::now(); 3]);
+    let client = Servers::start().client(move |node, _| {
+        let busy_until = &mut busy_until.lock().expect("no panic")[node];
+        *busy_until = Instant::now().max(*busy_until) + ms(1);
+        Delivery::LateReply(*busy_until - Instant::now())
+    });
+    let payment = client
+        .mutex("payment")
+        .acquire(AcquireOptions::new().ttl(ms(3000)))
+        .await
+        .expect("free");
+    let attempt = |number: u32| {
+        let mutex = client.mutex(number.to_string());
+        tokio::spawn(async move { mutex.acquire(()).await.expect("free").release().await })
+    };
+    for result in join_all((0..4000).map(attempt)).await {
+        result.expect("no panic").expect("released");
+    }
+    assert!(payment.is_held());
+}
