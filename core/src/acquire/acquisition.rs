@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::acquire::upgrade::{prepare_upgrade, try_upgrade};
 use crate::acquire::waiter::Waiter;
@@ -24,7 +24,10 @@ use crate::runtime::return_to_engine;
 use crate::types::{BootTime, Keys, Mode, RwState, TicketId};
 
 /// An attempt with many keys counts as one more attempt in flight for each group of this size.
-const KEYS_PER_ATTEMPT: u32 = 16;
+const KEYS_PER_ATTEMPT: u32 = 64;
+
+/// How long an attempt waits for the client's earlier attempts.
+const CAPACITY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The lock that a caller asks for, and how it wants to hold it.
 #[derive(Clone)]
@@ -360,12 +363,18 @@ impl Acquisition {
         Err(last)
     }
 
-    /// Waits up to the node timeout until the client may send an attempt that counts `weight` times.
+    /// Waits until the client may send an attempt that counts `weight` times.
     async fn wait_for_capacity(&self, weight: u32) -> Result<SemaphorePermit<'_>, ClaimFailure> {
         return_to_engine();
-        let limit = self.nodes.env.settings.node_timeout(self.options.ttl);
-        if let Ok(Ok(permit)) = timeout(limit, self.engine.in_flight.acquire_many(weight)).await {
-            return Ok(permit);
+        tokio::select! {
+            biased;
+            Ok(permit) = self.engine.in_flight.acquire_many(weight) => return Ok(permit),
+            () = sleep(CAPACITY_WAIT_MAX) => {}
+            closed = self.engine.calls.closed() => return Err(ClaimFailure {
+                reason: FailReason::Misconfigured(closed),
+                refusals: Refusals::default(),
+                outcomes: Vec::new(),
+            }),
         }
         let fault = Fault::refused(
             FaultClass::Stalled,

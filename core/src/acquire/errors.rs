@@ -1,7 +1,5 @@
 //! Chooses the error with which an acquisition ends.
 
-use tokio::time::Instant;
-
 use crate::acquire::acquisition::Acquisition;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::{LocalWaiter, Share, describe_local_holder};
@@ -9,12 +7,14 @@ use crate::quorum::{ClaimFailure, FailReason, GRANTED_TOO_LATE, VoteFailure, no_
 
 impl Acquisition {
     /// Ends a call whose deadline has passed in the local queue. The call makes an attempt if the caller ahead has had
-    /// too little time to find out whether the lock is held, or is a reader that may not be blocked.
+    /// too little time to find out whether the lock is held, or if it is a reader that may no longer be blocked.
     pub(super) async fn time_out_locally(&mut self, local_waiter: LocalWaiter) -> Result<Share> {
         let nodes = self.engine.membership.current();
         let stall_timeout = nodes.env.settings.stall_timeout(self.options.ttl);
-        let may_read = self.request.is_read() && Instant::now() < self.deadline + stall_timeout;
-        if !local_waiter.is_contended() && (self.options.wait < stall_timeout || may_read) {
+        let is_unknown = !local_waiter.is_contended() && self.options.wait < stall_timeout;
+        if is_unknown
+            || self.request.is_read() && (self.attempts == 0 || !local_waiter.is_contended())
+        {
             return self.last_attempt(local_waiter).await;
         }
         if local_waiter.is_contended() && nodes.can_vote() {

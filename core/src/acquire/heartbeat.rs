@@ -22,14 +22,33 @@ const BACK_POSITION_TTL: Duration = Duration::from_millis(1100);
 /// time plus [`BACK_POSITION_TTL`].
 const OVERDUE_INTERVAL: Duration = Duration::from_millis(300);
 
+/// The time between the polls of a semaphore's waiter that is near the front. A poll's size grows with the limit.
+const SLOT_POLL_PER_PERMIT: Duration = Duration::from_millis(10);
+const SLOT_POLL_MIN: Duration = Duration::from_secs(1);
+/// The number of waiters among which `poll_slots.lua` assigns slots.
+const SERVED_MAX: u64 = 64;
+
 impl Waiter {
     /// Returns the queue node if a heartbeat can replace the next poll.
     pub(super) fn heartbeat_node(&self) -> Option<usize> {
         // A poll does not report how many readers are ahead.
         let may_be_behind = self.last_progress.0 > Some(0) || self.is_reader();
         let is_idle = may_be_behind && !self.is_recheck_due();
-        self.confirmed_by
-            .filter(|node| is_idle && self.queue_node() == Some(*node))
+        self.confirmed_by.filter(|node| {
+            is_idle && self.queue_node() == Some(*node) && !self.must_look_for_slots(*node)
+        })
+    }
+
+    /// Returns true if a semaphore may have permits for this waiter that the first waiter cannot use, and does not
+    /// report: it may be unable to publish, or have a lower limit.
+    fn must_look_for_slots(&self, queue_node: usize) -> bool {
+        let ahead = self.last_progress.0.unwrap_or(0);
+        let interval = (SLOT_POLL_PER_PERMIT * self.keys.total_permits()).max(SLOT_POLL_MIN);
+        self.keys.is_semaphore()
+            && match self.gets_notifications(queue_node) {
+                true => ahead < 2 * FRONT && self.polled_at.elapsed() >= interval,
+                false => ahead < SERVED_MAX,
+            }
     }
 
     /// Sends a heartbeat. Returns the time until the next one, or `None` if the waiter must poll now.

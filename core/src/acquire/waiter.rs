@@ -112,7 +112,7 @@ pub(crate) struct Waiter {
     /// When the queue node last confirmed its position.
     pub(super) confirmed_at: Instant,
     /// When it last sent a request to the queue node.
-    polled_at: Instant,
+    pub(super) polled_at: Instant,
     /// The schedule for checking whether the queue node has a stale key.
     pub(super) recheck: StaleKeyCheck,
     /// For a multi-resource lock, the index of the resource it waits for. For a semaphore, its preferred slot.
@@ -219,7 +219,12 @@ impl Waiter {
         };
         self.announce(queue_node, trigger == Trigger::Notification);
         self.renew_intents(queue_node);
-        let mut followers = followers.min(FOLLOWERS_MAX);
+        // After a minority grant, the slots that are free on the queue node may be held on the others.
+        let mut followers = if self.minority_grants == 0 {
+            followers.min(FOLLOWERS_MAX)
+        } else {
+            0
+        };
         if trigger == Trigger::StaleKeyCheck && self.keys.is_semaphore() {
             // A semaphore cannot check on all nodes, because one node must choose the slots. That other node does not
             // know the queue, so it cannot tell which slots are spare.
@@ -255,6 +260,13 @@ impl Waiter {
             self.announce(queue_node, false);
         }
         self.update_recheck(queue_node, failure, trigger);
+        if self.keys.is_semaphore() && failure.is_contended() {
+            // Later callers of this client must not guess slots ahead of this waiter.
+            self.nodes.env.contention.insert_for(
+                &self.keys.queue_key(),
+                POLL_INTERVAL * 3 / 2 + self.allowance,
+            );
+        }
         if trigger == Trigger::StaleKeyCheck && self.keys.is_semaphore() {
             // The check asked another node, so the waiter must poll the queue node before its next check.
             self.is_first = false;

@@ -85,7 +85,10 @@ impl Acquisition {
 
     /// Tries to acquire the lock, and retries within the node timeout while no caller is known to have won.
     pub(super) async fn try_until_decided(&mut self) -> Result<Acquired, ClaimFailure> {
-        let deadline = Instant::now() + self.nodes.env.settings.node_timeout(self.options.ttl);
+        let settings = &self.nodes.env.settings;
+        // Like a single attempt, the call may take twice an explicit timeout.
+        let steps = 1 + u32::from(settings.node_timeout.is_some());
+        let deadline = Instant::now() + settings.node_timeout(self.options.ttl) * steps;
         match self.try_once().await {
             Err(failure) if failure.is_undecided() => {
                 Box::pin(self.retry_undecided(failure, deadline)).await

@@ -475,13 +475,12 @@ impl Command {
                 leaves_state: *heartbeat_ms > 0,
                 ..defaults(Some(keys))
             },
-            Command::SetWaitingFlag { keys, .. } => Properties {
+            Command::SetWaitingFlag { keys, .. } | Command::Heartbeat { keys, .. } => Properties {
                 leaves_state: true,
                 ..defaults(Some(keys))
             },
             Command::Release(release) => defaults(Some(&release.keys)),
             Command::Leave { keys, .. }
-            | Command::Heartbeat { keys, .. }
             | Command::NotifyNext { keys, .. }
             | Command::CheckQueue { keys }
             | Command::Turn { keys, .. }

@@ -658,6 +658,10 @@ impl Drop for Attempt<'_> {
         if skips_rollback && self.ballot.held.keys.is_multi() {
             return;
         }
+        // A notification would make this waiter retry without its backoff.
+        for reservation in self.reservations.drain(..) {
+            drop(reservation.redeem());
+        }
         self.ballot.round.cancel_flag().set();
         self.ballot.held.sent = self.ballot.round.sent();
         let asked_one = self.ballot.held.sent.len() == 1;

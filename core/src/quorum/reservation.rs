@@ -36,7 +36,7 @@ impl Reservation {
         }
     }
 
-    /// Frees the slots without a notification, and returns them. The caller must request them immediately.
+    /// Frees the slots without a notification, and returns them for an immediate attempt.
     pub fn redeem(mut self) -> Keys {
         self.wake = Wake::Skip;
         self.keys.clone()

@@ -58,7 +58,7 @@ fn counting(servers: &Servers, polls: &Arc<AtomicUsize>) -> Client {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_first_waiter_polls_and_all_are_served_in_order() {
+async fn only_the_front_polls_and_all_are_served_in_order() {
     for kind in KINDS {
         let (servers, polls) = (Servers::start(), Arc::default());
         let holder = servers.healthy_client();
@@ -70,7 +70,9 @@ async fn only_the_first_waiter_polls_and_all_are_served_in_order() {
         }
         polls.store(0, Relaxed);
         sleep(ms(4000)).await;
-        assert!(polls.load(Relaxed) <= 30, "{kind}: {polls:?} polls");
+        // A semaphore's next seven waiters look for spare slots once per second.
+        let most = if kind == "semaphore" { 30 + 7 * 4 } else { 30 };
+        assert!(polls.load(Relaxed) <= most, "{kind}: {polls:?} polls");
         guard.release().await.expect("held");
         let released = Instant::now();
         let times = results(waiters).await;
@@ -208,4 +210,35 @@ async fn flood_of_attempts_does_not_cost_a_held_lock() {
         result.expect("no panic").expect("released");
     }
     assert!(payment.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_with_a_higher_limit_passes_a_first_waiter_that_cannot_see_its_slots() {
+    let servers = Servers::start();
+    let holder = servers.healthy_client();
+    let _first_slot = acquire(&holder, "semaphore").await;
+    let wide = holder.semaphore("a", 3);
+    let others = [wide.acquire(()).await, wide.acquire(()).await];
+    let _narrow = spawn_waiter(servers.healthy_client(), "semaphore");
+    sleep(ms(100)).await;
+    let semaphore = servers.healthy_client().semaphore("a", 3);
+    let waiter = tokio::spawn(async move { semaphore.acquire(()).await });
+    sleep(ms(500)).await;
+    drop(others);
+    waiter.await.expect("no panic").expect("two slots are free");
+}
+
+#[tokio::test(start_paused = true)]
+async fn burst_on_free_locks_succeeds_with_a_short_node_timeout() {
+    let settings = quorlock::testing::config::Settings {
+        node_timeout: Some(ms(200)),
+        ..Default::default()
+    };
+    let client = Servers::start().client_with(settings, |_, _| Delivery::LateReply(ms(80)));
+    let mutexes: Vec<_> = (0..2000)
+        .map(|number| client.mutex(number.to_string()))
+        .collect();
+    for result in join_all(mutexes.iter().map(|mutex| mutex.try_acquire(()))).await {
+        assert!(result.expect("healthy nodes").is_some());
+    }
 }

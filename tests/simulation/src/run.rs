@@ -429,6 +429,8 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
         let text = String::from_utf8_lossy(&lock.value);
         // A server that has failed or was removed from the list may have missed the last releases.
         let is_excused = is_excused || retired.contains(&node);
+        // A probe of a server's identity blocks no lock, so its deletion is not retried.
+        let is_excused = is_excused || lock.key.contains("quorlock:identity:");
         let token = OwnerToken::parse(&text);
         // A placeholder expires with the lease unless its holder notices the break.
         let is_excused = is_excused || token.as_ref().and_then(BreakNotice::of).is_some();

@@ -6,7 +6,7 @@
 //!
 //! A late reply does not close the connection, because a new connection would lose the ordering between an acquire and
 //! its release. After `stall_after` without a reply, the connection is *stalled*: new acquires fail without being sent,
-//! while releases still go out. The connection is replaced only after four times that long, and at least a second.
+//! while releases still go out. The connection is replaced only after five times that long, and at least a second.
 //!
 //! Replies also update the node's vote status from its *restart marker*, the key that reveals whether the server has
 //! lost data.

@@ -53,7 +53,8 @@ impl Judge {
         let arrival = Arrival {
             client,
             subject,
-            since: now,
+            // Connecting and opening the restart markers takes up to eight round trips.
+            since: now.max(16 * self.causes.plan.scenario.delay_micros.0),
             passed_at: None,
         };
         self.arrivals.0.insert(number, arrival);
