@@ -42,6 +42,8 @@ impl Acquisition {
         turn: Option<Turn>,
         last: Option<ClaimFailure>,
     ) -> Result<Share> {
+        // A wrong guess does not show that the semaphore is full, so poll even if the wait has ended.
+        let last = last.filter(|failure| !failure.is_contended());
         let (attempts, followers) = (self.attempts, local_waiter.followers());
         let mut acquired = self.wait(&mut self.waiter(), &local_waiter, last).await?;
         let reservations = std::mem::take(&mut acquired.reservations);

@@ -396,6 +396,8 @@ impl Waiter {
             Some(NodeStatus::HeldByAnother { ttl, .. } | NodeStatus::HeldByNewer { ttl }) => {
                 Some(*ttl)
             }
+            // Some slots are free, but too few for this waiter. The others may be stale.
+            Some(NodeStatus::Queued) if self.keys.is_semaphore() && self.is_first => Some(None),
             _ => None,
         };
         let nodes = &self.nodes;

@@ -147,3 +147,19 @@ fn moved_slots_cause_no_permanent_error() {
         assert_eq!(outcome.violation, None, "seed {seed}");
     }
 }
+
+/// Longer campaigns found a stale slot that blocked a request for several permits, and a wrong guess that was reported
+/// as a full semaphore.
+#[test]
+fn seeds_with_rare_semaphore_states_pass() {
+    let campaign = Campaign {
+        from: 0,
+        seeds: 1,
+        jobs: 1,
+        scenarios: Scenarios::Messages,
+        bug: None,
+    };
+    for seed in [14_991, 20_723, 24_061] {
+        assert_eq!(run(&campaign.order(seed)).violation, None, "seed {seed}");
+    }
+}
