@@ -218,3 +218,21 @@ fn restart_guard_applies_by_default_if_a_running_sentinel_cannot_be_watched() {
     let guard = complete.mutex("new").acquire(within(10_000)).expect("free");
     guard.release().expect("held");
 }
+
+#[test]
+fn node_with_unwatched_sentinels_votes_if_the_acl_denies_the_restart_guard() {
+    let group = Group::start(ServerKind::Valkey);
+    restrict(
+        &group,
+        &["+sentinel|get-master-addr-by-name", "+sentinel|master"],
+    );
+    for denied in ["-time", "-@scripting"] {
+        group
+            .primary
+            .command(&["ACL", "SETUSER", "default", "+@all", denied]);
+        let client = connect(patient(), &url_of(group.sentinels[0].addr(), RESTRICTED));
+        let guard = client.mutex(denied).acquire(within(10_000)).expect(denied);
+        guard.release().expect("held");
+        assert!(warning(&client, "unguarded").is_some(), "{denied}");
+    }
+}
