@@ -1017,7 +1017,8 @@ export declare class Guard {
      * same result.
      *
      * An expired lease and unreachable nodes are reported in the result, not as errors. For a {@link Once} job or an
-     * adopted ticket, releasing records the work as done, unless the lock was lost.
+     * adopted ticket, releasing records the work as done, even if the lock was lost. A schedule's firing is not recorded
+     * after a loss.
      *
      * @throws {NotHeldError} if the lock was detached
      */

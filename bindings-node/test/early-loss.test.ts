@@ -139,3 +139,18 @@ test('redlock does not report a missing quorum as a locked resource', async (t) 
     [false],
   )
 })
+
+test('a release after a loss records a once job when the kept work ends', async (t) => {
+  const job = clientOf(t).once('a', ttlMs)
+  const guard = await job.begin()
+  assert.ok(guard)
+  await breakLock(guard)
+  const upload = new PassThrough()
+  assert.throws(() => {
+    guard.keepUntil(once(upload, 'finish'))
+  }, LeaseLostError)
+  await guard.release()
+  await assertOccupied(guard.client)
+  upload.end()
+  assert.equal(await job.begin(), null)
+})

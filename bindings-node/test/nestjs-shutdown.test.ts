@@ -296,3 +296,28 @@ test('a wrong shutdownMs is refused when the application starts', async () => {
     await assert.rejects(NestFactory.createApplicationContext(App, options), /shutdownMs/)
   }
 })
+
+for (const wrapper of ['using', 'once']) {
+  test(`background work in ${wrapper} keeps its lock during a shutdown`, async (t) => {
+    const nodes = memory()
+
+    @Module({ imports: [QuorlockModule.forRoot({ nodes, ttlMs: 120_000 })] })
+    class App {}
+
+    const app = await NestFactory.createApplicationContext(App, { logger: false })
+    const [client, rival] = [app.get(Client), new Client(nodes)]
+    t.after(() => rival.close())
+    const forgotten = await client.mutex('forgotten').acquire()
+    let finish: (() => void) | undefined
+    const work = (): Promise<void> => new Promise((resolve) => (finish = resolve))
+    const running =
+      wrapper === 'using' ? client.mutex('a').using(work) : client.once('a', 60_000).run(work)
+    await waitUntil('the work has started', () => finish !== undefined)
+    await app.close()
+    assert.equal(await rival.mutex('a').tryAcquire(), null)
+    finish?.()
+    await assert.rejects(running, { code: 'QUORLOCK_LEASE_LOST' })
+    await rival.mutex('a').acquire()
+    await rival.mutex(forgotten.resource).acquire()
+  })
+}

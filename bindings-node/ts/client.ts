@@ -71,6 +71,8 @@ const CREDENTIALS_WARNING_INTERVAL_MS = 60_000
  * ```
  */
 export class Client {
+  /** @internal Called when a wrapper such as `using` starts to run a function under `guard`. */
+  declare onWork?: (guard: Guard) => void
   readonly #native: NativeClient
   readonly #onEvent: ((event: LockEvent) => void) | undefined
   readonly #credentials: CredentialsProvider | undefined

@@ -52,6 +52,14 @@ export class Result<T> {
    * finished.
    */
   releaseLater(guard: Guard): T {
+    const { parts, wrappers } = this.track(guard)
+    releaseAfter(guard, parts)
+    const value = wrappers.size === 0 ? this.value : this.#replace(this.value, wrappers, DEPTH_MAX)
+    return value as T
+  }
+
+  /** @internal Observes the unfinished work, and stops it if the lock is lost. Does not release `guard`. */
+  track(guard: Guard): { parts: Progress[]; wrappers: Map<unknown, object> } {
     const wrappers = new Map<unknown, object>()
     const parts = [...this.deferred].map(([part, deferred]) => {
       const progress = new Progress()
@@ -65,9 +73,7 @@ export class Result<T> {
       supervise(guard, progress, deferred.unreadMs, deferred.isOptional === true)
       return progress
     })
-    releaseAfter(guard, parts)
-    const value = wrappers.size === 0 ? this.value : this.#replace(this.value, wrappers, DEPTH_MAX)
-    return value as T
+    return { parts, wrappers }
   }
 
   async #inspect(field: string): Promise<void> {
@@ -127,6 +133,7 @@ export async function runToCompletion<T>(
   work: () => T | PromiseLike<T>,
   options: ResultOptions,
 ): Promise<T> {
+  guard?.client.onWork?.(guard)
   const result = await Result.of(work, options)
   const parts: Progress[] = []
   for (const deferred of result.deferred.values()) {

@@ -211,6 +211,7 @@ export async function hold<T>(
   work: () => T | PromiseLike<T>,
   { field = 'using.work', within = (part) => part(), inspectResult }: HoldOptions = {},
 ): Promise<T> {
+  guard.client.onWork?.(guard)
   let result: Result<T>
   let isHeld: boolean
   try {
@@ -221,7 +222,7 @@ export async function hold<T>(
       if (result.deferred.size > 0) {
         // Stop the returned work now, because the engine's notification may not have arrived yet.
         guard.handleEvent()
-        result.releaseLater(guard)
+        result.track(guard)
       }
       guard.check()
     }

@@ -1,4 +1,4 @@
-"""A lock that is lost before its deadline is not freed under running work, and its job is not done."""
+"""A lock that is lost before its deadline is not freed under running work."""
 
 from __future__ import annotations
 
@@ -9,10 +9,14 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING
 
+import dramatiq
 import pytest
 import redis
-from quorlock import Client, Guard, LeaseLostError, LockTimeoutError
+from dramatiq.brokers.stub import StubBroker
+from quorlock import Client, Guard, LeaseLostError, LockTimeoutError, NotHeldError, Ticket
 from quorlock.compat.redis import Lock
+from quorlock.integrations._jobs import FIELD
+from quorlock.integrations.dramatiq import QuorlockMiddleware
 from servers import Servers, eventually
 
 if TYPE_CHECKING:
@@ -108,22 +112,104 @@ def test_an_interrupted_firing_is_not_recorded(
     assert schedule.run(lambda *_: None, due)
 
 
-def test_releasing_a_lost_once_job_does_not_record_it(client: Client) -> None:
+def test_releasing_a_lost_once_job_records_it(client: Client) -> None:
     job = client.once("a", TTL)
     guard = job.begin()
     assert guard is not None
     client.simulate_loss("a")
     guard.release()
-    assert not job.is_done()
+    assert job.is_done()
 
 
-def test_releasing_a_lost_ticket_does_not_consume_it(client: Client) -> None:
+def is_consumed(client: Client, ticket: Ticket) -> bool:
+    """Waits until the lock is free, and returns whether the ticket's job is recorded as done."""
+    client.mutex("a").acquire().release()
+    try:
+        client.adopt(ticket, relock=True).abandon()
+    except NotHeldError:
+        return True
+    return False
+
+
+def test_releasing_a_lost_ticket_consumes_it(client: Client) -> None:
     ticket = client.mutex("a").acquire().detach()
     guard = client.adopt(ticket)
     client.simulate_loss("a")
     guard.release()
-    with client.adopt(ticket, relock=True) as again:
-        assert again.is_held
+    assert is_consumed(client, ticket)
+
+
+@pytest.mark.parametrize("releases_first", [True, False])
+@pytest.mark.parametrize("loss", ["hold_limit", "broken", "simulated"])
+def test_one_guard_decides_whether_a_lost_job_is_done(
+    client: Client, break_lock: Callable[[Guard], None], loss: str, releases_first: bool
+) -> None:
+    job = client.once("a", TTL)
+    guard = job.begin(ttl=1, hold_max=1) if loss == "hold_limit" else job.begin(ttl=TTL)
+    assert guard is not None
+    guard.extend(TTL)
+    inner = guard.reenter()
+    if loss == "broken":
+        break_lock(guard)
+    elif loss == "simulated":
+        client.simulate_loss("a")
+    assert guard.lost.wait(30)
+    for end in (guard.release, inner.abandon) if releases_first else (guard.abandon, inner.release):
+        end()
+    first_decides = loss == "hold_limit"
+    assert job.is_done() == (releases_first == first_decides)
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+def test_work_kept_after_a_loss_does_not_decide_whether_the_job_is_done(
+    client: Client, break_lock: Callable[[Guard], None], is_released: bool
+) -> None:
+    ticket = client.mutex("a").acquire().detach()
+    guard = client.adopt(ticket)
+    break_lock(guard)
+    future: Future[None] = Future()
+    with pytest.raises(LeaseLostError):
+        guard.keep_until(future)
+    if is_released:
+        guard.release()
+        future.cancel()
+    else:
+        guard.abandon()
+        future.set_result(None)
+    assert is_consumed(client, ticket) == is_released
+
+
+def test_a_thread_that_ends_after_a_loss_does_not_consume_its_ticket(
+    client: Client, break_lock: Callable[[Guard], None]
+) -> None:
+    ticket = client.mutex("a").acquire().detach()
+    finish = threading.Event()
+    thread = threading.Thread(target=finish.wait, args=(30,), daemon=True)
+    thread.start()
+    with client.adopt(ticket) as guard:
+        guard.keep_until(thread)
+    break_lock(guard)
+    eventually(lambda: guard._is_releasing)
+    finish.set()
+    assert not is_consumed(client, ticket)
+
+
+@pytest.mark.parametrize("is_pending", [False, True])
+def test_an_actor_that_returns_after_a_loss_is_done_unless_work_is_pending(
+    client: Client, break_lock: Callable[[Guard], None], is_pending: bool
+) -> None:
+    broker, middleware = StubBroker(), QuorlockMiddleware(client)
+    broker.add_middleware(middleware)
+    actor = dramatiq.actor(actor_name="pay", broker=broker)(lambda: None)
+    ticket = client.mutex("a").acquire().detach()
+    message = dramatiq.MessageProxy(actor.message().copy(options={FIELD: ticket.encode()}))
+    middleware.before_process_message(broker, message)
+    break_lock(Guard.current())
+    future: Future[None] = Future()
+    with pytest.raises(LeaseLostError):
+        middleware.after_process_message(broker, message, result=future if is_pending else None)
+    future.set_result(None)
+    assert is_consumed(client, ticket) != is_pending
 
 
 def test_a_failed_extension_does_not_free_a_broken_drop_in_lock() -> None:

@@ -214,8 +214,8 @@ impl Guard {
     /// Releases the lock on all nodes, and waits up to one node timeout for their replies.
     ///
     /// For an adopted ticket or a [`Once`](crate::Once) job, this also marks the job as done, so that duplicates are
-    /// rejected. A job whose lock was lost is never marked. If the lock has other guards ([`Guard::reenter`]), the lock
-    /// stays held for those guards, and the result is [`Released::StillHeld`].
+    /// rejected, even if the lock was lost. A schedule's firing is not marked after a loss. If the lock has other
+    /// guards ([`Guard::reenter`]), the lock stays held for those guards, and the result is [`Released::StillHeld`].
     ///
     /// Calling it again returns the same result. Once started, the release continues even if the future is dropped.
     ///
@@ -243,7 +243,7 @@ impl Guard {
         if self.is_stale() {
             return Pending::ready(Err(forked_error()));
         }
-        match self.share.leave() {
+        match self.share.leave(!confirm_first) {
             (LeaveOutcome::Shared, _) => Pending::ready(Ok(Released::StillHeld)),
             (LeaveOutcome::PassedOn, _) => Pending::ready(Ok(Released::Released)),
             (LeaveOutcome::LostWithOthers, _) => Pending::ready(Ok(Released::AlreadyExpired)),
@@ -329,7 +329,7 @@ impl Guard {
         if let Err(lost) = self.check_for("complete")
             && lost.kind() == ErrorKind::LeaseLost
         {
-            // Report the reason for the loss, which the result of a release does not include.
+            // The caller will treat the job as failed, so it must not be recorded as done.
             let abandoning = self.start_abandon();
             return self
                 .engine
@@ -369,7 +369,7 @@ impl Guard {
             return Pending::ready(Ok(()));
         }
         let calls = &self.engine.calls;
-        match self.share.leave() {
+        match self.share.leave(false) {
             (LeaveOutcome::Shared | LeaveOutcome::PassedOn | LeaveOutcome::LostWithOthers, _) => {
                 Pending::ready(Ok(()))
             }

@@ -4,6 +4,9 @@
  * A shutdown waits up to `shutdownMs` for running calls. It then aborts every signal and rejects new calls, but each
  * lock is renewed until its work ends or the process exits. Calls that are still running a second later are rejected,
  * so that they cannot block the process from exiting. The client closes after the last work has ended.
+ *
+ * Functions that the application passes directly to `using` or `run` also keep their locks. Such a function may run
+ * until its signal is aborted, so a shutdown aborts the signal first, and then waits for one second at most.
  */
 
 import { setTimeout as later } from 'node:timers/promises'
@@ -49,6 +52,10 @@ export class Shutdown {
   readonly #overdue = new Set<Call>()
   /** Guards whose lock outlives their call, for example because it returned a stream. */
   readonly #guards = new Set<Guard>()
+  /** The guards of all locked functions, including direct calls of `using` and `run`. Some may be released. */
+  #working: WeakRef<Guard>[] = []
+  /** The length of `#working` above which released guards are removed. */
+  #pruneAbove = 0
   readonly #started = new AbortController()
   #timer: NodeJS.Timeout | undefined
   #closed: Promise<unknown> | undefined
@@ -56,6 +63,9 @@ export class Shutdown {
 
   constructor(client: Client) {
     this.#client = client
+    client.onWork = (guard) => {
+      if (this.#working.push(new WeakRef(guard)) > this.#pruneAbove) this.#pruneWorking()
+    }
   }
 
   /** A signal that is aborted when the shutdown begins. */
@@ -96,14 +106,28 @@ export class Shutdown {
     // The timer bounds this loop: after it has expired, no guard is held.
     while ([...this.#guards].some((guard) => guard.isHeld)) await later(POLL_MS)
     clearTimeout(this.#timer)
-    const inUse = [...this.#guards].filter((guard) => guard.msToDeadline > 0)
+    const direct = this.#pruneWorking().filter((guard) => !this.#guards.has(guard))
+    const inUse = [...this.#guards, ...direct].filter((guard) => guard.msToDeadline > 0)
     if (inUse.length === 0) {
       await this.#close()
       return
     }
     // Closing now would free the locks of work that is still running.
     this.#client.interrupt()
-    void Promise.all(inUse.map(waitUntilFreed)).then(() => this.#close())
+    const closed = Promise.all(inUse.map(waitUntilFreed)).then(() => this.#close())
+    if (direct.length === 0) return
+    await new Promise<void>((resolve) => {
+      this.#after(GRACE_MS, resolve)
+      void closed.finally(resolve)
+    })
+    clearTimeout(this.#timer)
+  }
+
+  /** Removes the guards whose lock is free from `#working`, and returns the remaining guards. */
+  #pruneWorking(): Guard[] {
+    this.#working = this.#working.filter((guard) => (guard.deref()?.msToDeadline ?? 0) > 0)
+    this.#pruneAbove = 2 * this.#working.length
+    return this.#working.flatMap((guard) => guard.deref() ?? [])
   }
 
   async #track<T>(call: Call, work: Work<T>): Promise<T> {

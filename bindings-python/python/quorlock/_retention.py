@@ -23,6 +23,7 @@ class Retention:
         self._share: Any = None
         self._is_deferred = False
         self._has_failed = False
+        self._began_after_loss = False
 
     def add(self, guard: Any) -> Hold:
         """Registers one piece of work, even if the lock was lost.
@@ -39,8 +40,14 @@ class Retention:
                 # If there is nothing left to keep, `reenter` raises the reason.
                 self._share = guard._native.retain() or guard._native.reenter()
                 self._has_failed = False
+                self._began_after_loss = guard.loss is not None
             self._pending.add(token)
         return Hold(guard, self, token)
+
+    def has_succeeded(self) -> bool:
+        """Returns whether all work has ended successfully."""
+        with self._mutex:
+            return not self._pending and not self._has_failed
 
     def fail(self) -> None:
         """Records that the work must not count as done."""
@@ -65,7 +72,7 @@ class Retention:
             self._share = None
             guard._is_releasing = self._is_deferred
             for native in natives:
-                if self._has_failed:
+                if self._has_failed or self._began_after_loss:
                     native.abandon()
                 else:
                     native.release()
@@ -81,12 +88,16 @@ class Hold:
         self._token = token
         self.pid = os.getpid()
 
+    def retain(self) -> Any:
+        """Returns a native guard that keeps a lost lock after `finish`, or `None` if it has expired."""
+        return self._retention._share.retain()
+
     def finish(self, succeeded: bool, *, has_run: bool = False) -> None:
         """Reports the end of the work. Only the first call counts.
 
         `has_run` means that the work was not cancelled or interrupted. A schedule records such work
         even if it failed, or every replica would repeat the failure in turn. The engine never records
-        work whose lock was lost.
+        a firing whose lock was lost.
         """
         if self.pid != os.getpid():
             # A forked child does not hold the lock, and may have inherited a locked mutex.

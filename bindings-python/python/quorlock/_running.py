@@ -105,23 +105,37 @@ def poll_of(kind: type[object]) -> Poll | None:
 
 
 def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
-    """Finishes `hold` when all work in `polled` has ended. One thread polls all of it."""
-    native = hold.guard._native
+    """Finishes `hold` when all work in `polled` has ended. One thread polls all of it.
+
+    Work that is running when the lock is lost counts as failed, but keeps the lock until its deadline.
+    """
+
+    def wait_while(condition: Callable[[], bool]) -> list[bool | None]:
+        outcomes: list[bool | None] = []
+        for poll, work in polled:
+            while (outcome := _poll_safely(poll, work)) is None and condition():
+                time.sleep(_POLL_SECONDS)
+                park_if_forked(hold.pid)
+            outcomes.append(outcome)
+        return outcomes
 
     def watch() -> None:
-        outcomes: list[bool | None] = []
-        has_run = False
+        succeeded = has_run = False
         try:
-            for poll, work in polled:
-                # After a loss, the work can still rely on the lock until its deadline.
-                while (outcome := _poll_safely(poll, work)) is None and native.time_to_deadline() > 0:
-                    time.sleep(_POLL_SECONDS)
-                    park_if_forked(hold.pid)
-                outcomes.append(outcome)
+            outcomes = wait_while(lambda: hold.guard.loss is None)
+            succeeded = all(outcomes)
+            retained = hold.retain() if None in outcomes else None
             # A pool result that is still not ready was cancelled by terminating its pool.
-            has_run = all(work.ready() for poll, work in polled if poll is _poll_pool_result)
+            has_run = None not in outcomes and all(
+                work.ready() for poll, work in polled if poll is _poll_pool_result
+            )
         finally:
-            hold.finish(len(outcomes) == len(polled) and all(outcomes), has_run=has_run)
+            hold.finish(succeeded, has_run=has_run)
+        if retained is not None:
+            try:
+                wait_while(lambda: retained.time_to_deadline() > 0)
+            finally:
+                retained.abandon()
 
     threading.Thread(target=watch, name="quorlock-result", daemon=True).start()
 

@@ -108,6 +108,10 @@ struct State {
     local_waiter: Option<LocalWaiter>,
     /// How the holder ended the lease: by releasing, abandoning or detaching it.
     end: Option<End>,
+    /// How the holder chose to end a job's lost lease. It takes effect when the lease ends.
+    requested_end: Option<End>,
+    /// How many of `guards` were created after a loss, by [`Share::retain`].
+    passive_guards: u32,
     /// The result of the release on the nodes, once it is known.
     released: Option<Released>,
     /// The retention of a run-once job's completion record, if `complete_for` has overridden it.
@@ -217,6 +221,8 @@ impl Lease {
                 offered_ttl: None,
                 local_waiter,
                 end: None,
+                requested_end: None,
+                passive_guards: 0,
                 released: None,
                 done_ms: None,
                 guards: 1,

@@ -5,8 +5,9 @@
 //! Only then is the release sent to the nodes.
 //!
 //! Releasing and abandoning differ only for jobs (an adopted ticket or a run-once job). Releasing records on the nodes
-//! that the job is done. Abandoning does not, so the job can run again. Releasing a lease that was lost counts as
-//! abandoning it, because its job may have stopped partway.
+//! that the job is done. Abandoning does not, so the job can run again. A release records the job even after a loss,
+//! so that finished work is not repeated. A schedule's firing is the exception: a firing is released even if it failed,
+//! so after a loss it may have stopped partway.
 
 use std::sync::{Arc, OnceLock};
 
@@ -33,6 +34,8 @@ pub(crate) struct Share {
     pub(super) id: u32,
     /// The fencing token of a holder that received the lease by local handover. `None` means the lease's own token.
     pub(crate) fence: Option<FencingToken>,
+    /// True if the share was created after a loss. It keeps the keys, but does not decide whether the job is done.
+    is_passive: bool,
     outcome: OnceLock<LeaveOutcome>,
 }
 
@@ -66,6 +69,7 @@ impl Share {
             lease: Arc::clone(lease),
             id,
             fence,
+            is_passive: false,
             outcome: OnceLock::new(),
         }
     }
@@ -84,7 +88,13 @@ impl Share {
     pub(crate) fn retain(&self) -> Option<Share> {
         let mut state = locked(&self.lease.state);
         let has_time = !self.lease.time_to_deadline_of(&state).is_zero();
-        (has_time && self.outcome.get().is_none()).then(|| self.another(&mut state))
+        if !has_time || self.outcome.get().is_some() {
+            return None;
+        }
+        let mut share = self.another(&mut state);
+        share.is_passive = self.lease.reported_status(&state) != LeaseStatus::Held;
+        state.passive_guards += u32::from(share.is_passive);
+        Some(share)
     }
 
     fn another(&self, state: &mut State) -> Share {
@@ -105,10 +115,25 @@ impl Share {
         matches!(self.outcome.get(), Some(LeaveOutcome::PassedOn))
     }
 
+    /// Returns true if the lease is lost, and this share, which has just left, decides whether the job is done.
+    ///
+    /// After a break or the loss of the majority, the last share decides. After any other loss, the first share does.
+    fn decides_lost_job(&self, state: &State) -> bool {
+        match self.lease.reported_status(state) {
+            _ if self.is_passive => false,
+            LeaseStatus::Lost(Loss::Broken | Loss::Majority) => {
+                state.guards == state.passive_guards
+            }
+            LeaseStatus::Lost(_) => true,
+            LeaseStatus::Held | LeaseStatus::Ended => false,
+        }
+    }
+
     /// Gives up this share, without I/O. Returns the effect on the lease, and true on the first call only.
     ///
-    /// Removes the share's loss callbacks, unless the lease ends with this share.
-    pub(crate) fn leave(&self) -> (&LeaveOutcome, bool) {
+    /// Removes the share's loss callbacks, unless the lease ends with this share. `is_done` specifies whether the
+    /// job counts as done if the lease was lost.
+    pub(crate) fn leave(&self, is_done: bool) -> (&LeaveOutcome, bool) {
         // Declared first, so that it is dropped after the state is unlocked.
         let mut wake = None;
         let mut state = locked(&self.lease.state);
@@ -116,11 +141,24 @@ impl Share {
             return (outcome, false);
         }
         state.guards -= 1;
+        state.passive_guards -= u32::from(self.is_passive);
+        let is_job = self.lease.held.ticket.is_some();
+        if is_job && self.decides_lost_job(&state) {
+            let end = if is_done {
+                End::Released
+            } else {
+                End::Abandoned
+            };
+            state.requested_end.get_or_insert(end);
+        }
         let outcome = match (state.guards, self.lease.reported_status(&state)) {
             (0, _) => self.lease.hand_to_next_caller(&mut state, &mut wake),
             (_, LeaseStatus::Held) => LeaveOutcome::Shared,
             // Resigning is an explicit release of the whole term.
             (_, LeaseStatus::Lost(Loss::Resigned)) => LeaveOutcome::Last,
+            (_, LeaseStatus::Lost(_)) if is_job && state.requested_end.is_none() => {
+                LeaveOutcome::LostWithOthers
+            }
             _ if self.lease.time_to_deadline_of(&state).is_zero() => LeaveOutcome::Last,
             _ => LeaveOutcome::LostWithOthers,
         };
@@ -138,7 +176,7 @@ impl Share {
 
     /// Gives up this share, and releases the lock if this was the last share.
     pub(crate) async fn release(&self) -> Result<Released> {
-        match self.leave().0 {
+        match self.leave(true).0 {
             LeaveOutcome::Shared => Ok(Released::StillHeld),
             LeaveOutcome::PassedOn => Ok(Released::Released),
             LeaveOutcome::LostWithOthers => Ok(Released::AlreadyExpired),
@@ -149,7 +187,7 @@ impl Share {
 
     /// Gives up this share without marking its job as done. Waits up to one node timeout for the nodes' replies.
     pub(crate) async fn abandon_and_wait(&self) {
-        match self.leave() {
+        match self.leave(false) {
             (LeaveOutcome::Shared | LeaveOutcome::PassedOn | LeaveOutcome::LostWithOthers, _) => {}
             (LeaveOutcome::Parked(parked), _) => Box::pin(parked.abandon_and_wait()).await,
             (LeaveOutcome::Last, is_new) => {
@@ -161,7 +199,7 @@ impl Share {
 
     /// Gives up this share like [`Share::abandon_and_wait`], but in the background.
     pub(crate) fn abandon(&self) {
-        match self.leave() {
+        match self.leave(false) {
             (LeaveOutcome::Last, true) => self.lease.abandon_in_background(),
             (LeaveOutcome::Parked(parked), true) => {
                 let parked = Arc::clone(parked);
@@ -191,7 +229,7 @@ impl Drop for Share {
 pub(super) enum End {
     /// The holder released it, which marks its job as done.
     Released,
-    /// The holder dropped or abandoned it, or released it after a loss. Its job may have failed or never started.
+    /// The holder dropped or abandoned it, or released a lost firing. Its job may have failed or never started.
     Abandoned,
     /// The holder with this [`Lease::holder_id`] turned it into a ticket.
     Detached(u32),
@@ -227,8 +265,11 @@ impl Lease {
             return None;
         }
         let held = state.lease.end(self.context.nodes.env.now());
-        state.end = Some(match end {
-            End::Released if !held || self.is_interrupted() => End::Abandoned,
+        let is_lost_firing = !held && self.options.firing_ms.is_some();
+        state.end = Some(match state.requested_end.unwrap_or(end) {
+            _ if matches!(end, End::Detached(_)) => end,
+            // An interrupt is the start of `close`, which abandons every lease.
+            End::Released if is_lost_firing || self.is_interrupted() => End::Abandoned,
             end => end,
         });
         let callbacks = std::mem::take(&mut state.on_lost);
@@ -283,7 +324,7 @@ impl Lease {
             return Err(lost);
         }
         let released = self.finish_release(self.begin_release(End::Released)).await;
-        // The lease may have been lost, or abandoned by `close`. The job was then not recorded as done.
+        // The job was not recorded if it is a lost firing, or if `close` or another guard abandoned the lease.
         let was_abandoned = locked(&self.state).end == Some(End::Abandoned);
         match released {
             Some(Released::Released) if was_abandoned && self.held.ticket.is_some() => {

@@ -141,13 +141,13 @@ async fn work_whose_lock_is_lost_is_not_done() {
         (ErrorKind::LeaseLost, Some("complete"))
     );
     assert!(!job.is_done().await.expect("answered"));
-    // A release after the loss does not record the job either.
+    // An explicit release records the job, even after the loss.
     let short = within(5_000).ttl(Duration::from_millis(50)).renew(false);
     let guard = job.begin(short).await.expect("answered").expect("not done");
     tokio::time::sleep(Duration::from_millis(100)).await;
     let released = guard.release().await.expect("not handed over");
     assert_eq!(released, Released::AlreadyExpired);
-    assert!(!job.is_done().await.expect("answered"));
+    assert!(job.is_done().await.expect("answered"));
 }
 
 #[tokio::test]

@@ -454,6 +454,10 @@ class QuorlockMiddleware(Middleware):
                 # Dramatiq only logs an error from this hook, and would acknowledge the message.
                 message.fail()
                 raise
+            work = guard._retention
+            if guard.loss is not None and (work is None or work.has_succeeded()):
+                # The message has run and can no longer fail, so a redelivery must not run it again.
+                guard.release()
 
     def after_skip_message(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a message that another middleware has skipped."""
