@@ -256,7 +256,7 @@ demo-contention: | $(SERVERS) ## Rust processes contend for one lock while serve
 	$(CARGO) run --release --locked -p quorlock-examples --bin contention-demo
 
 .PHONY: bench
-bench: bench-engine bench-python bench-node bench-c bench-overhead bench-limits ## Every benchmark; one alone: bench-engine, -python, -node, -c, -overhead, -limits (ARGS="...")
+bench: bench-engine bench-python bench-node bench-c bench-overhead bench-limits bench-fleet ## Every benchmark; one alone: bench-engine, -python, -node, -c, -overhead, -limits, -fleet (ARGS="...")
 
 .PHONY: simulate
 simulate: ## Simulate the engine in virtual time, plus a tenth as many seeds in the socket mode (SEEDS=100000)

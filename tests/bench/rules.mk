@@ -86,3 +86,16 @@ suites: test-bench-limits
 .PHONY: test-bench-limits
 test-bench-limits: build-python build-node $(PYTHON_TOOLS)
 	$(LIMITS_BENCH) --short
+
+FLEET_BENCH := .venv/bin/python3 tests/bench/compare/fleet.py
+
+# Up to 1,000 waiters for each lock type, e.g. make bench-fleet ARGS="--row 'idle, 100'".
+.PHONY: bench-fleet
+bench-fleet: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS)
+	$(FLEET_BENCH) --packages '$(or $(BENCH_PACKAGES),target/npm)' $(ARGS)
+
+suites: test-bench-fleet
+
+.PHONY: test-bench-fleet
+test-bench-fleet: build-node | $(SERVERS)
+	$(FLEET_BENCH) --packages bindings-node --short

@@ -24,8 +24,8 @@ class Network:
         if path is None:
             raise BenchmarkError(f"server binary {server} not found. Pass a path or a name on PATH.")
         os.environ["QUORLOCK_VALKEY_SERVER"] = path
-        self._servers = stack.enter_context(Servers(5)).servers
-        info = self._servers[0].command("INFO", "server").decode()
+        self.servers = stack.enter_context(Servers(5)).servers
+        info = self.servers[0].command("INFO", "server").decode()
         versions = dict(re.findall(r"(redis|valkey)_version:(\S+)", info))
         product = "valkey" if "valkey" in versions else "redis"
         self.server_version = f"{product.title()} {versions[product]}"
@@ -34,7 +34,7 @@ class Network:
         command = (
             program,
             "proxy" if is_proxy else "direct",
-            *(str(one.port) for one in self._servers),
+            *(str(one.port) for one in self.servers),
         )
         self._relay = stack.enter_context(closing(Process("the relay", Program(command))))
         self._relay_ports = [int(port) for port in self._relay.receive()]
@@ -44,7 +44,7 @@ class Network:
         if round_trip_ms:
             ports, ping_us = self._relay_ports, self._calibrate(round_trip_ms * 1000)
         else:
-            ports = [server.port for server in self._servers]
+            ports = [server.port for server in self.servers]
             ping_us = _ping_us(ports[0])
         return [f"redis://127.0.0.1:{port}" for port in ports[:servers]], ping_us / 1000
 
@@ -52,7 +52,7 @@ class Network:
         """Adjusts the delay until a `PING` takes the round trip within 3%, and returns its time."""
         delay_us = round_trip_us
         for _ in range(10):
-            self._set_delay(delay_us)
+            self.set_delay(delay_us)
             ping_us = _ping_us(self._relay_ports[0])
             if abs(ping_us - round_trip_us) <= 0.03 * round_trip_us:
                 return ping_us
@@ -61,7 +61,8 @@ class Network:
         print(f"warning: the round trip is {ping_us:.0f} µs instead of {round_trip_us:.0f} µs")
         return ping_us
 
-    def _set_delay(self, delay_us: float) -> None:
+    def set_delay(self, delay_us: float) -> None:
+        """Sets the relay's delay without calibrating it."""
         self._relay.send(f"{delay_us:.0f}")
         self._relay.receive()
 

@@ -57,5 +57,8 @@ def compile_c(source: Path, program: Path, *flags: str) -> str:
     """Compiles one C file, and returns the path of the program."""
     program.parent.mkdir(parents=True, exist_ok=True)
     compiler = [os.environ.get("CC", "cc"), "-std=gnu11", "-O2", "-Wall", "-Wextra"]
-    subprocess.run([*compiler, source, "-o", program, *flags], check=True)
+    # Another suite may be running or compiling the same program.
+    temporary = program.with_name(f"{program.name}.{os.getpid()}")
+    subprocess.run([*compiler, source, "-o", temporary, *flags], check=True)
+    temporary.replace(program)
     return str(program)
