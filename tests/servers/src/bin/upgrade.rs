@@ -3,14 +3,15 @@
 //! `WORKER` is this package's program `worker` as the release before had it. Three processes work on the same locks of
 //! three servers. One after the other is replaced by today's version, one of them by force, and then the first goes back
 //! to the release before. After each change all of them contend for every kind of lock, stand in one queue, and hand
-//! tickets to each other. Exit code 1 where a promise is broken, which a planted difference has to do.
+//! tickets to each other. Finally, a long queue of both versions must be served in order.
+//! Exit code 1 where a promise is broken, which a planted difference has to do.
 
 use std::path::Path;
 use std::process::exit;
 use std::time::{Duration, Instant};
 
 use quorlock_server_tests::{PlainStore, Version, Worker, worker};
-use quorlock_test_support::{ServerKind, Servers, TempDir, holds_within};
+use quorlock_test_support::{Server, ServerKind, Servers, TempDir, holds_within};
 
 const USAGE: &str = "\
 upgrade WORKER: replaces processes of the release before, one after the other, while all of them use the same locks
@@ -23,6 +24,11 @@ Exit code 1 where a promise was broken.";
 const TTL_MS: u64 = 3_000;
 /// More than any order takes on a busy machine: whoever needs longer is starved or hangs.
 const LONG: Duration = Duration::from_secs(60);
+
+/// The number of waiters in the queue whose order is checked.
+const WAITERS: usize = 12;
+/// Long enough for the waiters at the back to send several of their less frequent heartbeats.
+const QUEUE_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Which version runs in which place, step by step.
 const STEPS: [[Version; 3]; 5] = {
@@ -54,6 +60,16 @@ fn main() {
     for versions in STEPS {
         if upgrade.broken.0.is_empty() {
             upgrade.step(versions);
+        }
+    }
+    for versions in [
+        [Version::Before, Version::Today],
+        [Version::Today, Version::Before],
+    ] {
+        if upgrade.broken.0.is_empty() {
+            upgrade
+                .check_waiter_order(versions)
+                .unwrap_or_else(|violation| upgrade.broken.tell(violation));
         }
     }
     let seconds = started.elapsed().as_secs();
@@ -291,6 +307,44 @@ impl Upgrade {
                     .tell(format!("nobody gives {name} to those who wait"));
             }
         }
+    }
+
+    /// Queues waiters of alternating versions, and checks that they acquire the lock in their order of arrival.
+    fn check_waiter_order(&self, versions: [Version; 2]) -> Result<(), String> {
+        println!("{WAITERS} waiters, alternating {versions:?}");
+        let acquire = "acquire ordered 60000";
+        let queue_length = || {
+            let length =
+                |server: &Server| server.command(&["ZCARD", "quorlock:{ordered}:queue"]).int();
+            self.servers.iter().filter_map(length).max()
+        };
+        let mut holder = self.start(versions[1]);
+        ask(&mut holder, acquire, "acquired");
+        let mut waiters = Vec::new();
+        for (position, version) in (1..).zip(versions.into_iter().cycle().take(WAITERS)) {
+            let mut waiter = self.start(version);
+            waiter.say(acquire);
+            if !holds_within(LONG, || queue_length() == Some(position)) {
+                return Err(format!(
+                    "waiter {position} ({version:?}) did not join the queue"
+                ));
+            }
+            waiters.push((position, version, waiter));
+        }
+        if holds_within(QUEUE_WAIT, || queue_length() != Some(WAITERS as i64)) {
+            return Err("a live waiter was removed from the queue".to_owned());
+        }
+        ask(&mut holder, "release", "released");
+        for (position, version, waiter) in &mut waiters {
+            // A waiter that acquires out of order keeps the lock, so the expected waiter times out.
+            if waiter.hear_within("acquired", LONG).is_none() {
+                return Err(format!(
+                    "waiter {position} ({version:?}) was not served in order"
+                ));
+            }
+            ask(waiter, "release", "released");
+        }
+        Ok(())
     }
 
     /// A lock goes from one process to another, by a ticket.
