@@ -305,6 +305,7 @@ export interface HealthWarning {
     | 'prefix_whitespace'
     | 'sentinel_down'
     | 'sentinel_unwatched'
+    | 'low_memory'
   /**
    * A description of the problem and its fix, for people to read. The wording can change
    * between versions.

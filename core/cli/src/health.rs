@@ -138,10 +138,11 @@ fn render(health: &quorlock::Health) -> String {
     let is_guarded = health.nodes.iter().any(|node| node.not_voting().is_some());
     let verb = if is_guarded { "can vote" } else { "answer" };
     let mut text = format!(
-        "{quorum}: {} of {} nodes {verb}, {} are needed\n\n{}",
+        "{quorum}: {} of {} nodes {verb}, {} {} needed\n\n{}",
         health.nodes.iter().filter(|node| node.votes()).count(),
         health.nodes.len(),
         health.quorum,
+        if health.quorum == 1 { "is" } else { "are" },
         table(&rows)
     );
     let warnings: Vec<String> = health.warnings.iter().map(ToString::to_string).collect();

@@ -212,7 +212,7 @@ pub enum Command {
     Scan(Scan),
     /// Reads the server's `INFO`.
     Info,
-    /// Reads the server properties that can change during a connection: role, replicas and configuration.
+    /// Reads the server properties that can change during a connection: role, replicas, memory and configuration.
     RefreshInfo,
     /// Reads only the memory settings, which show whether the server may evict locks.
     MemoryInfo,

@@ -21,7 +21,6 @@ use crate::protocol::command::{
     Claim, Command, QueuePosition, Release, Renewal, TurnAction, WaiterId, Wake,
 };
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
-use crate::protocol::parse::SETTINGS;
 use crate::protocol::resp::Encoded;
 use crate::protocol::{plain, rwlock, scan, script, trial};
 use crate::types::Keys;
@@ -241,9 +240,8 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
         Command::Info => out.command(&["INFO"]),
         Command::RefreshInfo => {
             out.command(&["INFO", "replication"]);
-            for setting in SETTINGS {
-                out.command(&["CONFIG", "GET", setting]);
-            }
+            out.command(&["INFO", "memory"]);
+            out.command(&["CONFIG", "GET", "appendonly"]);
         }
         Command::MemoryInfo => out.command(&["INFO", "memory"]),
         // With XX on a missing key, nothing is persisted or replicated. A server that rejects writes still rejects it.

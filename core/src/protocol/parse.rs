@@ -399,6 +399,11 @@ pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
                 .collect::<String>()
         })
     };
+    let number = |name: &str| field(name)?.parse::<u64>().ok();
+    // AOF and replication buffers do not count towards `maxmemory`.
+    let buffers = number("mem_not_counted_for_evict").unwrap_or(0);
+    let memory_used = number("used_memory").map(|used| used.saturating_sub(buffers));
+    let memory_max = number("maxmemory");
     let valkey = field("valkey_version");
     let server = if valkey.is_some() { "valkey" } else { "redis" };
     ServerInfo {
@@ -409,16 +414,15 @@ pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
         run_id: field("run_id"),
         append_only: field("aof_enabled").map(|value| value == "1"),
         eviction: field("maxmemory_policy"),
-        memory_max: field("maxmemory").and_then(|value| value.parse().ok()),
-        replicas: field("connected_slaves").and_then(|value| value.parse().ok()),
+        memory_max,
+        memory_percent: memory_used
+            .and_then(|used| used.saturating_mul(100).checked_div(memory_max?)),
+        replicas: number("connected_slaves"),
     }
 }
 
-/// The parameters that are read with `CONFIG GET`.
-pub(super) const SETTINGS: [&str; 2] = ["maxmemory-policy", "appendonly"];
-
-/// Parses the responses to `INFO replication` and to `CONFIG GET` for each of [`SETTINGS`]. A parameter is `None` if
-/// the server denies `CONFIG GET`.
+/// Parses the responses to `INFO replication`, `INFO memory` and `CONFIG GET appendonly`. If the server denies one of
+/// the last two commands, the fields from that command are `None`.
 pub(super) fn parse_refresh(
     mut responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
@@ -427,15 +431,19 @@ pub(super) fn parse_refresh(
         Some(RespValue::Error(code, text)) => return Err(classify(&code, &text)),
         _ => return Err(unexpected_reply()),
     };
-    let [eviction, append_only] = SETTINGS.map(|name| {
-        let response = responses.next()?;
-        config_value(&response, name).map(str::to_owned)
-    });
+    let memory = match responses.next() {
+        Some(RespValue::Bytes(bytes)) => parse_info(&bytes),
+        _ => ServerInfo::default(),
+    };
+    let append_only = responses
+        .next()
+        .and_then(|response| Some(config_value(&response, "appendonly")? == "yes"));
     Ok(Reply::Info(Box::new(ServerInfo {
         role: info.role,
         replicas: info.replicas,
-        eviction,
-        append_only: append_only.map(|value| value == "yes"),
+        eviction: memory.eviction,
+        memory_percent: memory.memory_percent,
+        append_only,
         ..ServerInfo::default()
     })))
 }

@@ -288,6 +288,8 @@ pub struct ServerInfo {
     pub eviction: Option<String>,
     /// `maxmemory` in bytes, or 0 for no limit.
     pub memory_max: Option<u64>,
+    /// The percentage of `maxmemory` that is in use. `None` if there is no limit.
+    pub memory_percent: Option<u64>,
     /// The number of connected replicas.
     pub replicas: Option<u64>,
 }

@@ -19,7 +19,8 @@ use crate::protocol::{Command, Reply, Request, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::schema::report;
 use crate::report::warnings::{
-    Warning, handshake_warnings, hostname_warning, prefix_warning, sentinel_warnings,
+    Warning, handshake_warnings, hostname_warning, memory_warning, prefix_warning,
+    sentinel_warnings,
 };
 use crate::runtime::locked;
 use crate::types::{Fencing, trial_key};
@@ -147,6 +148,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
     warnings.extend(duplicate_servers(&reports, &infos, &statuses));
     for (index, (node, address)) in reports.iter().zip(addresses).enumerate() {
         warnings.extend(configuration_warnings(node, address));
+        warnings.extend(memory_warning(&node.node, &infos[index]));
         warnings.extend(hostname_warning(address, settings));
         warnings.extend(sentinel_warnings(&*nodes.all[index]));
         if let Some(capabilities) = nodes.all[index].capabilities() {
@@ -379,7 +381,7 @@ struct CacheEntry {
 #[derive(Debug, PartialEq, Eq)]
 struct ProbePlan {
     epoch: Option<u64>,
-    /// True to read the full `INFO`. False to refresh only the role, replicas and settings.
+    /// True to read the full `INFO`. False to refresh only the role, replicas, memory and settings.
     full_info: bool,
     /// True to run the trial lock. False for a dry run, which checks that the server would accept a write.
     write: bool,
@@ -418,6 +420,7 @@ impl InfoCache {
                 let info = ServerInfo {
                     role: reply.role,
                     replicas: reply.replicas,
+                    memory_percent: reply.memory_percent,
                     eviction: reply.eviction.or(entry.info.eviction),
                     append_only: reply.append_only.or(entry.info.append_only),
                     ..entry.info

@@ -84,6 +84,8 @@ pub enum Warning {
     /// The client cannot watch some running sentinels of the node, so it may notice a planned failover too late. The
     /// second value lists their addresses and errors.
     SentinelUnwatched(String, String),
+    /// The node uses at least 80% of its `maxmemory`. The second value is the percentage.
+    LowMemory(String, u64),
 }
 
 report! {
@@ -125,6 +127,7 @@ impl Warning {
         Warning::PrefixWhitespace => "prefix_whitespace",
         Warning::SentinelDown(..) => "sentinel_down",
         Warning::SentinelUnwatched(..) => "sentinel_unwatched",
+        Warning::LowMemory(..) => "low_memory",
     }
 
     fn message(&self) -> String {
@@ -137,7 +140,7 @@ impl Warning {
             Warning::SameServer(..) => 1,
             Warning::Mode(..) => 2,
             Warning::FewRights(..) => 3,
-            Warning::Evicts(..) | Warning::PrefixWhitespace => 4,
+            Warning::Evicts(..) | Warning::LowMemory(..) | Warning::PrefixWhitespace => 4,
             Warning::Unguarded(_)
             | Warning::RunUnknown(_)
             | Warning::SentinelDown(..)
@@ -174,6 +177,11 @@ impl fmt::Display for Warning {
                 f,
                 "{node} has maxmemory-policy {policy} and may evict locks when its memory is full. Set the policy to \
                  noeviction in the server's configuration, or in the parameter group or console of a managed service"
+            ),
+            Warning::LowMemory(node, percent) => write!(
+                f,
+                "{node} has used {percent}% of its maxmemory. A full server rejects new locks or evicts held locks. \
+                 Raise maxmemory, or shorten the retention of completed jobs and tickets"
             ),
             Warning::Guarded(node, remaining) => write!(
                 f,
@@ -289,6 +297,15 @@ impl fmt::Display for Warning {
             ),
         }
     }
+}
+
+/// The percentage of `maxmemory` at which `health` starts to warn.
+const LOW_MEMORY_PERCENT: u64 = 80;
+
+/// Returns a warning if the server is close to its `maxmemory`.
+pub(super) fn memory_warning(node: &str, info: &ServerInfo) -> Option<Warning> {
+    let percent = info.memory_percent?;
+    (percent >= LOW_MEMORY_PERCENT).then(|| Warning::LowMemory(node.to_owned(), percent))
 }
 
 /// Returns a warning if the key prefix is probably not what the user meant.

@@ -155,6 +155,8 @@ fn health_tells_what_is_wrong() {
         ran.out
     );
     let one = servers()[0].url();
+    let single = run(&["health", "--nodes", &one]);
+    assert!(single.out.contains(", 1 is needed"), "{single:?}");
     let json = run(&["health", "--json", "--nodes", &one]);
     for field in [
         "\"has_quorum\": true",

@@ -88,6 +88,7 @@ fn example_warnings() -> Vec<Warning> {
         Warning::EvenNodes(4),
         Warning::NoSpare(1),
         Warning::HostnameUnchecked("rediss://127.0.0.1:7001".to_owned()),
+        Warning::LowMemory(node(), 85),
         Warning::PrefixWhitespace,
         Warning::UnreadableCa("rediss://127.0.0.1:7001".to_owned(), String::new()),
         Warning::SentinelAcl(node()),

@@ -280,11 +280,15 @@ impl View {
             .iter()
             .filter(|one| !group.is_watching(&one.member))
         {
-            let why = match &sentinel.named {
-                Some(Err(fault)) => &*fault.detail,
-                _ => "no reply yet",
+            // A sentinel that rejects the primary's name or the credentials is running.
+            let (why, has_replied) = match &sentinel.named {
+                Some(Err(fault)) => (
+                    &*fault.detail,
+                    matches!(fault.class, FaultClass::Topology | FaultClass::Permission),
+                ),
+                _ => ("no reply yet", false),
             };
-            let list = match group.reports_running(&sentinel.member) {
+            let list = match has_replied || group.reports_running(&sentinel.member) {
                 true => &mut problems.unwatched,
                 false => &mut problems.down,
             };
@@ -649,6 +653,17 @@ mod tests {
             let primary = view.primary(now).expect("named");
             assert_eq!(primary.needs_guard, needs_guard, "{progress:?}");
         }
+    }
+
+    #[test]
+    fn sentinel_that_replies_with_an_error_is_not_down() {
+        let mut view = View::new(&[11, 12, 13].map(at));
+        view.sentinels[0].fail(endpoint(&RespValue::Nil).expect_err("unknown name"));
+        view.sentinels[1].fail(classify("NOAUTH", ""));
+        view.sentinels[2].fail(fault(FaultClass::Unreachable, "connection refused"));
+        let problems = view.problems();
+        assert_eq!(problems.down, ["host:13 (connection refused)"]);
+        assert_eq!(problems.unwatched.len(), 2);
     }
 
     fn bytes(text: &str) -> RespValue {

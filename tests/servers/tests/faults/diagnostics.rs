@@ -57,6 +57,26 @@ fn a_good_set_of_servers_has_nothing_to_warn_of() {
 }
 
 #[test]
+fn health_warns_while_a_server_is_close_to_maxmemory() {
+    for kind in ServerKind::ALL {
+        let servers = Servers::start(1, kind);
+        let running = blocking(&servers.urls());
+        servers[0].command(&["SETRANGE", "filler", "33000000", "x"]);
+        for (limit, expected) in [("0", 0), ("39mb", 1), ("50mb", 0)] {
+            servers[0].command(&["CONFIG", "SET", "maxmemory", limit]);
+            for client in [&running, &blocking(&servers.urls())] {
+                let health = client.health().expect("a report");
+                let count = told(&health, |warning| warning.name() == "low_memory");
+                assert!(
+                    health.has_quorum() && count == expected,
+                    "{kind:?}, {limit}: {health:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn a_node_that_is_too_far_for_its_timeout_is_named() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
@@ -248,7 +268,7 @@ fn health_asked_again_costs_four_cheap_commands() {
         }
         for command in monitor.tcp_commands() {
             let is_cheap = match command.name().as_str() {
-                "INFO" => command.args[1] == "replication",
+                "INFO" => command.args[1] == "replication" || command.args[1] == "memory",
                 "SET" => command.args[3] == "XX",
                 "CONFIG" => true,
                 _ => false,
@@ -260,7 +280,7 @@ fn health_asked_again_costs_four_cheap_commands() {
             .into_iter()
             .filter(|(name, _)| ["config|get", "info", "set"].contains(&name.as_str()))
             .collect();
-        let expected = [("config|get", 2), ("info", 1), ("set", 1)];
+        let expected = [("config|get", 1), ("info", 2), ("set", 1)];
         let expected = expected.map(|(name, calls)| (name.to_owned(), calls * TIMES));
         assert_eq!(ran, expected, "{kind:?}");
         eventually(LONG, "no more connections", || connections() == before);

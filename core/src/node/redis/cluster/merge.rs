@@ -146,6 +146,7 @@ fn worst_of(all: ServerInfo, one: ServerInfo) -> ServerInfo {
         },
         append_only: all.append_only.zip(one.append_only).map(|(a, b)| a && b),
         memory_max: least(all.memory_max, one.memory_max),
+        memory_percent: all.memory_percent.max(one.memory_percent),
         replicas: least(all.replicas, one.replicas),
         // The minimum is the same from any seed address, which reveals a cluster that is listed twice.
         run_id: all.run_id.min(one.run_id),
@@ -319,6 +320,7 @@ mod tests {
             Ok(Reply::Info(Box::new(ServerInfo {
                 eviction: Some(eviction.to_owned()),
                 append_only: Some(append_only),
+                memory_percent: Some(if append_only { 10 } else { 90 }),
                 replicas,
                 run_id: Some(run_id.to_owned()),
                 ..ServerInfo::default()
