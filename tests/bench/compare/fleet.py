@@ -252,18 +252,29 @@ def main() -> None:
         if not matches:
             parser.error("\n  ".join([f"no row matches {pattern!r}. The rows are:", *all_rows]))
         selected += matches
+    failed = []
     package = install("node", options.packages)
     with ExitStack() as stack:
         network = Network(stack, None)
         print(f"{network.server_version}, load {os.getloadavg()[0]:.1f}")
         for title in selected:
-            with Fleet(network, package) as fleet:
-                figures = all_rows[title](fleet)
+            try:
+                with Fleet(network, package) as fleet:
+                    figures = all_rows[title](fleet)
+            except (AssertionError, BenchmarkError, OSError) as error:
+                print(f"{title:48}FAILED: {error!r}", flush=True)
+                failed.append(title)
+                # The servers may still be overloaded.
+                stack.close()
+                network = Network(stack, None)
+                continue
             cells = (f"{round(value, 1):,g} {name}" for name, value in figures.items())
             print(f"{title:48}{'; '.join(cells)}", flush=True)
             for name, limit in SHORT[title].items() if options.short else ():
                 if not 0 < figures[name] <= limit:
                     raise BenchmarkError(f"{title}: {name} must be above 0 and at most {limit}")
+    if failed:
+        raise BenchmarkError(f"these rows did not finish: {'; '.join(failed)}")
 
 
 if __name__ == "__main__":
