@@ -326,7 +326,7 @@ impl Acquisition {
     }
 
     /// Returns true if only `queue_node` has failed, so that a call must try the other nodes before it gives up. An
-    /// explicit node timeout allows no further attempt.
+    /// explicit node timeout allows that only if the request was rejected without a wait.
     pub(super) fn can_do_without_queue_node(
         &self,
         queue_node: Option<usize>,
@@ -335,7 +335,11 @@ impl Acquisition {
         let has_failed =
             matches!(failure.reason, FailReason::QueueNodeFailed) && !failure.refusals.foreign;
         let is_spare = queue_node.is_some_and(|queue_node| !self.nodes.is_needed(queue_node));
-        has_failed && is_spare && self.nodes.env.settings.node_timeout.is_none()
+        let status = queue_node
+            .and_then(|node| failure.outcomes.get(node))
+            .map(|outcome| &outcome.status);
+        let was_rejected = matches!(status, Some(NodeStatus::Faulted(fault)) if fault.class == FaultClass::Stalled);
+        has_failed && is_spare && (was_rejected || self.nodes.env.settings.node_timeout.is_none())
     }
 
     async fn retry_for_slow_nodes(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::acquire::stale_key::StaleKeyCheck;
 use crate::acquire::waiter::{FAST_POLL_INTERVAL, POLL_INTERVAL, POSITION_TTL, Waiter};
 use crate::protocol::{Command, QueueStatus};
 use crate::quorum::send_heartbeat;
@@ -32,8 +33,7 @@ impl Waiter {
     /// Returns the queue node if a heartbeat can replace the next poll.
     pub(super) fn heartbeat_node(&self) -> Option<usize> {
         // A poll does not report how many readers are ahead.
-        let may_be_behind = self.last_progress.0 > Some(0) || self.is_reader();
-        let is_idle = may_be_behind && !self.is_recheck_due();
+        let is_idle = self.is_reader() || self.last_progress.0 > Some(0) && !self.is_recheck_due();
         self.confirmed_by.filter(|node| {
             is_idle && self.queue_node() == Some(*node) && !self.must_look_for_slots(*node)
         })
@@ -83,7 +83,8 @@ impl Waiter {
         let keeps_idling = self.nodes.env.bugs.has(InjectedBug::FirstWaiterNeverPolls);
         let ahead = waiters_ahead.filter(|ahead| *ahead > 0 || keeps_idling)?;
         if self.is_reader() && ahead < ahead_before {
-            // Readers are admitted together, so this one may have missed its notification.
+            // Readers are admitted together, so this one may have missed its notification, or the key is stale.
+            self.recheck = StaleKeyCheck::immediate();
             return None;
         }
         self.recheck.cancel();

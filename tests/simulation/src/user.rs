@@ -256,7 +256,10 @@ impl User {
         call: impl Future<Output = Result<T>>,
     ) -> Option<Result<T>> {
         let world = &self.stage.world;
-        let limit = wait + world.plan.call_slack();
+        // With an explicit timeout, the check for waiters before an attempt has a separate time limit.
+        let checks_queue = what == "try_acquire" && !world.plan.has_default_timeouts;
+        let limit =
+            wait + world.plan.call_slack() + world.plan.node_timeout * u32::from(checks_queue);
         let number = world.judge().begin(self.client, what, limit);
         let done = match patience {
             Some(patience) => timeout(patience, call).await.ok(),

@@ -14,10 +14,13 @@ local queue, beats, passes, waiter = KEYS[2], KEYS[3], KEYS[5], ARGV[4]
 local limit, wanted, first = #KEYS - BEFORE_SLOTS, tonumber(ARGV[8]), tonumber(ARGV[9])
 local function key_of(slot) return KEYS[BEFORE_SLOTS + 1 + slot] end
 local now = micros()
-local score = enter(queue, beats, waiter, ARGV[5], ARGV[6], now)
+local score, position = enter(queue, beats, waiter, ARGV[5], ARGV[6], now)
 live_head(queue, beats, now)
 -- Keep the bypass count for as long as the waiter polls.
 if redis.call('ZSCORE', passes, waiter) then redis.call('PEXPIRE', passes, ARGV[5] + 1000) end
+-- A waiter this far back cannot be served, so do not read the slots.
+if position >= LOOKED_AT then position = redis.call('ZRANK', queue, waiter) or 0 end
+if position >= LOOKED_AT then return {0, 'queued', -1, position, score} end
 
 local free, mine = {}, {}
 for from = 0, limit - 1, 200 do
