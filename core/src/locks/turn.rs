@@ -38,7 +38,7 @@ impl<K> Lock<K> {
     /// Pass `None` as `turn` for a new job. For a requeued job, pass the number from [`Turn::Later`], so that the job
     /// keeps its place in the line. The delay is based on that place and on how long earlier jobs held the lock.
     ///
-    /// A job at the front of the line first waits for the lock in this call, for at most the `wait` in `options`
+    /// A job near the front of the line first waits for the lock in this call, for at most the `wait` in `options`
     /// (default: 2 s). The client's `wait` does not apply.
     ///
     /// ```

@@ -250,6 +250,7 @@ fn parse_turn(list: &[RespValue]) -> Result<Reply, Fault> {
         samples: u32::try_from(number(2)?).unwrap_or(u32::MAX),
         mean: Duration::from_micros(number(3)?),
         since_end: Duration::from_millis(number(4)?),
+        served: u32::try_from(number(5)?).unwrap_or(u32::MAX),
     }))
 }
 

@@ -73,6 +73,8 @@ pub struct TurnStatus {
     pub mean: std::time::Duration,
     /// The time since a job last released the lock, or since the line began.
     pub since_end: std::time::Duration,
+    /// The number of jobs that have left the line since it began.
+    pub served: u32,
 }
 
 /// A waiter's view of its queue.

@@ -2,7 +2,8 @@
 //!
 //! A job that finds its lock held gets a *turn number*, and goes back to its job queue. The lock's queue node stores
 //! the last number, how many numbered jobs have started, and the mean time of a job. From these follow the job's
-//! position and the time until it reaches the front.
+//! position and the time until it reaches the front. The next jobs can be much shorter than the measured ones, and a
+//! delayed job cannot be recalled, so that estimate is capped by the job's position and by the age of the line.
 //!
 //! All this is only a hint. The lock is always acquired by a majority vote, so a lost or wrong hint costs only time.
 //! See "Limits and turns" in `docs/internals/proofs.md`.
@@ -18,12 +19,19 @@ use crate::types::Keys;
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// The longest delay. It is shorter than the time for which `turn.lua` keeps the line.
 const DELAY_MAX: Duration = Duration::from_secs(240);
-/// The longest delay that is not based on measured job times. It is also the longest delay at the front of the line.
-const GUESS_MAX: Duration = Duration::from_secs(5);
+/// The longest delay at the front of the line, and for each further round of jobs that is ahead. A round has one job
+/// for each permit.
+const ROUND_MAX: Duration = Duration::from_secs(1);
+/// The delay for each round that even a new line allows. It spreads out the returns of a large backlog.
+const ROUND_SHORT: Duration = Duration::from_millis(50);
 /// The assumed minimum time of a job until one has ended.
 const JOB_TIME_GUESS: Duration = Duration::from_millis(350);
-/// The longest delay for each job that is ahead, so that one very long job cannot postpone many short ones for long.
-const STEP_MAX: Duration = Duration::from_secs(15);
+/// The time after which `turn.lua` restarts a line whose front jobs are absent.
+const ABSENT: Duration = Duration::from_secs(5);
+/// A job that expects the lock within this time waits in its worker, because many job queues cannot time such a delay.
+const SOON: Duration = Duration::from_millis(500);
+/// If no job has ended for this long, only the jobs at the front wait in their workers.
+const STALLED: Duration = Duration::from_millis(1500);
 
 /// What a job that did not get its lock should do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +53,19 @@ pub async fn ask_for_turn(nodes: &NodeSet, keys: &Keys, turn: u64) -> TurnAdvice
         round.send(node, &command.into());
     }
     match round.next().await.map(|response| response.result) {
-        Some(Ok(Reply::Turn(status))) => advise(&status, keys.holders_max()),
+        Some(Ok(Reply::Turn(status))) => {
+            let jitter = env.jitter(Duration::from_millis(500));
+            let mut delay = delay(&status, keys.holders_max(), 1.0 - jitter.as_secs_f64());
+            if turn == 0 {
+                // The jobs ahead may have been purged. If so, the line restarts when this job returns.
+                delay = delay.min(ABSENT + jitter * 2);
+            }
+            TurnAdvice {
+                turn: status.turn,
+                wait: wait(&status, keys.holders_max(), turn == 0),
+                delay: delay.clamp(DELAY_MIN, DELAY_MAX),
+            }
+        }
         _ => TurnAdvice {
             turn,
             wait: Duration::ZERO,
@@ -68,40 +88,51 @@ fn turn_command(nodes: &NodeSet, keys: &Keys, action: TurnAction) -> Option<(usi
     Some((node, Command::Turn { keys, action }))
 }
 
-/// Returns the advice for a job with this `status`, if `limit` jobs can hold the lock concurrently.
-fn advise(status: &TurnStatus, limit: u32) -> TurnAdvice {
-    let TurnStatus {
-        turn,
-        position,
-        samples,
-        mean,
-        since_end,
-    } = *status;
-    let step = (mean / limit).min(STEP_MAX);
-    // The longer no job has ended, the less often the waiting jobs return.
-    let backoff = (since_end / 3).min(GUESS_MAX);
-    let (wait, delay) = if position <= limit {
-        // One job for each permit waits in a worker, so a released permit is used immediately. The others leave the
-        // workers free for other locks.
-        (mean * 3 / 2, (step / 4).max(backoff))
+/// Returns how many rounds of `limit` jobs must start before the job is at the front.
+fn rounds_ahead(status: &TurnStatus, limit: u32) -> f64 {
+    (f64::from(status.position.saturating_sub(limit)) - 0.5).max(0.0) / f64::from(limit)
+}
+
+/// Returns how long a job should wait in its worker, so that a released permit is used immediately.
+fn wait(status: &TurnStatus, limit: u32, is_new: bool) -> Duration {
+    if status.samples == 0 && (is_new || status.position > limit) {
+        Duration::ZERO
+    } else if status.position <= limit {
+        // Jobs from further back may already be waiting, so outlast them.
+        status.mean * 3 / 2 + SOON
+    } else if scaled(status.mean, rounds_ahead(status, limit)) < SOON && status.since_end < STALLED
+    {
+        SOON
     } else {
-        let ahead = f64::from(position - limit) - 0.5;
-        let estimate = match samples {
-            0 => scaled(since_end.max(JOB_TIME_GUESS) / limit, ahead).min(GUESS_MAX),
-            // An early job costs one more requeue, but a late job leaves a permit unused. So aim earlier, the fewer
-            // jobs were measured.
-            _ => scaled(
-                step,
-                ahead * f64::from(samples) / (f64::from(samples) + 2.0),
-            ),
-        };
-        (Duration::ZERO, estimate.max(backoff))
-    };
-    TurnAdvice {
-        turn,
-        wait,
-        delay: delay.clamp(DELAY_MIN, DELAY_MAX),
+        Duration::ZERO
     }
+}
+
+/// Returns how long a job should stay in its job queue. `spread` is a random factor from 0.5 to 1, which keeps jobs
+/// with the same cap from returning together.
+fn delay(status: &TurnStatus, limit: u32, spread: f64) -> Duration {
+    let step = status.mean / limit;
+    // The longer no job has ended, the less often the waiting jobs return.
+    let backoff = status.since_end / 4;
+    if status.position <= limit {
+        return (step / 4).max(backoff).min(ROUND_MAX);
+    }
+    let (rounds, samples) = (rounds_ahead(status, limit), f64::from(status.samples));
+    let estimate = match status.samples {
+        0 => scaled(status.since_end.max(JOB_TIME_GUESS), rounds),
+        // An early job costs one more requeue, but a late job leaves a permit unused. So aim earlier, the fewer jobs
+        // were measured.
+        _ => scaled(status.mean, rounds * samples / (samples + 2.0)),
+    };
+    // A wrong estimate may waste a quarter of the time that the line has already taken.
+    let age = step
+        .saturating_mul(status.served)
+        .saturating_add(status.since_end);
+    let cap = (age / 4).max(scaled(ROUND_SHORT, rounds)).max(ROUND_MAX);
+    estimate
+        .min(scaled(cap, spread))
+        .max(scaled(backoff, spread))
+        .min(scaled(ROUND_MAX, rounds + 1.0))
 }
 
 fn scaled(duration: Duration, factor: f64) -> Duration {

@@ -65,7 +65,7 @@ async fn hint_is_stored_on_one_node_and_only_after_a_job_was_requeued() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn jobs_keep_their_place_and_later_jobs_get_longer_delays() {
+async fn jobs_keep_their_place_and_their_position_caps_their_delay() {
     let servers = Servers::start();
     let (ours, theirs) = (worker(&servers, 1), worker(&servers, 1));
     let _running = measure(&ours, SECOND).await;
@@ -77,10 +77,8 @@ async fn jobs_keep_their_place_and_later_jobs_get_longer_delays() {
     for (place, &(turn, delay)) in (1..).zip(&line) {
         assert_eq!(turn, front + u64::from(place));
         assert!(delay <= SECOND * place, "{line:?}");
-        assert_eq!(later(&theirs, Some(turn)).await, (turn, delay));
+        assert_eq!(later(&theirs, Some(turn)).await.0, turn);
     }
-    assert!(line.is_sorted_by_key(|(_, delay)| *delay), "{line:?}");
-    assert!(line[5].1 > 2 * line[1].1, "{line:?}");
     // A number that the line never issued counts as a new job.
     for (place, unknown) in (7..).zip([1, u64::MAX]) {
         assert_eq!(later(&ours, Some(unknown)).await.0, front + place);
@@ -120,11 +118,10 @@ async fn only_the_front_job_waits_in_its_worker_and_for_at_most_its_wait() {
     assert!(guard.is_held());
 }
 
-#[tokio::test(start_paused = true)]
-async fn backlog_runs_in_order_with_few_requeues_and_busy_permits() {
-    const JOBS: usize = 20;
+/// Runs jobs that arrive together and take `job_ms`. Returns the total time, the requeues and the order of the starts.
+async fn run_backlog(limit: u32, job_ms: &[u64]) -> (Duration, usize, Vec<usize>) {
     let servers = Servers::start();
-    let workers = [(); 3].map(|()| worker(&servers, 2));
+    let workers = [(); 3].map(|()| worker(&servers, limit));
     let (started, order) = (Instant::now(), RefCell::new(Vec::new()));
     let job = async |job: usize| {
         sleep(Duration::from_millis(job as u64)).await;
@@ -134,7 +131,7 @@ async fn backlog_runs_in_order_with_few_requeues_and_busy_permits() {
             match lock.acquire_in_turn(stored, ()).await.expect("responds") {
                 Turn::Acquired(guard) => {
                     order.borrow_mut().push(job);
-                    sleep(SECOND).await;
+                    sleep(Duration::from_millis(job_ms[job])).await;
                     guard.release().await.expect("held");
                     return requeues;
                 }
@@ -145,28 +142,48 @@ async fn backlog_runs_in_order_with_few_requeues_and_busy_permits() {
             }
         }
     };
-    let requeues: usize = join_all((0..JOBS).map(job)).await.into_iter().sum();
-    let (elapsed, order) = (started.elapsed(), order.into_inner());
+    let requeues = join_all((0..job_ms.len()).map(job)).await.into_iter().sum();
+    (started.elapsed(), requeues, order.into_inner())
+}
+
+#[tokio::test(start_paused = true)]
+async fn uneven_jobs_keep_the_permits_busy() {
+    let loads = [
+        (1, [vec![15_000], vec![300; 30]].concat()),
+        (2, [vec![8000; 2], vec![50; 60]].concat()),
+        (1, [vec![60_000], vec![100; 10]].concat()),
+        (3, [vec![3000; 3], vec![200; 40]].concat()),
+    ];
+    for (limit, job_ms) in loads {
+        let ideal = Duration::from_millis(job_ms.iter().sum()) / limit;
+        let (elapsed, ..) = run_backlog(limit, &job_ms).await;
+        assert!(elapsed * 3 / 4 <= ideal, "{elapsed:?} instead of {ideal:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn backlog_runs_in_order_with_few_requeues_and_busy_permits() {
+    const JOBS: usize = 20;
+    let (elapsed, requeues, order) = run_backlog(2, &[1000; JOBS]).await;
     assert!((10 * SECOND..11 * SECOND).contains(&elapsed), "{elapsed:?}");
     // This is the worst case: all jobs arrive together, no job time is known, and a worker is always free.
-    assert!(requeues <= 5 * JOBS, "{requeues} requeues");
-    // Before the first job has ended, no job waits in a worker, so any returning job can take the first free permits.
+    assert!(requeues <= 7 * JOBS, "{requeues} requeues");
     for (place, job) in order.iter().enumerate() {
         assert!(place <= job + 4, "{order:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn line_restarts_if_its_front_jobs_never_return() {
+async fn new_job_is_at_the_front_soon_after_the_queue_was_drained() {
     let lock = worker(&Servers::start(), 1);
-    let _running = acquired(&lock, None).await;
-    for _ in 0..20 {
+    let _running = measure(&lock, 4 * SECOND).await;
+    for _ in 0..250 {
         later(&lock, None).await;
     }
     let (last, delay) = later(&lock, None).await;
-    assert!(delay > SECOND, "{delay:?}");
-    sleep(16 * SECOND).await;
-    assert_eq!(later(&lock, Some(last)).await, (last + 1, DELAY_MIN));
+    assert!((5 * SECOND..=6 * SECOND).contains(&delay), "{delay:?}");
+    sleep(delay).await;
+    assert_eq!(later(&lock, Some(last)).await, (last + 1, SECOND));
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,10 +244,10 @@ async fn damaged_hint_neither_grants_nor_withholds_a_permit() {
 #[tokio::test(start_paused = true)]
 async fn every_lock_type_measures_its_jobs() {
     async fn check<K>(lock: &Lock<K>) {
-        let _running = measure(lock, SECOND).await;
+        let _running = measure(lock, SECOND * 7 / 10).await;
         let started = Instant::now();
         later(lock, None).await;
-        // The front job waits for one and a half times the mean.
+        // The front job waits for one and a half times the mean, plus half a second.
         assert_eq!(started.elapsed().as_millis() / 100, 15, "{}", lock.name());
     }
     let client = Servers::start().healthy_client();

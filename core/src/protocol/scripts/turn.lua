@@ -3,12 +3,13 @@
 -- KEYS 1 the lock's turns
 -- ARGV 1 'ask' | 'start' | 'end'  2 the job's turn number or 0; for 'end', the microseconds that it held the lock
 --      3 how many jobs can hold the lock concurrently
--- -> 'ask': {turn number, position in the line, number of samples, mean microseconds, ms since a job last ended}
+-- -> 'ask': {turn number, position in the line, number of samples, mean microseconds, ms since a job last ended,
+--    number of jobs that have left the line}
 --    otherwise: {}
 -- Value: 'issued started dropped samples mean ended seen'. `issued` is the last turn number, `started` advances by one
 -- for each job that leaves the line, and turn numbers up to `dropped` are void. `ended` is when a job last released the
 -- lock, and `seen` is when a job at the front of the line last appeared.
-local ABSENT_MS, KEEP_MS, SAMPLES_MAX = 15000, 300000, 32
+local ABSENT_MS, KEEP_MS, SAMPLES_MAX, SAMPLES_FAST = 5000, 300000, 32, 4
 local action, number, limit = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
 local stored = redis.call('GET', KEYS[1]) or ''
 -- A number with 16 digits may be inexact as a double, here and in the bindings. Such a value is damaged.
@@ -26,7 +27,9 @@ ended, seen = math.min(tonumber(ended or now), now), math.min(tonumber(seen or n
 local reply = {}
 if action == 'end' then
   samples = math.min(samples + 1, SAMPLES_MAX)
-  mean, ended = math.floor(mean + (number - mean) / samples), now
+  -- A much shorter job lowers the mean quickly, because a mean that is too high leaves the lock unused.
+  local weight = number < mean / 4 and math.min(samples, SAMPLES_FAST) or samples
+  mean, ended = math.floor(mean + (number - mean) / weight), now
 elseif action == 'start' then
   if number <= dropped or number > issued then return reply end
   if number - started <= limit then seen = now end
@@ -42,7 +45,7 @@ else
   end
   local position = math.max(number - started, 1)
   if position <= limit then seen = now end
-  reply = {number, position, samples, mean, now - ended}
+  reply = {number, position, samples, mean, now - ended, math.max(started - dropped, 0)}
 end
 local value = string.format('%.0f %.0f %.0f %.0f %.0f %.0f %.0f', issued, started, dropped, samples, mean, ended, seen)
 -- Only a waiting job keeps the line alive.

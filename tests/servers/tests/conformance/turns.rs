@@ -55,6 +55,9 @@ fn line_of_requeued_jobs() {
     assert_eq!(ask(rig, 140), (151, 1, 32, 64));
     rig.run([end(96)]);
     assert_eq!(ask(rig, 151), (151, 1, 32, 65));
+    // A much shorter job has a higher weight.
+    rig.run([end(5)]);
+    assert_eq!(ask(rig, 151), (151, 1, 32, 50));
 
     // A later version may append fields.
     rig.run([store("103 100 90 1 5000 9000000000000 9000000000000 more")]);
