@@ -16,6 +16,9 @@ _DIRECT_CALL = (
 _OVERLAP = "It expects a shutdown to free the lock of a running method, which let two methods overlap."
 
 PYTHON: dict[str, str] = {
+    "test_turns.py::test_the_wait_in_the_worker_leaves_most_of_the_time_limit": (
+        "It expects a private class to wait 2 s in the worker, which delayed the jobs of other keys."
+    ),
     "test_api.py::test_the_api_is_as_written_down": "The exact snapshot lacks the API additions.",
     "test_calls.py::test_a_direct_call_does_not_reenter_a_block_that_runs_elsewhere": _DIRECT_CALL,
     **{

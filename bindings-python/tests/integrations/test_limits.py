@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 from unittest import mock
@@ -13,6 +14,7 @@ from dramatiq.brokers.stub import StubBroker
 from limit_workers import LIMIT, WORKERS
 from quorlock import AsyncClient, Client, InvalidArgumentError
 from quorlock.integrations import _jobs, arq, rq
+from quorlock.integrations._jobs import Delivery
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
 from servers import Servers, eventually
@@ -61,9 +63,12 @@ def url() -> Iterator[str]:
 @pytest.mark.parametrize("queue", WORKERS)
 def test_a_backlog_stays_within_its_limit_and_delays_no_other_key(queue: str, url: str) -> None:
     journal, big, small = Journal(), f"big-{queue}", f"small-{queue}"
+    began = time.time()
     tickets = [f"{big}:{number}" if number % 2 else None for number in range(BACKLOG)]
     with (
-        mock.patch.object(_jobs, "_TURN_WAIT_SECONDS", 0.05),
+        mock.patch.object(
+            Delivery, "turn_options", autospec=True, side_effect=Delivery.turn_options
+        ) as attempts,
         mock.patch.object(_jobs, "Turn", wraps=_jobs.Turn) as turns,  # type: ignore[attr-defined]
         Client([url], node_timeout=5) as client,
         WORKERS[queue](url, [url], journal.work) as publish,
@@ -89,6 +94,9 @@ def test_a_backlog_stays_within_its_limit_and_delays_no_other_key(queue: str, ur
             client.mutex(ticket).acquire(wait=PATIENCE).release()
 
     assert journal.peak == LIMIT
+    # Each adapter knows when a requeued job became ready, which limits its wait in the worker.
+    ready = [call.args[0].ready_at for call in attempts.call_args_list if call.args[0].turn]
+    assert began < min(ready) <= max(ready) < time.time()
     expected = [(big, number, 0, ticket is not None) for number, ticket in enumerate(tickets)]
     assert sorted(journal.done[1:]) == expected
 

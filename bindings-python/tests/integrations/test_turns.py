@@ -16,6 +16,7 @@ from celery.exceptions import Ignore
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import SkipMessage
+from kombu import Queue  # type: ignore[import-untyped]
 from quorlock import AsyncClient, Client, QuorumUnavailableError
 from quorlock.integrations import _jobs, arq, celery, rq
 from quorlock.integrations import dramatiq as dramatiq_adapter
@@ -45,8 +46,9 @@ class Queued(NamedTuple):
     has_turn: Callable[[], bool]
 
 
-def in_celery(nodes: list[str], **options: Any) -> Queued:
+def in_celery(nodes: list[str], queue_type: str = "classic", **options: Any) -> Queued:
     app = Celery(broker="memory://", set_as_current=False)
+    app.conf.task_queues = [Queue("celery", queue_arguments={"x-queue-type": queue_type})]
     app.conf.broker_transport_options = {"visibility_timeout": 400}
 
     @app.task(base=locked_task(Client(nodes), key="a", **options), shared=False, lazy=False)  # type: ignore[untyped-decorator]
@@ -209,11 +211,27 @@ def test_a_damaged_turn_counts_as_none() -> None:
     assert {stored_turn(stored) for stored in (None, "3", -1, 2**64, 1.0, True, [3])} == {None}
 
 
-def test_the_wait_in_the_worker_leaves_most_of_the_time_limit() -> None:
-    deliveries = (
-        Delivery(),
-        Delivery(limit=600),
-        Delivery(limit=5),
-        Delivery(limit=600, soft_limit=10),
-    )
-    assert [delivery.turn_options()["wait"] for delivery in deliveries] == [2, 2, 0.5, 1]
+def test_a_quorum_queue_gets_delays_in_whole_seconds(memory: list[str], client: Client) -> None:
+    paced, fixed = in_celery(memory, "quorum"), in_celery(memory, "quorum", busy_delay=1.2)
+    with client.mutex("a"), mock.patch.object(_jobs, "Turn", side_effect=[Turn(1, 0.1), Turn(1, 2.9)]):
+        assert [paced.deliver(), paced.deliver(), fixed.deliver()] == [1, 2, 2]
+
+
+@pytest.mark.parametrize(
+    ("delivery", "wait"),
+    [
+        (Delivery(turn=1, ready_at=100), 0.85),
+        (Delivery(turn=1, ready_at=99.5), 0.35),
+        (Delivery(turn=1, ready_at=90), 0),
+        (Delivery(turn=1, ready_at=500), 0.85),
+        (Delivery(turn=1), 0),
+        (Delivery(ready_at=100), 0),
+        (Delivery(turn=1, ready_at=100, limit=5), 0.5),
+        (Delivery(turn=1, ready_at=100, limit=600, soft_limit=1), 0.1),
+    ],
+)
+def test_the_wait_in_the_worker_ends_soon_after_the_job_became_ready(
+    delivery: Delivery, wait: float
+) -> None:
+    with mock.patch.object(_jobs, "time", time=lambda: 100):
+        assert delivery.turn_options()["wait"] == pytest.approx(wait)

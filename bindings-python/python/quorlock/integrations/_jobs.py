@@ -72,8 +72,10 @@ REQUEUES = f"{FIELD}_requeues"
 TURN = f"{FIELD}_turn"
 """The job field that contains a requeued job's number in the line for its key."""
 
-# A job whose turn is due waits in its worker. That wait counts towards the job's time limit.
-_TURN_WAIT_SECONDS = 2.0
+# A job whose turn is near waits in its worker, until this long after the job became ready to run. So
+# waiting jobs delay other jobs by at most this time in total, even if they fill every worker.
+_TURN_WAIT_SECONDS = 0.85
+# The wait counts towards the job's time limit.
 _TURN_WAIT_SHARE = 0.1
 
 # A job with a longer time limit could outlast the default `hold_max` of one hour.
@@ -321,13 +323,16 @@ class Delivery:
     """Seconds after which the job is interrupted, if that can be earlier than `limit`."""
     turn: int | None = None
     """The number of the turn that the job got when it was last requeued."""
-    turn_wait: float = _TURN_WAIT_SECONDS
-    """The maximum seconds that a job at the front of the line waits in its worker."""
+    ready_at: float | None = None
+    """The Unix time at which the job's delay ended. Without it, the job does not wait in its worker."""
 
     def turn_options(self) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring the job's lock in turn."""
-        waits = [seconds * _TURN_WAIT_SHARE for seconds in (self.limit, self.soft_limit) if seconds]
-        return {**self.acquire_options(), "wait": min([self.turn_wait, *waits])}
+        wait = 0.0
+        if self.turn is not None and self.ready_at is not None:
+            wait = max(_TURN_WAIT_SECONDS - max(time.time() - self.ready_at, 0), 0)
+        shares = [seconds * _TURN_WAIT_SHARE for seconds in (self.limit, self.soft_limit) if seconds]
+        return {**self.acquire_options(), "wait": min([wait, *shares])}
 
     def acquire_options(self, ticket: Ticket | None = None) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring or adopting the job's lock."""

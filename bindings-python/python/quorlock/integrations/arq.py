@@ -485,7 +485,8 @@ async def _delivery(ctx: dict[str, Any]) -> Delivery:
     pttl = getattr(ctx["redis"], "pttl", None)
     left_ms: int = await _cancellable(pttl(in_progress_key_prefix + ctx["job_id"])) if pttl else 0
     seconds = max(left_ms, 0) / 1000
-    return Delivery(seconds, seconds)
+    score = ctx.get("score")
+    return Delivery(seconds, seconds, ready_at=score / 1000 if isinstance(score, int) else None)
 
 
 class _Run:

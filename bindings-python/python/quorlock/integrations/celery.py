@@ -33,6 +33,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import itertools
+import math
 import time
 from collections.abc import Mapping
 from dataclasses import replace
@@ -68,6 +69,7 @@ from quorlock.integrations._celery_calls import (
     is_error_callback,
     without_wrappers,
 )
+from quorlock.integrations._celery_rabbitmq import has_quorum_queue, is_dead_letter_header, source_queue
 from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
@@ -118,11 +120,6 @@ warn_of_old_version("celery", "5.4")
 _VISIBILITY_SECONDS = 3600.0
 # With Redis, workers poll for such tasks. These are the defaults of the polling interval and throttle.
 _RESTORE_INTERVAL_SECONDS, _RESTORE_THROTTLE = 10.0, 10.0
-
-
-# A Celery worker keeps the delayed tasks that it has fetched. A task that waits for its turn in a busy
-# worker therefore holds up tasks that an idle worker could run, so this wait is short.
-_TURN_WAIT_SECONDS = 0.45
 
 # Marks an eager task that was sent, for example by `delay()`, and not called by `apply()`.
 _SENT = f"{FIELD}_sent"
@@ -309,9 +306,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         hard, soft = request.timelimit or (None, None)
         soft = soft or self.soft_time_limit
         limit = hard or self.time_limit or soft
-        return Delivery(
-            self._visibility_timeout() + poll_delay, limit, soft, turn_wait=_TURN_WAIT_SECONDS
-        )
+        return Delivery(self._visibility_timeout() + poll_delay, limit, soft)
 
     def _visibility_timeout(self) -> float:
         options = self.app.conf.broker_transport_options or {}
@@ -466,6 +461,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             _ticket_of(request),
             replace(self._delivery(request), turn=_pop_turn(request)),
         )
+        if delivery.turn is not None and (due_in := self._seconds_until(request.eta)) is not None:
+            delivery = replace(delivery, ready_at=time.time() + due_in)
         requeues = requeue_count(_header(request, REQUEUES))
         # Neither a requeue nor `retry_on_worker_lost` keeps the broker's redelivery flag.
         was_resent = requeues > 0 or (request.retries and getattr(self, "retry_on_worker_lost", False))
@@ -499,6 +496,9 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             if delivery.turn is not None:
                 # The broker would deliver a second copy of a task that is delayed for longer.
                 delay = min(delay, self._visibility_timeout() / 2)
+            if has_quorum_queue(self.app):
+                # A turn should not be late, and `busy_delay` must not be shortened.
+                delay = math.ceil(delay) if delivery.turn is None else max(math.floor(delay), 1)
             requeues += 1
             changes = {FIELD: ticket, REQUEUES: requeues, TURN: delivery.turn}
             if self._requeue(delay, _headers(request, changes)):
@@ -507,8 +507,9 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
 
     def _requeue(self, delay: float, headers: dict[str, Any]) -> bool:
         """Resends the current task without counting a retry. Returns False if the broker fails."""
+        queue = source_queue(self.app, self.request) if has_quorum_queue(self.app) else None
         same: Any = self.signature_from_request(
-            countdown=delay, retries=self.request.retries, headers=headers
+            queue=queue, countdown=delay, retries=self.request.retries, headers=headers
         )
         try:
             same.apply_async()
@@ -688,7 +689,7 @@ def _headers(request: Any, changes: dict[str, Any]) -> dict[str, Any]:
     return {
         name: value
         for name, value in headers.items()
-        if value is not None or not name.startswith(FIELD)
+        if (value is not None or not name.startswith(FIELD)) and not is_dead_letter_header(name)
     }
 
 

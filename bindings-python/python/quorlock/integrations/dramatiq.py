@@ -106,6 +106,9 @@ _brokers: WeakSet[Broker] = WeakSet()
 # The message option that marks a message as skipped by this middleware, and not by another one.
 _SKIPPED = f"{FIELD}_left_out"
 
+# The Unix time at which the delay of a message with a turn ended.
+_READY_AT = f"{FIELD}_ready_at"
+
 # The attribute of an actor's wrapper that holds the original function.
 _BODY = "quorlock_body"
 
@@ -336,6 +339,9 @@ class QuorlockMiddleware(Middleware):
         """Rejects a message without a ticket if its actor has `unlocked="fail"`."""
         if FIELD not in message.options:
             _check_unlocked(broker, message.actor_name)
+        # Dramatiq enqueues a delayed message again when its delay has ended.
+        if TURN in message.options and delay is None:
+            message.options[_READY_AT] = time.time()
 
     def before_process_message(self, broker: Broker, message: MessageProxy) -> None:
         """Adopts or acquires the message's lock. Requeues or skips the message if it must not run."""
@@ -398,7 +404,11 @@ class QuorlockMiddleware(Middleware):
         policy = policy.after_attempts(message.options.get(TRIED, 0))
         # Remove the turn, so that a retry does not inherit it.
         turn = stored_turn(message.options.pop(TURN, None))
-        delivery = Delivery(_redelivery(broker), _limit_of(broker, message), turn=turn)
+        stored = message.options.pop(_READY_AT, None)
+        ready_at = stored if isinstance(stored, float) else None
+        delivery = Delivery(
+            _redelivery(broker), _limit_of(broker, message), turn=turn, ready_at=ready_at
+        )
         if actor is None or (FIELD in message.options and policy.limit is None):
             return adopt_ticket(self._client, message.options[FIELD], policy, delivery)
         lock_for = lock_of(self._client, actor.options["lock_key"], _body(actor), policy.limit)

@@ -29,6 +29,7 @@ import contextlib
 import functools
 import inspect
 import math
+from datetime import timezone
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from redis.exceptions import RedisError
@@ -462,7 +463,12 @@ def _delivery(job: Job, turn: int | None) -> Delivery:
     # A test's mock of the job may not have these attributes.
     limit = max(getattr(job, "timeout", None) or 0, 0)
     intervals = getattr(job, "retry_intervals", None) or [0]
-    return Delivery(limit + max(intervals) + _ABANDONED_SECONDS, limit or None, turn=turn)
+    ready_at = None
+    if turn is not None and job.enqueued_at is not None:
+        ready_at = job.enqueued_at.replace(tzinfo=timezone.utc).timestamp()
+    return Delivery(
+        limit + max(intervals) + _ABANDONED_SECONDS, limit or None, turn=turn, ready_at=ready_at
+    )
 
 
 def _requeue(job: Job, busy_delay: float, turn: Turn | None = None) -> Retry:

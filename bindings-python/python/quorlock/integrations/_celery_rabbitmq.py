@@ -1,0 +1,40 @@
+"""Adapts requeues to Celery's native delayed delivery, which it uses with RabbitMQ's quorum queues.
+
+A delayed task passes through a chain of queues, each of which dead-letters it to the next.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+# Celery puts the delay in seconds before the routing key, as 28 binary digits.
+_DELAY_PREFIXES = re.compile(r"^(?:(?:[01]\.){28})+")
+
+
+def has_quorum_queue(app: Any) -> bool:
+    """Returns True if `app` has a quorum queue. Celery then rejects a delay below one second."""
+    arguments = (queue.queue_arguments or {} for queue in list(app.amqp.queues.values()))
+    return any(each.get("x-queue-type") == "quorum" for each in arguments)
+
+
+def is_dead_letter_header(name: str) -> bool:
+    """Returns True for a header that makes RabbitMQ drop a task as a cycle if it is delayed again."""
+    return name == "x-death" or name.startswith(("x-first-death-", "x-last-death-"))
+
+
+def source_queue(app: Any, request: Any) -> Any:
+    """Returns the queue that delivered `request`, or `None` if the queue is unknown.
+
+    Unless it is given a queue, native delayed delivery sends a task to the task's default queue.
+    """
+    info: dict[str, Any] = request.delivery_info or {}
+    # The default exchange routes by queue name, which Celery handles.
+    if not info.get("exchange"):
+        return None
+    key = _DELAY_PREFIXES.sub("", info.get("routing_key") or "")
+    queues = [queue for queue in list(app.amqp.queues.consume_from.values()) if queue.exchange]
+    # A task that was already delayed arrives from one of Celery's own exchanges.
+    queues = [queue for queue in queues if queue.exchange.name == info["exchange"]] or queues
+    matching = [queue for queue in queues if queue.routing_key == key] or queues
+    return matching[0] if len(matching) == 1 else None

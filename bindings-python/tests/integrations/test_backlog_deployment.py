@@ -1,0 +1,74 @@
+"""A rolling deployment replaces every worker process while a key has a backlog."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import redis
+from servers import Servers, eventually
+
+QUEUES = ("celery", "rq", "arq", "dramatiq")
+JOBS = 8
+TIMEOUT = 60
+
+
+def kill(worker: subprocess.Popen[bytes]) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(worker.pid, signal.SIGKILL)
+    worker.wait()
+
+
+def deploy(queue: str) -> None:
+    with Servers(1) as servers, contextlib.ExitStack() as cleanup:
+        url = servers.urls[0]
+        records: Any = cleanup.enter_context(redis.Redis.from_url(url, decode_responses=True))
+
+        def events() -> list[list[str]]:
+            return [event.split() for event in records.lrange("events", 0, -1)]
+
+        def start(jobs: int = 0) -> subprocess.Popen[bytes]:
+            script = str(Path(__file__).with_name("backlog_worker.py"))
+            worker = subprocess.Popen(
+                [sys.executable, script, queue, url, str(jobs)], start_new_session=True
+            )
+            cleanup.callback(kill, worker)
+            eventually(lambda: records.sismember("ready", worker.pid), TIMEOUT)
+            return worker
+
+        def replace(worker: subprocess.Popen[bytes]) -> None:
+            def has_exited() -> bool:
+                # Only this worker's jobs may end, so that the backlog outlasts the deployment.
+                kind, number, pid = events()[-1]
+                if kind == "start" and int(pid) == worker.pid:
+                    records.sadd("allowed", number)
+                return worker.poll() is not None
+
+            worker.terminate()
+            eventually(has_exited, TIMEOUT)
+            start()
+
+        old = [start(JOBS), start()]
+        eventually(lambda: events() and records.keys("*:turns"), TIMEOUT)
+        for worker in old:
+            replace(worker)
+        assert len(events()) < 2 * JOBS
+        records.sadd("allowed", *range(JOBS))
+        eventually(lambda: len(events()) >= 2 * JOBS, TIMEOUT)
+        assert [kind for kind, _, _ in events()] == ["start", "end"] * JOBS
+        assert sorted(int(number) for _, number, _ in events()[1::2]) == list(range(JOBS))
+
+
+def test_every_job_runs_once_and_no_jobs_overlap() -> None:
+    # The deployments mostly wait, so they run concurrently.
+    with ThreadPoolExecutor(len(QUEUES)) as pool:
+        deployments = {queue: pool.submit(deploy, queue) for queue in QUEUES}
+    for queue, deployment in deployments.items():
+        if error := deployment.exception():
+            raise AssertionError(f"the deployment of {queue} failed") from error
