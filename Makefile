@@ -155,6 +155,9 @@ test-pid-namespace: | $(SERVERS)
 test-servers: | $(SERVERS) ## Run the conformance and fault suites on each Redis or Valkey on PATH (ARGS="/path/to/redis-server ...")
 	bash scripts/servers.sh test $(ARGS)
 
+.PHONY: test-services
+test-services: run-services ## Test with real RabbitMQ and uWSGI; `make install-services` installs them (ARGS="-k uwsgi")
+
 .PHONY: test-versions
 test-versions: ## Run the bindings' tests on other CPython and Node.js versions; needs micromamba (ARGS="python3.14t node22 test_client.py")
 	bash scripts/test-versions.sh $(ARGS)
@@ -217,6 +220,7 @@ include tests/scenarios/rules.mk
 include tests/bench/rules.mk
 include tests/quick-start/rules.mk
 include tests/release/rules.mk
+include tests/services/rules.mk
 include examples/payments/rules.mk
 include examples/monitoring/rules.mk
 include scripts/release/rules.mk
