@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 INSTALLED = ROOT / "target/services/bin"
-TIMEOUT = 90
+TIMEOUT = 60
 
 
 def program(name: str, debian: str, debian_directory: str = "/usr/sbin") -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 import celery
 import redis
-from kombu import Exchange, Queue
+from kombu.entity import Exchange, Queue
 from quorlock import Client
 from quorlock.integrations.celery import locked_task
 
@@ -20,7 +20,7 @@ arguments = {"x-queue-type": os.environ["QUEUE_TYPE"]}
 app.conf.update(
     # The worker does not consume the default queue, so a requeued task must return to its own queue.
     task_queues=[
-        Queue(name, Exchange(NAME, "topic"), name, queue_arguments=arguments)
+        Queue(name, Exchange(NAME, "topic"), name, queue_arguments=arguments)  # type: ignore[no-untyped-call]
         for name in (NAME, f"{NAME}-default")
     ],
     task_default_queue=f"{NAME}-default",

@@ -8,7 +8,7 @@ checks: check-services
 
 .PHONY: check-services
 check-services: build-python $(PYTHON_TOOLS)
-	$(IN_PYTHON) MYPYPATH=tests mypy ../tests/services
+	$(IN_PYTHON) mypy ../tests/services
 
 .PHONY: install-services
 install-services: $(SERVICES)/.ready

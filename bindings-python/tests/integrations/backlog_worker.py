@@ -99,7 +99,7 @@ def run_dramatiq() -> None:
     from quorlock.integrations.dramatiq import QuorlockMiddleware
 
     broker = RedisBroker(url=URL, middleware=[QuorlockMiddleware(Client([URL]))])  # type: ignore[no-untyped-call]
-    job = dramatiq.actor(work, broker=broker, lock_key="a", limit=1)
+    job = dramatiq.actor(broker=broker, lock_key="a", limit=1)(work)
     for number in JOBS:
         job.send(number)
     stopped = threading.Event()

@@ -16,7 +16,7 @@ from celery.exceptions import Ignore
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import SkipMessage
-from kombu import Queue  # type: ignore[import-untyped]
+from kombu.entity import Queue
 from quorlock import AsyncClient, Client, QuorumUnavailableError
 from quorlock.integrations import _jobs, arq, celery, rq
 from quorlock.integrations import dramatiq as dramatiq_adapter
@@ -48,7 +48,7 @@ class Queued(NamedTuple):
 
 def in_celery(nodes: list[str], queue_type: str = "classic", **options: Any) -> Queued:
     app = Celery(broker="memory://", set_as_current=False)
-    app.conf.task_queues = [Queue("celery", queue_arguments={"x-queue-type": queue_type})]
+    app.conf.task_queues = [Queue("celery", queue_arguments={"x-queue-type": queue_type})]  # type: ignore[no-untyped-call]
     app.conf.broker_transport_options = {"visibility_timeout": 400}
 
     @app.task(base=locked_task(Client(nodes), key="a", **options), shared=False, lazy=False)  # type: ignore[untyped-decorator]
