@@ -75,7 +75,7 @@ test-bench-compare: build-python $(PYTHON_TOOLS)
 
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 
-# Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery bursts". The jobs sleep, so debug builds suffice.
+# Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery uneven". The jobs sleep, so debug builds suffice.
 .PHONY: bench-limits
 bench-limits: build-python build-node $(PYTHON_TOOLS)
 	$(LIMITS_BENCH) $(ARGS)

@@ -39,6 +39,7 @@ await Promise.all([client.health(), queue.waitUntilReady(), worker.waitUntilRead
 record('ready')
 
 for await (const line of createInterface({ input: process.stdin })) {
-  await queue.addBulk(JSON.parse(line).map((data) => ({ name: 'job', data })))
+  const jobOf = (data) => ({ name: 'job', data, opts: { priority: data.priority } })
+  await queue.addBulk(JSON.parse(line).map(jobOf))
 }
 process.exit()

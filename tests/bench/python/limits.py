@@ -7,7 +7,6 @@ job did not run exactly once.
 from __future__ import annotations
 
 import argparse
-import random
 import sys
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
@@ -16,19 +15,23 @@ from typing import NamedTuple
 import limits_fleet
 from limits_fleet import BULLMQ, CELERY, LIMIT, Event, Job
 
-MIXED, BURSTS, ONE_BIG = "mixed", "bursts", "one big"
-# The customer of each job, in the order of publishing.
+# The customer and the duration in seconds of each job, in the order of publishing.
 LOADS = {
-    MIXED: [customer for _ in range(40) for customer in range(8)],
-    BURSTS: [customer for customer in range(8) for _ in range(40)],
-    ONE_BIG: [0] * 100 + list(range(1, 41)),
+    "equal": [(0, 1.0)] * 30,
+    "short": [(0, 0.05)] * 400,
+    "slow-then-fast": [(0, 8.0)] * 2 + [(0, 0.05)] * 200,
+    "uneven": [(0, 4.0 if number % 16 == 3 else 0.1) for number in range(80)],
+    "four-backlogs": [(customer, 2.0) for customer in range(4) for _ in range(16)],
+    "priority": [(0, 0.5)] * 60,
 }
 THROUGHPUT_MIN = {BULLMQ: 0.90, CELERY: 0.75}
-REQUEUES_MAX = 4
+SHORT_THROUGHPUT_MIN = {BULLMQ: 0.75, CELERY: 0.60}
+WAIT_MAX = {BULLMQ: 0.1, CELERY: 1.0}
+BULLMQ_REQUEUES_MAX = 1.5
+URGENT, LOW = 1, 9
 HEADER = """\
-| Queue | Load | Job lengths | Most jobs per key | Throughput | Requeues per job \
-| Small customers done | Targets |
-|---|---|---|---|---|---|---|---|"""
+| Queue | Load | Throughput | Requeues per job | Wait of other customers | Jobs before the urgent job | Targets |
+|---|---|---|---|---|---|---|"""
 
 
 class Case(NamedTuple):
@@ -36,47 +39,34 @@ class Case(NamedTuple):
 
     workers: list[str]
     load: str
-    lengths: str
     jobs: list[Job]
-    slots: int = 8
+    slots: int = 4
 
     @property
     def title(self) -> str:
-        """The first three cells of the row."""
-        return f"{' and '.join(sorted(set(self.workers)))} | {self.load} | {self.lengths}"
+        """The first two cells of the row."""
+        return f"{' and '.join(sorted(set(self.workers)))} | {self.load}"
 
 
-def jobs_of(customers: list[int], queues: list[str], seconds: list[float]) -> list[Job]:
-    """Returns the jobs of a load. The jobs of each customer alternate between ``queues``."""
-    counts: Counter[int] = Counter()
-    jobs = []
-    for number, customer in enumerate(customers):
-        jobs.append(Job(number, customer, seconds[number], queues[counts[customer] % len(queues)]))
-        counts[customer] += 1
-    return jobs
-
-
-def all_cases(seed: int) -> list[Case]:
-    """Returns each load and job length for each queue, and one case with both queues."""
-    count, generator = max(map(len, LOADS.values())), random.Random(seed)
-    lengths = {
-        "equal": [1.0] * count,
-        "unequal": [generator.uniform(0.2, 1.8) for _ in range(count)],
-    }
-    cases = [
-        Case([queue] * 3, load, name, jobs_of(customers, [queue], seconds))
-        for queue in (BULLMQ, CELERY)
-        for load, customers in LOADS.items()
-        for name, seconds in lengths.items()
+def case_of(queue: str, load: str) -> Case:
+    """Returns a backlog, during which another customer publishes a job every 0.5 s."""
+    priority = LOW if load == "priority" else 0
+    jobs = [
+        Job(number, *job, queue, priority) for number, job in enumerate(LOADS[load])
     ]
-    shared = jobs_of(LOADS[MIXED], [BULLMQ, CELERY], lengths["unequal"])
-    return [*cases, Case([BULLMQ, CELERY] * 2, MIXED, "unequal", shared)]
+    for tick in range(1, int(ideal_seconds(jobs) * 2)):
+        jobs.append(Job(len(jobs), -tick, 0, queue, after=tick / 2))
+    if priority:
+        jobs.append(Job(len(jobs), 0, 0, queue, URGENT, after=2.25))
+    return Case([queue] * 3, load, jobs)
 
 
 def short_case() -> Case:
     """Returns a case of a few seconds, in which both languages compete for the same permits."""
-    jobs = jobs_of([0] * 16 + [1] * 4, [BULLMQ, CELERY], [0.2] * 20)
-    return Case([BULLMQ, CELERY], "short", "equal", jobs, slots=4)
+    queues = [BULLMQ, CELERY]
+    return Case(
+        queues, "shared", [Job(n, n // 16, 0.2, queues[n % 2]) for n in range(20)]
+    )
 
 
 def max_concurrency(jobs: list[Job], events: list[Event]) -> int:
@@ -96,7 +86,9 @@ def violations(case: Case, events: list[Event]) -> list[str]:
     found = []
     if max_concurrency(case.jobs, events) > LIMIT:
         found.append("limit exceeded")
-    started = sorted((event.job, event.queue) for event in events if event.kind == "start")
+    started = sorted(
+        (event.job, event.queue) for event in events if event.kind == "start"
+    )
     if started != [(job.number, job.queue) for job in case.jobs]:
         found.append("a job did not run exactly once in its queue")
     return found
@@ -112,24 +104,46 @@ def ideal_seconds(jobs: list[Job]) -> float:
 
 def row(case: Case, events: list[Event]) -> str:
     """Returns the table row for a finished case."""
-    jobs = case.jobs
-    first = min(event.time for event in events if event.kind == "start")
-    ends = {event.job: event.time - first for event in events if event.kind == "end"}
-    throughput = ideal_seconds(jobs) / max(ends.values())
-    requeues = sum(event.kind == "delivery" for event in events) / len(jobs) - 1
-    small = max(ends[job.number] for job in jobs if job.customer != 0)
-    target = min(THROUGHPUT_MIN[queue] for queue in case.workers)
-    missed = violations(case, events)
-    if throughput < target:
-        missed.append(f"throughput below {target:.0%}")
-    if requeues > REQUEUES_MAX:
-        missed.append(f"more than {REQUEUES_MAX} requeues")
+    queue = case.workers[0]
+    published, starts, ends = (
+        {event.job: event.time for event in events if event.kind == kind}
+        for kind in ("publish", "start", "end")
+    )
+    backlog = {job.number for job in case.jobs if not job.after}
+    throughput = ideal_seconds(case.jobs) / (
+        max(ends[n] for n in backlog) - min(starts.values())
+    )
+    deliveries = sum(
+        event.kind == "delivery" and event.job in backlog for event in events
+    )
+    requeues = deliveries / len(backlog) - 1
+    waits = sorted(
+        starts[job.number] - published[job.number]
+        for job in case.jobs
+        if job.customer < 0
+    )
+    wait = waits[len(waits) * 9 // 10]
+    urgent = [job.number for job in case.jobs if job.priority == URGENT]
+    ahead = sum(
+        published[job] < starts[n] < starts[job] for job in urgent for n in backlog
+    )
+    is_short = case.load in ("short", "slow-then-fast")
+    targets = {
+        "throughput": throughput
+        >= (SHORT_THROUGHPUT_MIN if is_short else THROUGHPUT_MIN)[queue],
+        "requeues": queue != BULLMQ or requeues <= BULLMQ_REQUEUES_MAX,
+        "wait": wait <= WAIT_MAX[queue],
+        "urgent job": queue != BULLMQ or ahead <= LIMIT + len(case.workers),
+    }
+    missed = violations(case, events) + [
+        name for name, is_met in targets.items() if not is_met
+    ]
     cells = [
         case.title,
-        str(max_concurrency(jobs, events)),
         f"{throughput:.1%}",
         f"{requeues:.1f}",
-        f"{small:.1f} s" if case.load == ONE_BIG else "",
+        f"{wait * 1000:.0f} ms",
+        str(ahead) if urgent else "",
         f"**missed: {', '.join(missed)}**" if missed else "met",
     ]
     return f"| {' | '.join(cells)} |"
@@ -145,22 +159,30 @@ def check_short_case() -> None:
     case = short_case()
     if found := violations(case, run(case)):
         sys.exit(f"limits per key: {', '.join(found)}")
-    print(f"BullMQ and Celery ran {len(case.jobs)} jobs once each, at most {LIMIT} per key")
+    print(
+        f"BullMQ and Celery ran {len(case.jobs)} jobs once each, at most {LIMIT} per key"
+    )
 
 
 def main() -> None:
     """Runs the cases that the arguments select."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("words", nargs="*", help="run only the rows that contain all these words")
-    parser.add_argument("--parallel", type=int, default=1, help="cases that run concurrently")
-    parser.add_argument("--seed", type=int, default=1, help="seed of the unequal job lengths")
-    parser.add_argument("--short", action="store_true", help="check only counts, in a few seconds")
+    parser.add_argument(
+        "words", nargs="*", help="run only the rows that contain all these words"
+    )
+    parser.add_argument(
+        "--parallel", type=int, default=1, help="cases that run concurrently"
+    )
+    parser.add_argument(
+        "--short", action="store_true", help="check only counts, in a few seconds"
+    )
     arguments = parser.parse_args()
     if arguments.short:
         check_short_case()
         return
     words = set(" ".join(arguments.words).split())
-    cases = [case for case in all_cases(arguments.seed) if words <= set(case.title.split())]
+    cases = [case_of(queue, load) for queue in (BULLMQ, CELERY) for load in LOADS]
+    cases = [case for case in cases if words <= set(case.title.split())]
     if not cases:
         parser.error("no row contains all these words")
     print(HEADER, flush=True)

@@ -37,10 +37,13 @@ class Job(NamedTuple):
     customer: int
     seconds: float
     queue: str
+    priority: int = 0
+    # Seconds from the start of the run until the job is published.
+    after: float = 0
 
 
 class Event(NamedTuple):
-    """One line of the event file. ``kind`` is ready, delivery, start, end or failure."""
+    """A recorded event. ``kind`` is ready, publish, delivery, start, end or failure."""
 
     kind: str
     job: int
@@ -81,12 +84,23 @@ def run(jobs: list[Job], queues: list[str], slots: int) -> list[Event]:
             workers.append(worker)
         try:
             _wait_for("ready", len(workers), events, workers)
-            if BULLMQ in queues:
-                _publish_to_bullmq(jobs, workers[queues.index(BULLMQ)])
-            _publish_to_celery(jobs, broker)
-            return _wait_for("end", len(jobs), events, workers)
+            app = stack.enter_context(Celery(broker=broker, set_as_current=False))
+            published: list[Event] = []
+            start = time.monotonic()
+            for after in sorted({job.after for job in jobs}):
+                time.sleep(max(0, start + after - time.monotonic()))
+                due = [job for job in jobs if job.after == after]
+                published += [
+                    Event("publish", job.number, job.queue, time.time()) for job in due
+                ]
+                if BULLMQ in queues:
+                    _publish_to_bullmq(due, workers[queues.index(BULLMQ)])
+                _publish_to_celery(due, app)
+            return published + _wait_for("end", len(jobs), events, workers)
         except RuntimeError as error:
-            raise RuntimeError(f"{error}. Output of the workers:\n{log.read_text()}") from None
+            raise RuntimeError(
+                f"{error}. Output of the workers:\n{log.read_text()}"
+            ) from None
 
 
 def _kill(worker: subprocess.Popen[bytes]) -> None:
@@ -101,15 +115,16 @@ def _publish_to_bullmq(jobs: list[Job], worker: subprocess.Popen[bytes]) -> None
     worker.stdin.flush()
 
 
-def _publish_to_celery(jobs: list[Job], broker: str) -> None:
-    with Celery(broker=broker, set_as_current=False) as app:
-        for number, customer, seconds, queue in jobs:
-            if queue == CELERY:
-                arguments = {"number": number, "customer": customer, "seconds": seconds}
-                app.send_task("job", kwargs=arguments)
+def _publish_to_celery(jobs: list[Job], app: Celery) -> None:
+    for number, customer, seconds, queue, priority, _ in jobs:
+        if queue == CELERY:
+            arguments = {"number": number, "customer": customer, "seconds": seconds}
+            app.send_task("job", kwargs=arguments, priority=priority)
 
 
-def _wait_for(kind: str, count: int, path: Path, workers: list[subprocess.Popen[bytes]]) -> list[Event]:
+def _wait_for(
+    kind: str, count: int, path: Path, workers: list[subprocess.Popen[bytes]]
+) -> list[Event]:
     """Returns all events as soon as ``count`` of them are of this ``kind``."""
     seen, deadline = 0, time.monotonic() + STALL_SECONDS
     while True:
