@@ -56,7 +56,9 @@ def count_delivery(args: list[Any], **_: Any) -> None:
 
 options: dict[str, Any] = {"key": "customer:{customer}", "limit": 2}
 paced = app.task(work, name="paced", bind=True, base=locked_task(client, **options))
-fixed = app.task(work, name="fixed", bind=True, base=locked_task(client, busy_delay=0.3, **options))
+# A delay of 3 s passes through two delay queues. Only such a delay can look like a cycle.
+delay = 2.5 if os.environ["QUEUE_TYPE"] == "quorum" else 0.3
+fixed = app.task(work, name="fixed", bind=True, base=locked_task(client, busy_delay=delay, **options))
 celery.signals.worker_ready.connect(publish)
 celery.signals.task_prerun.connect(count_delivery)
 alone = ["--without-gossip", "--without-mingle", "--without-heartbeat"]

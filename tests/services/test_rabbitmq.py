@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 BACKLOG = 6
 # Each task is delayed several times, which RabbitMQ can mistake for a dead-letter cycle.
-DELIVERIES = 4
+DELIVERIES = 3
 
 
 @pytest.fixture(scope="module")
