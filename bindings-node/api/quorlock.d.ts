@@ -148,8 +148,7 @@ export interface LockedProcessorOptions {
     /**
      * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
      * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
-     * jobs get the lock in the order in which the jobs started. By default, only the jobs that are next in line for the
-     * lock from `key` wait, for up to 2 s.
+     * jobs get the lock in the order in which the jobs started. By default, jobs do not wait in the worker.
      */
     readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined;
     /**
@@ -162,7 +161,7 @@ export interface LockedProcessorOptions {
     readonly whenExpired?: 'acquire' | 'fail' | undefined;
     /**
      * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, a job that waits for the
-     * lock from `key` returns at about the time when the lock will be free for it. For other jobs, the default delay
+     * lock from `key` is woken as soon as the lock is free. For other jobs, the default delay
      * starts at about 50 ms, doubles up to about 1 s, and has random jitter.
      */
     readonly busyMs?: number | undefined;
@@ -192,10 +191,12 @@ export interface LockedProcessorOptions {
      * `client.semaphore(key, limit)`, so the limit applies across workers, queues and languages. If no permit is free,
      * the job is requeued without consuming an attempt. Default: none, and `key` names a mutex.
      *
+     * For limits that differ between keys, pass a function. It must return the same limit for all jobs with the same key.
+     *
      * A job that was published with a lock holds both that lock and a permit. `work` receives the guard of the published
      * lock, and its `signal` is aborted if the lock or the permit is lost.
      */
-    readonly limit?: number | undefined;
+    readonly limit?: number | ((job: Job) => number) | undefined;
 }
 /** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
 export interface UnlockedProcessorOptions extends Omit<LockedProcessorOptions, 'whenUnlocked' | 'key' | 'limit'> {

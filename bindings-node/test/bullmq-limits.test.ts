@@ -90,6 +90,14 @@ class Fleet {
     return processor(job)
   }
 
+  /** Waits until exactly `count` jobs are delayed. */
+  async delayed(count: number): Promise<void> {
+    await waitUntil(
+      'the jobs are delayed',
+      async () => (await this.queue.getDelayedCount()) === count,
+    )
+  }
+
   async logs(job: { id?: string } | undefined): Promise<string[]> {
     return (await this.queue.getJobLogs(job?.id ?? '')).logs
   }
@@ -157,39 +165,116 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
     for (const job of backlog) assert.equal((await fleet.finished(job)).failedReason, undefined)
   })
 
-  test('a job keeps its turn on another worker, but not for a retry', async (t) => {
+  test('jobs are woken once, by priority, and removed jobs are skipped', async (t) => {
     const fleet = new Fleet(t)
-    const [job] = await fleet.add('a')
-    const worker = fleet.start()
-    const deliver = (work: Work): Promise<unknown> =>
-      fleet.deliver(worker, fleet.processor(work, { limit: 1, acquire: { waitMs: 0 } }))
-    const semaphore = fleet.client.semaphore('customer:a', 1)
-    const requeueTwice = async (): Promise<void> => {
-      const permit = await semaphore.acquire()
-      await assert.rejects(deliver(resourceOf), DelayedError)
-      await job?.log('a line from the application')
-      await assert.rejects(deliver(resourceOf), DelayedError)
-      await permit.release()
+    const overlap = new Overlap(1)
+    const held = await fleet.client.mutex('customer:a').acquire()
+    fleet.start(fleet.processor(overlap.work))
+    const jobs = []
+    for (const priority of [9, 5, 1, 2]) {
+      jobs.push(await fleet.queue.add('import', { customer: 'a' } as Data, { priority }))
+      await fleet.delayed(jobs.length)
     }
-    const retry: Work = async (running) => {
-      await running.moveToDelayed(Date.now() + 60_000, 'token')
-      throw new Error('retry')
-    }
-    await requeueTwice()
-    await assert.rejects(deliver(retry), /retry/)
-    await assert.rejects(deliver(retry), /retry/)
-    await requeueTwice()
-    const lines = (await fleet.logs(job)).filter((line) => line.startsWith('quorlock'))
-    const [first, second] = [lines[0], lines[2]].map((line) => line?.split(' ').at(-1))
-    assert.deepEqual(lines, [
-      `quorlock: waiting for lock "customer:a" with turn ${first}`,
-      `quorlock: acquired lock "customer:a" with turn ${first}`,
-      `quorlock: waiting for lock "customer:a" with turn ${second}`,
-    ])
-    assert.notEqual(first, second)
+    await jobs.pop()?.remove()
+    await held.release()
+    for (const job of jobs) assert.equal((await fleet.finished(job)).attemptsStarted, 2)
+    assert.deepEqual(overlap.ids, ['3', '2', '1'])
   })
 
-  test('a damaged turn is ignored, and busyMs uses no turn', async (t) => {
+  test('a woken job that fails releases its lock, and is retried', async (t) => {
+    const fleet = new Fleet(t)
+    const held = await fleet.client.mutex('customer:a').acquire()
+    const work: Work = (job) =>
+      job.attemptsMade === 0 ? Promise.reject(new Error('retry')) : Promise.resolve('done')
+    fleet.start(fleet.processor(work))
+    const job = await fleet.queue.add('import', { customer: 'a' } as Data, { attempts: 2 })
+    await fleet.delayed(1)
+    await held.release()
+    const retried = await fleet.finished(job)
+    assert.deepEqual([retried.returnvalue, retried.attemptsStarted], ['done', 3])
+  })
+
+  test('a paused queue leaves the lock free, and its jobs run after it resumes', async (t) => {
+    const fleet = new Fleet(t)
+    const mutex = fleet.client.mutex('customer:a')
+    const held = await mutex.acquire()
+    fleet.start(fleet.processor(resourceOf))
+    const jobs = await fleet.add('a', 3)
+    await fleet.delayed(3)
+    await fleet.queue.pause()
+    await held.release()
+    await fleet.delayed(2)
+    for (let i = 0; i < 2; i++) await (await mutex.acquire()).release()
+    assert.equal(await fleet.queue.getDelayedCount(), 2)
+    await fleet.queue.resume()
+    for (const job of jobs) assert.equal((await fleet.finished(job)).returnvalue, 'customer:a')
+  })
+
+  test('a worker that closes promotes its parked jobs', async (t) => {
+    const fleet = new Fleet(t)
+    const held = await fleet.client.mutex('customer:a').acquire()
+    const worker = fleet.start(fleet.processor(resourceOf))
+    await fleet.add('a', 50)
+    await fleet.delayed(50)
+    await worker.close()
+    // A fetch that was in progress can receive a promoted job, which the worker then delays briefly.
+    const jobs = await fleet.queue.getJobs(['waiting', 'delayed'])
+    assert.equal(jobs.filter((job) => job.delay < 1_000).length, 50)
+    await held.release()
+  })
+
+  test('every job runs once while each NestJS worker is replaced during a backlog', async (t) => {
+    const fleet = new Fleet(t)
+    const overlap = new Overlap(1)
+    class Host extends LockedWorkerHost<Import, unknown> {
+      readonly #worker = fleet.start((job, token, signal) => this.process(job, token, signal))
+      override get worker(): Worker {
+        return this.#worker
+      }
+      work(job: Job): Promise<void> {
+        return overlap.work(job)
+      }
+    }
+    const start = (): [Host, Client] => {
+      const client = fleet.newClient()
+      return [new Host(client, { key }), client]
+    }
+    const jobs = await fleet.add('a', 40)
+    for (const [index, [host, client]] of [start(), start(), start()].entries()) {
+      await waitUntil('more jobs have run', () => overlap.ids.length > 5 * (index + 1))
+      await host.onModuleDestroy()
+      await client.close()
+      start()
+    }
+    for (const job of jobs) assert.equal((await fleet.finished(job)).failedReason, undefined)
+    assert.deepEqual([overlap.max, overlap.ids.length], [1, 40])
+  })
+
+  test('the rate limiter counts jobs that run, but not requeues', async (t) => {
+    const fleet = new Fleet(t)
+    const held = await fleet.client.mutex('customer:a').acquire()
+    const limiter = { max: 6, duration: 600_000 }
+    fleet.start(fleet.processor(resourceOf), { limiter, concurrency: 1 })
+    const jobs = await fleet.add('a', 6)
+    await fleet.delayed(6)
+    await held.release()
+    for (const job of jobs) await fleet.finished(job)
+    assert.ok((await fleet.queue.getRateLimitTtl(6)) > 0)
+  })
+
+  test('limit may be a function, and an invalid result fails the job', async (t) => {
+    const fleet = new Fleet(t)
+    const overlap = new Overlap(3)
+    fleet.start(
+      fleet.processor(overlap.work, { limit: (job: Job<Import>) => Number(job.data.customer) }),
+    )
+    for (const job of await fleet.add('3', 8)) await fleet.finished(job)
+    const [invalid] = await fleet.add('0')
+    assert.match((await fleet.finished(invalid)).failedReason, /the function returned 0/)
+    assert.deepEqual([overlap.max, overlap.ids.length], [3, 8])
+  })
+
+  test('a job with the turn of an older version runs, and busyMs logs nothing', async (t) => {
     const fleet = new Fleet(t)
     const [job] = await fleet.add('a')
     const worker = fleet.start()
@@ -197,7 +282,7 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
     const fixed = fleet.processor(resourceOf, { limit: 1, busyMs: 60_000 })
     await assert.rejects(fleet.deliver(worker, fixed), DelayedError)
     assert.deepEqual(await fleet.logs(job), [])
-    await job?.log('quorlock: waiting for lock "customer:a" with turn 9999999999999999')
+    await job?.log('quorlock: waiting for lock "customer:a" with turn 17')
     await permit.release()
     const processor = fleet.processor(resourceOf, { limit: 1 })
     assert.equal(await fleet.deliver(worker, processor), 'customer:a')

@@ -37,6 +37,9 @@ PYTHON: dict[str, str] = {
 }
 
 NODE: dict[str, str] = {
+    "bullmq-limits.test.ts::a job keeps its turn on another worker, but not for a retry": (
+        "BullMQ jobs are promoted when their lock is free, so their logs contain no turns."
+    ),
     "vectors.test.ts::statuses.json: the types list every word": _NEW_WARNINGS,
     **{
         f"return-values.test.ts::{name}": _STREAM_ORIGIN

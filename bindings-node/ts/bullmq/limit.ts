@@ -13,17 +13,39 @@ const LIMIT_MAX = 1_000
 
 /** Checks `limit` in a processor's options, so that an invalid value fails the startup instead of every job. */
 export function checkLimit(options: { readonly key?: unknown; readonly limit?: unknown }): void {
-  const limit = input.optionalNumber('processor.limit', options.limit)
+  const limit =
+    typeof options.limit === 'function'
+      ? options.limit
+      : input.optionalNumber('processor.limit', options.limit)
   if (limit === undefined) return
   if (input.aliasOf(options, 'limit') !== undefined) {
     throw invalid('processor.permits', 'is not an option. Use limit.', 'permits')
   }
-  if (!Number.isInteger(limit) || limit < 1 || limit > LIMIT_MAX) {
+  if (typeof limit === 'number' && !isValid(limit)) {
     throw invalid('processor.limit', `must be an integer from 1 to ${LIMIT_MAX}, but is ${limit}`)
   }
   if (options.key === undefined) {
     throw invalid('processor.limit', 'requires key, which selects the jobs that share the limit')
   }
+}
+
+function isValid(limit: number): boolean {
+  return Number.isInteger(limit) && limit >= 1 && limit <= LIMIT_MAX
+}
+
+/** Returns the limit for `job`. Throws if `limit` is a function that returns an invalid value. */
+export function limitFor(
+  job: Job,
+  limit: number | ((job: Job) => unknown) | undefined,
+): number | undefined {
+  if (typeof limit !== 'function') return limit
+  const value = limit(job)
+  if (typeof value === 'number' && isValid(value)) return value
+  const returned = typeof value === 'number' ? value : `a value of type ${typeof value}`
+  throw invalid(
+    'processor.limit',
+    `the function returned ${returned}, but must return an integer from 1 to ${LIMIT_MAX}`,
+  )
 }
 
 /**

@@ -53,11 +53,13 @@ import { checkClient } from './arguments.js'
 import { saveData } from './delivery.js'
 import { followKey, hasKeyChanged, markKeyed } from './key-change.js'
 import { keyNameOf } from './key-name.js'
-import { checkLimit, rejectPublishedPermit } from './limit.js'
+import { checkLimit, limitFor, rejectPublishedPermit } from './limit.js'
 import { logToJob, warn } from './log.js'
 import { canRequeue, requeue, retryDelayMs } from './requeue.js'
 import { storable } from './result.js'
-import { canStoreTurn, Turn } from './turn.js'
+import { acquireForJob, canPark, park, type KeyLock } from './backlog.js'
+import { refundDelivery } from './rate-limiter.js'
+import { lockIdOf } from './reservation.js'
 import {
   recordOwner,
   markAsCopied,
@@ -81,8 +83,7 @@ export interface LockedProcessorOptions {
   /**
    * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
    * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
-   * jobs get the lock in the order in which the jobs started. By default, only the jobs that are next in line for the
-   * lock from `key` wait, for up to 2 s.
+   * jobs get the lock in the order in which the jobs started. By default, jobs do not wait in the worker.
    */
   readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined
   /**
@@ -95,7 +96,7 @@ export interface LockedProcessorOptions {
   readonly whenExpired?: 'acquire' | 'fail' | undefined
   /**
    * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, a job that waits for the
-   * lock from `key` returns at about the time when the lock will be free for it. For other jobs, the default delay
+   * lock from `key` is woken as soon as the lock is free. For other jobs, the default delay
    * starts at about 50 ms, doubles up to about 1 s, and has random jitter.
    */
   readonly busyMs?: number | undefined
@@ -125,10 +126,12 @@ export interface LockedProcessorOptions {
    * `client.semaphore(key, limit)`, so the limit applies across workers, queues and languages. If no permit is free,
    * the job is requeued without consuming an attempt. Default: none, and `key` names a mutex.
    *
+   * For limits that differ between keys, pass a function. It must return the same limit for all jobs with the same key.
+   *
    * A job that was published with a lock holds both that lock and a permit. `work` receives the guard of the published
    * lock, and its `signal` is aborted if the lock or the permit is lost.
    */
-  readonly limit?: number | undefined
+  readonly limit?: number | ((job: Job) => number) | undefined
 }
 
 /** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
@@ -318,7 +321,7 @@ function keyOf(options: Options): LockedProcessorOptions['key'] {
   return 'key' in options ? options.key : undefined
 }
 
-function limitOf(options: Options): number | undefined {
+function limitOf(options: Options): LockedProcessorOptions['limit'] {
   return 'limit' in options ? options.limit : undefined
 }
 
@@ -361,6 +364,12 @@ interface Delivery {
 
 type Options = LockedProcessorOptions | UnlockedProcessorOptions
 
+/** Records why an attempt to acquire a job's locks failed. */
+interface Attempt {
+  /** The lock from `key`, if it was busy and the job can be woken for it. */
+  busy?: KeyLock
+}
+
 /** The locks under which a job runs. */
 interface Held {
   /** The guard that `work` receives. */
@@ -379,33 +388,41 @@ async function acquireOrRequeue<T, R>(
   { token, signal }: Delivery,
   options: Options,
 ): Promise<Held | undefined> {
-  const turn = new Turn(job)
+  const deliveredAt = performance.now()
   for (let waits = 0; ; waits++) {
-    const held = await tryAcquireAll(client, job, turn, options, signal).catch((error: unknown) => {
-      if (!canRequeue(job)) throw error
-      if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
-        const message = `requeuing jobs that need a newer version of Quorlock on the worker: ${error.message}`
-        warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
+    const attempt: Attempt = {}
+    const held = await tryAcquireAll(client, job, attempt, options, signal).catch(
+      (error: unknown) => {
+        if (!canRequeue(job)) throw error
+        if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
+          const message = `requeuing jobs that need a newer version of Quorlock on the worker: ${error.message}`
+          warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
+          return null
+        }
+        // Do not fail the job: another worker can take it, or the nodes will recover.
+        const isClosed = error instanceof ClientClosedError
+        if (!isClosed && !isNodeFailure(error)) throw error
+        if (!isClosed || !isClosing(job)) {
+          const message = `requeuing jobs because their locks cannot be acquired: ${error.message}`
+          warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
+        }
         return null
-      }
-      // Do not fail the job: another worker can take it, or the nodes will recover.
-      const isClosed = error instanceof ClientClosedError
-      if (!isClosed && !isNodeFailure(error)) throw error
-      if (!isClosed || !isClosing(job)) {
-        const message = `requeuing jobs because their locks cannot be acquired: ${error.message}`
-        warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
-      }
-      return null
-    })
+      },
+    )
     if (held !== null) return held
     if (!canRequeue(job)) {
       throw new LockContendedError(
         "the job's lock is held, and the job cannot be requeued because it has no moveToDelayed()",
       )
     }
-    const delayMs = turn.takeDelayMs() ?? retryDelayMs(job, options.busyMs, waits)
-    if (!countsStarts(job) || isClosing(job)) await requeue(job, token, delayMs)
-    await later(delayMs, undefined, { signal })
+    const delayMs = retryDelayMs(job, options.busyMs, waits)
+    if (!countsStarts(job) || isClosing(job)) {
+      // A failed refund only leaves the rate lower than allowed.
+      await refundDelivery(job, deliveredAt).catch(() => undefined)
+      if (attempt.busy !== undefined) await park(job, token, attempt.busy)
+      await requeue(job, token, delayMs)
+    }
+    await later(attempt.busy === undefined ? delayMs : 0, undefined, { signal })
     await reloadData(job)
   }
 }
@@ -417,12 +434,12 @@ async function acquireOrRequeue<T, R>(
 async function tryAcquireAll<T, R>(
   client: Client,
   job: Job<Locked<T>, R>,
-  turn: Turn,
+  attempt: Attempt,
   options: Options,
   signal: AbortSignal | undefined,
 ): Promise<Held | undefined | null> {
   if (!hasLock(job, options)) {
-    const acquired = await tryAcquireKeyLock(client, job, turn, options, signal)
+    const acquired = await tryAcquireKeyLock(client, job, attempt, options, signal)
     const guard = await unlessCompleted(job, acquired)
     return guard && { guard }
   }
@@ -431,7 +448,7 @@ async function tryAcquireAll<T, R>(
     return guard && { guard }
   }
   // Acquire the permit first, so that a job without a permit returns to the queue with its ticket unused.
-  const permit = await tryAcquireKeyLock(client, job, turn, options, signal)
+  const permit = await tryAcquireKeyLock(client, job, attempt, options, signal)
   if (permit === null) return null
   let guard: Guard | undefined | null
   try {
@@ -446,20 +463,23 @@ async function tryAcquireAll<T, R>(
 async function tryAcquireKeyLock(
   client: Client,
   job: Job,
-  turn: Turn,
+  attempt: Attempt,
   options: Options,
   signal: AbortSignal | undefined,
 ): Promise<Guard | null> {
-  const [key, limit] = [keyOf(options), limitOf(options)]
+  const [key, limit] = [keyOf(options), limitFor(job, limitOf(options))]
   if (key === undefined) throw missingLockError(job)
   const name = keyNameOf(job, key)
   if (hasLock(job, options)) await rejectPublishedPermit(client, job, name)
   const lock = limit === undefined ? client.mutex(name) : client.semaphore(name, limit)
   const { acquire, busyMs } = options
-  const usesTurns = busyMs === undefined && (acquire?.waitMs ?? 0) === 0 && canStoreTurn(job)
-  return usesTurns
-    ? turn.acquire(lock, { ...acquire, signal })
-    : acquireUnlessBusy(lock, options, signal)
+  if (busyMs !== undefined || (acquire?.waitMs ?? 0) !== 0 || !canPark(job)) {
+    return acquireUnlessBusy(lock, options, signal)
+  }
+  const keyLock = { client, id: lockIdOf(name, limit), lock, options: acquire }
+  const guard = await acquireForJob(job, keyLock, signal)
+  if (guard === null) attempt.busy = keyLock
+  return guard
 }
 
 /**

@@ -6,7 +6,7 @@ const FIRST_DELAY_MS = 50
 const MAX_DELAY_MS = 1_000
 
 /**
- * Returns how many milliseconds a job without a turn waits before it retries its lock. An explicit `busyMs` is used as
+ * Returns how many milliseconds a job that is not parked waits before it retries its lock. An explicit `busyMs` is used as
  * is. The default doubles with each retry and varies by 50% in both directions, so that jobs do not return together.
  *
  * @param waits how many times this delivery has already waited inside its worker
