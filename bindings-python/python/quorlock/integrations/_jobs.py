@@ -323,6 +323,8 @@ class Delivery:
     """Seconds after which the job is interrupted, if that can be earlier than `limit`."""
     turn: int | None = None
     """The number of the turn that the job got when it was last requeued."""
+    turn_wait: float = _TURN_WAIT_SECONDS
+    """The seconds after `ready_at` until which the job may wait in its worker."""
     ready_at: float | None = None
     """The Unix time at which the job's delay ended. Without it, the job does not wait in its worker."""
 
@@ -330,7 +332,7 @@ class Delivery:
         """Returns the keyword arguments for acquiring the job's lock in turn."""
         wait = 0.0
         if self.turn is not None and self.ready_at is not None:
-            wait = max(_TURN_WAIT_SECONDS - max(time.time() - self.ready_at, 0), 0)
+            wait = max(self.turn_wait - max(time.time() - self.ready_at, 0), 0)
         shares = [seconds * _TURN_WAIT_SHARE for seconds in (self.limit, self.soft_limit) if seconds]
         return {**self.acquire_options(), "wait": min([wait, *shares])}
 

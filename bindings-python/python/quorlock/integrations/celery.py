@@ -121,6 +121,10 @@ _VISIBILITY_SECONDS = 3600.0
 # With Redis, workers poll for such tasks. These are the defaults of the polling interval and throttle.
 _RESTORE_INTERVAL_SECONDS, _RESTORE_THROTTLE = 10.0, 10.0
 
+# Without quorum queues, a worker keeps the delayed tasks that it has fetched and times them precisely.
+# A longer wait for a turn would only hold up tasks that an idle worker could run.
+_TURN_WAIT_SECONDS = 0.45
+
 # Marks an eager task that was sent, for example by `delay()`, and not called by `apply()`.
 _SENT = f"{FIELD}_sent"
 
@@ -463,6 +467,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         )
         if delivery.turn is not None and (due_in := self._seconds_until(request.eta)) is not None:
             delivery = replace(delivery, ready_at=time.time() + due_in)
+            if not has_quorum_queue(self.app):
+                delivery = replace(delivery, turn_wait=_TURN_WAIT_SECONDS)
         requeues = requeue_count(_header(request, REQUEUES))
         # Neither a requeue nor `retry_on_worker_lost` keeps the broker's redelivery flag.
         was_resent = requeues > 0 or (request.retries and getattr(self, "retry_on_worker_lost", False))
