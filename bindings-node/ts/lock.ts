@@ -152,25 +152,6 @@ export abstract class Lock<Options extends AcquireOptions> {
     return hold(guard, () => work(guard, guard.signal), { inspectResult })
   }
 
-  /**
-   * @internal Acquires the lock for a queued job. If the job must wait, returns its turn and the delay after which to
-   * call again with that turn. Pass `undefined` as the turn of a new job.
-   */
-  async acquireInTurn(
-    turn: number | undefined,
-    options?: Options,
-  ): Promise<Guard | [turn: number, delayMs: number]> {
-    const { terms, signal } = this.read(options)
-    const result = await callToAcquire<NativeGuard | [number, number]>(
-      this.#client,
-      (id) => {
-        this.#native.acquireInTurn(id, this.#lock, turn, terms)
-      },
-      { signal, operation: 'acquire', resource: this.#resource },
-    )
-    return Array.isArray(result) ? result : guardOf(result, this.#client, this.#resource)
-  }
-
   /** @internal */
   read(options: Options | undefined): AcquireCall {
     return acquireCall(options)

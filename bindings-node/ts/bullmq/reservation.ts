@@ -43,8 +43,9 @@ export async function promoteWith(
     throw error
   })
   try {
-    await job.log(prefixOf(lockId, job.attemptsStarted + 1) + ticket.encode())
-    await job.promote()
+    const line = prefixOf(lockId, job.attemptsStarted + 1) + ticket.encode()
+    // Pipeline the commands, because the lock is idle until the job starts.
+    await Promise.all([job.log(line), job.promote()])
   } catch (error) {
     await (await adopt(client, ticket.encode()))?.release()
     if (await job.isDelayed()) throw error

@@ -30,7 +30,8 @@ WAIT_MAX = {BULLMQ: 0.1, CELERY: 1.0}
 BULLMQ_REQUEUES_MAX = 1.5
 URGENT, LOW = 1, 9
 HEADER = """\
-| Queue | Load | Throughput | Requeues per job | Wait of other customers | Jobs before the urgent job | Targets |
+| Queue | Load | Throughput | Requeues per job | Wait of other customers \
+| Jobs before the urgent job | Targets |
 |---|---|---|---|---|---|---|"""
 
 
@@ -51,9 +52,7 @@ class Case(NamedTuple):
 def case_of(queue: str, load: str) -> Case:
     """Returns a backlog, during which another customer publishes a job every 0.5 s."""
     priority = LOW if load == "priority" else 0
-    jobs = [
-        Job(number, *job, queue, priority) for number, job in enumerate(LOADS[load])
-    ]
+    jobs = [Job(number, *job, queue, priority) for number, job in enumerate(LOADS[load])]
     for tick in range(1, int(ideal_seconds(jobs) * 2)):
         jobs.append(Job(len(jobs), -tick, 0, queue, after=tick / 2))
     if priority:
@@ -64,9 +63,7 @@ def case_of(queue: str, load: str) -> Case:
 def short_case() -> Case:
     """Returns a case of a few seconds, in which both languages compete for the same permits."""
     queues = [BULLMQ, CELERY]
-    return Case(
-        queues, "shared", [Job(n, n // 16, 0.2, queues[n % 2]) for n in range(20)]
-    )
+    return Case(queues, "shared", [Job(n, n // 16, 0.2, queues[n % 2]) for n in range(20)])
 
 
 def max_concurrency(jobs: list[Job], events: list[Event]) -> int:
@@ -86,9 +83,7 @@ def violations(case: Case, events: list[Event]) -> list[str]:
     found = []
     if max_concurrency(case.jobs, events) > LIMIT:
         found.append("limit exceeded")
-    started = sorted(
-        (event.job, event.queue) for event in events if event.kind == "start"
-    )
+    started = sorted((event.job, event.queue) for event in events if event.kind == "start")
     if started != [(job.number, job.queue) for job in case.jobs]:
         found.append("a job did not run exactly once in its queue")
     return found
@@ -110,34 +105,21 @@ def row(case: Case, events: list[Event]) -> str:
         for kind in ("publish", "start", "end")
     )
     backlog = {job.number for job in case.jobs if not job.after}
-    throughput = ideal_seconds(case.jobs) / (
-        max(ends[n] for n in backlog) - min(starts.values())
-    )
-    deliveries = sum(
-        event.kind == "delivery" and event.job in backlog for event in events
-    )
+    throughput = ideal_seconds(case.jobs) / (max(ends[n] for n in backlog) - min(starts.values()))
+    deliveries = sum(event.kind == "delivery" and event.job in backlog for event in events)
     requeues = deliveries / len(backlog) - 1
-    waits = sorted(
-        starts[job.number] - published[job.number]
-        for job in case.jobs
-        if job.customer < 0
-    )
+    waits = sorted(starts[job.number] - published[job.number] for job in case.jobs if job.customer < 0)
     wait = waits[len(waits) * 9 // 10]
     urgent = [job.number for job in case.jobs if job.priority == URGENT]
-    ahead = sum(
-        published[job] < starts[n] < starts[job] for job in urgent for n in backlog
-    )
+    ahead = sum(published[job] < starts[n] < starts[job] for job in urgent for n in backlog)
     is_short = case.load in ("short", "slow-then-fast")
     targets = {
-        "throughput": throughput
-        >= (SHORT_THROUGHPUT_MIN if is_short else THROUGHPUT_MIN)[queue],
+        "throughput": throughput >= (SHORT_THROUGHPUT_MIN if is_short else THROUGHPUT_MIN)[queue],
         "requeues": queue != BULLMQ or requeues <= BULLMQ_REQUEUES_MAX,
         "wait": wait <= WAIT_MAX[queue],
         "urgent job": queue != BULLMQ or ahead <= LIMIT + len(case.workers),
     }
-    missed = violations(case, events) + [
-        name for name, is_met in targets.items() if not is_met
-    ]
+    missed = violations(case, events) + [name for name, is_met in targets.items() if not is_met]
     cells = [
         case.title,
         f"{throughput:.1%}",
@@ -159,23 +141,15 @@ def check_short_case() -> None:
     case = short_case()
     if found := violations(case, run(case)):
         sys.exit(f"limits per key: {', '.join(found)}")
-    print(
-        f"BullMQ and Celery ran {len(case.jobs)} jobs once each, at most {LIMIT} per key"
-    )
+    print(f"BullMQ and Celery ran {len(case.jobs)} jobs once each, at most {LIMIT} per key")
 
 
 def main() -> None:
     """Runs the cases that the arguments select."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "words", nargs="*", help="run only the rows that contain all these words"
-    )
-    parser.add_argument(
-        "--parallel", type=int, default=1, help="cases that run concurrently"
-    )
-    parser.add_argument(
-        "--short", action="store_true", help="check only counts, in a few seconds"
-    )
+    parser.add_argument("words", nargs="*", help="run only the rows that contain all these words")
+    parser.add_argument("--parallel", type=int, default=1, help="cases that run concurrently")
+    parser.add_argument("--short", action="store_true", help="check only counts, in a few seconds")
     arguments = parser.parse_args()
     if arguments.short:
         check_short_case()

@@ -90,17 +90,13 @@ def run(jobs: list[Job], queues: list[str], slots: int) -> list[Event]:
             for after in sorted({job.after for job in jobs}):
                 time.sleep(max(0, start + after - time.monotonic()))
                 due = [job for job in jobs if job.after == after]
-                published += [
-                    Event("publish", job.number, job.queue, time.time()) for job in due
-                ]
+                published += [Event("publish", job.number, job.queue, time.time()) for job in due]
                 if BULLMQ in queues:
                     _publish_to_bullmq(due, workers[queues.index(BULLMQ)])
                 _publish_to_celery(due, app)
             return published + _wait_for("end", len(jobs), events, workers)
         except RuntimeError as error:
-            raise RuntimeError(
-                f"{error}. Output of the workers:\n{log.read_text()}"
-            ) from None
+            raise RuntimeError(f"{error}. Output of the workers:\n{log.read_text()}") from None
 
 
 def _kill(worker: subprocess.Popen[bytes]) -> None:
@@ -122,9 +118,7 @@ def _publish_to_celery(jobs: list[Job], app: Celery) -> None:
             app.send_task("job", kwargs=arguments, priority=priority)
 
 
-def _wait_for(
-    kind: str, count: int, path: Path, workers: list[subprocess.Popen[bytes]]
-) -> list[Event]:
+def _wait_for(kind: str, count: int, path: Path, workers: list[subprocess.Popen[bytes]]) -> list[Event]:
     """Returns all events as soon as ``count`` of them are of this ``kind``."""
     seen, deadline = 0, time.monotonic() + STALL_SECONDS
     while True:
