@@ -398,3 +398,39 @@ def test_decorator_above_scheduled_job_is_rejected(
         client.scheduled("report")(functools.wraps(job)(lambda: job()) if is_wrapped else job)
     if is_started:
         scheduler.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("report:{region}", ["report:eu", "report:us", None]),
+        ("{{app}}:{region!s}", ["{app}:eu", "{app}:us", None]),
+        ("{app}:report", ["{app}:report", None, None]),
+        ("{{region}}", ["{{region}}", None, None]),
+    ],
+)
+def test_name_is_a_template_if_it_names_a_parameter(name: str, expected: list[str | None]) -> None:
+    with Client(["memory://template"]) as client:
+
+        @client.scheduled(name, window=MONTH)
+        def report(region: str = "eu") -> str:
+            return Guard.current().resource
+
+        assert [report(), report("us"), report(region="eu")] == expected
+
+    async def main() -> None:
+        async with AsyncClient(["memory://async-template"]) as client:
+
+            @client.scheduled(name, window=MONTH)
+            async def report(region: str = "eu") -> str:
+                return AsyncGuard.current().resource
+
+            assert [await report(), await report("us"), await report(region="eu")] == expected
+
+    asyncio.run(main())
+
+
+def test_template_with_an_unknown_placeholder_is_rejected() -> None:
+    with Client(["memory://"]) as client, pytest.raises(InvalidArgumentError, match="'day'") as caught:
+        client.scheduled("{region}:{day}")(lambda region: None)
+    assert caught.value.field == "name"

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import functools
 import gc
 import inspect
 import sys
 from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from quorlock import _holders, _scopes
 from quorlock._events import logger
 from quorlock._functions import calls_as, reject_task
-from quorlock._keys import wrapped_by
-from quorlock.errors import invalid
+from quorlock._keys import Template, names_parameter, wrapped_by
+from quorlock.errors import InvalidArgumentError, invalid
 from quorlock.locked import _excludes, _is_plain
 
 if TYPE_CHECKING:
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from quorlock._quorlock import NativeFiring, NativeSchedule
 
 __all__: list[str] = []
+
+S = TypeVar("S")
 
 _EXAMPLE = '@client.scheduled("report")'
 
@@ -110,6 +113,24 @@ def decorated(function: Any, wrap: Callable[[Any], Any], *, is_async: bool) -> A
             "`scheduled` below `scheduled_job`, or pass the decorated function to `add_job`",
         )
     return wrap(function)
+
+
+def schedule_by_call(
+    name: str, function: Any, create: Callable[[str], S]
+) -> Callable[[tuple[Any, ...], dict[str, Any]], S]:
+    """Returns a function that selects the schedule for the arguments of a call of `function`.
+
+    `name` is a template only if it names a parameter. Other braces, such as a hash tag, are literal.
+    """
+    # A schedule must see consecutive calls to warn about a window that is too long.
+    cached = functools.lru_cache(maxsize=1024)(create)
+    if not names_parameter(name, function):
+        return lambda args, kwargs: cached(name)
+    try:
+        template = Template(name, function)
+    except InvalidArgumentError as error:
+        raise invalid("name", error.message) from None
+    return lambda args, kwargs: cached(template(args, kwargs))
 
 
 def _require_function(field: str, function: Any, *, is_async: bool) -> None:

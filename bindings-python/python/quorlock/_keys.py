@@ -103,6 +103,12 @@ class Template:
         raise invalid("key", f"uses {missing!r}, which this call must pass as a keyword argument")
 
 
+def names_parameter(text: str, function: Callable[..., Any]) -> bool:
+    """Returns whether `text` has a placeholder for a parameter of `function`."""
+    names = re.findall(r"\{(\w+)[.\[!:}]", text.replace("{{", ""))
+    return any(name in signature.parameters for name in names for signature in _signatures(function))
+
+
 def call_key_function(key: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """Calls a key function, and returns its lock or validated name."""
     name = key(*args, **kwargs)

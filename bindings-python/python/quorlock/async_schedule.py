@@ -39,6 +39,7 @@ class AsyncSchedule:
     ) -> None:
         self._client = client
         self._name = name
+        self._settings = (window, takeover, retention)
         self._native = client._native.schedule(
             name, window=window, takeover=takeover, retention=retention
         )
@@ -120,6 +121,10 @@ class AsyncSchedule:
         flag_of("inspect_result", options["inspect_result"])
 
         def wrap(function: Any) -> Any:
+            schedule_of = _firings.schedule_by_call(
+                self._name, function, lambda name: AsyncSchedule(self._client, name, *self._settings)
+            )
+
             @functools.wraps(function)
             async def once_per_firing(*args: Any, **kwargs: Any) -> Any:
                 result = None
@@ -129,7 +134,7 @@ class AsyncSchedule:
                     result = await _awaited(function(*args, **kwargs))
                     return result
 
-                await self.run(work, **options)
+                await schedule_of(args, kwargs).run(work, **options)
                 return result
 
             return once_per_firing

@@ -213,7 +213,8 @@ class Client(_Closable):
         """Decorates a function that a scheduler calls on every replica, so that each firing runs once.
 
         Put this decorator directly above the function, below the scheduler's decorator. The function
-        keeps its parameters, and its arguments do not identify the firing. A call returns `None` if the
+        keeps its parameters. If `name` has a placeholder for a parameter, as in `"report:{region}"`,
+        each resulting name is a separate schedule. A call returns `None` if the
         firing has already run. Inside the function, `Guard.current()` returns the guard, and
         `Guard.current().due` is the firing's due time.
 

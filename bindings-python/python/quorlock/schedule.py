@@ -54,6 +54,7 @@ class Schedule:
     ) -> None:
         self._client = client
         self._name = name
+        self._settings = (window, takeover, retention)
         self._native = client._native.schedule(
             name, window=window, takeover=takeover, retention=retention
         )
@@ -156,6 +157,10 @@ class Schedule:
         flag_of("inspect_result", options["inspect_result"])
 
         def wrap(function: Any) -> Any:
+            schedule_of = _firings.schedule_by_call(
+                self._name, function, lambda name: Schedule(self._client, name, *self._settings)
+            )
+
             @functools.wraps(function)
             def once_per_firing(*args: Any, **kwargs: Any) -> Any:
                 result = None
@@ -165,7 +170,7 @@ class Schedule:
                     result = function(*args, **kwargs)
                     return result
 
-                self.run(work, **options)
+                schedule_of(args, kwargs).run(work, **options)
                 return result
 
             return once_per_firing
