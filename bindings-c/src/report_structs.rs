@@ -10,7 +10,7 @@ use crate::rwlock::Mode;
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 14;
+pub(crate) const ABI_VERSION: u32 = 16;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -56,9 +56,14 @@ pub struct CStats {
     pub nodes_back: u64,
     /// The number of locks that are held now.
     pub holding: u64,
-    /// The number of acquire and upgrade calls that are in progress now. Election candidates are not
-    /// counted.
+    /// The number of acquire and upgrade calls that are in progress now. Election candidates, standbys of a
+    /// schedule and jobs that wait for their turn are not counted.
     pub waiting: u64,
+    /// The number of nodes in the client's node list, or 0 after the client has closed.
+    pub nodes_configured: u64,
+    /// The number of nodes that can vote now. Excludes nodes that are unavailable, too slow or under the
+    /// restart guard.
+    pub nodes_voting: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -90,6 +95,8 @@ impl ReportStruct for CStats {
             nodes_back: fields.integer("nodes_back"),
             holding: fields.integer("holding"),
             waiting: fields.integer("waiting"),
+            nodes_configured: fields.integer("nodes_configured"),
+            nodes_voting: fields.integer("nodes_voting"),
         }
     }
 }

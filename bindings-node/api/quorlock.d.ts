@@ -2593,10 +2593,17 @@ export interface Stats {
     /** The number of locks that are held now. */
     readonly holding: number;
     /**
-     * The number of acquire and upgrade calls that are in progress now. Election candidates are
-     * not counted.
+     * The number of acquire and upgrade calls that are in progress now. Election candidates,
+     * standbys of a schedule and jobs that wait for their turn are not counted.
      */
     readonly waiting: number;
+    /** The number of nodes in the client's node list, or 0 after the client has closed. */
+    readonly nodesConfigured: number;
+    /**
+     * The number of nodes that can vote now. Excludes nodes that are unavailable, too slow or
+     * under the restart guard.
+     */
+    readonly nodesVoting: number;
     /** An alias of `renewalMarginMinMs`, with the same value. */
     readonly renewalMarginMsMin: number | null;
 }

@@ -116,6 +116,7 @@ for (const [name, create] of Object.entries(LIBRARIES)) {
     assert.throws(() => library.instrument(first), /already instrumented/)
     const guards = [await first.mutex('a').acquire(), await second.mutex('a').acquire()]
     await expectValues(library, { locks_held: 2, acquire_seconds_count: 2 })
+    await expectValues(library, { nodes_configured: 2, nodes_voting: 2 })
     stop()
     await expectValues(library, { locks_held: 1 })
     for (const guard of guards) await guard.release()

@@ -116,6 +116,10 @@ export class Metrics {
     this.#held = histogram('hold_seconds', 'Time for which a lock was held')
     backend.gauge('quorlock_locks_held', 'Locks that are held', () => this.#sum('holding'))
     backend.gauge('quorlock_waiters', 'Acquire calls in progress', () => this.#sum('waiting'))
+    backend.gauge('quorlock_nodes_configured', 'Nodes of all open clients', () =>
+      this.#sum('nodesConfigured'),
+    )
+    backend.gauge('quorlock_nodes_voting', 'Nodes that can vote', () => this.#sum('nodesVoting'))
     this.#startAtZero(NODE_COUNTERS, {})
   }
 
@@ -199,7 +203,7 @@ export class Metrics {
     }
   }
 
-  #sum(field: 'holding' | 'waiting'): number {
+  #sum(field: 'holding' | 'waiting' | 'nodesConfigured' | 'nodesVoting'): number {
     let sum = 0
     for (const client of this.#clients) {
       try {

@@ -197,57 +197,40 @@ tests:
         alertname: QuorlockRenewalsLate
         exp_alerts: []
 
-  - name: A server stays unavailable
+  - name: One server fails, then a second, and both recover
     interval: 1m
     input_series:
-      - series: 'quorlock_node_total{job="shop", change="node_lost"}'
-        values: 0x70 1x90
-      - series: 'quorlock_node_total{job="shop", change="node_back"}'
-        values: 0x90 1x70
-      - series: 'quorlock_node_total{job="brief", change="node_lost"}'
-        values: 0x70 1x90
-      - series: 'quorlock_node_total{job="brief", change="node_back"}'
-        values: 0x72 1x88
-      - series: 'quorlock_node_total{job="slow", change="node_slow"}'
-        values: 0x70 1x90
+      - series: 'quorlock_nodes_configured{job="shop"}'
+        values: 3x200
+      - series: 'quorlock_nodes_voting{job="shop"}'
+        values: 3x10 2x140 1x10 3x30
+      - series: 'quorlock_nodes_configured{job="brief"}'
+        values: 3x200
+      - series: 'quorlock_nodes_voting{job="brief"}'
+        values: 3x138 1 1 3x50
     alert_rule_test:
-      - eval_time: 74m
-        alertname: QuorlockNodeUnavailable
-        exp_alerts: []
-      - eval_time: 80m
-        alertname: QuorlockNodeUnavailable
-        exp_alerts:
-          - exp_labels: { job: shop, severity: warning }
-            exp_annotations:
-              summary: "A lock server of shop is unavailable"
-              description: "Locks fail if a majority of the servers is unavailable. Run `quorlock health --all`."
-      - eval_time: 92m
-        alertname: QuorlockNodeUnavailable
-        exp_alerts: []
       - eval_time: 140m
         alertname: QuorlockNodeUnavailable
-        exp_alerts: []
-
-  - name: The first outage creates the series
-    interval: 1m
-    input_series:
-      - series: 'quorlock_node_total{job="shop", change="node_lost"}'
-        values: _x10 1x90
-      - series: 'quorlock_node_total{job="shop", change="node_back"}'
-        values: _x30 1x70
-    alert_rule_test:
-      - eval_time: 20m
-        alertname: QuorlockNodeUnavailable
         exp_alerts:
           - exp_labels: { job: shop, severity: warning }
             exp_annotations:
               summary: "A lock server of shop is unavailable"
               description: "Locks fail if a majority of the servers is unavailable. Run `quorlock health --all`."
-      - eval_time: 31m
+      - eval_time: 140m
+        alertname: QuorlockTooFewVotingNodes
+        exp_alerts: []
+      - eval_time: 160m
+        alertname: QuorlockTooFewVotingNodes
+        exp_alerts:
+          - exp_labels: { job: shop, severity: critical }
+            exp_annotations:
+              summary: "Too few lock servers of shop can vote"
+              description: "Locks cannot be acquired, and scheduled jobs cannot start. Run `quorlock health --all`."
+      - eval_time: 165m
         alertname: QuorlockNodeUnavailable
         exp_alerts: []
-      - eval_time: 80m
-        alertname: QuorlockNodeUnavailable
+      - eval_time: 165m
+        alertname: QuorlockTooFewVotingNodes
         exp_alerts: []
 
   - name: A server rejects requests

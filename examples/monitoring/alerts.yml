@@ -17,6 +17,16 @@ groups:
           summary: "{{ $labels.job }} cannot reach a majority of the lock servers"
           description: "{{ $value | humanizePercentage }} of acquire calls fail. Run `quorlock health --all`."
 
+      # Unlike the previous rule, this rule also fires for a process that rarely acquires a lock.
+      - alert: QuorlockTooFewVotingNodes
+        expr: min by (job) (quorlock_nodes_voting / (quorlock_nodes_configured > 0)) <= 0.5
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Too few lock servers of {{ $labels.job }} can vote"
+          description: "Locks cannot be acquired, and scheduled jobs cannot start. Run `quorlock health --all`."
+
       - alert: QuorlockLockLost
         expr: |
           sum by (job, reason) (
@@ -79,17 +89,8 @@ groups:
           summary: "{{ $labels.job }} renews locks shortly before they expire"
           description: "{{ $value | humanizePercentage }} of renewals had at most 0.5 s left. Check for slow servers, or increase `ttl`."
 
-      # The sum counts each recovery as -1. The threshold allows for the extrapolation in `increase()`.
       - alert: QuorlockNodeUnavailable
-        expr: |
-          max by (job) (
-            sum by (job, instance) (
-              (quorlock_node_total{change="node_lost"} unless last_over_time(quorlock_node_total[1h] offset 1h))
-              or increase(quorlock_node_total{change="node_lost"}[1h])
-              or -(quorlock_node_total{change="node_back"} unless last_over_time(quorlock_node_total[1h] offset 1h))
-              or -increase(quorlock_node_total{change="node_back"}[1h])
-            )
-          ) > 0.5
+        expr: max by (job) (quorlock_nodes_configured - quorlock_nodes_voting) > 0
         for: 5m
         labels:
           severity: warning

@@ -14,10 +14,11 @@ needs-prometheus = @command -v $(1) >/dev/null || \
 	{ echo '$(1) is not on PATH. Install Prometheus, for example with `apt-get install prometheus`.' >&2; exit 1; }
 
 .PHONY: test-alerts
-test-alerts:
+test-alerts: build-python
 	$(call needs-prometheus,promtool)
 	promtool check rules $(MONITORING)/alerts.yml
 	promtool test rules $(MONITORING)/alerts.test.yml
+	PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest -q $(MONITORING)/scraped_alerts.py
 
 .PHONY: test-dashboard
 test-dashboard: build-payments

@@ -58,6 +58,16 @@ pub(super) fn families() -> Vec<Family> {
             Kind::Gauge,
             "Acquire calls that are in progress.",
         ),
+        Family::new(
+            "quorlock_nodes_configured",
+            Kind::Gauge,
+            "Nodes of all open clients.",
+        ),
+        Family::new(
+            "quorlock_nodes_voting",
+            Kind::Gauge,
+            "Nodes that can vote now.",
+        ),
         Family::new("quorlock_renew_total", Kind::Counter, "Confirmed renewals."),
         Family::new(
             "quorlock_renew_margin_seconds",

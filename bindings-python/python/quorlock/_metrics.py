@@ -161,13 +161,17 @@ DROPPED = Metric(
 )
 HELD = Metric("quorlock_locks_held", "gauge", "Locks that are held now.", is_per_lock=False)
 WAITERS = Metric("quorlock_waiters", "gauge", "Acquire calls that are in progress.", is_per_lock=False)
+CONFIGURED = Metric(
+    "quorlock_nodes_configured", "gauge", "Nodes of all open clients.", is_per_lock=False
+)
+VOTING = Metric("quorlock_nodes_voting", "gauge", "Nodes that can vote now.", is_per_lock=False)
 
 COUNTERS = (
     *(ACQUIRE, RENEW, LOST, RELEASE, DETACH, ADOPT),
     *(NODE_FAULT, NODE, NODE_GUARD, LEFT_BEHIND, DROPPED),
 )
 HISTOGRAMS = (ACQUIRE_SECONDS, ACQUIRE_ROUNDS, RENEW_MARGIN, HOLD_SECONDS)
-GAUGES = (HELD, WAITERS)
+GAUGES = (HELD, WAITERS, CONFIGURED, VOTING)
 
 
 class Metrics:
@@ -226,7 +230,12 @@ class Metrics:
             # `stats` would connect an inherited client that this process has never used.
             clients = [each.client() for each in self.recorders if each.pid == os.getpid()]
         stats = [client.stats() for client in clients if client is not None]
-        return {HELD: sum(each.holding for each in stats), WAITERS: sum(each.waiting for each in stats)}
+        return {
+            HELD: sum(each.holding for each in stats),
+            WAITERS: sum(each.waiting for each in stats),
+            CONFIGURED: sum(each.nodes_configured for each in stats),
+            VOTING: sum(each.nodes_voting for each in stats),
+        }
 
 
 class Recorder:

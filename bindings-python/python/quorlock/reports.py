@@ -380,8 +380,14 @@ class Stats:
     holding: int = 0
     """The number of locks that are held now."""
     waiting: int = 0
-    """The number of acquire and upgrade calls that are in progress now. Election candidates are not
-    counted.
+    """The number of acquire and upgrade calls that are in progress now. Election candidates,
+    standbys of a schedule and jobs that wait for their turn are not counted.
+    """
+    nodes_configured: int = 0
+    """The number of nodes in the client's node list, or 0 after the client has closed."""
+    nodes_voting: int = 0
+    """The number of nodes that can vote now. Excludes nodes that are unavailable, too slow or under
+    the restart guard.
     """
 
     @classmethod
@@ -405,6 +411,8 @@ class Stats:
             nodes_back=fields["nodes_back"],
             holding=fields["holding"],
             waiting=fields["waiting"],
+            nodes_configured=fields["nodes_configured"],
+            nodes_voting=fields["nodes_voting"],
         )
 
 

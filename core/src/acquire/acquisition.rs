@@ -134,9 +134,12 @@ impl Acquisition {
     ) -> Self {
         let started = engine.env.clock.now();
         let deadline = Instant::now() + options.wait;
+        // Candidates, a schedule's standbys and jobs that await their turn also wait in a healthy system.
+        let is_routine =
+            request.is_campaign || options.firing_ms.is_some() || options.reports_job_time;
         Acquisition {
             nodes: engine.membership.current(),
-            _waiting: (!request.is_campaign).then(|| engine.events.waiting()),
+            _waiting: (!is_routine).then(|| engine.events.waiting()),
             engine,
             request,
             upgraded_lease: None,

@@ -93,7 +93,9 @@ impl Acquisition {
             .with_resource(self.request.keys.name())
             .with_attempts(self.attempts, elapsed)
             .with_outcomes(outcomes);
-        if !self.request.is_campaign || error.kind() != ErrorKind::Timeout {
+        // The caller never sees these timeouts: a candidate retries, and `acquire_in_turn` requeues its job.
+        let is_internal_wait = self.request.is_campaign || self.options.reports_job_time;
+        if !is_internal_wait || error.kind() != ErrorKind::Timeout {
             self.engine.events.failed(&self.request.keys, &error);
         }
         error

@@ -344,6 +344,14 @@ impl EventEmitter {
         gauge!("quorlock_locks_held").decrement(1);
     }
 
+    /// Updates this client's share of the node gauges, which are sums over all clients.
+    pub(super) fn nodes_counted(&self, configured: usize, voting: usize) {
+        let previous = self.counters.nodes_configured.replace(configured as u64);
+        gauge!("quorlock_nodes_configured").increment(configured as f64 - previous as f64);
+        let previous = self.counters.nodes_voting.replace(voting as u64);
+        gauge!("quorlock_nodes_voting").increment(voting as f64 - previous as f64);
+    }
+
     /// Counts a call as waiting for a lock, until the result is dropped.
     pub(crate) fn waiting(self: &Arc<Self>) -> WaitingCall {
         self.counters.waiting.add(1);

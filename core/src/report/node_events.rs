@@ -43,6 +43,7 @@ pub(crate) async fn watch_nodes(
     events: Arc<EventEmitter>,
     closed: Arc<AtomicBool>,
 ) {
+    let _reset = ResetNodeGauges(&events);
     let mut nodes = Arc::clone(&node_lists.borrow_and_update());
     let mut debouncers = vec![Debouncer::default(); nodes.size()];
     loop {
@@ -70,6 +71,8 @@ pub(crate) async fn watch_nodes(
         {
             return;
         }
+        let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
+        events.nodes_counted(states.len(), count_voting(&states, timeout));
         let now = Instant::now();
         let mut next_check = None;
         for (index, state) in states.iter().enumerate() {
@@ -81,7 +84,6 @@ pub(crate) async fn watch_nodes(
                 }
                 Decision::Emit(kind, outage) => {
                     let address = nodes.all[index].address();
-                    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
                     let (change, span) = match state {
                         Availability::Unavailable(problem) => (problem.clone(), Duration::ZERO),
                         Availability::Slow(response_time) => {
@@ -119,6 +121,24 @@ pub(crate) async fn watch_nodes(
     }
 }
 
+/// Removes a client's nodes from the gauges when [`watch_nodes`] returns or is cancelled.
+struct ResetNodeGauges<'a>(&'a EventEmitter);
+
+impl Drop for ResetNodeGauges<'_> {
+    fn drop(&mut self) {
+        self.0.nodes_counted(0, 0);
+    }
+}
+
+/// Returns the number of nodes that can vote.
+fn count_voting(states: &[Availability], node_timeout: Duration) -> usize {
+    let can_vote = |state: &&Availability| match state {
+        Availability::Slow(response_time) => *response_time <= node_timeout,
+        state => matches!(state, Availability::Voting | Availability::Connecting),
+    };
+    states.iter().filter(can_vote).count()
+}
+
 /// Returns the part of a `NodeSlow` message that follows the node's address.
 fn describe_slow(response_time: Duration, node_timeout: Duration) -> String {
     let (response_ms, timeout_ms) = (response_time.as_millis(), node_timeout.as_millis());
@@ -134,11 +154,7 @@ fn describe_slow(response_time: Duration, node_timeout: Duration) -> String {
 
 /// Describes how many nodes can vote, and how many more can fail before the quorum is lost.
 fn quorum_summary(states: &[Availability], quorum: usize, node_timeout: Duration) -> String {
-    let can_vote = |state: &&Availability| match state {
-        Availability::Slow(response_time) => *response_time <= node_timeout,
-        state => matches!(state, Availability::Voting | Availability::Connecting),
-    };
-    let voting = states.iter().filter(can_vote).count();
+    let voting = count_voting(states, node_timeout);
     let consequence = match voting.checked_sub(quorum) {
         None => "no lock can be acquired".to_owned(),
         Some(0) => "one more failure stops all locking".to_owned(),

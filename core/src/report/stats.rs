@@ -75,8 +75,13 @@ stats! {
         pub nodes_back: u64,
         /// The number of locks that are held now.
         pub holding: u64,
-        /// The number of acquire and upgrade calls that are in progress now. Election candidates are not counted.
+        /// The number of acquire and upgrade calls that are in progress now. Election candidates, standbys of a
+        /// schedule and jobs that wait for their turn are not counted.
         pub waiting: u64,
+        /// The number of nodes in the client's node list, or 0 after the client has closed.
+        pub nodes_configured: u64,
+        /// The number of nodes that can vote now. Excludes nodes that are unavailable, too slow or under the restart guard.
+        pub nodes_voting: u64,
     }
 }
 
@@ -91,6 +96,11 @@ impl Counter<u64> {
 
     pub(super) fn subtract(&self, count: u64) {
         self.0.fetch_sub(count, Ordering::Relaxed);
+    }
+
+    /// Stores `count` and returns the previous value.
+    pub(super) fn replace(&self, count: u64) -> u64 {
+        self.0.swap(count, Ordering::Relaxed)
     }
 
     fn get(&self) -> u64 {
