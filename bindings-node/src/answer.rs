@@ -7,7 +7,7 @@ use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
 use quorlock::report_schema::Report;
 use quorlock::{
-    BreakReport, Error, Event, Guard, Health, Inspection, Listing, Loss, Released, Ticket, Turn,
+    BreakReport, Error, Event, Guard, Health, Inspection, Listing, Loss, Released, Ticket,
 };
 
 use crate::credentials::NativeAsked;
@@ -28,7 +28,6 @@ pub(crate) enum Answer {
     Listing(Listing),
     Broken(BreakReport),
     Label(Option<String>),
-    Numbers(Vec<f64>),
     Event(Event),
     Loss(Loss),
     Asked(NativeAsked),
@@ -39,16 +38,6 @@ impl Answer {
     /// Converts an optional guard. `None` becomes `undefined`.
     pub(crate) fn maybe(guard: Option<Guard>) -> Self {
         guard.map_or(Answer::Nothing, Answer::Guard)
-    }
-
-    /// Converts the result of `acquire_in_turn` to a guard, or to `[turn, delayMs]`.
-    pub(crate) fn turn(turn: Turn) -> Self {
-        match turn {
-            Turn::Acquired(guard) => Answer::Guard(guard),
-            Turn::Later { turn, delay } => {
-                Answer::Numbers(vec![turn as f64, delay.as_millis() as f64])
-            }
-        }
     }
 
     pub(crate) fn failed(error: Error) -> Self {
@@ -161,7 +150,6 @@ impl ToNapiValue for Answer {
                 Answer::Broken(report) => {
                     ToNapiValue::to_napi_value(env, ReportObject::from_fields(report.fields()))
                 }
-                Answer::Numbers(numbers) => ToNapiValue::to_napi_value(env, numbers),
                 Answer::Label(label) => ToNapiValue::to_napi_value(env, label),
                 Answer::Event(event) => ToNapiValue::to_napi_value(env, ReportObject::from(&event)),
                 Answer::Asked(asked) => ToNapiValue::to_napi_value(env, asked),

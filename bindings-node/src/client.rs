@@ -122,23 +122,6 @@ impl NativeClient {
         self.link.begin_checked(&env, id, pending, Answer::maybe);
     }
 
-    /// The result is a guard, or the array `[turn, delayMs]`.
-    #[napi]
-    pub fn acquire_in_turn(
-        &self,
-        env: Env,
-        id: i64,
-        lock: Either<String, NativeLock>,
-        turn: Option<f64>,
-        terms: Option<NativeTerms>,
-    ) {
-        // The cast turns a negative number or NaN into 0, which means that the job has no turn.
-        let turn = turn.map(|turn| turn as u64);
-        let pending = self.prepare(lock, terms);
-        let pending = pending.map(|(lock, options)| lock.start_acquire_in_turn(turn, options));
-        self.link.begin_checked(&env, id, pending, Answer::turn);
-    }
-
     /// `lock` is the name of a mutex, which is faster to read than an object, or the description of any lock.
     fn prepare(
         &self,

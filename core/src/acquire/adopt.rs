@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::acquire::acquisition::{LockRequest, acquire};
 use crate::config::LeaseOptions;
@@ -52,6 +52,15 @@ pub(crate) async fn adopt(
     let mut token = nodes.env.fresh_token();
     let mut attempts = 0;
     loop {
+        // A retry without a majority cannot succeed, and would keep renewing the ticket's key on the other nodes.
+        while attempts > 0
+            && !nodes.current().can_vote()
+            && Instant::now() < deadline
+            && engine.calls.check_open().is_ok()
+        {
+            let left = deadline.saturating_duration_since(Instant::now());
+            sleep(left.min(Duration::from_millis(20))).await;
+        }
         attempts += 1;
         let (list, voting) = nodes.current_for_vote();
         let mut first_token = Some(token.clone());

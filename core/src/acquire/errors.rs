@@ -3,7 +3,9 @@
 use crate::acquire::acquisition::Acquisition;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::{LocalWaiter, Share, describe_local_holder};
-use crate::quorum::{ClaimFailure, FailReason, GRANTED_TOO_LATE, VoteFailure, no_quorum_message};
+use crate::quorum::{
+    ClaimFailure, Evidence, FailReason, GRANTED_TOO_LATE, VoteFailure, no_quorum_message,
+};
 
 impl Acquisition {
     /// Ends a call whose deadline has passed in the local queue. The call makes an attempt if the caller ahead has had
@@ -42,6 +44,13 @@ impl Acquisition {
     /// Returns the error for a call whose last attempt ended with `failure`.
     pub(super) fn final_error(&self, failure: &ClaimFailure) -> Error {
         let outcomes = failure.outcomes.clone();
+        // A minority's refusal of one slot shows neither that this slot is held, nor that the others are.
+        if self.request.keys.is_semaphore()
+            && failure.is_contended()
+            && failure.refusals.evidence == Evidence::Minority
+        {
+            return self.report_failure(Self::no_quorum_error(&outcomes), outcomes);
+        }
         match &failure.reason {
             FailReason::Vote(VoteFailure::Contended) => self.contention_error(
                 outcomes,

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::acquire::acquisition::{Acquisition, LockRequest};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
-use crate::error::Result;
+use crate::error::{NodeStatus, Result};
 use crate::lease::{LocalWaiter, Share};
 use crate::quorum::{
     Acquired, ClaimFailure, Evidence, FailReason, Refusals, Strategy, VoteFailure, has_waiters,
@@ -215,6 +215,10 @@ impl Acquisition {
                     if let Some(ahead) = last.refusals.waiters_ahead {
                         // With waiters ahead, a slot that is free on the other nodes is theirs.
                         if is_last || ahead > 0 {
+                            // The callers ahead of a free slot may not wait either, and may all leave without it.
+                            if ahead > 0 && last.outcomes[queue_node].status == NodeStatus::Queued {
+                                last.refusals.evidence = Evidence::SplitVote;
+                            }
                             break;
                         }
                         full_on = Some(queue_node);

@@ -276,7 +276,9 @@ impl User {
         if let Err(error) = result {
             judge.count(count_of(what, error));
             let unavailable = error.kind() == quorlock::ErrorKind::QuorumUnavailable;
-            if unavailable && world.plan.calm {
+            // A short explicit timeout can end a call before its retries have resolved a split vote.
+            let is_hurried = wait.is_zero() && !world.plan.has_default_timeouts;
+            if unavailable && world.plan.calm && !is_hurried {
                 judge.object(now, Oracle::Honesty, format!("nothing failed, but {error}"));
             }
             let waits = what == "acquire" && error.kind() == quorlock::ErrorKind::Timeout;

@@ -148,10 +148,9 @@ fn moved_slots_cause_no_permanent_error() {
     }
 }
 
-/// Longer campaigns found a stale slot that blocked a request for several permits, and a wrong guess that was reported
-/// as a full semaphore.
+/// These seeds reach rare states in which free permits were refused, or an adopter without a majority blocked a lock.
 #[test]
-fn seeds_with_rare_semaphore_states_pass() {
+fn seeds_that_longer_campaigns_found_pass() {
     let campaign = Campaign {
         from: 0,
         seeds: 1,
@@ -159,7 +158,7 @@ fn seeds_with_rare_semaphore_states_pass() {
         scenarios: Scenarios::Messages,
         bug: None,
     };
-    for seed in [14_991, 20_723, 24_061] {
+    for seed in [14_991, 20_723, 24_061, 31_480, 38_453, 39_392, 70_919] {
         assert_eq!(run(&campaign.order(seed)).violation, None, "seed {seed}");
     }
 }

@@ -344,7 +344,9 @@ impl Judge {
                 .as_ref()
                 .map_or(u64::MAX, |reach| reach.majority_since(0));
             self.count(Count::CauseChecked);
-            if at > since.max(blocked_at).saturating_add(limit) {
+            // A broken reader can expire before it learns of the break, and its placeholder conflicts with no reader.
+            let may_be_broken = self.checks_deadlines && self.causes.plan.shared;
+            if !may_be_broken && at > since.max(blocked_at).saturating_add(limit) {
                 let what = format!(
                     "client {client} lost its lease ({loss:?}) although it could use a majority"
                 );

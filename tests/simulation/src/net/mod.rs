@@ -271,7 +271,12 @@ impl Net {
             let late = if is_stale { "late " } else { "" };
             format!("{late}{} {line:?} {result:?}", word_of(&arrival.command))
         });
-        let is_old = at > arrival.sent + self.stale_after;
+        // A tombstone lives as long as the lease's own TTL, which can be shorter than the run's.
+        let ttl = arrival
+            .command
+            .ttl_max()
+            .map_or(self.plan.ttl, |ttl| ttl.as_duration().min(self.plan.ttl));
+        let is_old = at > arrival.sent + self.stale_after * micros(ttl) / micros(self.plan.ttl);
         if is_old {
             self.stale.extend(owner_of(&arrival.command).cloned());
         }
