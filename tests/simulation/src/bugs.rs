@@ -9,64 +9,74 @@ use crate::scenario::Scenario;
 pub fn first_seed(bug: InjectedBug) -> u64 {
     use InjectedBug::*;
     match bug {
-        RaiseWithoutCounting
-        | LossNeverSignalled
+        SlowProposalAccepted
         | LeaderByFlag
         | RelockAsksAnyMajority
-        | RelockChecksTooEarly
         | WorkerLockIgnored
         | FaultCountsAsGrant
-        | SlowProposalAccepted
+        | WaitingFlagIgnored
+        | ReadersAdmittedSingly
+        | ChangedModeNotRestored
         | EagerStartOvertakes
         | MarkBeforeEveryStart => 1,
-        NoDrift | ClientClockForExpiry | RenewFirstOfMulti | ScheduleIgnoresTtl => 2,
+        NoDrift
+        | RenewFirstOfMulti
+        | ClientClockForExpiry
+        | SlowQueueNodeAlwaysLeft
+        | ScheduleIgnoresTtl => 2,
+        GuardedNodeRenewsMissingKey | VotesByClientClock | BreakLeavesNoTombstone => 3,
+        UnchangedCounterCounts | OwnKeyCountsAsHeld => 4,
+        RelockChecksTooEarly | UnansweredCountsAsUnsent => 5,
         StartAfterSend
-        | GuardedNodeRenewsMissingKey
-        | BreakLeavesNoTombstone
-        | VotesByClientClock => 3,
-        UnansweredCountsAsUnsent | UnchangedCounterCounts => 4,
-        NotVotingAnswersCount => 13,
-        SentinelFailoverIgnored => 8,
-        SentinelsNotDiscovered => 30,
-        ReleaseFirstOfMulti | NoMarkBeforeStart => 6,
+        | RaiseWithoutCounting
+        | ReleaseFirstOfMulti
+        | PositionIgnoresLatency
+        | NoMarkBeforeStart => 6,
         ShortenedTooLate | WorkerLockNotRenewed => 7,
-        OnceAsksAnyMajority => 54,
+        WaitersOfHeldLockHidden | SentinelFailoverIgnored => 8,
+        LossNeverSignalled => 9,
+        FirstWaiterNeverPolls => 14,
         BlankByMajority => 17,
-        OnceAsksOneNode => 42,
-        SlotsPickedPerNode => 19,
-        RenewalSequenceIgnored => 20,
-        OneTtlForAllReaders => 24,
+        SlotsPickedPerNode | NotVotingAnswersCount => 19,
+        OldConnectionNotKilled => 24,
         BreakByPttlAndSet => 26,
-        CountBeforeSet => 495,
-        NodesChangedTogether => 93,
-        FenceFromGrantsOnly => 130,
-        QueueNodeTrustedAlone => 45,
-        OperationNumberIgnored => 46,
-        FiringStartsAfterLoss => 48,
-        CountVotesTwice => 58,
-        VoteOfAnyRun => 72,
-        RaiseFirstOfMulti => 61,
-        AdoptWithOneToken => 81,
-        TokensNotReserved => 363,
-        MarkerOfAnyRun => 155,
-        NoValidityCheck => 108,
-        AdoptFirstOfMulti => 296,
-        RenewalIgnoresOwner => 183,
-        ExtendByOne => 195,
-        ReleaseOnlyWhereGranted | NoCleanUp => 233,
-        MultiWithoutRollBack => 312,
-        RenewalShortens => 324,
-        NotVotingForOwnTtl => 604,
-        ExtendBySet => 582,
-        TicketAdoptedTwice => 634,
-        ExtendFromReply => 564,
-        MarkerForgetsTooEarly => 940,
-        ChangedBeforeMigration => 955,
-        LateRenewalShortens => 1319,
-        TtlNotRecorded => 4252,
         LateRenewalIgnored => 33,
-        OldConnectionNotKilled => 23,
+        WaiterWithoutMajorityStays => 38,
+        OnceAsksOneNode => 42,
+        QueueNodeTrustedAlone => 45,
+        FiringStartsAfterLoss => 48,
+        OneTtlForAllReaders => 52,
+        CountVotesTwice => 70,
+        VoteOfAnyRun => 72,
+        RenewalSequenceIgnored | SentinelsNotDiscovered => 84,
         ReplacedServerNotRechecked => 85,
+        NodesChangedTogether => 93,
+        PositionLeftEarly => 120,
+        RaiseFirstOfMulti => 133,
+        OnceAsksAnyMajority => 134,
+        MarkerOfAnyRun => 155,
+        OperationNumberIgnored => 197,
+        LostGrantDropsJob => 203,
+        RenewalIgnoresOwner | ExtendByOne => 224,
+        ReleaseOnlyWhereGranted | NoCleanUp => 233,
+        AdoptWithOneToken => 276,
+        HeartbeatExpiresEarly => 279,
+        FenceFromGrantsOnly => 285,
+        AdoptFirstOfMulti => 330,
+        MultiWithoutRollBack => 343,
+        NoValidityCheck => 357,
+        CountBeforeSet => 521,
+        RenewalWaitsForSlowNode => 570,
+        ExtendFromReply => 646,
+        NotVotingForOwnTtl => 719,
+        MarkerForgetsTooEarly => 940,
+        TicketAdoptedTwice => 978,
+        RenewalShortens => 1029,
+        ExtendBySet => 1060,
+        LateRenewalShortens => 1323,
+        ChangedBeforeMigration => 2268,
+        TokensNotReserved => 2278,
+        TtlNotRecorded => 4252,
         _ => 0,
     }
 }
