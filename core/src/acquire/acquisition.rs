@@ -2,6 +2,7 @@
 //!
 //! Dropping the call's future at any point leaves the queues and rolls back the current attempt.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,12 @@ const KEYS_PER_ATTEMPT: u32 = 64;
 
 /// How long an attempt waits for the client's earlier attempts.
 const CAPACITY_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Creates a future on the heap. That keeps the caller's future and stack frame small, which matters because every call
+/// allocates its future, and starts on the application's thread.
+pub(super) fn boxed<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::pin(create())
+}
 
 /// The lock that a caller asks for, and how it wants to hold it.
 #[derive(Clone)]
@@ -113,13 +120,12 @@ pub(crate) async fn acquire(
     };
     let mut acquisition = Acquisition::new(engine, request, options, operation);
     let local_waiter = acquisition.join_queue()?;
-    // Rare paths are boxed throughout this module. That keeps the future small, and every call allocates one.
     if options.wait.is_zero() {
-        Box::pin(acquisition.last_attempt(local_waiter)).await
+        boxed(|| acquisition.last_attempt(local_waiter)).await
     } else if acquisition.request.is_read() {
-        acquisition.acquire_read(local_waiter).await
+        boxed(|| acquisition.acquire_read(local_waiter)).await
     } else if acquisition.request.keys.is_slot_choice_pending() {
-        acquisition.acquire_permits(local_waiter).await
+        boxed(|| acquisition.acquire_permits(local_waiter)).await
     } else {
         acquisition.acquire_exclusive(local_waiter).await
     }
@@ -223,7 +229,7 @@ impl Acquisition {
         &self,
         waiting: impl Future<Output = Option<T>>,
     ) -> Result<Option<T>> {
-        let result = Box::pin(self.unless_closed(timeout_at(self.deadline, waiting))).await?;
+        let result = boxed(|| self.unless_closed(timeout_at(self.deadline, waiting))).await?;
         Ok(result.ok().flatten())
     }
 
@@ -269,7 +275,7 @@ impl Acquisition {
             return Ok(());
         }
         let until = Instant::now() + nodes.env.settings.connect_timeout;
-        Box::pin(self.unless_closed(nodes.wait_connected(until))).await
+        boxed(|| self.unless_closed(nodes.wait_connected(until))).await
     }
 
     /// Switches to the client's current node list, or for an upgrade to the lease's list. Keep the returned token until
@@ -311,7 +317,7 @@ impl Acquisition {
         let retry = SlowNodeRetry::start(&self.nodes.env.settings, self.options.ttl);
         match self.attempt_once(strategy.clone(), None).await {
             Err(failure) if self.lacked_responses(&strategy, &failure) => {
-                Box::pin(self.retry_for_slow_nodes(strategy, failure, retry, on_outage)).await
+                boxed(|| self.retry_for_slow_nodes(strategy, failure, retry, on_outage)).await
             }
             result => result,
         }
@@ -413,10 +419,10 @@ impl Acquisition {
         let weight = 1 + key_count / KEYS_PER_ATTEMPT;
         let _in_flight = match self.engine.in_flight.try_acquire_many(weight) {
             Ok(permit) => permit,
-            Err(_) => Box::pin(self.wait_for_capacity(weight)).await?,
+            Err(_) => boxed(|| self.wait_for_capacity(weight)).await?,
         };
         if let Some(lease) = &self.upgraded_lease {
-            return Box::pin(try_upgrade(lease, &self.nodes, &self.options, strategy)).await;
+            return boxed(|| try_upgrade(lease, &self.nodes, &self.options, strategy)).await;
         }
         let picked = (keys.is_slot_choice_pending() && matches!(strategy, Strategy::Newcomer))
             .then(|| keys.with_slots(&self.engine.context.slot_hints.take(keys)))
@@ -426,7 +432,7 @@ impl Acquisition {
             rw_state: self.request.rw_state,
             upgrade: None,
         };
-        Box::pin(claim(&self.nodes, target, &self.options, strategy)).await
+        boxed(|| claim(&self.nodes, target, &self.options, strategy)).await
     }
 
     pub(super) fn waiter(&self) -> Waiter {

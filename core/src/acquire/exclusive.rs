@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::acquire::acquisition::Acquisition;
+use crate::acquire::acquisition::{Acquisition, boxed};
 use crate::error::Result;
 use crate::lease::{HandedLock, LocalWaiter, Share, race_with_handover};
 use crate::quorum::{Acquired, ClaimFailure, Released};
@@ -26,13 +26,13 @@ impl Acquisition {
             Some(turn) => turn,
             None => match self.until_deadline(local_waiter.turn()).await? {
                 Some(turn) => turn,
-                None => return Box::pin(self.time_out_locally(local_waiter)).await,
+                None => return boxed(|| self.time_out_locally(local_waiter)).await,
             },
         };
         self.connect().await?;
         if local_waiter.is_held_locally() && self.accepts_handover() {
             let handover =
-                Box::pin(self.unless_closed(self.wait_briefly_for_handover(&local_waiter)));
+                boxed(|| self.unless_closed(self.wait_briefly_for_handover(&local_waiter)));
             if let Some(handed) = handover.await? {
                 // Free the turn now, so that the next local caller can register before this one releases.
                 drop(turn);
@@ -46,7 +46,7 @@ impl Acquisition {
                 Err(failure) => last = Some(self.check_retryable(failure)?),
             }
         }
-        let source = Box::pin(self.wait_with_handover(&local_waiter, last)).await;
+        let source = boxed(|| self.wait_with_handover(&local_waiter, last)).await;
         // The next local caller can join the queue on the nodes while this one holds the lock.
         drop(turn);
         match source? {

@@ -4,7 +4,7 @@
 //! the queue node. If slots are left after all queued waiters are served, its poll reserves them for the callers behind
 //! it, who then acquire concurrently. The rate of acquisitions therefore does not depend on the round trip.
 
-use crate::acquire::acquisition::Acquisition;
+use crate::acquire::acquisition::{Acquisition, boxed};
 use crate::error::Result;
 use crate::lease::{Admission, LocalWaiter, Pass, Share, Turn};
 use crate::quorum::ClaimFailure;
@@ -22,17 +22,17 @@ impl Acquisition {
         }
         match self.until_deadline(local_waiter.follow()).await? {
             Some(Admission::Turn(turn)) => {
-                Box::pin(self.queue_for_permits(local_waiter, Some(turn), last)).await
+                boxed(|| self.queue_for_permits(local_waiter, Some(turn), last)).await
             }
-            Some(Admission::Pass(pass)) => match Box::pin(self.attempt_with(pass)).await {
+            Some(Admission::Pass(pass)) => match boxed(|| self.attempt_with(pass)).await {
                 Ok(acquired) => self.begin_lease(acquired, local_waiter),
                 // This caller is ahead of all callers in the local queue, so it does not wait for the turn again.
                 Err(failure) => {
                     self.check_retryable(failure)?;
-                    Box::pin(self.queue_for_permits(local_waiter, None, None)).await
+                    boxed(|| self.queue_for_permits(local_waiter, None, None)).await
                 }
             },
-            None => Box::pin(self.time_out_locally(local_waiter)).await,
+            None => boxed(|| self.time_out_locally(local_waiter)).await,
         }
     }
 

@@ -6,7 +6,7 @@
 use std::iter::repeat_with;
 use std::sync::Arc;
 
-use crate::acquire::acquisition::Acquisition;
+use crate::acquire::acquisition::{Acquisition, boxed};
 use crate::error::Result;
 use crate::lease::{Admission, LocalWaiter, Pass, Share};
 use crate::quorum::ClaimFailure;
@@ -23,7 +23,7 @@ impl Acquisition {
                 Err(failure) => last = Some(self.check_retryable(failure)?),
             }
         }
-        Box::pin(self.queue_to_read(local_waiter, last)).await
+        boxed(|| self.queue_to_read(local_waiter, last)).await
     }
 
     async fn queue_to_read(

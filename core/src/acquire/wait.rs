@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::acquire::acquisition::Acquisition;
+use crate::acquire::acquisition::{Acquisition, boxed};
 use crate::acquire::heartbeat::FRONT;
 use crate::acquire::waiter::{Trigger, Waiter};
 use crate::error::Result;
@@ -34,9 +34,10 @@ impl Acquisition {
                 waiter.record_latency(failure);
                 let pause = waiter.pause(failure, tries);
                 if !pause.is_zero() && Instant::now() < self.deadline {
-                    is_notified = self
-                        .unless_closed(self.idle(waiter, pause, local_waiter, releases_seen))
-                        .await?;
+                    is_notified = boxed(|| {
+                        self.unless_closed(self.idle(waiter, pause, local_waiter, releases_seen))
+                    })
+                    .await?;
                 }
                 if !is_notified && Instant::now() >= self.deadline {
                     return Err(self.final_error(failure));

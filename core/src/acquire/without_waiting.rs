@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::acquire::acquisition::{Acquisition, LockRequest};
+use crate::acquire::acquisition::{Acquisition, LockRequest, boxed};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{NodeStatus, Result};
@@ -91,7 +91,7 @@ impl Acquisition {
         let deadline = Instant::now() + settings.node_timeout(self.options.ttl) * steps;
         match self.try_once().await {
             Err(failure) if failure.is_undecided() => {
-                Box::pin(self.retry_undecided(failure, deadline)).await
+                boxed(|| self.retry_undecided(failure, deadline)).await
             }
             result => result,
         }
@@ -148,7 +148,7 @@ impl Acquisition {
         }
         // A semaphore may have slots to spare, which its queue node decides in the next step.
         keys.is_slot_choice_pending() && self.nodes.queue_node(keys, |_| false).is_some()
-            || Box::pin(has_waiters(&self.nodes, keys)).await == Some(true)
+            || boxed(|| has_waiters(&self.nodes, keys)).await == Some(true)
     }
 
     /// Tries one choice of slots after another, because no node can choose them.
@@ -185,7 +185,7 @@ impl Acquisition {
                     };
                     let Some(queue_node) = queue_node else {
                         drop(waiter);
-                        return Box::pin(self.guess_slots()).await;
+                        return boxed(|| self.guess_slots()).await;
                     };
                     let position = waiter.position_on(queue_node);
                     last = match self
@@ -201,7 +201,7 @@ impl Acquisition {
                             continue;
                         }
                         drop(waiter);
-                        return Box::pin(self.guess_slots()).await;
+                        return boxed(|| self.guess_slots()).await;
                     }
                     let is_contended =
                         matches!(last.reason, FailReason::Vote(VoteFailure::Contended));
