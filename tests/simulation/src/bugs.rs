@@ -66,7 +66,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         MultiWithoutRollBack => 343,
         NoValidityCheck => 357,
         CountBeforeSet => 521,
-        RenewalWaitsForSlowNode => 570,
+        RenewalWaitsForSlowNode => 1879,
         ExtendFromReply => 646,
         NotVotingForOwnTtl => 719,
         MarkerForgetsTooEarly => 940,

@@ -38,7 +38,17 @@ fn run_clean(scenarios: Scenarios, mode: &str, seeds: u64) -> Counts {
 
 #[test]
 fn no_oracle_objects_to_the_engine() {
-    let counts = run_clean(Scenarios::Messages, "messages", seeds());
+    let mut counts = run_clean(Scenarios::Messages, "messages", seeds());
+    // One seed of each preset is too few to reach a takeover or a broken ticket reliably.
+    for (name, scenario) in Scenario::all() {
+        if name == "calm-schedules" || name.starts_with("broken-") {
+            counts.merge(&run_clean(
+                scenario.into(),
+                &format!("messages --scenario {name}"),
+                10,
+            ));
+        }
+    }
     if seeds() >= 500 {
         for (count, name) in Count::ALL
             .iter()

@@ -474,6 +474,8 @@ fn the_metrics_have_these_names() {
         "quorlock_adopt_total{}",
         "quorlock_locks_held{}",
         "quorlock_waiters{}",
+        "quorlock_nodes_configured{}",
+        "quorlock_nodes_voting{}",
     ];
     for name in expected {
         assert!(
