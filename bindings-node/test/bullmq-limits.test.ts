@@ -210,16 +210,25 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
     for (const job of jobs) assert.equal((await fleet.finished(job)).returnvalue, 'customer:a')
   })
 
-  test('a worker that closes promotes its parked jobs', async (t) => {
+  test('a worker that closes promotes its parked jobs, unless they were delayed again', async (t) => {
     const fleet = new Fleet(t)
     const held = await fleet.client.mutex('customer:a').acquire()
     const worker = fleet.start(fleet.processor(resourceOf))
-    await fleet.add('a', 50)
+    const data = { customer: 'a' } as Data
+    const replaced = await fleet.queue.add('import', data, { jobId: 'replaced' })
+    const [postponed] = await fleet.add('a', 49)
     await fleet.delayed(50)
+    await postponed?.changeDelay(86_400_000)
+    await replaced.remove()
+    await fleet.queue.add('import', data, { jobId: 'replaced', delay: 86_400_000 })
     await worker.close()
     // A fetch that was in progress can receive a promoted job, which the worker then delays briefly.
-    const jobs = await fleet.queue.getJobs(['waiting', 'delayed'])
-    assert.equal(jobs.filter((job) => job.delay < 1_000).length, 50)
+    await waitUntil('the unchanged jobs are promoted', async () => {
+      const jobs = await fleet.queue.getJobs(['waiting', 'delayed'])
+      return jobs.filter((job) => job.delay < 1_000).length === 48
+    })
+    for (const id of [postponed?.id, 'replaced'])
+      assert.equal(await fleet.queue.getJobState(id ?? ''), 'delayed')
     await held.release()
   })
 

@@ -430,7 +430,13 @@ def test_name_is_a_template_if_it_names_a_parameter(name: str, expected: list[st
     asyncio.run(main())
 
 
-def test_template_with_an_unknown_placeholder_is_rejected() -> None:
-    with Client(["memory://"]) as client, pytest.raises(InvalidArgumentError, match="'day'") as caught:
-        client.scheduled("{region}:{day}")(lambda region: None)
-    assert caught.value.field == "name"
+@pytest.mark.parametrize("name", ["{region}:{day}", "report:{region}"])
+def test_template_that_cannot_be_filled_is_literal(name: str, caplog: pytest.LogCaptureFixture) -> None:
+    with Client(["memory://"]) as client:
+
+        @client.scheduled(name)
+        def report(region: str | None = None) -> str:
+            return Guard.current().resource
+
+        assert report() == name
+    assert "is used literally" in caplog.text

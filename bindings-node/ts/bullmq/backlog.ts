@@ -8,7 +8,7 @@
 
 import { setTimeout as later } from 'node:timers/promises'
 
-import { DelayedError, Job, type Worker } from 'bullmq'
+import { DelayedError, Job, Queue, type Worker } from 'bullmq'
 
 import type { Client } from '../client.js'
 import { ClientClosedError, QuorumUnavailableError } from '../errors.js'
@@ -29,6 +29,7 @@ const JOBS_MAX = 100_000
 /** How often a waiter forgets the jobs whose fallback time has passed. */
 const PRUNE_INTERVAL_MS = 300_000
 const RETRY_MS = 500
+const PROMOTE_MAX_MS = 10_000
 /** How long a job that must not be requeued waits before it checks whether its worker is closing. */
 const WAIT_IN_WORKER_MS = 2_000
 
@@ -46,6 +47,30 @@ interface Parked {
   readonly timestamp: number
   readonly attemptsStarted: number
   readonly fallbackAt: number
+  /** The job's delay before and after parking. Early versions of BullMQ 5 do not store the second. */
+  readonly delays: readonly number[]
+}
+
+/** Loads a parked job, unless it has since been removed, replaced, delivered or given another delay. */
+async function load(worker: Worker, parked: Parked): Promise<Job | undefined> {
+  const job = parked.fallbackAt > Date.now() ? await Job.fromId(worker, parked.id) : undefined
+  if (job?.attemptsStarted !== parked.attemptsStarted) return undefined
+  return parked.delays.some((delay) => Math.abs(delay - (job.delay || 0)) < 1_000) ? job : undefined
+}
+
+/** Promotes the jobs that are still parked. Uses a temporary connection if the worker closes its own first. */
+async function promoteAll(worker: Worker, parked: readonly Parked[]): Promise<void> {
+  let queue: Queue | undefined
+  const promote = async (entry: Parked): Promise<void> => {
+    const job = await load(worker, entry)
+    await job?.promote().catch(() => {
+      const { connection, prefix = 'bull' } = worker.opts
+      queue ??= new Queue(worker.name, { connection, prefix, skipMetasUpdate: true }).on('error', () => undefined)
+      return new Job(queue, '', {}, {}, entry.id).promote()
+    })
+  }
+  await Promise.race([Promise.allSettled(parked.map(promote)), later(PROMOTE_MAX_MS, undefined, { ref: false })])
+  await queue?.close().catch(() => undefined)
 }
 
 /** The backlogs of each worker, by lock id. */
@@ -93,9 +118,10 @@ export async function park(job: Job, token: string | undefined, key: KeyLock): P
   const { id = '', timestamp, attemptsStarted } = job
   // Adding the job's age doubles the delay each time that the job returns too early.
   const isRequeued = attemptsStarted > job.attemptsMade + 1
-  const ageMs = isRequeued ? Math.max(Date.now() - timestamp, 0) : 0
+  const ageMs = isRequeued ? Math.max(Date.now() - timestamp - (job.opts.delay ?? 0), 0) : 0
   const delayMs = FALLBACK_MIN_MS + FALLBACK_PER_JOB_MS * (all.get(key.id)?.size ?? 0) + ageMs
   const fallbackAt = Date.now() + Math.min(delayMs, FALLBACK_MAX_MS)
+  const delays = [job.delay || 0, fallbackAt - Date.now()]
   await job.moveToDelayed(fallbackAt, token)
   if (isClosing(job)) {
     await job.promote().catch(() => undefined)
@@ -103,7 +129,7 @@ export async function park(job: Job, token: string | undefined, key: KeyLock): P
     // Early versions of BullMQ 5 have the priority only in the options.
     const priority = (job as Partial<Job>).priority ?? job.opts.priority ?? 0
     const backlog = all.get(key.id) ?? new Backlog(worker, key)
-    backlog.add({ id, priority, timestamp, attemptsStarted, fallbackAt })
+    backlog.add({ id, priority, timestamp, attemptsStarted, fallbackAt, delays })
     if (!all.has(key.id)) void backlog.run(all)
   }
   throw new DelayedError()
@@ -169,12 +195,7 @@ class Backlog {
   /** Stops the waiter, and promotes the parked jobs so that other workers take them over. */
   close(): void {
     this.#closed.abort()
-    this.#prune()
-    // Send all commands now, because the worker is about to close its connection.
-    for (const { id } of this.#parked.splice(0))
-      this.#handle(id)
-        .promote()
-        .catch(() => undefined)
+    if (this.size > 0) void promoteAll(this.#worker, this.#parked.splice(0))
   }
 
   /** Wakes jobs until none is parked. The backlog is registered in `all` during that time. */
@@ -218,9 +239,9 @@ class Backlog {
   /** Passes `guard` to the first job that has been neither removed nor delivered since it was parked. */
   async #passOn(guard: Guard): Promise<void> {
     for (let next = this.#parked[0]; next !== undefined; next = this.#parked[0]) {
-      const job = next.fallbackAt > Date.now() ? await Job.fromId(this.#worker, next.id) : undefined
+      const job = await load(this.#worker, next)
       if (this.#closed.signal.aborted) return
-      const isParked = job?.attemptsStarted === next.attemptsStarted
+      const isParked = job !== undefined
       if (isParked) {
         this.#promoted.push({ id: next.id, at: Date.now() })
         await promoteWith(this.#key.client, job, this.#key.id, guard)

@@ -126,11 +126,18 @@ def schedule_by_call(
     cached = functools.lru_cache(maxsize=1024)(create)
     if not names_parameter(name, function):
         return lambda args, kwargs: cached(name)
-    try:
-        template = Template(name, function)
-    except InvalidArgumentError as error:
-        raise invalid("name", error.message) from None
-    return lambda args, kwargs: cached(template(args, kwargs))
+    template = functools.cache(lambda: Template(name, function))
+
+    def select(args: tuple[Any, ...], kwargs: dict[str, Any]) -> S:
+        try:
+            filled = template()(args, kwargs)
+        except InvalidArgumentError as error:
+            # Earlier releases accepted any name and any arguments.
+            logger.warning("the schedule name %r is used literally: %s", name, error.message)
+            filled = name
+        return cached(filled)
+
+    return select
 
 
 def _require_function(field: str, function: Any, *, is_async: bool) -> None:
