@@ -65,11 +65,17 @@ async function promoteAll(worker: Worker, parked: readonly Parked[]): Promise<vo
     const job = await load(worker, entry)
     await job?.promote().catch(() => {
       const { connection, prefix = 'bull' } = worker.opts
-      queue ??= new Queue(worker.name, { connection, prefix, skipMetasUpdate: true }).on('error', () => undefined)
+      queue ??= new Queue(worker.name, { connection, prefix, skipMetasUpdate: true }).on(
+        'error',
+        () => undefined,
+      )
       return new Job(queue, '', {}, {}, entry.id).promote()
     })
   }
-  await Promise.race([Promise.allSettled(parked.map(promote)), later(PROMOTE_MAX_MS, undefined, { ref: false })])
+  await Promise.race([
+    Promise.allSettled(parked.map(promote)),
+    later(PROMOTE_MAX_MS, undefined, { ref: false }),
+  ])
   await queue?.close().catch(() => undefined)
 }
 

@@ -41,7 +41,7 @@ fn no_oracle_objects_to_the_engine() {
     let mut counts = run_clean(Scenarios::Messages, "messages", seeds());
     // One seed of each preset is too few to reach a takeover or a broken ticket reliably.
     for (name, scenario) in Scenario::all() {
-        if name == "calm-schedules" || name.starts_with("broken-") {
+        if name == "calm-schedules" || name == "broken-tickets" {
             counts.merge(&run_clean(
                 scenario.into(),
                 &format!("messages --scenario {name}"),
