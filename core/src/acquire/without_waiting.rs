@@ -120,8 +120,8 @@ impl Acquisition {
                 }
                 Ok(Some(result)) => return result,
                 Ok(None) | Err(_) => {
-                    // The competing callers have had too few chances to win.
-                    if retry <= 2 {
+                    // The competing callers have had too few chances to win. Waiters ahead remain a valid cause.
+                    if retry <= 2 && last.refusals.waiters_ahead.is_none() {
                         last.refusals.evidence = Evidence::Minority;
                     }
                     break;
