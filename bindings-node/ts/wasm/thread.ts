@@ -84,6 +84,15 @@ export class EngineThread implements Runner {
     for (const name of ['message', 'error', 'exit']) {
       this.#worker.on(name, events.emit.bind(events, `worker-${name}`))
     }
+    // Node.js pipes a worker's output. That endless pipe would keep the lock of a function that returns the destination.
+    for (const name of ['stdout', 'stderr'] as const) {
+      // Other runtimes may have no such stream.
+      const output = this.#worker[name] as Worker[typeof name] | null
+      output
+        ?.unpipe(process[name])
+        .on('data', (chunk: Buffer) => process[name].write(chunk))
+        .resume()
+    }
     this.#worker.unref()
     const begun = this.#reply()
     if (begun === undefined)
