@@ -25,7 +25,12 @@ const ENTRIES = [
 const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */
-const MEANT = new Map()
+const MEANT = new Map([
+  [
+    'quorlock/bullmq LockedProcessorOptions.limit',
+    'The option also accepts a function, and no call returns these options.',
+  ],
+])
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */
 const PLANTED = [

@@ -14,8 +14,8 @@ _DELAY_PREFIXES = re.compile(r"^(?:(?:[01]\.){28})+")
 
 def has_quorum_queue(app: Any) -> bool:
     """Returns True if `app` has a quorum queue. Celery then rejects a delay below one second."""
-    arguments = (queue.queue_arguments or {} for queue in list(app.amqp.queues.values()))
-    return any(each.get("x-queue-type") == "quorum" for each in arguments)
+    arguments = (queue.queue_arguments for queue in list(app.amqp.queues.values()))
+    return any(each.get("x-queue-type") == "quorum" for each in arguments if each)
 
 
 def is_dead_letter_header(name: str) -> bool:
