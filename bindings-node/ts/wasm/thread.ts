@@ -86,12 +86,9 @@ export class EngineThread implements Runner {
     }
     // Node.js pipes a worker's output. That endless pipe would keep the lock of a function that returns the destination.
     for (const name of ['stdout', 'stderr'] as const) {
-      // Other runtimes may have no such stream.
+      // Other runtimes may have no such stream. A closure as the listener would keep this module alive.
       const output = this.#worker[name] as Worker[typeof name] | null
-      output
-        ?.unpipe(process[name])
-        .on('data', (chunk: Buffer) => process[name].write(chunk))
-        .resume()
+      output?.unpipe(process[name]).on('data', process[name].write.bind(process[name])).resume()
     }
     this.#worker.unref()
     const begun = this.#reply()
