@@ -26,7 +26,8 @@ BLOCKS = [block for page in pages() for block in blocks(page)]
 MODULES = [
     module.name
     for module in pkgutil.walk_packages(quorlock.__path__, "quorlock.")
-    if not module.name.endswith("._quorlock")
+    # Importing `django_celery_beat` requires a configured Django project.
+    if not module.name.endswith(("._quorlock", ".django_celery_beat"))
 ]
 
 

@@ -78,7 +78,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     schedule: Any
 
     def __init__(self, app: Any, *args: Any, **kwargs: Any) -> None:
-        self._client = _client_of(app)
+        self._client = client_of(app)
         self._retention = _retention_of(app, self._client)
         self._backlogs: dict[str, _Backlog] = {}
         self._reserved: dict[str, Any] = {}
@@ -242,7 +242,8 @@ class PersistentScheduler(Scheduler, beat.PersistentScheduler):  # type: ignore[
             self._is_open = False
 
 
-def _client_of(app: Any) -> Client:
+def client_of(app: Any) -> Client:
+    """Returns the client that the Celery setting `quorlock_client` specifies."""
     setting = app.conf.get("quorlock_client")
     try:
         client = symbol_by_name(setting)
