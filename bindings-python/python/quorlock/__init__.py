@@ -65,6 +65,7 @@ from quorlock.reports import (
 )
 from quorlock.rwlock import ModeLock, RwLock
 from quorlock.schedule import Schedule
+from quorlock.schedule_run import ScheduleRun
 from quorlock.semaphore import Semaphore
 from quorlock.ticket import Ticket
 
@@ -122,6 +123,7 @@ __all__ = [
     "Released",
     "RwLock",
     "Schedule",
+    "ScheduleRun",
     "Semaphore",
     "SharerView",
     "Stats",

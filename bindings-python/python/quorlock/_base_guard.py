@@ -187,6 +187,12 @@ class Holding:
         if (on_detached := getattr(self._native, "on_detached", None)) is not None:
             on_detached()
 
+    def _mark_failed(self) -> None:
+        """Makes the release record the run of a schedule as failed. Has no effect on other locks."""
+        self._native.mark_failed()
+        if self._retention is not None:
+            self._retention.mark_failed()
+
     def _fail_kept_work(self) -> None:
         """Makes sure that work which keeps the lock does not mark the job as done."""
         if self._retention is not None and self.is_held:

@@ -179,13 +179,20 @@ class _Inspection:
     def _future(self, future: Any, _: int) -> Any:
         if future.done() is False:
             _running.hold_until_done(future, self._guard._hold())
+        elif self._guard.due is not None and _running.has_failed(future):
+            self._guard._mark_failed()
         return future
 
     def _background(self, work: object, _: int) -> Any:
         poll, baseline = _running.poll_of(type(work)), self._guard._baseline
         is_old = baseline is not None and baseline.includes(work)
-        if poll is not None and not is_old and poll(work) is None:
+        if poll is None or is_old:
+            return work
+        succeeded = poll(work)
+        if succeeded is None:
             self._polled.append((poll, work))
+        elif not succeeded:
+            self._guard._mark_failed()
         return work
 
     def _wrapper(self, iterator: Any, depth: int) -> Any:

@@ -6,20 +6,24 @@ import functools
 import gc
 import inspect
 import sys
+import time
 from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from quorlock import _holders, _scopes
 from quorlock._events import logger
 from quorlock._functions import calls_as, reject_task
 from quorlock._keys import Template, names_parameter, wrapped_by
-from quorlock.errors import InvalidArgumentError, invalid
+from quorlock._mistakes import warn_of_milliseconds
+from quorlock.errors import ClientClosedError, InvalidArgumentError, invalid
 from quorlock.locked import _excludes, _is_plain
+from quorlock.options import callback_of, flag_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from quorlock._quorlock import NativeFiring, NativeSchedule
+    from quorlock.options import Span
 
 __all__: list[str] = []
 
@@ -31,7 +35,7 @@ _EXAMPLE = '@client.scheduled("report")'
 def firing_of(schedule: NativeSchedule, due: object) -> NativeFiring:
     """Returns the firing at `due`, or the current window's firing if `due` is `None`. Does no I/O."""
     if due is None:
-        firing = schedule.firing(None)
+        firing = schedule.firing(None, time.time())
     elif not isinstance(due, datetime):
         raise invalid("due", f"must be a datetime with a time zone, but has type {type(due).__name__}")
     elif due.utcoffset() is None:
@@ -41,7 +45,7 @@ def firing_of(schedule: NativeSchedule, due: object) -> NativeFiring:
             "Pass the planned time (not the current time) with a tzinfo, such as datetime.timezone.utc",
         )
     else:
-        firing = schedule.firing(due.timestamp())
+        firing = schedule.firing(due.timestamp(), time.time())
     if firing.warning is not None:
         logger.warning("%s", firing.warning)
     return firing
@@ -60,6 +64,49 @@ def log_unrecorded(name: str, due: datetime, error: Exception) -> None:
         due.isoformat(),
         error,
     )
+
+
+def log_stopped(name: str) -> None:
+    """Logs that a call returned without running its job, because the replica is stopping."""
+    logger.info("this process is stopping, so it leaves the schedule %r to other replicas", name)
+
+
+def stopped_error(name: str) -> ClientClosedError:
+    """Returns the error for a manual run, which no other replica takes over."""
+    message = "the job did not start, because stop_schedules() was called or the process is exiting"
+    return ClientClosedError(
+        f"run_now {name!r}: {message}", message=message, resource=name, operation="run_now"
+    )
+
+
+def raise_first(name: str, errors: list[Exception]) -> None:
+    """Raises the first error of the resumed firings, and logs the other errors."""
+    for error in errors[1:]:
+        logger.error("a resumed firing of schedule %r failed", name, exc_info=error)
+    if errors:
+        raise errors[0]
+
+
+class RunOptions(NamedTuple):
+    """The options that `run`, `resume` and `run_now` share."""
+
+    wait: Span | None
+    ttl: Span | None
+    hold_max: Span | None
+    on_lost: Callable[[Any], object] | None
+    inspect_result: bool
+
+    def check(self, client: Any, name: str, work: Any, *, is_async: bool) -> None:
+        """Rejects invalid arguments before any I/O."""
+        require_work(work, is_async=is_async)
+        warn_of_milliseconds(self.ttl)
+        callback_of("on_lost", self.on_lost)
+        flag_of("inspect_result", self.inspect_result)
+        reject_nested(client, name, self.wait)
+
+    def for_begin(self) -> dict[str, Any]:
+        """Returns the keyword arguments for the engine's `begin`."""
+        return {"wait": self.wait, "ttl": self.ttl, "hold_max": self.hold_max}
 
 
 def reject_nested(client: Any, name: str, wait: object) -> None:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 WaitReadable: TypeAlias = Callable[[int], object]
 
 _EVENTLET_POLL_SECONDS = 0.5
+_STOP_POLL_SECONDS = 0.05
 
 
 class _WaitExpired(Exception):
@@ -42,6 +43,20 @@ def until_readable() -> WaitReadable | None:
     if eventlet is not None and eventlet.is_monkey_patched("thread"):
         return _wait_with_eventlet
     return None
+
+
+def with_check(until: WaitReadable, check: Callable[[], None]) -> WaitReadable:
+    """Returns a version of `until` that returns periodically, and calls `check` before each wait."""
+
+    def wait(descriptor: int) -> None:
+        check()
+        if until is _wait_with_eventlet:
+            until(descriptor)
+            return
+        with contextlib.suppress(_WaitExpired):
+            import_module("gevent.socket").wait_read(descriptor, _STOP_POLL_SECONDS, _WaitExpired())
+
+    return wait
 
 
 def _wait_with_eventlet(descriptor: int) -> None:

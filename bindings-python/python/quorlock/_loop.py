@@ -15,6 +15,7 @@ from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
 
 if TYPE_CHECKING:
     from quorlock._spans import LockTracer
+    from quorlock._stopping import Stop
 
 _SUPPORTED = "It supports asyncio, uvloop, and AnyIO with the asyncio backend."
 
@@ -75,17 +76,24 @@ class LoopBridge:
             dispatch(notifications)
 
     async def run(
-        self, call: NativeCall, tracer: LockTracer | None = None, subject: object = None
+        self,
+        call: NativeCall,
+        tracer: LockTracer | None = None,
+        subject: object = None,
+        stop: Stop | None = None,
     ) -> Any:
         """Awaits the result of `call`. Cancellation at any point does not leak a lock.
 
         If the call can return a guard, pass the client's tracer, and the lock, job, schedule or ticket.
+        Setting `stop` cancels the call and raises `Stopped`.
         """
         if tracer is not None:
-            return await tracer.trace_async(subject, partial(self.run, call))
+            return await tracer.trace_async(subject, partial(self.run, call, stop=stop))
         future: asyncio.Future[Any] = asyncio.Future(loop=self.loop())
         number = self.native.begin(call, future)
         try:
+            if stop is not None:
+                stop.watch(future, partial(self.native.cancel, number))
             return await future
         except (asyncio.CancelledError, GeneratorExit):
             # If the call is in progress, the engine rolls it back. If it has finished but was not

@@ -53,6 +53,12 @@ class Retention:
         """Records that the work must not count as done."""
         self._has_failed = True
 
+    def mark_failed(self) -> None:
+        """Makes the release record the run of a schedule as failed, if the work ends last."""
+        with self._mutex:
+            if self._share is not None:
+                self._share.mark_failed()
+
     def defer_release(self) -> bool:
         """Takes over the guard's release and returns `True`, if any work is pending."""
         with self._mutex:
@@ -102,5 +108,7 @@ class Hold:
         if self.pid != os.getpid():
             # A forked child does not hold the lock, and may have inherited a locked mutex.
             return
-        is_done = succeeded or (has_run and self.guard.due is not None)
-        self._retention.finish(self.guard, self._token, is_done)
+        is_failed_run = not succeeded and has_run and self.guard.due is not None
+        if is_failed_run:
+            self.guard._mark_failed()
+        self._retention.finish(self.guard, self._token, succeeded or is_failed_run)

@@ -61,6 +61,17 @@ def is_future(kind: type) -> bool:
     return _has(kind, "add_done_callback", "done")
 
 
+def has_failed(future: Any) -> bool:
+    """Returns whether `future`, which must be done, was cancelled or has an exception."""
+    return future.cancelled() or _exception_of(future) is not None
+
+
+def _exception_of(future: Any) -> Any:
+    # asyncio's `exception()` would suppress the log entry for an unretrieved exception.
+    error = future._exception if asyncio.isfuture(future) else None
+    return future.exception() if error is None else error
+
+
 def hold_until_done(future: Any, hold: Hold) -> None:
     """Finishes `hold` when `future` is done."""
 
@@ -68,10 +79,7 @@ def hold_until_done(future: Any, hold: Hold) -> None:
         succeeded = has_run = False
         try:
             if not future.cancelled():
-                # asyncio's `exception()` would suppress the log entry for an unretrieved exception.
-                error = future._exception if asyncio.isfuture(future) else None
-                if error is None:
-                    error = future.exception()
+                error = _exception_of(future)
                 succeeded, has_run = error is None, isinstance(error, Exception)
         except Exception:
             pass
@@ -161,7 +169,17 @@ def _poll_process(process: Any) -> bool | None:
     # `is_alive()` would reap the process, which races with a `join()` in another thread.
     if not wait([process.sentinel], 0):
         return None
-    return process._popen is None or not process._popen.returncode
+    popen = process._popen
+    if popen is None or popen.returncode is not None:
+        return popen is None or popen.returncode == 0
+    if sys.platform == "linux":
+        # This reads the exit status without reaping. It fails for the child of a fork server.
+        with contextlib.suppress(ChildProcessError):
+            status = os.waitid(os.P_PID, popen.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            return None if status is None else status.si_status == 0
+    # Let a concurrent `join()` read the exit status first.
+    time.sleep(_POLL_SECONDS)
+    return not process.exitcode
 
 
 def _succeeded(returncode: int | None) -> bool | None:

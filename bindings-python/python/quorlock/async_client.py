@@ -13,6 +13,7 @@ from quorlock._mistakes import warn_of_milliseconds
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
 from quorlock._process import _Closable
+from quorlock._scheduled_calls import requested
 from quorlock._simulated_loss import simulate_loss_async
 from quorlock.async_election import AsyncElection
 from quorlock.async_guard import AsyncGuard
@@ -177,13 +178,14 @@ class AsyncClient(_Closable):
         window: Span | None = None,
         takeover: bool | None = None,
         retention: Span | None = None,
+        overlap: Literal["wait", "skip", "latest"] | None = None,
     ) -> AsyncSchedule:
         """Returns a recurring job that runs on one replica per firing. Does no I/O.
 
         See `Client.schedule` for the arguments and errors.
         """
         warn_of_none(name)
-        return AsyncSchedule(self, name, window, takeover, retention)
+        return AsyncSchedule(self, name, window, takeover, retention, overlap)
 
     def scheduled(
         self,
@@ -192,6 +194,7 @@ class AsyncClient(_Closable):
         window: Span | None = None,
         takeover: bool | None = None,
         retention: Span | None = None,
+        overlap: Literal["wait", "skip", "latest"] | None = None,
         wait: Span | None = None,
         ttl: Span | None = None,
         hold_max: Span | None = None,
@@ -205,9 +208,35 @@ class AsyncClient(_Closable):
         """
         require_name(name)
         warn_of_none(name)
-        return AsyncSchedule(self, name, window, takeover, retention)._decorator(
+        return AsyncSchedule(self, name, window, takeover, retention, overlap)._decorator(
             wait=wait, ttl=ttl, hold_max=hold_max, on_lost=on_lost, inspect_result=inspect_result
         )
+
+    async def resume(
+        self, job: Callable[P, Awaitable[object]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> int:
+        """Runs the unfinished firings of a `scheduled` function. Returns how many ran here.
+
+        Call it at start-up in a separate task. See `Client.resume` for the arguments and errors.
+        """
+        with requested(self, job, "resume") as request:
+            await job(*args, **kwargs)
+        return request.resumed
+
+    async def run_now(self, job: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Runs a `scheduled` function now, in addition to its planned firings. Returns its result.
+
+        See `Client.run_now` for the arguments and errors.
+        """
+        with requested(self, job, "run_now"):
+            return await job(*args, **kwargs)
+
+    def stop_schedules(self) -> None:
+        """Stops this client from starting scheduled jobs. Running jobs continue. Does no I/O.
+
+        See `Client.stop_schedules`.
+        """
+        self._schedule_stop.set()
 
     def elect(
         self, name: str, *, ttl: Span | None = None, hold_max: Span | None = None

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import functools
 import inspect
-from typing import TYPE_CHECKING, Any
+import time
+from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock import _firings, _scopes
+from quorlock import _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
-from quorlock._mistakes import warn_of_milliseconds
+from quorlock._stopping import Stopped
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import QuorlockError
 from quorlock.options import callback_of, flag_of
+from quorlock.schedule_run import ScheduleRun
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from datetime import datetime
 
+    from quorlock._quorlock import NativeFiring
     from quorlock.async_client import AsyncClient
     from quorlock.options import Span
 
@@ -36,12 +39,14 @@ class AsyncSchedule:
         window: Span | None = None,
         takeover: bool | None = None,
         retention: Span | None = None,
+        overlap: Literal["wait", "skip", "latest"] | None = None,
     ) -> None:
         self._client = client
         self._name = name
-        self._settings = (window, takeover, retention)
+        self._settings = (window, takeover, retention, overlap)
+        self._has_takeover = takeover is not False
         self._native = client._native.schedule(
-            name, window=window, takeover=takeover, retention=retention
+            name, window=window, takeover=takeover, retention=retention, overlap=overlap
         )
 
     @property
@@ -65,40 +70,79 @@ class AsyncSchedule:
         If the task is cancelled, another replica takes over. See `Schedule.run` for the arguments and
         errors.
         """
-        _firings.require_work(work, is_async=True)
-        warn_of_milliseconds(ttl)
-        callback_of("on_lost", on_lost)
-        flag_of("inspect_result", inspect_result)
-        _firings.reject_nested(self._client, self._name, wait)
-        firing = _firings.firing_of(self._native, due)
-        due = _firings.due_of(firing)
-        native = await self._client._ready().run(
-            firing.begin(wait=wait, ttl=ttl, hold_max=hold_max), self._client._tracer, self
-        )
-        if native is None:
-            return False
-        guard = AsyncGuard(self._client, native, on_lost)
-        guard._due = due
-        failure: Exception | None = None
+        options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
+        options.check(self._client, self._name, work, is_async=True)
         try:
-            async with guard:
-                scope_token = _scopes.begin(guard)
+            return await self._run_firing(_firings.firing_of(self._native, due), work, options)
+        except Stopped:
+            _firings.log_stopped(self._name)
+            return False
+
+    async def resume(
+        self,
+        work: Callable[[AsyncGuard, datetime], Awaitable[object]],
+        *,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        hold_max: Span | None = None,
+        on_lost: Callable[[AsyncGuard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> int:
+        """Runs the firings that were started or waiting, but never finished. Returns how many ran here.
+
+        Call it at start-up, after the scheduler has started. It waits for a firing that another replica
+        is running, so run it in a separate task. See `Schedule.resume` for the arguments and errors.
+        """
+        options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
+        options.check(self._client, self._name, work, is_async=True)
+        stop = self._client._schedule_stop
+        runs = 0
+        errors: list[Exception] = []
+        try:
+            stop.check()
+            due_times: list[float] = await self._client._ready().run(
+                self._native.unfinished(time.time(), wait=wait), stop=stop
+            )
+            for due in due_times:
                 try:
-                    hold_for(await _awaited(work(guard, due)), guard, inspect_result=inspect_result)
+                    runs += await self._run_firing(self._native.firing(due, time.time()), work, options)
                 except Exception as error:
-                    # The block must end normally, or every replica would repeat the failure in turn.
-                    failure = error
-                finally:
-                    _scopes.end(scope_token)
-        except QuorlockError as error:
-            # If `work` abandoned the guard, the missing record is intended.
-            if not guard._is_abandoned or guard.loss is not None:
-                if failure is None:
-                    raise
-                _firings.log_unrecorded(self._name, due, error)
-        if failure is not None:
-            raise failure
-        return True
+                    errors.append(error)
+        except Stopped:
+            _firings.log_stopped(self._name)
+        _firings.raise_first(self._name, errors)
+        return runs
+
+    async def run_now(
+        self,
+        work: Callable[[AsyncGuard, datetime], Awaitable[object]],
+        *,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        hold_max: Span | None = None,
+        on_lost: Callable[[AsyncGuard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> None:
+        """Awaits `work(guard, due)` now, in addition to the planned firings.
+
+        See `Schedule.run_now` for the arguments and errors.
+        """
+        options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
+        options.check(self._client, self._name, work, is_async=True)
+        try:
+            await self._run_firing(self._native.manual_firing(time.time()), work, options)
+        except Stopped:
+            raise _firings.stopped_error(self._name) from None
+
+    async def last_run(self) -> ScheduleRun | None:
+        """Returns the latest run on any replica, or `None` if the nodes have no record of a run.
+
+        Raises:
+            QuorumUnavailableError: Too few nodes responded.
+            ConfigError: The ACL of the nodes denies access to the run history.
+            ClientClosedError: The client was closed.
+        """
+        return ScheduleRun._from_native(await self._client._ready().run(self._native.last_run()))
 
     async def is_done(self, due: datetime | None = None) -> bool:
         """Returns whether the firing at `due` has run. Default: the firing of the current window.
@@ -115,6 +159,50 @@ class AsyncSchedule:
         done: bool = await self._client._ready().run(firing.is_done())
         return done
 
+    async def _run_firing(
+        self,
+        firing: NativeFiring,
+        work: Callable[[AsyncGuard, datetime], Awaitable[object]],
+        options: _firings.RunOptions,
+    ) -> bool:
+        """Returns whether `work` ran. Raises `Stopped` if the replica stops before `work` starts."""
+        stop = self._client._schedule_stop
+        stop.check()
+        native = await self._client._ready().run(
+            firing.begin(**options.for_begin()), self._client._tracer, self, stop
+        )
+        if native is None:
+            return False
+        # With takeover off, the firing is already recorded, so no other replica would run it.
+        if self._has_takeover and stop.is_set():
+            await self._client._ready().run(native.abandon())
+            raise Stopped
+        guard = AsyncGuard(self._client, native, options.on_lost)
+        guard._due = due = _firings.due_of(firing)
+        failure: Exception | None = None
+        try:
+            async with guard:
+                scope_token = _scopes.begin(guard)
+                try:
+                    hold_for(
+                        await _awaited(work(guard, due)), guard, inspect_result=options.inspect_result
+                    )
+                except Exception as error:
+                    # The block must end normally, or every replica would repeat the failure in turn.
+                    failure = error
+                    guard._mark_failed()
+                finally:
+                    _scopes.end(scope_token)
+        except QuorlockError as error:
+            # If `work` abandoned the guard, the missing record is intended.
+            if not guard._is_abandoned or guard.loss is not None:
+                if failure is None:
+                    raise
+                _firings.log_unrecorded(self._name, due, error)
+        if failure is not None:
+            raise failure
+        return True
+
     def _decorator(self, **options: Any) -> Callable[[Any], Any]:
         """Returns the decorator of `AsyncClient.scheduled`. `options` are passed to `run`."""
         callback_of("on_lost", options["on_lost"])
@@ -125,6 +213,8 @@ class AsyncSchedule:
                 self._name, function, lambda name: AsyncSchedule(self._client, name, *self._settings)
             )
 
+            job = _scheduled_calls.Job(self._client, function)
+
             @functools.wraps(function)
             async def once_per_firing(*args: Any, **kwargs: Any) -> Any:
                 result = None
@@ -134,10 +224,17 @@ class AsyncSchedule:
                     result = await _awaited(function(*args, **kwargs))
                     return result
 
-                await schedule_of(args, kwargs).run(work, **options)
+                with job.call(args, kwargs) as request:
+                    schedule = schedule_of(args, kwargs)
+                    if request is None:
+                        await schedule.run(work, **options)
+                    elif request.action == "resume":
+                        request.resumed += await schedule.resume(work, **options)
+                    else:
+                        await schedule.run_now(work, **options)
                 return result
 
-            return once_per_firing
+            return job.mark(once_per_firing)
 
         return lambda function: _firings.decorated(function, wrap, is_async=True)
 

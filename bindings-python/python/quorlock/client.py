@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 from quorlock._breaking import report_break
 from quorlock._events import Reporter
 from quorlock._firings import require_name
-from quorlock._greenlets import until_readable, wait_cooperatively
+from quorlock._greenlets import until_readable, wait_cooperatively, with_check
 from quorlock._loop import blocked_loops
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
 from quorlock._process import _Closable, can_run_threads, flush_events, inbox
+from quorlock._scheduled_calls import requested
 from quorlock._simulated_loss import simulate_loss
 from quorlock.credentials import provider_of
 from quorlock.election import Election
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
     from quorlock._quorlock import NativeBridge, NativeCall
+    from quorlock._stopping import Stop
     from quorlock.credentials import CredentialsProvider
     from quorlock.options import ClientOptions, Span, WhenHeld
     from quorlock.reports import Event
@@ -178,6 +180,7 @@ class Client(_Closable):
         window: Span | None = None,
         takeover: bool | None = None,
         retention: Span | None = None,
+        overlap: Literal["wait", "skip", "latest"] | None = None,
     ) -> Schedule:
         """Returns a recurring job that runs on one replica per firing. Does no I/O.
 
@@ -190,12 +193,15 @@ class Client(_Closable):
                 crash. If `False`, a firing starts at most once. Default: `True`.
             retention: How long after its window a firing can still start, in seconds. The nodes
                 remember the firing for one hour longer. From 1 s to 100 days. Default: 24 hours.
+            overlap: What a firing does while an earlier firing runs. `"wait"` runs it afterwards, and
+                `"skip"` skips it. `"latest"` waits, but skips it once a newer firing is called.
+                Default: `"wait"`.
 
         Raises:
             InvalidArgumentError: An argument is invalid. `field` names the argument.
         """
         warn_of_none(name)
-        return Schedule(self, name, window, takeover, retention)
+        return Schedule(self, name, window, takeover, retention, overlap)
 
     def scheduled(
         self,
@@ -204,6 +210,7 @@ class Client(_Closable):
         window: Span | None = None,
         takeover: bool | None = None,
         retention: Span | None = None,
+        overlap: Literal["wait", "skip", "latest"] | None = None,
         wait: Span | None = None,
         ttl: Span | None = None,
         hold_max: Span | None = None,
@@ -216,7 +223,8 @@ class Client(_Closable):
         keeps its parameters. If `name` has a placeholder for a parameter, as in `"report:{region}"`,
         each resulting name is a separate schedule. A call returns `None` if the
         firing has already run. Inside the function, `Guard.current()` returns the guard, and
-        `Guard.current().due` is the firing's due time.
+        `Guard.current().due` is the firing's due time. Pass the function to `resume` at start-up, or
+        to `run_now` for a manual run.
 
         See `schedule` and `Schedule.run` for the arguments, and for the errors that a call raises.
 
@@ -234,9 +242,52 @@ class Client(_Closable):
         """
         require_name(name)
         warn_of_none(name)
-        return Schedule(self, name, window, takeover, retention)._decorator(
+        return Schedule(self, name, window, takeover, retention, overlap)._decorator(
             wait=wait, ttl=ttl, hold_max=hold_max, on_lost=on_lost, inspect_result=inspect_result
         )
+
+    def resume(self, job: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> int:
+        """Runs the unfinished firings of a `scheduled` function. Returns how many ran here.
+
+        Call it at start-up in a separate thread, after the scheduler has started. See `Schedule.resume`
+        for the details and the other errors.
+
+        Args:
+            job: A function or bound method that this client's `scheduled` has decorated.
+            *args: The arguments that the scheduler passes to `job`. They also fill in a name template.
+            **kwargs: The keyword arguments that the scheduler passes to `job`.
+
+        Raises:
+            InvalidArgumentError: `job` was not decorated by this client.
+        """
+        with requested(self, job, "resume") as request:
+            job(*args, **kwargs)
+        return request.resumed
+
+    def run_now(self, job: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Runs a `scheduled` function now, in addition to its planned firings. Returns its result.
+
+        See `resume` for the arguments, and `Schedule.run_now` for the details and errors.
+
+        Examples:
+            >>> client = Client(["memory://run-now-doc"])
+            >>> @client.scheduled("report:{region}")
+            ... def report(region: str) -> str:
+            ...     return f"report of {region}"
+            >>> client.run_now(report, "eu")
+            'report of eu'
+        """
+        with requested(self, job, "run_now"):
+            return job(*args, **kwargs)
+
+    def stop_schedules(self) -> None:
+        """Stops this client from starting scheduled jobs. Running jobs continue. Does no I/O.
+
+        Call it at shutdown, before you wait for the scheduler's threads. Waiting calls of schedules and
+        all later calls then return without running their job, and leave the firing to other replicas.
+        Other locks are not affected. You can call this method from any thread or a signal handler.
+        """
+        self._schedule_stop.set()
 
     def elect(self, name: str, *, ttl: Span | None = None, hold_max: Span | None = None) -> Election:
         """Starts to campaign for leadership in the background, and returns the election.
@@ -632,23 +683,33 @@ class Client(_Closable):
         self._reporter.prepare_call(self._native)
 
     def _run(
-        self, begin: Callable[..., NativeCall], *arguments: Any, subject: object = None, **options: Any
+        self,
+        begin: Callable[..., NativeCall],
+        *arguments: Any,
+        subject: object = None,
+        stop: Stop | None = None,
+        **options: Any,
     ) -> Any:
         """Starts an engine call with `begin`, and blocks until it has a result.
 
         If the call can return a guard, pass its lock, job, schedule or ticket as `subject` for tracing.
+        Setting `stop` cancels the call and raises `Stopped`.
         """
         if subject is not None and (tracer := self._tracer) is not None:
-            return tracer.trace(subject, partial(self._run, begin, *arguments, **options))
+            return tracer.trace(subject, partial(self._run, begin, *arguments, stop=stop, **options))
         self._ready()
         call = begin(*arguments, **options)
         until = until_readable()
         try:
             if until is not None:
-                return wait_cooperatively(call, until)
+                return wait_cooperatively(
+                    call, until if stop is None else with_check(until, stop.check)
+                )
             while (value := call.wait()) is ...:
                 # Log warnings, such as an unreachable node, while the call still waits.
                 self._inbox.dispatch()
+                if stop is not None:
+                    stop.check()
         except BaseException:
             call.cancel()
             raise

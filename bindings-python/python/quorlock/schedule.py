@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Any
+import time
+from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock import _firings, _scopes
+from quorlock import _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
-from quorlock._mistakes import warn_of_milliseconds
+from quorlock._stopping import Stopped
 from quorlock.errors import QuorlockError
 from quorlock.guard import Guard
 from quorlock.options import callback_of, flag_of
+from quorlock.schedule_run import ScheduleRun
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import datetime
 
+    from quorlock._quorlock import NativeFiring
     from quorlock.client import Client
     from quorlock.options import Span
 
@@ -51,12 +54,14 @@ class Schedule:
         window: Span | None = None,
         takeover: bool | None = None,
         retention: Span | None = None,
+        overlap: Literal["wait", "skip", "latest"] | None = None,
     ) -> None:
         self._client = client
         self._name = name
-        self._settings = (window, takeover, retention)
+        self._settings = (window, takeover, retention, overlap)
+        self._has_takeover = takeover is not False
         self._native = client._native.schedule(
-            name, window=window, takeover=takeover, retention=retention
+            name, window=window, takeover=takeover, retention=retention, overlap=overlap
         )
 
     @property
@@ -80,6 +85,7 @@ class Schedule:
         If another replica is running the job, waits for the outcome, and takes over if that replica
         dies. If `work` raises an `Exception`, the firing counts as run and the exception propagates.
         After `KeyboardInterrupt`, `SystemExit` or `Guard.abandon`, another replica takes over.
+        Also returns `False` if `overlap` skips the firing, and after `Client.stop_schedules`.
 
         Args:
             work: The job. It receives the guard and the firing's due time in UTC.
@@ -104,38 +110,90 @@ class Schedule:
                 if an enclosing call or `with` block holds the schedule's mutex, unless `wait` is zero.
             ClientClosedError: The client was closed.
         """
-        _firings.require_work(work, is_async=False)
-        warn_of_milliseconds(ttl)
-        callback_of("on_lost", on_lost)
-        flag_of("inspect_result", inspect_result)
-        _firings.reject_nested(self._client, self._name, wait)
-        firing = _firings.firing_of(self._native, due)
-        due = _firings.due_of(firing)
-        native = self._client._run(firing.begin, subject=self, wait=wait, ttl=ttl, hold_max=hold_max)
-        if native is None:
-            return False
-        guard = Guard(self._client, native, on_lost)
-        guard._due = due
-        failure: Exception | None = None
+        options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
+        options.check(self._client, self._name, work, is_async=False)
         try:
-            with guard:
-                scope_token = _scopes.begin(guard)
+            return self._run_firing(_firings.firing_of(self._native, due), work, options)
+        except Stopped:
+            _firings.log_stopped(self._name)
+            return False
+
+    def resume(
+        self,
+        work: Callable[[Guard, datetime], object],
+        *,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        hold_max: Span | None = None,
+        on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> int:
+        """Runs the firings that were started or waiting, but never finished. Returns how many ran here.
+
+        Call it at start-up, after the scheduler has started, so that a deployment cannot lose a firing.
+        It runs the firings oldest first, like `run`. If another replica is running one of them, this
+        call waits and can take over, so make it in a separate thread. With takeover off, it returns 0.
+
+        If a firing raises an `Exception`, the remaining firings still run, and the first exception then
+        propagates. See `run` for the arguments and the other errors.
+
+        Raises:
+            ConfigError: The ACL of the nodes denies access to the run history.
+        """
+        options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
+        options.check(self._client, self._name, work, is_async=False)
+        stop = self._client._schedule_stop
+        runs = 0
+        errors: list[Exception] = []
+        try:
+            stop.check()
+            due_times: list[float] = self._client._run(
+                self._native.unfinished, time.time(), stop=stop, wait=wait
+            )
+            for due in due_times:
                 try:
-                    hold_for(work(guard, due), guard, inspect_result=inspect_result)
+                    runs += self._run_firing(self._native.firing(due, time.time()), work, options)
                 except Exception as error:
-                    # The block must end normally, or every replica would repeat the failure in turn.
-                    failure = error
-                finally:
-                    _scopes.end(scope_token)
-        except QuorlockError as error:
-            # If `work` abandoned the guard, the missing record is intended.
-            if not guard._is_abandoned or guard.loss is not None:
-                if failure is None:
-                    raise
-                _firings.log_unrecorded(self._name, due, error)
-        if failure is not None:
-            raise failure
-        return True
+                    errors.append(error)
+        except Stopped:
+            _firings.log_stopped(self._name)
+        _firings.raise_first(self._name, errors)
+        return runs
+
+    def run_now(
+        self,
+        work: Callable[[Guard, datetime], object],
+        *,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        hold_max: Span | None = None,
+        on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> None:
+        """Calls `work(guard, due)` now, in addition to the planned firings. `due` is the current time.
+
+        The call waits for a run in progress. It appears in `last_run`, but does not count as a planned
+        firing, and no replica repeats it if it is interrupted. See `run` for the arguments and errors.
+
+        Raises:
+            ClientClosedError: The client was closed, or its schedules were stopped.
+        """
+        options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
+        options.check(self._client, self._name, work, is_async=False)
+        try:
+            self._run_firing(self._native.manual_firing(time.time()), work, options)
+        except Stopped:
+            raise _firings.stopped_error(self._name) from None
+
+    def last_run(self) -> ScheduleRun | None:
+        """Returns the latest run on any replica, or `None` if the nodes have no record of a run.
+
+        Raises:
+            QuorumUnavailableError: Too few nodes responded.
+            ConfigError: The ACL of the nodes denies access to the run history.
+            ClientClosedError: The client was closed.
+        """
+        return ScheduleRun._from_native(self._client._run(self._native.last_run))
 
     def is_done(self, due: datetime | None = None) -> bool:
         """Returns whether the firing at `due` has run. Default: the firing of the current window.
@@ -151,6 +209,46 @@ class Schedule:
         done: bool = self._client._run(_firings.firing_of(self._native, due).is_done)
         return done
 
+    def _run_firing(
+        self,
+        firing: NativeFiring,
+        work: Callable[[Guard, datetime], object],
+        options: _firings.RunOptions,
+    ) -> bool:
+        """Returns whether `work` ran. Raises `Stopped` if the replica stops before `work` starts."""
+        stop = self._client._schedule_stop
+        stop.check()
+        native = self._client._run(firing.begin, subject=self, stop=stop, **options.for_begin())
+        if native is None:
+            return False
+        # With takeover off, the firing is already recorded, so no other replica would run it.
+        if self._has_takeover and stop.is_set():
+            self._client._run(native.abandon)
+            raise Stopped
+        guard = Guard(self._client, native, options.on_lost)
+        guard._due = due = _firings.due_of(firing)
+        failure: Exception | None = None
+        try:
+            with guard:
+                scope_token = _scopes.begin(guard)
+                try:
+                    hold_for(work(guard, due), guard, inspect_result=options.inspect_result)
+                except Exception as error:
+                    # The block must end normally, or every replica would repeat the failure in turn.
+                    failure = error
+                    guard._mark_failed()
+                finally:
+                    _scopes.end(scope_token)
+        except QuorlockError as error:
+            # If `work` abandoned the guard, the missing record is intended.
+            if not guard._is_abandoned or guard.loss is not None:
+                if failure is None:
+                    raise
+                _firings.log_unrecorded(self._name, due, error)
+        if failure is not None:
+            raise failure
+        return True
+
     def _decorator(self, **options: Any) -> Callable[[Any], Any]:
         """Returns the decorator of `Client.scheduled`. `options` are passed to `run`."""
         callback_of("on_lost", options["on_lost"])
@@ -161,6 +259,8 @@ class Schedule:
                 self._name, function, lambda name: Schedule(self._client, name, *self._settings)
             )
 
+            job = _scheduled_calls.Job(self._client, function)
+
             @functools.wraps(function)
             def once_per_firing(*args: Any, **kwargs: Any) -> Any:
                 result = None
@@ -170,10 +270,17 @@ class Schedule:
                     result = function(*args, **kwargs)
                     return result
 
-                schedule_of(args, kwargs).run(work, **options)
+                with job.call(args, kwargs) as request:
+                    schedule = schedule_of(args, kwargs)
+                    if request is None:
+                        schedule.run(work, **options)
+                    elif request.action == "resume":
+                        request.resumed += schedule.resume(work, **options)
+                    else:
+                        schedule.run_now(work, **options)
                 return result
 
-            return once_per_firing
+            return job.mark(once_per_firing)
 
         return lambda function: _firings.decorated(function, wrap, is_async=False)
 

@@ -1,6 +1,7 @@
 """A worker process for one job queue: `backlog_worker.py QUEUE URL JOBS`.
 
 It publishes `JOBS` jobs for one key with a limit of 1, and shuts down gracefully on SIGTERM.
+The `QUEUE` "apscheduler" starts a replica of a schedule instead. Its timer fires only if `JOBS` is 1.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import time
 from typing import Any
 
 import redis
-from quorlock import AsyncClient, Client
+from quorlock import AsyncClient, Client, Guard
 
 QUEUE, URL, JOBS = sys.argv[1], sys.argv[2], range(int(sys.argv[3]))
 records: Any = redis.Redis.from_url(URL)
@@ -111,5 +112,32 @@ def run_dramatiq() -> None:
     worker.stop()
 
 
+def run_apscheduler() -> None:
+    from apscheduler.schedulers.background import BackgroundScheduler
+
+    client = Client([URL], ttl=2)
+
+    @client.scheduled("report")
+    def report() -> None:
+        records.rpush("firings", f"start {WORKER} {Guard.current().due}")
+        while not records.exists("firing-may-end"):
+            time.sleep(0.02)
+        records.rpush("firings", f"end {WORKER} {Guard.current().due}")
+
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    scheduler = BackgroundScheduler(timezone="UTC", job_defaults={"misfire_grace_time": None})
+    scheduler.start()
+    try:
+        if JOBS:
+            scheduler.add_job(report)
+        else:
+            scheduler.add_job(client.resume, args=[report])
+        report_ready()
+        threading.Event().wait()
+    finally:
+        client.stop_schedules()
+        scheduler.shutdown()
+
+
 if __name__ == "__main__":
-    {"celery": run_celery, "rq": run_rq, "arq": run_arq, "dramatiq": run_dramatiq}[QUEUE]()
+    globals()[f"run_{QUEUE}"]()

@@ -1,8 +1,12 @@
-"""A rolling deployment replaces every worker process while a key has a backlog."""
+"""A rolling deployment replaces every worker process while a key has a backlog.
+
+The deployment of Celery also replaces every APScheduler replica, during one long firing.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import signal
 import subprocess
@@ -12,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import redis
+from quorlock import Client
 from servers import Servers, eventually
 
 QUEUES = ("celery", "rq", "arq", "dramatiq")
@@ -33,10 +38,10 @@ def deploy(queue: str) -> None:
         def events() -> list[list[str]]:
             return [event.split() for event in records.lrange("events", 0, -1)]
 
-        def start(jobs: int = 0) -> subprocess.Popen[bytes]:
+        def start(jobs: int = 0, kind: str = queue) -> subprocess.Popen[bytes]:
             script = str(Path(__file__).with_name("backlog_worker.py"))
             worker = subprocess.Popen(
-                [sys.executable, script, queue, url, str(jobs)], start_new_session=True
+                [sys.executable, script, kind, url, str(jobs)], start_new_session=True
             )
             cleanup.callback(kill, worker)
             eventually(lambda: records.sismember("ready", worker.pid), TIMEOUT)
@@ -54,15 +59,47 @@ def deploy(queue: str) -> None:
             eventually(has_exited, TIMEOUT)
             start()
 
+        def firings() -> list[list[str]]:
+            return [event.split(maxsplit=2) for event in records.lrange("firings", 0, -1)]
+
+        def replace_replica(replica: subprocess.Popen[bytes]) -> None:
+            before = firings()
+            replica.terminate()
+            if int(before[-1][1]) == replica.pid:
+                # The job outlasts the grace period. No other run may start until the runner is killed.
+                assert replica.poll() is None
+                assert firings() == before
+                kill(replica)
+                eventually(lambda: len(firings()) > len(before), TIMEOUT)
+            else:
+                assert replica.wait(TIMEOUT) == 0
+            start(kind="apscheduler")
+
+        replicas = []
+        if queue == "celery":
+            replicas.append(start(1, "apscheduler"))
+            eventually(firings, TIMEOUT)
+            # The standby is replaced first, so only a replica whose timer never fired can take over.
+            replicas.insert(0, start(kind="apscheduler"))
         old = [start(JOBS), start()]
         eventually(lambda: events() and records.keys("*:turns"), TIMEOUT)
-        for worker in old:
+        for worker, replica in itertools.zip_longest(old, replicas):
             replace(worker)
+            if replica is not None:
+                replace_replica(replica)
         assert len(events()) < 2 * JOBS
         records.sadd("allowed", *range(JOBS))
         eventually(lambda: len(events()) >= 2 * JOBS, TIMEOUT)
         assert [kind for kind, _, _ in events()] == ["start", "end"] * JOBS
         assert sorted(int(number) for _, number, _ in events()[1::2]) == list(range(JOBS))
+        if replicas:
+            records.set("firing-may-end", 1)
+            schedule = cleanup.enter_context(Client([url])).schedule("report")
+            eventually(lambda: (run := schedule.last_run()) and run.outcome == "succeeded", TIMEOUT)
+            kinds, pids, due_times = zip(*firings(), strict=True)
+            assert kinds == ("start", "start", "end")
+            assert pids[0] != pids[1] == pids[2]
+            assert len(set(due_times)) == 1
 
 
 def test_every_job_runs_once_and_no_jobs_overlap() -> None:

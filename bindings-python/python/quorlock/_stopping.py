@@ -1,0 +1,68 @@
+"""Stops the calls of schedules that have not started their job, so that a replica can exit."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import threading
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable
+
+__all__: list[str] = []
+
+
+class Stopped(BaseException):
+    """Cancels a waiting call. Like other cancellations, it is not an `Exception`."""
+
+
+class Stop:
+    """Whether one client may still start scheduled jobs. A signal handler may set it."""
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._waiters: dict[asyncio.Future[object], Callable[[], None]] = {}
+
+    def set(self) -> None:
+        """Stops the waiting calls and all later calls."""
+        self._is_set = True
+        for future, cancel in self._waiters.copy().items():
+            # The loop may be closed already.
+            with contextlib.suppress(RuntimeError):
+                future.get_loop().call_soon_threadsafe(cancel)
+
+    def is_set(self) -> bool:
+        """Returns whether a call on this thread must not start its job."""
+        return self._is_set or _is_exit_waiting_for_pool()
+
+    def check(self) -> None:
+        """Raises `Stopped` if a call on this thread must not start its job."""
+        if self.is_set():
+            raise Stopped
+
+    def watch(self, future: asyncio.Future[object], cancel_call: Callable[[], None]) -> None:
+        """Makes `set` cancel the engine call of `future`, and fail `future` with `Stopped`."""
+
+        def cancel() -> None:
+            if not future.done():
+                cancel_call()
+                future.set_exception(Stopped())
+
+        self._waiters[future] = cancel
+        future.add_done_callback(self._waiters.pop)
+        if self.is_set():
+            cancel()
+
+
+def _is_exit_waiting_for_pool() -> bool:
+    """Returns whether the interpreter is exiting, and this thread belongs to a `ThreadPoolExecutor`.
+
+    Python joins these threads before it runs `atexit` handlers, and has no public way to detect that.
+    Other threads are not stopped, because a program may run in them after its main thread has returned.
+    """
+    if not getattr(threading, "_SHUTTING_DOWN", False):
+        return False
+    pool_threads = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", ())
+    return threading.current_thread() in pool_threads
