@@ -7,13 +7,14 @@ use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
 use quorlock::report_schema::Report;
 use quorlock::{
-    BreakReport, Error, Event, Guard, Health, Inspection, Listing, Loss, Released, Ticket,
+    BreakReport, Error, Event, Firing, Guard, Health, Inspection, Listing, Loss, Released,
+    ScheduleRun, Ticket,
 };
 
 use crate::credentials::NativeAsked;
 use crate::failure::Failure;
 use crate::guard::NativeGuard;
-use crate::report::{ReleaseReport, ReportObject};
+use crate::report::{ReleaseReport, ReportObject, RunReport, unix_ms};
 use crate::ticket::TicketReport;
 
 /// The result of a call, or an event for a listener.
@@ -28,6 +29,8 @@ pub(crate) enum Answer {
     Listing(Listing),
     Broken(BreakReport),
     Label(Option<String>),
+    Firings(Vec<Firing>),
+    Run(Option<ScheduleRun>),
     Event(Event),
     Loss(Loss),
     Asked(NativeAsked),
@@ -151,6 +154,12 @@ impl ToNapiValue for Answer {
                     ToNapiValue::to_napi_value(env, ReportObject::from_fields(report.fields()))
                 }
                 Answer::Label(label) => ToNapiValue::to_napi_value(env, label),
+                Answer::Firings(firings) => {
+                    let due_times = firings.iter().map(|firing| unix_ms(firing.due()));
+                    ToNapiValue::to_napi_value(env, due_times.collect::<Vec<_>>())
+                }
+                Answer::Run(None) => ToNapiValue::to_napi_value(env, ()),
+                Answer::Run(Some(run)) => ToNapiValue::to_napi_value(env, RunReport::from(run)),
                 Answer::Event(event) => ToNapiValue::to_napi_value(env, ReportObject::from(&event)),
                 Answer::Asked(asked) => ToNapiValue::to_napi_value(env, asked),
                 Answer::Loss(loss) => ToNapiValue::to_napi_value(env, loss.name()),

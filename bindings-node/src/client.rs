@@ -109,6 +109,20 @@ impl NativeClient {
         self.link.begin_checked(&env, id, pending, Answer::Guard);
     }
 
+    /// Acquires like `acquire`, without counting as a waiter.
+    #[napi]
+    pub fn acquire_in_background(
+        &self,
+        env: Env,
+        id: i64,
+        lock: Either<String, NativeLock>,
+        terms: Option<NativeTerms>,
+    ) {
+        let pending = self.prepare(lock, terms);
+        let pending = pending.map(|(lock, options)| lock.start_acquire(options.in_background()));
+        self.link.begin_checked(&env, id, pending, Answer::Guard);
+    }
+
     #[napi]
     pub fn try_acquire(
         &self,
@@ -175,6 +189,7 @@ impl NativeClient {
         window_ms: Option<f64>,
         takeover: Option<bool>,
         retention_ms: Option<f64>,
+        overlap: Option<String>,
     ) -> Either<NativeSchedule, Failure> {
         let build = || -> Result<_> {
             let mut schedule = self.client.schedule(name);
@@ -186,6 +201,9 @@ impl NativeClient {
             }
             if let Some(ms) = retention_ms {
                 schedule = schedule.retention(span_from_ms("schedule.retention_ms", ms)?);
+            }
+            if let Some(overlap) = overlap {
+                schedule = schedule.overlap(overlap.parse()?);
             }
             schedule.validate().map(|()| schedule)
         };

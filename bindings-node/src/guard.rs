@@ -52,6 +52,11 @@ impl NativeGuard {
         self.guard.is_adopted()
     }
 
+    #[napi]
+    pub fn mark_failed(&self) {
+        self.guard.mark_failed();
+    }
+
     /// Returns true if releasing this lock records a once-only job as done.
     #[napi]
     pub fn is_once(&self) -> bool {

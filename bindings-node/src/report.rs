@@ -3,11 +3,13 @@
 //! A report, such as `Health`, gets one property for each field of its `report!` declaration in the engine. Names are
 //! in camel case, and durations are in milliseconds. `ts/reports.ts` has the matching generated types.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
 use napi_derive::napi;
 use quorlock::report_schema::{Field, Fields, Kind, Report, Value};
-use quorlock::{Event, Health, Inspection, Released, Stats};
+use quorlock::{Event, Health, Inspection, Released, ScheduleRun, Stats};
 
 use crate::failure::{OutcomeReport, in_javascript};
 
@@ -190,4 +192,32 @@ impl From<&Released> for ReleaseReport {
             nodes,
         }
     }
+}
+
+/// One run of a schedule. Times are in Unix milliseconds.
+#[napi(object, object_from_js = false)]
+pub struct RunReport {
+    pub due_ms: f64,
+    pub started_ms: f64,
+    pub runner: String,
+    pub duration_ms: Option<f64>,
+    pub outcome: String,
+}
+
+impl From<ScheduleRun> for RunReport {
+    fn from(run: ScheduleRun) -> Self {
+        RunReport {
+            due_ms: unix_ms(run.due),
+            started_ms: unix_ms(run.started),
+            duration_ms: run.duration.map(|duration| duration.as_millis() as f64),
+            outcome: run.outcome.name().to_owned(),
+            runner: run.runner,
+        }
+    }
+}
+
+pub(crate) fn unix_ms(time: SystemTime) -> f64 {
+    time.duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_millis() as f64
 }

@@ -1,7 +1,5 @@
 //! Exposes the engine's `Schedule` to JavaScript. `ts/schedule.ts` wraps it.
 
-use std::time::UNIX_EPOCH;
-
 use napi::{Either, Env};
 use napi_derive::napi;
 use quorlock::{Firing, Result, Schedule, due_from_ms};
@@ -10,6 +8,7 @@ use crate::answer::Answer;
 use crate::bridge::Bridge;
 use crate::failure::Failure;
 use crate::options::{NativeTerms, acquire_options};
+use crate::report::unix_ms;
 
 /// A job that runs once for each firing of its timers.
 #[napi]
@@ -30,8 +29,14 @@ impl NativeSchedule {
         NativeSchedule { schedule }
     }
 
-    fn firing_at(&self, due_ms: Option<f64>) -> Result<Firing> {
-        self.schedule.firing(due_ms.map(due_from_ms).transpose()?)
+    /// Returns the schedule for a call at the time `now_ms` of JavaScript's clock.
+    fn at(&self, now_ms: f64) -> Result<Schedule> {
+        Ok(self.schedule.with_clock(due_from_ms(now_ms)?))
+    }
+
+    fn firing_at(&self, due_ms: Option<f64>, now_ms: f64) -> Result<Firing> {
+        self.at(now_ms)?
+            .firing(due_ms.map(due_from_ms).transpose()?)
     }
 }
 
@@ -39,39 +44,64 @@ impl NativeSchedule {
 impl NativeSchedule {
     /// Returns the firing for `due_ms`, or without it the firing of the current window.
     #[napi]
-    pub fn firing(&self, due_ms: Option<f64>) -> Either<FiringReport, Failure> {
-        match self.firing_at(due_ms) {
-            Ok(firing) => {
-                let since = firing.due().duration_since(UNIX_EPOCH);
-                Either::A(FiringReport {
-                    due_ms: since.unwrap_or_default().as_millis() as f64,
-                    warning: firing.warning().map(str::to_owned),
-                })
-            }
+    pub fn firing(&self, due_ms: Option<f64>, now_ms: f64) -> Either<FiringReport, Failure> {
+        match self.firing_at(due_ms, now_ms) {
+            Ok(firing) => Either::A(FiringReport {
+                due_ms: unix_ms(firing.due()),
+                warning: firing.warning().map(str::to_owned),
+            }),
             Err(error) => Either::B(Failure::from(&error)),
         }
     }
 
+    /// Begins the firing for `due_ms`, or without it a run by hand.
     #[napi]
     pub fn begin(
         &self,
         env: Env,
         bridge: &Bridge,
         id: i64,
-        due_ms: f64,
+        due_ms: Option<f64>,
+        now_ms: f64,
         terms: Option<NativeTerms>,
     ) {
         let begin = || -> Result<_> {
             let options = acquire_options(terms)?;
-            Ok(self.firing_at(Some(due_ms))?.start_begin(options))
+            let firing = match due_ms {
+                Some(_) => self.firing_at(due_ms, now_ms)?,
+                None => self.at(now_ms)?.manual_firing()?,
+            };
+            Ok(firing.start_begin(options))
         };
         bridge.link.begin_checked(&env, id, begin(), Answer::maybe);
     }
 
     #[napi]
-    pub fn is_done(&self, env: Env, bridge: &Bridge, id: i64, due_ms: f64) {
-        let firing = self.firing_at(Some(due_ms));
+    pub fn is_done(&self, env: Env, bridge: &Bridge, id: i64, due_ms: f64, now_ms: f64) {
+        let firing = self.firing_at(Some(due_ms), now_ms);
         let pending = firing.map(|firing| firing.start_is_done());
         bridge.link.begin_checked(&env, id, pending, Answer::Yes);
+    }
+
+    #[napi]
+    pub fn unfinished(
+        &self,
+        env: Env,
+        bridge: &Bridge,
+        id: i64,
+        now_ms: f64,
+        terms: Option<NativeTerms>,
+    ) {
+        let start =
+            || -> Result<_> { Ok(self.at(now_ms)?.start_unfinished(acquire_options(terms)?)) };
+        bridge
+            .link
+            .begin_checked(&env, id, start(), Answer::Firings);
+    }
+
+    #[napi]
+    pub fn last_run(&self, env: Env, bridge: &Bridge, id: i64) {
+        let pending = Ok(self.schedule.start_last_run());
+        bridge.link.begin_checked(&env, id, pending, Answer::Run);
     }
 }

@@ -126,13 +126,14 @@ impl NativeClient {
         Ok(NativeOnce { once })
     }
 
-    #[pyo3(signature = (name, window=None, takeover=None, retention=None))]
+    #[pyo3(signature = (name, window=None, takeover=None, retention=None, overlap=None))]
     fn schedule(
         &self,
         name: &Bound<'_, PyAny>,
         window: Option<&Bound<'_, PyAny>>,
         takeover: Option<&Bound<'_, PyAny>>,
         retention: Option<&Bound<'_, PyAny>>,
+        overlap: Option<&Bound<'_, PyAny>>,
     ) -> Raising<NativeSchedule> {
         let mut schedule = self.client.schedule(arguments::name("name", name)?);
         if let Some(window) = window {
@@ -143,6 +144,10 @@ impl NativeClient {
         }
         if let Some(retention) = retention {
             schedule = schedule.retention(span("schedule.retention_ms", retention)?);
+        }
+        if let Some(overlap) = overlap {
+            // A value of another type gets the same error as an unknown word.
+            schedule = schedule.overlap(overlap.extract::<String>().unwrap_or_default().parse()?);
         }
         schedule.validate()?;
         Ok(NativeSchedule { schedule })

@@ -94,6 +94,10 @@ impl NativeGuard {
         self.guard.is_adopted()
     }
 
+    fn mark_failed(&self) {
+        self.guard.mark_failed();
+    }
+
     /// Returns whether releasing the lock marks a run-once job as done.
     #[getter]
     fn is_once(&self) -> bool {

@@ -4,11 +4,16 @@
 //! The generated classes in `quorlock/reports.py` build themselves from that dict. This module runs no Python code, so
 //! a signal handler cannot raise an exception in the middle of a conversion.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::report_schema::{Fields, LogLevel, Report, Value};
-use quorlock::{BreakReport, Event, Guard, Health, Inspection, Listing, Released, Ticket, Turn};
+use quorlock::{
+    BreakReport, Event, Firing, Guard, Health, Inspection, Listing, Released, ScheduleRun, Ticket,
+    Turn,
+};
 
 use crate::errors::{fault, outcome};
 use crate::guard::NativeGuard;
@@ -28,6 +33,8 @@ pub(crate) enum CallResult {
     Bool(bool),
     Label(Option<String>),
     Turn(Turn),
+    Firings(Vec<Firing>),
+    Run(Option<ScheduleRun>),
 }
 
 /// Implements `From` for each result type and its variant.
@@ -53,6 +60,8 @@ call_results! {
     bool => Bool,
     Option<String> => Label,
     Turn => Turn,
+    Vec<Firing> => Firings,
+    Option<ScheduleRun> => Run,
 }
 
 impl From<()> for CallResult {
@@ -81,8 +90,24 @@ impl CallResult {
             }
             CallResult::Bool(flag) => flag.into_py_any(py),
             CallResult::Label(label) => label.into_py_any(py),
+            CallResult::Firings(firings) => {
+                let due_times = firings.iter().map(|firing| unix_seconds(firing.due()));
+                due_times.collect::<Vec<_>>().into_py_any(py)
+            }
+            CallResult::Run(None) => Ok(py.None()),
+            CallResult::Run(Some(run)) => {
+                let (due, started) = (unix_seconds(run.due), unix_seconds(run.started));
+                let duration = run.duration.map(|duration| duration.as_secs_f64());
+                (due, started, run.runner, duration, run.outcome.name()).into_py_any(py)
+            }
         }
     }
+}
+
+pub(crate) fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs_f64()
 }
 
 /// Returns a report as a dict. Durations are in seconds.

@@ -15,12 +15,11 @@ use crate::config::{AcquireOptions, retention_ms};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lease::{Lease, LeaveOutcome, Share, detach, extend};
-use crate::quorum::{Loss, Released, is_job_done, no_quorum_message, start_release};
+use crate::quorum::{
+    DONE_POLL_INTERVAL, Loss, Released, is_job_done, no_quorum_message, start_release,
+};
 use crate::runtime::{CallStyle, Pending, forked_error};
 use crate::types::{FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl};
-
-/// The pause between checks of a run-once job's completion record while too few nodes respond.
-pub(crate) const DONE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A held lock.
 ///
@@ -145,6 +144,14 @@ impl Guard {
     /// done.
     pub fn is_once(&self) -> bool {
         self.lease().options.once_retention_ms.is_some()
+    }
+
+    /// Notes that the job of a [`Firing`](crate::Firing) has failed. Completing or releasing the guard then records the
+    /// firing as run and failed. Does no I/O, and has no effect on other locks.
+    pub fn mark_failed(&self) {
+        if !self.is_stale() {
+            self.lease().mark_failed();
+        }
     }
 
     /// Waits until the lock is lost, and returns the reason. Never completes if the lock is released or detached first.

@@ -59,7 +59,7 @@ mod types;
 pub use crate::client::{Client, ClientBuilder};
 pub use crate::config::{
     AcquireOptions, BreakOptions, Credentials, CredentialsRequest, ListOptions, ListProgress,
-    Renamed, RestartGuard, span_from_ms, span_from_seconds, split_nodes,
+    Overlap, Renamed, RestartGuard, span_from_ms, span_from_seconds, split_nodes,
 };
 #[doc(hidden)]
 pub use crate::config::{CredentialsReply, due_from_ms};
@@ -70,7 +70,7 @@ pub use crate::locks::{
 pub use crate::report::{
     BreakOutcome, BreakReport, Event, EventKind, FullInspection, Health, HeldSlot, HolderState,
     Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockKind, LockState, NodeHealth,
-    NodeView, SharerView, Stats, Warning,
+    NodeView, RunOutcome, ScheduleRun, SharerView, Stats, Warning,
 };
 pub use crate::runtime::{Canceller, Pending, Process, Pulse};
 #[doc(hidden)]

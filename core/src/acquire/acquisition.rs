@@ -141,8 +141,10 @@ impl Acquisition {
         let started = engine.env.clock.now();
         let deadline = Instant::now() + options.wait;
         // Candidates, a schedule's standbys and jobs that await their turn also wait in a healthy system.
-        let is_routine =
-            request.is_campaign || options.firing_ms.is_some() || options.reports_job_time;
+        let is_routine = request.is_campaign
+            || options.firing_ms.is_some()
+            || options.reports_job_time
+            || options.is_background;
         Acquisition {
             nodes: engine.membership.current(),
             _waiting: (!is_routine).then(|| engine.events.waiting()),

@@ -103,7 +103,8 @@ impl Acquisition {
             .with_attempts(self.attempts, elapsed)
             .with_outcomes(outcomes);
         // The caller never sees these timeouts: a candidate retries, and `acquire_in_turn` requeues its job.
-        let is_internal_wait = self.request.is_campaign || self.options.reports_job_time;
+        let is_internal_wait =
+            self.request.is_campaign || self.options.reports_job_time || self.options.is_background;
         if !is_internal_wait || error.kind() != ErrorKind::Timeout {
             self.engine.events.failed(&self.request.keys, &error);
         }

@@ -113,6 +113,11 @@ impl Guard {
         start_and_wait(|| self.inner.start_complete_for(retention))
     }
 
+    /// Notes that the job of a firing has failed. See [`crate::Guard::mark_failed`].
+    pub fn mark_failed(&self) {
+        self.inner.mark_failed();
+    }
+
     /// Releases the lock without marking its job as done. See [`crate::Guard::abandon`].
     ///
     /// Waits up to one node timeout for the nodes, so the process can exit right afterwards. On a thread that must not

@@ -482,6 +482,7 @@ macro_rules! options {
         pub struct AcquireOptions {
             $(pub(super) $a_name: Option<$a_type>,)*
             pub(super) aliases: $crate::config::naming::UsedAliases,
+            pub(super) is_background: bool,
         }
 
         impl AcquireOptions {

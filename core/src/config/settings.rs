@@ -195,6 +195,14 @@ impl AcquireOptions {
         self.with_default_wait(SCHEDULE_WAIT)
     }
 
+    /// Excludes the wait from the number of waiters and from the timeouts. Only job queue adapters need this method.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_background(mut self) -> Self {
+        self.is_background = true;
+        self
+    }
+
     /// Removes `permits` from the options and returns it separately.
     pub(crate) fn split_permits(mut self) -> (Self, u32) {
         let permits = self.permits.take().unwrap_or(1);
@@ -275,6 +283,7 @@ impl AcquireOptions {
             once_retention_ms: None,
             firing_ms: None,
             reports_job_time: false,
+            is_background: self.is_background,
             ticket_retention_ms: settings.ticket_retention_ms(),
             local_handover: settings.local_handover,
         })
@@ -321,6 +330,8 @@ pub struct LeaseOptions {
     pub firing_ms: Option<u64>,
     /// Whether the release reports the holding time to the line of requeued jobs.
     pub reports_job_time: bool,
+    /// Whether a job queue adapter waits on behalf of requeued jobs.
+    pub is_background: bool,
     /// For an adopted ticket, how long the nodes remember that its job has completed.
     pub ticket_retention_ms: u64,
     /// Whether the lock can pass to another call of this client without contacting the servers.
@@ -335,8 +346,12 @@ impl LeaseOptions {
 
     /// Returns whether a lease with these options also suits a caller that asked for `other`.
     pub(crate) fn equals_ignoring_wait(&self, other: &LeaseOptions) -> bool {
-        let wait = other.wait;
-        LeaseOptions { wait, ..*self } == *other
+        let (wait, is_background) = (other.wait, other.is_background);
+        LeaseOptions {
+            wait,
+            is_background,
+            ..*self
+        } == *other
     }
 }
 

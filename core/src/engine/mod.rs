@@ -8,8 +8,11 @@
 //! shows that the queue is not empty.
 
 mod connector;
+mod firing_order;
 mod node_change;
 mod wakeups;
+
+pub(crate) use firing_order::FiringPosition;
 
 pub(crate) use wakeups::WakeListener;
 
@@ -64,6 +67,7 @@ pub(crate) struct Engine {
     /// The part of the engine that leases can access.
     pub(crate) context: Arc<LeaseContext>,
     pub(crate) local_queues: Arc<LocalQueues>,
+    pub(crate) firing_order: firing_order::FiringOrder,
     /// The unused part of [`IN_FLIGHT_MAX`].
     pub(crate) in_flight: Semaphore,
     pub(crate) wakeups: Arc<WakeUps>,
@@ -132,6 +136,7 @@ impl Engine {
             events,
             context,
             local_queues: Arc::default(),
+            firing_order: firing_order::FiringOrder::default(),
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             wakeups,
             bypassed_queue_nodes: ContentionCache::default(),

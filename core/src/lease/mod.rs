@@ -24,6 +24,7 @@ mod local_queue;
 mod migration;
 mod release;
 mod renewal;
+mod run;
 mod running_work;
 
 pub(crate) use context::{LeaseContext, describe_local_holder, register_client};
@@ -32,6 +33,7 @@ pub(crate) use local_handover::{HandedLock, race_with_handover};
 pub(crate) use local_queue::{Admission, LocalQueues, LocalWaiter, Pass, Turn};
 pub(crate) use release::{LeaveOutcome, Share};
 pub(crate) use renewal::Due;
+pub(crate) use run::Run;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -116,6 +118,8 @@ struct State {
     released: Option<Released>,
     /// The retention of a run-once job's completion record, if `complete_for` has overridden it.
     done_ms: Option<u64>,
+    /// The run of a schedule that this lease protects.
+    run: Option<Box<Run>>,
     /// The number of guards that currently hold the lease.
     guards: u32,
     /// The ID of the most recently created share. The first share has ID 0.
@@ -225,6 +229,7 @@ impl Lease {
                 passive_guards: 0,
                 released: None,
                 done_ms: None,
+                run: None,
                 guards: 1,
                 shares: 0,
                 on_lost: Vec::new(),

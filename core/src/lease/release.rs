@@ -323,6 +323,9 @@ impl Lease {
             self.finish_release(self.abandon()).await;
             return Err(lost);
         }
+        if self.options.firing_ms.is_some() {
+            Box::pin(self.record_failure()).await;
+        }
         let released = self.finish_release(self.begin_release(End::Released)).await;
         // The job was not recorded if it is a lost firing, or if `close` or another guard abandoned the lease.
         let was_abandoned = locked(&self.state).end == Some(End::Abandoned);
@@ -361,17 +364,21 @@ impl Lease {
         let (_, local_waiter) = self.end(end)?;
         let (nodes, mut held) = self.snapshot();
         let started = nodes.env.clock.now();
-        let (end, done_ms) = {
-            let state = locked(&self.state);
-            (state.end.unwrap_or(end), state.done_ms)
+        let (end, done_ms, run) = {
+            let mut state = locked(&self.state);
+            (state.end.unwrap_or(end), state.done_ms, state.run.take())
         };
-        if end == End::Abandoned && held.ticket.is_some() {
-            held.to_mut().leave_job_undone();
-        }
         if let (End::Released, Some(_), Some(ms)) = (end, self.options.once_retention_ms, done_ms)
             && let Some(mark) = &mut held.to_mut().ticket
         {
             mark.retention_ms = ms;
+        }
+        let is_repeatable = run.as_ref().is_some_and(|run| !run.writes_mark());
+        if (end == End::Abandoned || is_repeatable) && held.ticket.is_some() {
+            held.to_mut().leave_job_undone();
+        }
+        if let Some(run) = run {
+            self.report_end(&nodes, &run, end == End::Released);
         }
         let cleanup = start_release(&nodes, &held);
         if self.options.reports_job_time {

@@ -4,15 +4,18 @@
 //! a lock returns a `Guard`, which has the state.
 
 mod election;
+mod firing;
+mod firing_start;
 mod lock;
 mod once;
 mod schedule;
 mod turn;
 
 pub use election::Election;
+pub use firing::Firing;
 pub use lock::{Lock, ModeLock, Multi, Mutex, RwLock, Semaphore, kind};
 pub use once::Once;
-pub use schedule::{Firing, Schedule};
+pub use schedule::Schedule;
 pub use turn::Turn;
 
 use std::time::Duration;

@@ -14,11 +14,11 @@ use crate::acquire::acquire;
 use crate::config::{AcquireOptions, LeaseOptions, retention_ms};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::guard::{DONE_POLL_INTERVAL, Guard};
+use crate::guard::Guard;
 use crate::locks::lock::{Mutex, while_held};
 use crate::quorum::{
-    DoneCheckFailure, GRANTED_TOO_LATE, is_job_done, mark_job_done, no_quorum_message,
-    retry_on_slow_nodes,
+    DONE_POLL_INTERVAL, DoneCheckFailure, GRANTED_TOO_LATE, is_job_done, mark_job_done,
+    no_quorum_message, retry_on_slow_nodes,
 };
 use crate::runtime::Pending;
 use crate::types::{InjectedBug, Keys, TicketId};
@@ -203,16 +203,20 @@ pub(super) async fn begin(
         }
         // The lock was lost before the job started, so the caller can still use the rest of its wait.
         if Instant::now() >= call.1 || engine.env.bugs.has(InjectedBug::LostGrantDropsJob) {
-            let message = GRANTED_TOO_LATE.to_owned();
-            return Err(unavailable_error(
-                &engine,
-                &keys,
-                "begin",
-                message,
-                Vec::new(),
-            ));
+            return Err(granted_too_late(&engine, &keys));
         }
     }
+}
+
+/// Returns the error for a lock that was lost before its job could start.
+pub(super) fn granted_too_late(engine: &Engine, keys: &Keys) -> Error {
+    unavailable_error(
+        engine,
+        keys,
+        "begin",
+        GRANTED_TOO_LATE.to_owned(),
+        Vec::new(),
+    )
 }
 
 /// Records the job of `guard` as done before it runs, so that it never starts twice. Retries while the lock is held.
@@ -243,7 +247,7 @@ pub(super) async fn record_early(engine: &Engine, guard: &Guard, ms: u64) -> Res
 }
 
 /// Waits for the initial connections, for at most the connect timeout.
-async fn connect(engine: &Engine) {
+pub(super) async fn connect(engine: &Engine) {
     let nodes = engine.membership.current();
     let by = Instant::now() + nodes.env.settings.connect_timeout;
     nodes.wait_connected(by).await;
@@ -251,7 +255,7 @@ async fn connect(engine: &Engine) {
 
 /// Returns whether the job is done. Retries until `deadline` while too few nodes respond. With a `guard`, only nodes
 /// that have its key can report that the job is not done, and the result is `None` if the guard is lost first.
-async fn is_done(
+pub(super) async fn is_done(
     engine: &Engine,
     keys: &Keys,
     mark: &TicketId,

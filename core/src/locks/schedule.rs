@@ -1,24 +1,29 @@
 //! Schedules, whose job runs once each time that the timers of several replicas fire.
 //!
-//! A schedule is one mutex, plus a completion record for each firing. A firing is thus a run-once job (`once.rs`) that
-//! shares its lock with the schedule's other firings. The record must outlive every call that may still start the
-//! firing, so a firing can start only until its *deadline*. See "Schedules" in `docs/internals/proofs.md`.
+//! A schedule is one mutex, a completion mark for each firing, and a run history. This file has its settings, and finds
+//! the firing that a call belongs to.
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::config::{AcquireOptions, LeaseOptions};
+use tokio::time::{Instant, sleep};
+
+use crate::config::{AcquireOptions, Overlap};
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Result, check_duration};
+use crate::error::{Error, Result, check_duration};
 use crate::guard::Guard;
+use crate::locks::firing::{Firing, start_last_run};
+use crate::locks::firing_start::{Plan, millis, unix_ms};
 use crate::locks::lock::{Mutex, while_held};
 use crate::locks::once;
+use crate::protocol::HistoryChange;
+use crate::quorum::exchange_history;
+use crate::report::{ScheduleRun, history_error};
 use crate::runtime::Pending;
-use crate::types::{InjectedBug, Keys, Ttl};
+use crate::types::{Keys, TicketId};
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const DEFAULT_WINDOW: Duration = Duration::from_secs(60);
 const WINDOW_MIN: Duration = Duration::from_millis(10);
@@ -26,8 +31,12 @@ const WINDOW_MAX: Duration = DAY.saturating_mul(31);
 const RETENTION_MIN: Duration = Duration::from_secs(1);
 /// With this limit, the record of a firing that is due a whole retention from now still lasts less than a year.
 const RETENTION_MAX: Duration = DAY.saturating_mul(100);
-/// How long a record outlives its firing's deadline. The clocks of two replicas may differ by up to this much.
-const CLOCK_MARGIN: Duration = HOUR;
+/// A firing is not resumed after this many of its runners have died, because its job may be what kills them.
+const DEATHS_MAX: usize = 10;
+/// The pause between reads of the run history while too few nodes respond.
+const HISTORY_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A smaller difference between the application's clock and the engine's is only the time between the two readings.
+const CLOCK_NOISE_MS: u64 = 250;
 /// A timer may fire this early, or a tenth of the window if that is less, and still counts for the coming window.
 const EARLY_MAX_MS: u64 = 1000;
 
@@ -55,6 +64,10 @@ pub struct Schedule {
     window: Duration,
     takeover: bool,
     retention: Duration,
+    overlap: Overlap,
+    retry_failed: bool,
+    /// The time that [`Schedule::with_clock`] has set.
+    now: Option<SystemTime>,
     history: Arc<CallHistory>,
 }
 
@@ -73,6 +86,9 @@ impl Schedule {
             window: DEFAULT_WINDOW,
             takeover: true,
             retention: DAY,
+            overlap: Overlap::Wait,
+            retry_failed: false,
+            now: None,
             history: Arc::default(),
         }
     }
@@ -103,6 +119,33 @@ impl Schedule {
         Schedule { retention, ..self }
     }
 
+    /// Sets what happens to a firing while an earlier one is unfinished. Default: [`Overlap::Wait`].
+    #[must_use]
+    pub fn overlap(self, overlap: Overlap) -> Self {
+        Schedule { overlap, ..self }
+    }
+
+    /// Sets whether a call runs a failed firing again. Every replica then repeats a failure in turn, until a run
+    /// succeeds. Requires takeover. Default: `false`.
+    #[must_use]
+    pub fn retry_failed(self, retry_failed: bool) -> Self {
+        Schedule {
+            retry_failed,
+            ..self
+        }
+    }
+
+    /// Returns a copy for one call, for which the time is `now`. A binding passes its language's clock, which a test
+    /// may have replaced.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_clock(&self, now: SystemTime) -> Self {
+        Schedule {
+            now: Some(now),
+            ..self.clone()
+        }
+    }
+
     /// Returns the schedule's name, which is also the name of its mutex.
     pub fn name(&self) -> &str {
         self.mutex.name()
@@ -111,13 +154,17 @@ impl Schedule {
     /// Checks the name and the settings. Does no I/O. The other methods make the same checks.
     ///
     /// # Errors
-    /// `InvalidArgument` if the name, the window or the retention is invalid.
+    /// `InvalidArgument` if the name or a setting is invalid.
     pub fn validate(&self) -> Result<()> {
         self.mutex.request(AcquireOptions::new())?;
         check_duration("schedule.window_ms", self.window, WINDOW_MIN, WINDOW_MAX)?;
         if !self.window.subsec_nanos().is_multiple_of(1_000_000) {
             let message = "must be a whole number of milliseconds";
             return Err(Error::invalid("schedule.window_ms", message));
+        }
+        if self.retry_failed && !self.takeover {
+            let message = "cannot be used with takeover off, which never starts a firing twice";
+            return Err(Error::invalid("schedule.retry_failed", message));
         }
         let field = "schedule.retention_ms";
         check_duration(field, self.retention, RETENTION_MIN, RETENTION_MAX)
@@ -131,29 +178,62 @@ impl Schedule {
     ///   that starts at `due` ended more than the retention ago.
     /// * `Closed` if the client is closed.
     pub fn firing(&self, due: Option<SystemTime>) -> Result<Firing> {
-        let annotate = |error: Error| error.with_operation("schedule").with_resource(self.name());
-        self.find_firing(due).map_err(annotate)
+        self.find_firing(due).map_err(|error| self.annotate(error))
+    }
+
+    /// Returns a firing for a run by hand, whose due time is now. It always runs when it gets the lock. It appears as
+    /// the last run, but does not replace a planned firing, and is never resumed. Does no I/O.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a setting is invalid, or `Closed` if the client is closed.
+    pub fn manual_firing(&self) -> Result<Firing> {
+        let mut firing = self.firing_now().map_err(|error| self.annotate(error))?;
+        firing.plan.is_manual = true;
+        Ok(firing)
+    }
+
+    fn annotate(&self, error: Error) -> Error {
+        error.with_operation("schedule").with_resource(self.name())
+    }
+
+    /// Returns the firing that is due at this millisecond.
+    fn firing_now(&self) -> Result<Firing> {
+        self.validate()?;
+        let engine_ms = unix_ms(&*self.mutex.client.engine()?, 0);
+        let now_ms = self.now.map_or(engine_ms, unix_millis);
+        let plan = Plan {
+            due_ms: now_ms,
+            called_ms: now_ms,
+            clock_offset_ms: match now_ms.abs_diff(engine_ms) < CLOCK_NOISE_MS {
+                true => 0,
+                false => now_ms.wrapping_sub(engine_ms) as i64,
+            },
+            window: self.window,
+            retention: self.retention,
+            takeover: self.takeover,
+            overlap: self.overlap,
+            retry_failed: self.retry_failed,
+            is_manual: false,
+        };
+        Ok(Firing {
+            mutex: self.mutex.clone(),
+            plan,
+            warning: None,
+        })
     }
 
     fn find_firing(&self, due: Option<SystemTime>) -> Result<Firing> {
-        self.validate()?;
-        let now_ms = unix_ms(&*self.mutex.client.engine()?);
-        let (due_ms, warning) = match due {
-            Some(due) => {
-                let since = due.duration_since(UNIX_EPOCH).unwrap_or_default();
-                (millis(since + Duration::from_micros(500)), None)
-            }
-            None => (self.window_start(now_ms), self.check_frequency(now_ms)),
-        };
-        let firing = Firing {
-            schedule: self.clone(),
-            due_ms,
-            warning,
-        };
-        let problem = if now_ms > firing.deadline_ms() {
+        let mut firing = self.firing_now()?;
+        let now_ms = firing.plan.called_ms;
+        let due_ms = due.map_or_else(|| self.window_start(now_ms), unix_millis);
+        firing.plan.due_ms = due_ms;
+        if due.is_none() {
+            firing.warning = self.check_frequency(now_ms);
+        }
+        let problem = if now_ms > firing.plan.deadline_ms() {
             "is further in the past than the schedule's retention, so the nodes no longer know whether this firing has \
              run. Check the time and its unit, or increase the retention"
-        } else if due.is_some() && due_ms > now_ms + millis(self.retention) {
+        } else if due.is_some() && due_ms > now_ms.saturating_add(millis(self.retention)) {
             "is further in the future than the schedule's retention. Pass the planned time of the current firing"
         } else {
             return Ok(firing);
@@ -184,9 +264,9 @@ impl Schedule {
     }
 
     /// Runs `work` for the firing `due`, unless another replica runs it. `work` receives the guard and the firing's
-    /// time. Returns `None` if the firing has run elsewhere. See [`Schedule::firing`] and [`Firing::begin`].
+    /// time. Returns `None` if the firing has run elsewhere or is skipped. See [`Schedule::firing`] and [`Firing::begin`].
     ///
-    /// An error from `work` counts as a run, because otherwise every replica would repeat the failure. Losing the lock
+    /// An error from `work` counts as a failed run, because otherwise every replica would repeat it. Losing the lock
     /// cancels `work` (its future is dropped), and another replica may take over.
     ///
     /// # Errors
@@ -201,16 +281,153 @@ impl Schedule {
     ) -> Result<Option<T>, E> {
         let firing = self.firing(due)?;
         firing.log_warning();
-        let Some(guard) = firing.begin(options).await? else {
-            return Ok(None);
-        };
-        let work = async |guard: &Guard| work(guard, firing.due()).await;
-        let result = while_held(&guard, "run", work).await?;
-        let completed = guard.complete().await;
-        let value = result?;
-        completed?;
-        Ok(Some(value))
+        run_firing(&firing, options.into(), work).await
     }
+
+    /// Runs `work` now, after a run that is in progress. See [`Schedule::manual_firing`].
+    ///
+    /// # Errors
+    /// Same as [`Schedule::run`].
+    pub async fn run_now<T, E: From<Error>>(
+        &self,
+        options: impl Into<AcquireOptions>,
+        work: impl AsyncFnOnce(&Guard, SystemTime) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let firing = self.manual_firing()?;
+        let value = run_firing(&firing, options.into(), work).await?;
+        Ok(value.ok_or_else(|| firing.manual_run_refused())?)
+    }
+
+    /// Runs `work` for each [unfinished](Schedule::unfinished) firing, and returns how many of them ran here. Call it
+    /// when a replica starts, after starting its timer. Without it, a deployment that replaces all replicas during a
+    /// run leaves that firing unfinished.
+    ///
+    /// # Errors
+    /// Returns the error of [`Schedule::unfinished`]. Otherwise tries all firings, and returns the first error of
+    /// [`Schedule::run`].
+    pub async fn resume<E: From<Error>>(
+        &self,
+        options: impl Into<AcquireOptions>,
+        mut work: impl AsyncFnMut(&Guard, SystemTime) -> Result<(), E>,
+    ) -> Result<usize, E> {
+        let (options, mut count, mut result) = (options.into(), 0, Ok(()));
+        for firing in self.unfinished(options.clone()).await? {
+            let ran = run_firing(&firing, options.clone(), &mut work).await;
+            result = result.and(ran.map(|ran| count += usize::from(ran.is_some())));
+        }
+        result.map(|()| count)
+    }
+
+    /// Returns the firings that a replica has called but none has finished, oldest first. One of them may be running,
+    /// and [`Firing::begin`] then waits as its standby.
+    ///
+    /// Leaves out firings that are older than the retention, and a firing whose runners have died 10 times. With
+    /// takeover off, there are none. Only `wait` is used from `options`: it limits the retries during an outage, and
+    /// has the same default as in [`Firing::begin`].
+    ///
+    /// # Errors
+    /// Same as [`Schedule::last_run`].
+    pub async fn unfinished(&self, options: impl Into<AcquireOptions>) -> Result<Vec<Firing>> {
+        self.start_unfinished(options.into()).await
+    }
+
+    /// Starts [`Schedule::unfinished`] and returns its [`Pending`] result.
+    pub fn start_unfinished(&self, options: AcquireOptions) -> Pending<Vec<Firing>> {
+        let ready = self
+            .firing_now()
+            .and_then(|now| Ok((now.request(options)?, now)));
+        let call = ("resume", Some(self.name()));
+        self.mutex
+            .client
+            .start_call(call, ready, |engine, ((keys, options), now)| {
+                let deadline = Instant::now() + options.wait.min(self.retention);
+                engine
+                    .clone()
+                    .calls
+                    .run(unfinished(engine, keys, now, deadline))
+            })
+    }
+
+    /// Returns the schedule's latest run on any replica, or `None` if it has not run for 35 days.
+    ///
+    /// # Errors
+    /// * `QuorumUnavailable` if too few nodes responded.
+    /// * `Config` if the nodes' ACL denies access to the run history.
+    /// * `InvalidArgument` or `Closed`.
+    pub async fn last_run(&self) -> Result<Option<ScheduleRun>> {
+        self.start_last_run().await
+    }
+
+    /// Starts [`Schedule::last_run`] and returns its [`Pending`] result.
+    pub fn start_last_run(&self) -> Pending<Option<ScheduleRun>> {
+        start_last_run(&self.mutex, None)
+    }
+}
+
+async fn run_firing<T, E: From<Error>>(
+    firing: &Firing,
+    options: AcquireOptions,
+    work: impl AsyncFnOnce(&Guard, SystemTime) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    let Some(guard) = firing.begin(options).await? else {
+        return Ok(None);
+    };
+    let work = async |guard: &Guard| work(guard, firing.due()).await;
+    let result = while_held(&guard, "run", work).await?;
+    if result.is_err() {
+        guard.mark_failed();
+    }
+    let completed = guard.complete().await;
+    let value = result?;
+    completed?;
+    Ok(Some(value))
+}
+
+/// Returns the unfinished firings of the schedule that `now` belongs to.
+async fn unfinished(
+    engine: Arc<Engine>,
+    keys: Keys,
+    now: Firing,
+    deadline: Instant,
+) -> Result<Vec<Firing>> {
+    let mut firings = Vec::new();
+    if !now.plan.takeover {
+        return Ok(firings);
+    }
+    once::connect(&engine).await;
+    let history = loop {
+        engine.calls.check_open()?;
+        let nodes = engine.membership.current();
+        match exchange_history(&nodes, &keys, &HistoryChange::default()).await {
+            Ok(history) => break history,
+            Err(failure) if failure.permanent || Instant::now() >= deadline => {
+                return Err(history_error(&nodes, &keys, "resume", failure));
+            }
+            Err(_) => sleep(HISTORY_POLL_INTERVAL).await,
+        }
+    };
+    for due_ms in history.unfinished() {
+        let plan = Plan { due_ms, ..now.plan };
+        let is_replaced = plan.overlap == Overlap::Latest && history.has_newer(due_ms);
+        let is_expired = unix_ms(&engine, plan.clock_offset_ms) > plan.deadline_ms();
+        if is_replaced || is_expired || history.runs_without_end(due_ms) >= DEATHS_MAX {
+            continue;
+        }
+        let (mark, call) = (TicketId::firing(due_ms), ("resume", deadline));
+        if once::is_done(&engine, &keys, &mark, None, call).await? != Some(true) {
+            firings.push(Firing {
+                plan,
+                ..now.clone()
+            });
+        }
+    }
+    Ok(firings)
+}
+
+/// Returns the Unix time of `time`, rounded to milliseconds.
+fn unix_millis(time: SystemTime) -> u64 {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    millis(since.saturating_add(Duration::from_micros(500)))
 }
 
 impl fmt::Debug for Schedule {
@@ -220,155 +437,7 @@ impl fmt::Debug for Schedule {
             .field("window", &self.window)
             .field("takeover", &self.takeover)
             .field("retention", &self.retention)
+            .field("overlap", &self.overlap)
             .finish_non_exhaustive()
     }
-}
-
-/// One planned run of a [`Schedule`]. Get it from [`Schedule::firing`].
-#[derive(Debug, Clone)]
-pub struct Firing {
-    schedule: Schedule,
-    due_ms: u64,
-    warning: Option<String>,
-}
-
-impl Firing {
-    /// Returns the firing's planned time, or the start of its window. It is the same on all replicas.
-    pub fn due(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_millis(self.due_ms)
-    }
-
-    /// Returns a message to log if the timer seems to fire more than once in each window, so that firings are skipped.
-    /// Only one firing of each [`Schedule`] object has this warning.
-    pub fn warning(&self) -> Option<&str> {
-        self.warning.as_deref()
-    }
-
-    pub(crate) fn log_warning(&self) {
-        if let Some(warning) = self.warning() {
-            tracing::warn!(target: "quorlock", "{warning}");
-        }
-    }
-
-    /// Returns a guard if the caller should run this firing, or `None` if it has run. If a run of the schedule is in
-    /// progress, waits for that run to end.
-    ///
-    /// After the job, call [`Guard::complete`] to record the firing, even if the job failed. Abandoning or dropping the
-    /// guard lets another replica take over, unless takeover is off. Do not call [`Guard::complete_for`] with a short
-    /// retention: a late replica could then run the firing again.
-    ///
-    /// The client's `wait` does not apply. Unless `options` has a `wait`, the call waits for as long as the firing can
-    /// start, up to 7 days. The default `hold_max` is 24 hours, unless the client has another value than 1 hour.
-    ///
-    /// # Errors
-    /// Same as [`Lock::acquire`](crate::Lock::acquire). With takeover off, `QuorumUnavailable` can mean that some nodes
-    /// have recorded the firing, and then no replica may run it.
-    pub async fn begin(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
-        self.start_begin(options.into()).await
-    }
-
-    /// Starts [`Firing::begin`] and returns its [`Pending`] result.
-    pub fn start_begin(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
-        let call = ("begin", Some(self.schedule.name()));
-        let timing = Timing {
-            deadline_ms: self.deadline_ms(),
-            window: self.schedule.window,
-            takeover: self.schedule.takeover,
-        };
-        let client = &self.schedule.mutex.client;
-        client.start_call(call, self.request(options), |engine, (keys, options)| {
-            let calls = Arc::clone(&engine.calls);
-            calls.run(begin(engine, keys, options, timing))
-        })
-    }
-
-    /// Returns true if this firing is recorded as run.
-    ///
-    /// # Errors
-    /// `QuorumUnavailable` if too few nodes responded, `Config` or `Closed`.
-    pub async fn is_done(&self) -> Result<bool> {
-        self.start_is_done().await
-    }
-
-    /// Starts [`Firing::is_done`] and returns its [`Pending`] result.
-    pub fn start_is_done(&self) -> Pending<bool> {
-        once::start_is_done(&self.schedule.mutex, self.request(AcquireOptions::new()))
-    }
-
-    /// Returns the last Unix time in milliseconds at which this firing may start.
-    fn deadline_ms(&self) -> u64 {
-        let span = self.schedule.window + self.schedule.retention;
-        self.due_ms.saturating_add(millis(span))
-    }
-
-    fn request(&self, options: AcquireOptions) -> Result<(Keys, LeaseOptions)> {
-        let mutex = &self.schedule.mutex;
-        let (request, options) = mutex.request(options.for_schedule(mutex.client.settings()))?;
-        let options = LeaseOptions {
-            firing_ms: Some(self.due_ms),
-            // A local handover would skip the release that writes the record.
-            local_handover: false,
-            ..options
-        };
-        Ok((request.keys, options))
-    }
-}
-
-/// The settings of a firing that `begin` needs.
-struct Timing {
-    deadline_ms: u64,
-    window: Duration,
-    takeover: bool,
-}
-
-async fn begin(
-    engine: Arc<Engine>,
-    mut keys: Keys,
-    mut options: LeaseOptions,
-    timing: Timing,
-) -> Result<Option<Guard>> {
-    let (bugs, deadline_ms) = (&engine.env.bugs, timing.deadline_ms);
-    let time_left = Duration::from_millis(deadline_ms.saturating_sub(unix_ms(&engine)));
-    let record_ms = match bugs.has(InjectedBug::FiringMarkExpiresEarly) {
-        true => millis(timing.window),
-        // A server's clock may run 1 % fast, which is more than the margin if the retention is long.
-        false => millis(time_left + time_left / 100 + CLOCK_MARGIN),
-    };
-    options.wait = options.wait.min(time_left);
-    options.once_retention_ms = Some(record_ms);
-    if bugs.has(InjectedBug::OneMarkForAllFirings) {
-        options.firing_ms = Some(0);
-    }
-    if bugs.has(InjectedBug::LockPerFiring) {
-        keys = Keys::new("", &format!("{}:{deadline_ms}", keys.name()))?;
-    }
-    if bugs.has(InjectedBug::ScheduleIgnoresTtl) {
-        options.ttl = Ttl::from_millis(millis(options.ttl.as_duration() * 10))?;
-    }
-    let Some(guard) = once::begin(Arc::clone(&engine), keys.clone(), options).await? else {
-        return Ok(None);
-    };
-    // After the deadline, a missing record may have expired. Read the clock after the record.
-    if unix_ms(&engine) > deadline_ms {
-        let message =
-            "the firing is older than the schedule's retention, so it can no longer start";
-        let error = Error::new(ErrorKind::Timeout, message).with_operation("begin");
-        return Err(error.with_resource(keys.name()));
-    }
-    let records_first = match timing.takeover {
-        true => bugs.has(InjectedBug::MarkBeforeEveryStart),
-        false => !bugs.has(InjectedBug::NoMarkBeforeStart),
-    };
-    if records_first {
-        once::record_early(&engine, &guard, record_ms).await?;
-    }
-    Ok(Some(guard))
-}
-
-fn unix_ms(engine: &Engine) -> u64 {
-    engine.env.clock.wall_micros() / 1000
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use crate::protocol::marker::MarkerUpdate;
-use crate::types::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
+use crate::types::{FencingToken, Keys, OwnerToken, RunEntry, RwState, TicketId, Ttl};
 
 /// One operation on one node. A node runs the commands of a connection in the order in which they were submitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,6 +172,18 @@ pub enum Command {
         /// What the job has done.
         action: TurnAction,
     },
+    /// Reads how many jobs are in the line of requeued jobs for a lock.
+    ReadBacklog {
+        /// The lock.
+        keys: Keys,
+    },
+    /// Changes and reads the run history of a schedule.
+    Runs {
+        /// The schedule's mutex.
+        keys: Keys,
+        /// What to change before reading.
+        change: Box<HistoryChange>,
+    },
     /// Replaces an owner with a placeholder, and keeps the expiry. Works for read/write locks too.
     Break {
         /// A mutex, a read/write lock, or a semaphore with one chosen slot.
@@ -263,6 +275,25 @@ pub enum TurnAction {
     Start(u64),
     /// A job has released the lock after holding it for this long.
     End(Duration),
+}
+
+/// A change to the run history of a schedule. The default changes nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HistoryChange {
+    /// The entry to add, and the new TTL of the history in milliseconds.
+    pub add: Option<(RunEntry, u64)>,
+    /// The entries to delete.
+    pub remove: Vec<RunEntry>,
+}
+
+impl HistoryChange {
+    /// Returns the change that adds `entry`, and keeps the history for `ttl_ms`.
+    pub fn add(entry: RunEntry, ttl_ms: u64) -> Self {
+        HistoryChange {
+            add: Some((entry, ttl_ms)),
+            remove: Vec::new(),
+        }
+    }
 }
 
 /// A request to own a lock on one node.
@@ -484,6 +515,8 @@ impl Command {
             | Command::NotifyNext { keys, .. }
             | Command::CheckQueue { keys }
             | Command::Turn { keys, .. }
+            | Command::ReadBacklog { keys }
+            | Command::Runs { keys, .. }
             | Command::Break { keys, .. }
             | Command::StoreTicketNote { keys, .. }
             | Command::ReadTicketNote { keys, .. }

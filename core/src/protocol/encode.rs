@@ -18,12 +18,15 @@ use crate::protocol::capabilities::{
     Capabilities, channel_prefix_arg, counter_arg, fence_target, proposal_arg,
 };
 use crate::protocol::command::{
-    Claim, Command, QueuePosition, Release, Renewal, TurnAction, WaiterId, Wake,
+    Claim, Command, HistoryChange, QueuePosition, Release, Renewal, TurnAction, WaiterId, Wake,
 };
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::resp::Encoded;
 use crate::protocol::{plain, rwlock, scan, script, trial};
-use crate::types::Keys;
+use crate::types::{Keys, RunState};
+
+/// A run history with this many entries accepts no more waiting firings.
+const WAITING_FIRINGS_MAX: u64 = 250;
 
 /// Encodes `command` for a server with the given capabilities. Returns a fault if the server cannot run it.
 pub fn encode(command: &Command, caps: &Capabilities) -> Result<Encoded, Fault> {
@@ -191,6 +194,8 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.command(&["SET", &keys.ticket_mark(mark), "spent", "NX", "PX"]);
             out.number(*ms);
         }
+        Command::ReadBacklog { keys } => out.command(&["GET", &keys.turns()]),
+        Command::Runs { keys, change } => runs(out, keys, change),
         Command::Turn { keys, action } => {
             let (word, number) = match *action {
                 TurnAction::Ask(turn) => ("ask", turn),
@@ -299,6 +304,10 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
                 "waiter queues require TIME and sorted set commands, which the ACL denies";
             (FaultClass::Unsupported, message)
         }
+        Command::Runs { .. } if !caps.queue => (
+            FaultClass::Unsupported,
+            "a schedule's run history requires TIME and sorted set commands, which the ACL denies",
+        ),
         Command::Marker(_) if !caps.time => (
             FaultClass::Unsupported,
             "the restart guard requires TIME, which the ACL denies",
@@ -306,6 +315,24 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
         _ => return Ok(()),
     };
     Err(Fault::refused(class, message))
+}
+
+fn runs(out: &mut Encoded, keys: &Keys, change: &HistoryChange) {
+    out.call_script(&script::RUNS, [keys.runs()].iter());
+    let (added, due_ms, ttl_ms) = match &change.add {
+        Some((entry, ttl_ms)) => (entry.to_string(), entry.due_ms, *ttl_ms),
+        None => (String::new(), 0, 0),
+    };
+    out.arg(added.as_bytes());
+    out.number(due_ms);
+    out.number(ttl_ms);
+    out.number(match &change.add {
+        Some((entry, _)) if entry.state == RunState::Waiting => WAITING_FIRINGS_MAX,
+        _ => 0,
+    });
+    for entry in &change.remove {
+        out.arg(entry.to_string().as_bytes());
+    }
 }
 
 fn acquire(out: &mut Encoded, claim: &Claim, caps: &Capabilities) {

@@ -20,7 +20,7 @@ use crate::protocol::reply::{
 };
 use crate::protocol::resp::RespValue;
 use crate::protocol::{plain, rwlock, scan, trial};
-use crate::types::{FencingToken, Keys, OwnerToken, Ticket};
+use crate::types::{FencingToken, Keys, OwnerToken, RunEntry, Ticket};
 
 /// Parses the responses to `command`. There is one response for each frame that was encoded with the same capabilities.
 pub fn parse(
@@ -131,6 +131,15 @@ fn parse_main(
             RespValue::Okay | RespValue::Nil,
         ) => Ok(Reply::Stored),
         (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
+        (Command::ReadBacklog { .. }, RespValue::Nil) => Ok(Reply::Backlog(0)),
+        (Command::ReadBacklog { .. }, RespValue::Bytes(line)) => Ok(parse_backlog(&line)),
+        (Command::Runs { .. }, RespValue::List(list)) => {
+            let entries = list.iter().filter_map(|member| match member {
+                RespValue::Bytes(stored) => RunEntry::parse(stored),
+                _ => None,
+            });
+            Ok(Reply::Runs(entries.collect()))
+        }
         (Command::Marker(_), RespValue::List(list)) => parse_marker(&list),
         (Command::InspectRwLock { .. }, RespValue::List(list)) => rwlock::parse_holders(&list)
             .map(Reply::RwLockHolders)
@@ -252,6 +261,14 @@ fn parse_turn(list: &[RespValue]) -> Result<Reply, Fault> {
         since_end: Duration::from_millis(number(4)?),
         served: u32::try_from(number(5)?).unwrap_or(u32::MAX),
     }))
+}
+
+/// Parses the value that `turn.lua` stores. A damaged value counts as an empty line.
+fn parse_backlog(line: &[u8]) -> Reply {
+    let line = String::from_utf8_lossy(line);
+    let mut numbers = line.split(' ').map_while(|word| word.parse::<u64>().ok());
+    let backlog = numbers.next().zip(numbers.next());
+    Reply::Backlog(backlog.map_or(0, |(issued, started)| issued.saturating_sub(started)))
 }
 
 fn parse_fence_status(bytes: &[u8]) -> Result<FenceStatus, Fault> {

@@ -6,7 +6,7 @@ use crate::error::Fault;
 use crate::protocol::command::Renewal;
 use crate::protocol::error_reply::{Redirect, unexpected_reply};
 use crate::protocol::marker::Marker;
-use crate::types::{FencingToken, Mode, Ticket};
+use crate::types::{FencingToken, Mode, RunEntry, Ticket};
 
 /// A node's reply to a [`Command`](crate::protocol::Command).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +37,10 @@ pub enum Reply {
     Stored,
     /// The place of a job in the line of requeued jobs.
     Turn(TurnStatus),
+    /// The number of jobs in the line of requeued jobs.
+    Backlog(u64),
+    /// The entries of a run history that this version can read.
+    Runs(Vec<RunEntry>),
     /// A trial lock, a ping or a report to the line of requeued jobs succeeded.
     Ok,
     /// The holders of a read/write lock.

@@ -82,6 +82,8 @@ scripts! {
     LONGEST_WAIT = "scripts/longest_wait.lua" alone;
     /// Maintains the line of requeued jobs for a lock.
     TURN = "scripts/turn.lua" alone;
+    /// Changes and reads the run history of a schedule.
+    RUNS = "scripts/runs.lua" alone;
     /// Reads and updates the restart marker.
     MARKER = "scripts/marker.lua" alone;
     /// Acquires a read/write lock.

@@ -45,6 +45,7 @@ mod renewal;
 mod reservation;
 mod restart_guard;
 mod round;
+mod runs;
 mod turn;
 
 pub use adopt::{AdoptFailReason, AdoptFailure, adopt, register_worker, release_worker_lock};
@@ -68,7 +69,7 @@ pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcom
 #[cfg(feature = "testing")]
 pub use node_set::NodeRanking;
 pub use node_set::{Membership, NodeSet};
-pub use once::{DoneCheckFailure, is_job_done, mark_job_done};
+pub use once::{DONE_POLL_INTERVAL, DoneCheckFailure, is_job_done, mark_job_done};
 pub use queue_node::{
     HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node, send_heartbeat,
 };
@@ -77,4 +78,5 @@ pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_k
 pub use reservation::Reservation;
 pub use restart_guard::{VotingChange, monitor_restarts};
 pub use round::{Round, Sent};
-pub use turn::{ask_for_turn, report_turn};
+pub use runs::{exchange_history, send_history_change};
+pub use turn::{ask_for_turn, read_backlog, report_turn};

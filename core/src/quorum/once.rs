@@ -18,6 +18,9 @@ use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
 use crate::types::{InjectedBug, Keys, OwnerToken, TicketId};
 
+/// The pause between checks of a run-once job's completion record while too few nodes respond.
+pub const DONE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// A check that could not determine whether a job is done.
 #[derive(Debug)]
 pub struct DoneCheckFailure {

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use crate::protocol::{Command, Reply, TurnAction, TurnStatus};
+use crate::quorum::holders::ask_all;
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
 use crate::types::Keys;
@@ -79,6 +80,20 @@ pub fn report_turn(nodes: &NodeSet, keys: &Keys, action: TurnAction) {
     if let Some((node, command)) = turn_command(nodes, keys, action) {
         nodes.send_and_forget(node, &std::sync::Arc::new(command.into()));
     }
+}
+
+/// Returns the number of jobs in the line of `keys`. Asks all nodes, because the line moves if its node fails.
+pub async fn read_backlog(nodes: &NodeSet, keys: &Keys) -> u64 {
+    let settings = &nodes.env.settings;
+    let command = Command::ReadBacklog { keys: keys.clone() };
+    let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    let mut longest = 0;
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::Backlog(jobs)) = response.result {
+            longest = longest.max(jobs);
+        }
+    }
+    longest
 }
 
 /// Returns the node that stores the line of `keys`, and the command for it.

@@ -359,6 +359,23 @@ impl EventEmitter {
         WaitingCall(Arc::clone(self))
     }
 
+    /// Counts a call of a schedule as overdue, until the result is dropped.
+    pub(crate) fn firing_overdue(&self) -> OverdueFiring<'_> {
+        self.counters.firings_overdue.add(1);
+        gauge!("quorlock_firings_overdue").increment(1);
+        OverdueFiring(self)
+    }
+
+    pub(crate) fn firing_failed(&self) {
+        self.counters.firings_failed.add(1);
+        counter!("quorlock_firings_failed_total").increment(1);
+    }
+
+    pub(crate) fn firing_skipped(&self) {
+        self.counters.firings_skipped.add(1);
+        counter!("quorlock_firings_skipped_total").increment(1);
+    }
+
     pub(crate) fn acquired(&self, keys: &Keys, waited: Duration, attempts: u32) {
         self.counters.acquired.add(1);
         self.counters.rounds.add(attempts.into());
@@ -581,6 +598,16 @@ impl Drop for WaitingCall {
     fn drop(&mut self) {
         self.0.counters.waiting.subtract(1);
         gauge!("quorlock_waiters").decrement(1);
+    }
+}
+
+/// A call of a schedule that counts as overdue.
+pub(crate) struct OverdueFiring<'a>(&'a EventEmitter);
+
+impl Drop for OverdueFiring<'_> {
+    fn drop(&mut self) {
+        self.0.counters.firings_overdue.subtract(1);
+        gauge!("quorlock_firings_overdue").decrement(1);
     }
 }
 

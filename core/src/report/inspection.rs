@@ -17,6 +17,7 @@ use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus,
 use crate::node::Node;
 use crate::protocol::{Command, LockView, Reply, RwLockHolder, RwLockView};
 use crate::quorum::{NodeSet, Round, ask_all};
+use crate::report::schedule_run::ScheduleRun;
 use crate::report::schema::{Kind, Value, field_types, report};
 use crate::types::{FencingToken, Keys, Mode, OwnerLabel, TicketId, is_newer_format};
 
@@ -130,6 +131,8 @@ pub struct FullInspection {
     pub done_for: Option<Duration>,
     /// True if the mutex cannot be acquired because its key holds another Redis data type, such as a hash.
     pub is_other_type: bool,
+    /// The last run of the schedule with this name. `None` if there is none, or its history could not be read.
+    pub last_run: Option<ScheduleRun>,
 }
 
 /// Whether a lock is free, held or in an unknown state, according to the nodes. See [`Inspection::state`].
@@ -236,7 +239,7 @@ pub(crate) async fn is_locked(nodes: &Arc<NodeSet>, keys: &Keys) -> Result<bool>
 }
 
 /// Reads every kind of lock that can use one name. `mutex` and `semaphore` are the keys for that name.
-pub(crate) async fn inspect_all(
+pub(super) async fn inspect_locks(
     nodes: &Arc<NodeSet>,
     mutex: &Keys,
     semaphore: &Keys,
@@ -251,6 +254,7 @@ pub(crate) async fn inspect_all(
         semaphore,
         done_for,
         is_other_type,
+        last_run: None,
     }
 }
 

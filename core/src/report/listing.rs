@@ -15,8 +15,8 @@ use crate::config::ListOptions;
 use crate::error::{Error, ErrorKind, Fault, NodeStatus, Result};
 use crate::protocol::SCAN_DENIED;
 use crate::quorum::{
-    Holder, LockReading, NodeSet, failures, no_quorum_message, read_lock, read_longest_wait,
-    read_ticket_note,
+    Holder, LockReading, NodeSet, failures, no_quorum_message, read_backlog, read_lock,
+    read_longest_wait, read_ticket_note,
 };
 use crate::report::listed::{ListedHolder, ListedLock, ListedNode, Listing, LockKind};
 use crate::report::scan::scan;
@@ -200,7 +200,7 @@ impl Reader<'_> {
         reading.replied & self.voters & !holder.nodes() != 0
     }
 
-    /// Completes the entry of a lock. Returns `None` if there is no waiter and no holder that uses Quorlock.
+    /// Completes the entry of a lock. Returns `None` if there is no waiter, backlog or holder that uses Quorlock.
     async fn describe(
         &self,
         keys: &Keys,
@@ -210,7 +210,11 @@ impl Reader<'_> {
         let (waiters, queue_node) = reading.queue;
         let has_token = |holder: &Holder| holder.tokens().next().is_some();
         let is_quorlock = |holder: &Holder| has_token(holder) || is_newer_format(&holder.identity);
-        if waiters == 0 && !reading.holders.iter().any(is_quorlock) {
+        let backlog = match keys.is_rwlock() {
+            true => 0,
+            false => read_backlog(self.nodes, keys).await,
+        };
+        if waiters == 0 && backlog == 0 && !reading.holders.iter().any(is_quorlock) {
             return None;
         }
         let longest_wait = match waiters {
@@ -242,6 +246,7 @@ impl Reader<'_> {
             waiters,
             longest_wait,
             nodes_disagree,
+            backlog,
         };
         let identities = reading.holders.into_iter().filter(has_token);
         Some((lock, identities.map(|holder| holder.identity).collect()))

@@ -8,10 +8,12 @@
 mod events;
 mod health;
 mod inspection;
+mod last_run;
 mod listed;
 mod listing;
 mod node_events;
 mod scan;
+mod schedule_run;
 mod schema;
 mod stats;
 mod warnings;
@@ -21,12 +23,14 @@ pub(crate) use events::{EventEmitter, Observer, WaitingCall};
 pub use health::{Health, NodeHealth};
 pub(crate) use health::{InfoCache, check_health};
 pub use inspection::{FullInspection, HeldSlot, Inspection, LockState, NodeView, SharerView};
-pub(crate) use inspection::{inspect, inspect_all, is_locked};
+pub(crate) use inspection::{inspect, is_locked};
+pub(crate) use last_run::{history_error, inspect_all, last_run, may_hold_lock};
 pub use listed::{
     BreakOutcome, BreakReport, HolderState, ListedHolder, ListedLock, ListedNode, Listing, LockKind,
 };
 pub(crate) use listing::list_locks;
 pub(crate) use node_events::{warn_on_first_connect, watch_nodes};
+pub use schedule_run::{RunOutcome, ScheduleRun};
 pub use schema::{Field, Fields, Kind, Report, Schema, Value};
 pub use stats::Stats;
 pub use warnings::Warning;

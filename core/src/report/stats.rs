@@ -82,6 +82,13 @@ stats! {
         pub nodes_configured: u64,
         /// The number of nodes that can vote now. Excludes nodes that are unavailable, too slow or under the restart guard.
         pub nodes_voting: u64,
+        /// The number of a schedule's runs in this client whose job ended with an error.
+        pub firings_failed: u64,
+        /// The number of a schedule's calls that its `overlap` option skipped.
+        pub firings_skipped: u64,
+        /// The number of a schedule's calls that cannot start now, because an earlier firing is unfinished or too few
+        /// nodes respond. Standbys of a firing that runs elsewhere are not counted.
+        pub firings_overdue: u64,
     }
 }
 

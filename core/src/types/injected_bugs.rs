@@ -238,6 +238,12 @@ injected_bugs! {
     FiringStartsAfterLoss,
     /// A firing is recorded before it starts although takeover is on.
     MarkBeforeEveryStart,
+    /// A firing is not added to the run history, so a later replica cannot resume it.
+    FiringNotInHistory,
+    /// A firing starts although an earlier firing of another client is waiting.
+    FiringsInAnyOrder,
+    /// A failed firing gets its completion mark before a majority has stored the failure.
+    FailureNotConfirmed,
     /// A schedule's lock has ten times the configured TTL, which delays a takeover.
     ScheduleIgnoresTtl,
     /// The job at the front of the line runs under a separate lock instead of waiting for a permit.

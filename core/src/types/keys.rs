@@ -191,6 +191,11 @@ impl Keys {
         self.companion("turns")
     }
 
+    /// Returns the key of a schedule's run history.
+    pub fn runs(&self) -> String {
+        self.companion("runs")
+    }
+
     /// Returns how many callers with these keys can hold the lock concurrently. It is 1 except for a semaphore.
     pub fn holders_max(&self) -> u32 {
         let slots = self.multi_keys().and_then(|keys| keys.slots.as_ref());

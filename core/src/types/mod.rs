@@ -3,6 +3,7 @@
 mod injected_bugs;
 mod keys;
 mod placeholder;
+mod runs;
 mod rw_state;
 mod stored_key;
 mod ticket;
@@ -16,6 +17,7 @@ pub use keys::{
     KEY_BYTES_MAX, Keys, PERMITS_MAX, fence_key, marker_key, tag_for_slot, trial_key, wake_channel,
 };
 pub use placeholder::{BreakNotice, placeholder_id};
+pub use runs::{RunEntry, RunHistory, RunState};
 pub use rw_state::{Mode, RwState};
 pub use stored_key::{Storage, StoredKey, scan_pattern};
 pub use ticket::Ticket;

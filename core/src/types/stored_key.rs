@@ -64,9 +64,9 @@ impl<'a> StoredKey<'a> {
             _ => return None,
         };
         let (storage, slot) = match (is_semaphore, suffix) {
-            (true, "queue") => (Storage::Semaphore, 0),
+            (true, "queue" | "turns") => (Storage::Semaphore, 0),
             (true, number) => (Storage::Semaphore, number.parse().ok()?),
-            (false, "queue") => (Storage::Mutex, 0),
+            (false, "queue" | "turns") => (Storage::Mutex, 0),
             (false, "seat" | "readers" | "readqueue" | "writequeue") => (Storage::RwLock, 0),
             (false, _) => return None,
         };
@@ -128,6 +128,9 @@ mod tests {
                 (mutex.writer_queue(), part(Storage::RwLock, 0)),
                 (semaphore.lock().to_owned(), part(Storage::Semaphore, 7)),
                 (semaphore.queue(), part(Storage::Semaphore, 0)),
+                (mutex.turns(), part(Storage::Mutex, 0)),
+                (semaphore.turns(), part(Storage::Semaphore, 0)),
+                (mutex.runs(), None),
                 (mutex.heartbeats(), None),
                 (mutex.fence(), None),
                 (mutex.ticket_mark(&TicketId::firing(5)), None),

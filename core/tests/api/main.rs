@@ -29,6 +29,8 @@ mod runtimes;
 mod rwlock;
 #[cfg(feature = "testing")]
 mod schedule;
+#[cfg(feature = "testing")]
+mod schedule_history;
 mod semaphore;
 #[cfg(feature = "testing")]
 mod setting_warnings;

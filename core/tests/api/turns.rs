@@ -256,3 +256,21 @@ async fn every_lock_type_measures_its_jobs() {
     check(&client.multi(["b", "a"])).await;
     check(&client.rwlock("rwlock").write()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn listing_shows_the_backlog_even_while_the_lock_is_free() {
+    let servers = Servers::start();
+    let (client, lock) = (servers.healthy_client(), worker(&servers, 1));
+    let backlogs = async || {
+        let listing = client.locks("", ()).await.expect("responds");
+        Vec::from_iter(listing.locks.iter().map(|lock| lock.backlog))
+    };
+    let guard = acquired(&lock, None).await;
+    assert_eq!(backlogs().await, [0]);
+    let (first, _) = later(&lock, None).await;
+    later(&lock, None).await;
+    guard.release().await.expect("held");
+    assert_eq!(backlogs().await, [2]);
+    let _guard = acquired(&lock, Some(first)).await;
+    assert_eq!(backlogs().await, [1]);
+}

@@ -27,6 +27,8 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::CheckDone { .. } => "recall",
         Command::MarkDone { .. } => "remember",
         Command::Turn { .. } => "turn",
+        Command::ReadBacklog { .. } => "read-backlog",
+        Command::Runs { .. } => "runs",
         Command::Break { .. } => "break",
         Command::StoreTicketNote { .. } => "store-note",
         Command::ReadTicketNote { .. } => "read-note",

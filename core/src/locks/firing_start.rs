@@ -1,0 +1,419 @@
+//! Decides whether a call runs its firing, and records the start.
+//!
+//! A firing is a run-once job (`once.rs`) that shares its lock with the schedule's other firings. Its completion mark
+//! must outlive every call that may still start it, so it can start only until its *deadline*. The run history adds
+//! the order of firings, and lets another replica resume one. See "Schedules" in `docs/internals/proofs.md`.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use crate::config::{LeaseOptions, Overlap};
+use crate::engine::{Engine, FiringPosition};
+use crate::error::{Error, ErrorKind, Result};
+use crate::guard::Guard;
+use crate::lease::Run;
+use crate::locks::once;
+use crate::protocol::HistoryChange;
+use crate::quorum::{DONE_POLL_INTERVAL, exchange_history, send_history_change};
+use crate::report::{history_error, may_hold_lock};
+use crate::types::{InjectedBug, Keys, RunEntry, RunHistory, RunState, Ttl};
+
+/// How long a mark outlives its firing's deadline. The clocks of two replicas may differ by up to this much.
+const CLOCK_MARGIN: Duration = Duration::from_secs(60 * 60);
+/// The shortest TTL of a history. It keeps the last run of a monthly job.
+const HISTORY_MIN: Duration = Duration::from_secs(35 * 24 * 60 * 60);
+/// A call that needed longer than this to reach the nodes waits as long again, so that other processes can report their
+/// earlier firings after an outage.
+const OUTAGE: Duration = Duration::from_secs(1);
+/// How long a call leaves the lock to each earlier firing of another process.
+const GIVE_WAY: Duration = Duration::from_millis(100);
+/// A call gives way to at most this many firings at once.
+const GIVE_WAY_MAX: usize = 20;
+/// How often an overdue call checks whether the earlier firings have ended.
+const OVERDUE_CHECK: Duration = Duration::from_secs(10);
+/// The due time plus this number names the mark of a failed firing that has since succeeded.
+const RETRY_MARK: u64 = 1 << 62;
+/// Names the mark of a run by hand. It is never written.
+const MANUAL_MARK: u64 = 1 << 63;
+
+/// A firing with the settings of its schedule. Times are Unix milliseconds on the application's clock.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Plan {
+    pub(super) due_ms: u64,
+    pub(super) called_ms: u64,
+    /// How far the application's clock is ahead of the engine's. It is nonzero only under fake timers.
+    pub(super) clock_offset_ms: i64,
+    pub(super) window: Duration,
+    pub(super) retention: Duration,
+    pub(super) takeover: bool,
+    pub(super) overlap: Overlap,
+    pub(super) retry_failed: bool,
+    pub(super) is_manual: bool,
+}
+
+impl Plan {
+    /// Returns the last time at which the firing may start.
+    pub(super) fn deadline_ms(&self) -> u64 {
+        (self.due_ms).saturating_add(millis(self.window + self.retention))
+    }
+}
+
+/// How the first attempt to run a firing ended.
+enum Decision {
+    Run(Guard),
+    Done,
+    Skipped,
+}
+
+/// One call of `begin`.
+struct Start {
+    engine: Arc<Engine>,
+    keys: Keys,
+    options: LeaseOptions,
+    plan: Plan,
+    deadline: Instant,
+    mark_ms: u64,
+}
+
+/// Returns a guard if the caller should run the firing, or `None` if it has run or is skipped.
+pub(super) async fn begin(
+    engine: Arc<Engine>,
+    keys: Keys,
+    options: LeaseOptions,
+    plan: Plan,
+) -> Result<Option<Guard>> {
+    let mut start = Start::new(engine, keys, options, plan)?;
+    if plan.is_manual {
+        return Box::pin(start.run_again(MANUAL_MARK)).await;
+    }
+    let decision = Box::pin(start.decide()).await;
+    let has_given_up =
+        |error: &Error| matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Contended);
+    // A firing that was only cancelled stays in the history, so that another replica can resume it.
+    if decision.as_ref().map_or_else(has_given_up, |decision| {
+        matches!(decision, Decision::Skipped)
+    }) {
+        start.stop_waiting();
+    }
+    match decision? {
+        Decision::Run(guard) => Ok(Some(guard)),
+        Decision::Skipped => {
+            start.engine.events.firing_skipped();
+            Ok(None)
+        }
+        Decision::Done if plan.retry_failed => {
+            let history = start.history(HistoryChange::default(), None).await?;
+            match history.has_failed(plan.due_ms) {
+                true => Box::pin(start.run_again(plan.due_ms + RETRY_MARK)).await,
+                false => Ok(None),
+            }
+        }
+        Decision::Done => Ok(None),
+    }
+}
+
+impl Start {
+    fn new(
+        engine: Arc<Engine>,
+        mut keys: Keys,
+        mut options: LeaseOptions,
+        plan: Plan,
+    ) -> Result<Self> {
+        let (bugs, now_ms) = (&engine.env.bugs, unix_ms(&engine, plan.clock_offset_ms));
+        let time_left = Duration::from_millis(plan.deadline_ms().saturating_sub(now_ms));
+        let mark_ms = match bugs.has(InjectedBug::FiringMarkExpiresEarly) {
+            true => millis(plan.window),
+            // A server's clock may run 1 % fast, which is more than the margin if the retention is long.
+            false => millis(time_left + time_left / 100 + CLOCK_MARGIN),
+        };
+        options.once_retention_ms = Some(mark_ms);
+        if bugs.has(InjectedBug::OneMarkForAllFirings) {
+            options.firing_ms = Some(0);
+        }
+        if bugs.has(InjectedBug::LockPerFiring) {
+            keys = Keys::new("", &format!("{}:{}", keys.name(), plan.due_ms))?;
+        }
+        if bugs.has(InjectedBug::ScheduleIgnoresTtl) {
+            options.ttl = Ttl::from_millis(millis(options.ttl.as_duration() * 10))?;
+        }
+        Ok(Start {
+            deadline: Instant::now() + options.wait.min(time_left),
+            engine,
+            keys,
+            options,
+            plan,
+            mark_ms,
+        })
+    }
+
+    async fn decide(&self) -> Result<Decision> {
+        let position = (self.engine.firing_order).enter(self.keys.name(), self.plan.due_ms);
+        if self.plan.overlap != Overlap::Latest {
+            return self.decide_at(&position).await;
+        }
+        tokio::select! {
+            biased;
+            () = position.until(FiringPosition::has_later) => Ok(Decision::Skipped),
+            decision = self.decide_at(&position) => decision,
+        }
+    }
+
+    async fn decide_at(&self, position: &FiringPosition<'_>) -> Result<Decision> {
+        let (engine, due_ms) = (&self.engine, self.plan.due_ms);
+        let mut overdue = Some(engine.events.firing_overdue());
+        once::connect(engine).await;
+        let (mark, call) = (self.options.done_mark(), ("begin", self.deadline));
+        if once::is_done(engine, &self.keys, &mark, None, call).await? == Some(true) {
+            return Ok(Decision::Done);
+        }
+        let mut history = self.report_call().await?;
+        let (keeps_order, mut gave_way_to) = (self.keeps_order(), Vec::new());
+        loop {
+            if keeps_order && position.has_earlier() {
+                let first = position.until(|position| !position.has_earlier());
+                // After the deadline, the attempt below reports the timeout.
+                let _ = timeout_at(self.deadline, self.pause(first)).await;
+                history = self.history(HistoryChange::default(), None).await?;
+            }
+            if self.is_skipped(&history) || self.is_skipped_for_running(&history).await {
+                return Ok(Decision::Skipped);
+            }
+            if history.ahead_of(due_ms).is_empty() {
+                drop(overdue.take());
+            }
+            let acquired = tokio::select! {
+                biased;
+                acquired = self.acquire() => acquired?,
+                never = self.clear_when_first(&mut overdue) => match never {},
+            };
+            let Some(guard) = acquired else {
+                // An older version of Quorlock leaves no end in the history.
+                self.stop_waiting();
+                return Ok(Decision::Done);
+            };
+            history = self.history(HistoryChange::default(), Some(&guard)).await?;
+            if self.is_skipped(&history) {
+                return Ok(Decision::Skipped);
+            }
+            // Giving way a second time for the same firings would not help: their callers are gone.
+            let ahead = history.ahead_of(due_ms);
+            let pause = GIVE_WAY * ahead.len().min(GIVE_WAY_MAX) as u32;
+            let gives_way = position.has_earlier() || self.gives_way(&ahead, &gave_way_to);
+            if keeps_order && gives_way && Instant::now() + 2 * pause < self.deadline {
+                drop(guard);
+                gave_way_to = ahead;
+                self.pause(sleep(pause)).await?;
+            } else if self.record_start(&guard, &history, false).await? {
+                return Ok(Decision::Run(guard));
+            }
+        }
+    }
+
+    /// Stops counting the call as overdue once no earlier firing is ahead of it. The call is then a standby.
+    async fn clear_when_first(&self, overdue: &mut Option<impl Sized>) -> Infallible {
+        while overdue.is_some() {
+            sleep(OVERDUE_CHECK).await;
+            let history = self.history(HistoryChange::default(), None).await;
+            overdue.take_if(|_| {
+                history.is_ok_and(|history| history.ahead_of(self.plan.due_ms).is_empty())
+            });
+        }
+        std::future::pending().await
+    }
+
+    /// Runs a firing by hand, or after its failure, as the run-once job `mark`.
+    async fn run_again(&mut self, mark: u64) -> Result<Option<Guard>> {
+        self.options.firing_ms = Some(mark);
+        while let Some(guard) = self.acquire().await? {
+            let history = self.history(HistoryChange::default(), Some(&guard)).await?;
+            if self
+                .record_start(&guard, &history, !self.plan.is_manual)
+                .await?
+            {
+                return Ok(Some(guard));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds the firing to the history, unless the call would not wait for an earlier run. Returns the history.
+    async fn report_call(&self) -> Result<RunHistory> {
+        let waits = self.keeps_order() && self.plan.overlap != Overlap::Skip;
+        let change = match waits && !self.has_bug(InjectedBug::FiringNotInHistory) {
+            true => HistoryChange::add(RunEntry::waiting(self.plan.due_ms), self.history_ms()),
+            false => HistoryChange::default(),
+        };
+        let history = self.history(change, None).await?;
+        if waits && self.now_ms() > self.plan.called_ms + millis(OUTAGE) {
+            let wait = self.deadline.saturating_duration_since(Instant::now());
+            self.pause(sleep_until(Instant::now() + OUTAGE.min(wait / 2)))
+                .await?;
+        }
+        Ok(history)
+    }
+
+    fn keeps_order(&self) -> bool {
+        !self.options.wait.is_zero()
+    }
+
+    fn gives_way(&self, ahead: &[u64], gave_way_to: &[u64]) -> bool {
+        let is_enabled = !self.has_bug(InjectedBug::FiringsInAnyOrder);
+        is_enabled
+            && self.plan.overlap == Overlap::Wait
+            && !ahead.is_empty()
+            && ahead != gave_way_to
+    }
+
+    fn is_skipped(&self, history: &RunHistory) -> bool {
+        match self.plan.overlap {
+            Overlap::Wait => false,
+            Overlap::Skip => history.has_earlier_run_since(self.plan.due_ms, self.plan.called_ms),
+            Overlap::Latest => history.has_newer(self.plan.due_ms),
+        }
+    }
+
+    async fn is_skipped_for_running(&self, history: &RunHistory) -> bool {
+        let run = history.last_run(None);
+        match run.filter(|run| run.state == RunState::Running && run.due_ms < self.plan.due_ms) {
+            Some(run) if self.plan.overlap == Overlap::Skip => {
+                may_hold_lock(&self.engine.membership.current(), &self.keys, run).await
+            }
+            _ => false,
+        }
+    }
+
+    /// Acquires the schedule's lock. Returns `None` if the firing's mark exists.
+    async fn acquire(&self) -> Result<Option<Guard>> {
+        // A call that has waited must end with `Timeout`, which a wait of zero would turn into `Contended`.
+        let wait = self.deadline.saturating_duration_since(Instant::now());
+        let wait = wait.max(self.options.wait.min(Duration::from_millis(2)));
+        let options = LeaseOptions {
+            wait,
+            ..self.options
+        };
+        let guard = once::begin(Arc::clone(&self.engine), self.keys.clone(), options).await?;
+        // After the deadline, a missing mark may have expired. Read the clock after the mark.
+        if guard.is_some() && self.now_ms() > self.plan.deadline_ms() {
+            let message =
+                "the firing is older than the schedule's retention, so it can no longer start";
+            let error = Error::new(ErrorKind::Timeout, message).with_operation("begin");
+            return Err(error.with_resource(self.keys.name()));
+        }
+        Ok(guard)
+    }
+
+    /// Records the start of the run. Returns false if the lock was lost meanwhile, and the caller can still wait.
+    async fn record_start(
+        &self,
+        guard: &Guard,
+        history: &RunHistory,
+        is_retry: bool,
+    ) -> Result<bool> {
+        let (engine, plan) = (&self.engine, &self.plan);
+        let start = RunEntry {
+            number: history.next_number(unix_ms(engine, 0)),
+            state: RunState::Running,
+            due_ms: plan.due_ms,
+            is_manual: plan.is_manual,
+            started_ms: self.now_ms(),
+            duration_ms: 0,
+            runner: guard.lease().held.token.label().to_owned(),
+        };
+        if guard.is_held() && !self.has_bug(InjectedBug::FiringNotInHistory) {
+            let oldest_ms = (start.started_ms).saturating_sub(millis(plan.window + plan.retention));
+            let change = HistoryChange {
+                remove: history.obsolete(oldest_ms),
+                ..HistoryChange::add(start.clone(), self.history_ms())
+            };
+            guard.lease().start_run(Run {
+                start,
+                started: engine.env.now(),
+                history_ms: self.history_ms(),
+                is_retry,
+                has_failed: false,
+            });
+            self.history(change, Some(guard)).await?;
+        }
+        if !guard.is_held() {
+            engine.calls.check_open()?;
+            return match Instant::now() < self.deadline {
+                true => Ok(false),
+                false => Err(once::granted_too_late(engine, &self.keys)),
+            };
+        }
+        let marks_first = match plan.takeover {
+            true => self.has_bug(InjectedBug::MarkBeforeEveryStart),
+            false => !self.has_bug(InjectedBug::NoMarkBeforeStart),
+        };
+        if marks_first && !plan.is_manual {
+            once::record_early(engine, guard, self.mark_ms).await?;
+        }
+        Ok(true)
+    }
+
+    /// Applies `change` and returns the history. Retries until the call's deadline, or until `guard` is lost.
+    ///
+    /// A schedule with default settings also works without a history, so it gets an empty one instead of an error.
+    async fn history(&self, change: HistoryChange, guard: Option<&Guard>) -> Result<RunHistory> {
+        let is_required = self.plan.overlap != Overlap::Wait || self.plan.retry_failed;
+        loop {
+            self.engine.calls.check_open()?;
+            let nodes = self.engine.membership.current();
+            let failure = match exchange_history(&nodes, &self.keys, &change).await {
+                Ok(history) => return Ok(history),
+                Err(failure) => failure,
+            };
+            if guard.is_some_and(|guard| !guard.is_held()) {
+                return Ok(RunHistory::default());
+            }
+            if failure.permanent || Instant::now() >= self.deadline {
+                return match is_required {
+                    true => Err(history_error(&nodes, &self.keys, "begin", failure)),
+                    false => Ok(RunHistory::default()),
+                };
+            }
+            sleep(DONE_POLL_INTERVAL).await;
+        }
+    }
+
+    fn stop_waiting(&self) {
+        let change = HistoryChange {
+            remove: vec![RunEntry::waiting(self.plan.due_ms)],
+            ..HistoryChange::default()
+        };
+        send_history_change(&self.engine.membership.current(), &self.keys, change);
+    }
+
+    /// Waits for `future`, or fails if the client closes first.
+    async fn pause(&self, future: impl Future<Output = ()>) -> Result<()> {
+        tokio::select! {
+            biased;
+            () = future => Ok(()),
+            closed = self.engine.calls.closed() => Err(closed.with_operation("begin").with_resource(self.keys.name())),
+        }
+    }
+
+    fn history_ms(&self) -> u64 {
+        millis(HISTORY_MIN.max(self.plan.window + self.plan.retention + CLOCK_MARGIN))
+    }
+
+    fn now_ms(&self) -> u64 {
+        unix_ms(&self.engine, self.plan.clock_offset_ms)
+    }
+
+    fn has_bug(&self, bug: InjectedBug) -> bool {
+        self.engine.env.bugs.has(bug)
+    }
+}
+
+/// Returns the Unix time in milliseconds on a clock that is `offset_ms` ahead of the engine's.
+pub(super) fn unix_ms(engine: &Engine, offset_ms: i64) -> u64 {
+    (engine.env.clock.wall_micros() / 1000).saturating_add_signed(offset_ms)
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

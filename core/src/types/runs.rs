@@ -1,0 +1,279 @@
+//! The run history of a schedule: which firings were called, started and ended.
+//!
+//! The history is a set of entries that never change. A client merges the sets of several nodes, so the order in which
+//! entries arrive does not matter. Completion marks, and not the history, decide whether a firing may start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// How many successful firings the history keeps.
+const SUCCEEDED_MAX: usize = 8;
+/// How many failed or interrupted firings the history keeps.
+const UNSUCCESSFUL_MAX: usize = 32;
+
+/// What an entry reports. Of two entries for one run, the greater state applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RunState {
+    /// A replica has called the firing.
+    Waiting,
+    /// The run has started.
+    Running,
+    /// The job ended with an error.
+    Failed,
+    /// The runner gave up or lost the lock.
+    Interrupted,
+    /// The job ended without an error.
+    Succeeded,
+}
+
+const STATES: [(RunState, &str); 5] = [
+    (RunState::Waiting, "waiting"),
+    (RunState::Running, "running"),
+    (RunState::Failed, "failed"),
+    (RunState::Interrupted, "interrupted"),
+    (RunState::Succeeded, "succeeded"),
+];
+
+/// One entry of a history. Entries are ordered by run, and then by state.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunEntry {
+    /// The run's number, which increases with each start. 0 for [`RunState::Waiting`].
+    pub number: u64,
+    /// What has happened.
+    pub state: RunState,
+    /// The firing's Unix time in milliseconds.
+    pub due_ms: u64,
+    /// True for a run by hand, which is not a planned firing.
+    pub is_manual: bool,
+    /// The Unix time in milliseconds at which the run started.
+    pub started_ms: u64,
+    /// The duration of a run that has ended.
+    pub duration_ms: u64,
+    /// The runner's owner label.
+    pub runner: String,
+}
+
+impl RunEntry {
+    /// Returns the entry for a firing that has been called. It is the same on all replicas.
+    pub fn waiting(due_ms: u64) -> Self {
+        RunEntry {
+            number: 0,
+            state: RunState::Waiting,
+            due_ms,
+            is_manual: false,
+            started_ms: 0,
+            duration_ms: 0,
+            runner: String::new(),
+        }
+    }
+
+    /// Parses a stored entry. Returns `None` for any other format.
+    pub fn parse(stored: &[u8]) -> Option<Self> {
+        let text = std::str::from_utf8(stored).ok()?;
+        let fields: Vec<&str> = text.splitn(7, ' ').collect();
+        let [due, kind, number, state, started, duration, runner] = fields[..] else {
+            return None;
+        };
+        // Larger numbers would be inexact in JavaScript.
+        let integer = |text: &str| text.parse().ok().filter(|&number: &u64| number < 1 << 53);
+        let entry = RunEntry {
+            number: integer(number)?,
+            state: STATES.iter().find(|(_, word)| *word == state)?.0,
+            due_ms: integer(due)?,
+            is_manual: kind == "manual",
+            started_ms: integer(started)?,
+            duration_ms: integer(duration)?,
+            runner: runner.to_owned(),
+        };
+        let is_printable = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+        (is_printable && entry.to_string() == text).then_some(entry)
+    }
+
+    fn is_unfinished(&self) -> bool {
+        !self.is_manual && !matches!(self.state, RunState::Failed | RunState::Succeeded)
+    }
+
+    fn firing(&self) -> (u64, bool) {
+        (self.due_ms, self.is_manual)
+    }
+}
+
+/// Writes the stored form.
+impl fmt::Display for RunEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_manual { "manual" } else { "planned" };
+        let state = STATES[self.state as usize].1;
+        write!(f, "{} {kind} {} {state} ", self.due_ms, self.number)?;
+        write!(
+            f,
+            "{} {} {}",
+            self.started_ms, self.duration_ms, self.runner
+        )
+    }
+}
+
+/// The merged entries of several nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RunHistory(BTreeSet<RunEntry>);
+
+impl RunHistory {
+    /// Adds the entries of one node.
+    pub fn merge(&mut self, entries: impl IntoIterator<Item = RunEntry>) {
+        self.0.extend(entries);
+    }
+
+    /// Returns the latest run of the planned firing `due_ms`, or without it the latest run of the schedule.
+    pub fn last_run(&self, due_ms: Option<u64>) -> Option<&RunEntry> {
+        let matches = |entry: &RunEntry| due_ms.is_none_or(|due| entry.firing() == (due, false));
+        (self.0.iter()).rfind(|entry| entry.state != RunState::Waiting && matches(entry))
+    }
+
+    /// Returns true if the firing has failed, and has not succeeded since.
+    pub fn has_failed(&self, due_ms: u64) -> bool {
+        let has = |state| self.planned(due_ms).any(|entry| entry.state == state);
+        has(RunState::Failed) && !has(RunState::Succeeded)
+    }
+
+    /// Returns the due times of the firings that were called and have not ended, oldest first.
+    pub fn unfinished(&self) -> Vec<u64> {
+        let latest = self.latest_by_firing().into_values();
+        let unfinished = latest.filter(|entry| entry.is_unfinished());
+        unfinished.map(|entry| entry.due_ms).collect()
+    }
+
+    /// Returns the unfinished firings that should run before `due_ms`. A firing that a newer one has overtaken is left
+    /// out, because its callers are probably gone.
+    pub fn ahead_of(&self, due_ms: u64) -> Vec<u64> {
+        let started = (self.0.iter()).filter(|entry| entry.number > 0 && !entry.is_manual);
+        let newest_started = started.map(|entry| entry.due_ms).max().unwrap_or(0);
+        let mut ahead = self.unfinished();
+        ahead.retain(|due| (newest_started..due_ms).contains(due));
+        ahead
+    }
+
+    /// Returns true if a planned firing after `due_ms` has been called.
+    pub fn has_newer(&self, due_ms: u64) -> bool {
+        (self.0.iter()).any(|entry| !entry.is_manual && entry.due_ms > due_ms)
+    }
+
+    /// Returns true if the run of a firing before `due_ms` ended after the Unix time `since_ms`.
+    pub fn has_earlier_run_since(&self, due_ms: u64, since_ms: u64) -> bool {
+        let ended = self.0.iter().filter(|run| run.state > RunState::Running);
+        let mut earlier = ended.filter(|run| run.due_ms < due_ms);
+        earlier.any(|run| run.started_ms + run.duration_ms > since_ms)
+    }
+
+    /// Returns how many runs of the firing have started without reporting an end.
+    pub fn runs_without_end(&self, due_ms: u64) -> usize {
+        let runs = self.planned(due_ms);
+        runs.filter(|entry| self.is_without_end(entry)).count()
+    }
+
+    /// Returns a number for the next run. It is at least the Unix time `now_ms`, so it increases even if the history
+    /// was unavailable.
+    pub fn next_number(&self, now_ms: u64) -> u64 {
+        self.0
+            .last()
+            .map_or(0, |entry| entry.number + 1)
+            .max(now_ms)
+    }
+
+    /// Returns the entries that a new run can delete. Firings that are due before `oldest_ms` can no longer start.
+    pub fn obsolete(&self, oldest_ms: u64) -> Vec<RunEntry> {
+        let mut latest = self.latest_by_firing();
+        let (mut succeeded, mut unsuccessful) = (0, 0);
+        let mut newest_first: Vec<&RunEntry> = latest.values().copied().collect();
+        newest_first.sort_by(|one, other| other.cmp(one));
+        for entry in newest_first {
+            succeeded += usize::from(entry.state == RunState::Succeeded);
+            unsuccessful += usize::from(entry.number > 0 && entry.state != RunState::Succeeded);
+            let is_kept = match entry.state {
+                RunState::Waiting => true,
+                RunState::Succeeded => succeeded <= SUCCEEDED_MAX,
+                _ => unsuccessful <= UNSUCCESSFUL_MAX,
+            };
+            if !is_kept || entry.due_ms < oldest_ms {
+                latest.remove(&entry.firing());
+            }
+        }
+        let is_needed = |entry: &RunEntry| match latest.get(&entry.firing()) {
+            Some(&last) if last == entry => true,
+            // `has_failed` and `runs_without_end` still read these entries.
+            Some(last) if last.is_unfinished() => {
+                entry.state == RunState::Failed || self.is_without_end(entry)
+            }
+            _ => false,
+        };
+        (self.0.iter().filter(|entry| !is_needed(entry)).cloned()).collect()
+    }
+
+    fn planned(&self, due_ms: u64) -> impl Iterator<Item = &RunEntry> {
+        (self.0.iter()).filter(move |entry| entry.firing() == (due_ms, false))
+    }
+
+    fn is_without_end(&self, start: &RunEntry) -> bool {
+        let is_end = |entry: &RunEntry| entry.number == start.number && entry.state > start.state;
+        start.state == RunState::Running && !self.planned(start.due_ms).any(is_end)
+    }
+
+    fn latest_by_firing(&self) -> BTreeMap<(u64, bool), &RunEntry> {
+        self.0.iter().map(|entry| (entry.firing(), entry)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(due_ms: u64, number: u64, state: RunState) -> RunEntry {
+        RunEntry {
+            number,
+            state,
+            runner: "host/1/rust/a label".to_owned(),
+            ..RunEntry::waiting(due_ms)
+        }
+    }
+
+    #[test]
+    fn only_the_exact_stored_form_is_parsed() {
+        for (state, _) in STATES {
+            let entry = run(5, 7, state);
+            assert_eq!(RunEntry::parse(entry.to_string().as_bytes()), Some(entry));
+        }
+        for unknown in [
+            "5 planned 7 paused 0 0 a",
+            "5 other 7 running 0 0 a",
+            "05 planned 7 running 0 0 a",
+            "5 planned 7 running 0 0 \x1b[2J",
+            "5 planned 18446744073709551615 running 0 0 a",
+            "v2",
+        ] {
+            assert_eq!(RunEntry::parse(unknown.as_bytes()), None, "{unknown}");
+        }
+    }
+
+    #[test]
+    fn history_stays_small_and_keeps_what_is_still_read() {
+        let mut history = RunHistory::default();
+        history.merge([
+            run(1, 1, RunState::Running),
+            run(1, 2, RunState::Running),
+            run(1, 2, RunState::Interrupted),
+            run(2, 3, RunState::Failed),
+            RunEntry::waiting(3),
+        ]);
+        for due in 4..1000 {
+            for entry in history.obsolete(0) {
+                history.0.remove(&entry);
+            }
+            let states = [RunState::Running, RunState::Succeeded];
+            history.merge(states.map(|state| run(due, due, state)));
+            history.merge([RunEntry::waiting(due)]);
+        }
+        assert_eq!(history.0.len(), 4 + SUCCEEDED_MAX + 3);
+        assert_eq!(history.unfinished(), [1, 3]);
+        assert_eq!(history.runs_without_end(1), 1);
+        assert!(history.has_failed(2));
+        assert_eq!(history.obsolete(1000).len(), history.0.len());
+    }
+}

@@ -1,0 +1,322 @@
+//! The run history of schedules on embedded nodes: resuming, order, overlap and outcomes. Time is virtual.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures_util::future::join_all;
+use quorlock::testing::protocol::Command;
+use quorlock::testing::types::RunState;
+use quorlock::{AcquireOptions, Client, Error, ErrorKind, Guard, Overlap, RunOutcome, Schedule};
+use tokio::time::sleep;
+
+use crate::slow_nodes::{Delivery, Servers, WALL_START};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn at(seconds: u64) -> SystemTime {
+    UNIX_EPOCH + WALL_START + Duration::from_secs(seconds)
+}
+
+fn replica(servers: &Servers) -> Schedule {
+    servers.healthy_client().schedule("report")
+}
+
+/// Returns a client whose requests fail while the flag is set.
+fn unreliable_client(servers: &Servers, is_down: &Arc<AtomicBool>) -> Client {
+    let is_down = Arc::clone(is_down);
+    servers.client(move |_, _| match is_down.load(Ordering::Relaxed) {
+        true => Delivery::Stalled,
+        false => Delivery::Normal,
+    })
+}
+
+async fn begin(schedule: &Schedule, due: u64) -> Option<Guard> {
+    let firing = schedule.firing(Some(at(due))).expect("a valid time");
+    firing.begin(()).await.expect("the nodes respond")
+}
+
+async fn unfinished(schedule: &Schedule) -> Vec<SystemTime> {
+    let firings = schedule.unfinished(()).await.expect("the nodes respond");
+    firings.iter().map(|firing| firing.due()).collect()
+}
+
+async fn outcome(schedule: &Schedule) -> Option<RunOutcome> {
+    let run = schedule.last_run().await.expect("the nodes respond");
+    run.map(|run| run.outcome)
+}
+
+/// Calls the firing `due` at its time, with a job of `length` that appends `due` to `order`.
+async fn fire(schedule: &Schedule, due: u64, length: Duration, order: &RefCell<Vec<u64>>) {
+    sleep(Duration::from_secs(due)).await;
+    let job = async |_: &Guard, _| {
+        order.borrow_mut().push(due);
+        sleep(length).await;
+        Ok::<(), Error>(())
+    };
+    schedule
+        .run(Some(at(due)), (), job)
+        .await
+        .expect("no error");
+}
+
+/// Runs the firing 0 with a job that fails if `fails` is set. Returns true if the job ran.
+async fn attempt(schedule: &Schedule, fails: bool) -> bool {
+    let job = async |_: &Guard, _| match fails {
+        true => Err(Box::<dyn std::error::Error>::from("the job failed")),
+        false => Ok(()),
+    };
+    !matches!(schedule.run(Some(at(0)), (), job).await, Ok(None))
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_replica_resumes_the_interrupted_and_the_waiting_firing() {
+    let servers = Servers::start();
+    let old = servers.healthy_client();
+    let schedule = old.schedule("report");
+    let _running = begin(&schedule, 0).await.expect("the first call runs");
+    let next = schedule.firing(Some(at(1))).expect("a valid time");
+    let waiting = next.start_begin(AcquireOptions::new());
+    sleep(2 * SECOND).await;
+    let (new, resumed) = (replica(&servers), RefCell::new(Vec::new()));
+    let resume = new.resume((), async |_, due| {
+        resumed.borrow_mut().push(due);
+        Ok::<(), Error>(())
+    });
+    let deploy = async {
+        sleep(SECOND).await;
+        assert!(resumed.borrow().is_empty());
+        old.close(SECOND).await.expect("closes");
+    };
+    assert_eq!(tokio::join!(resume, deploy).0.expect("no error"), 2);
+    assert_eq!(waiting.await.expect_err("closed").kind(), ErrorKind::Closed);
+    assert_eq!(resumed.into_inner(), [at(0), at(1)]);
+    assert_eq!(unfinished(&new).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_timed_out_and_manual_firings_are_not_resumed() {
+    let servers = Servers::start();
+    let schedule = replica(&servers).retention(60 * SECOND);
+    let running = begin(&schedule, 0).await.expect("the first call runs");
+    let impatient = schedule.firing(Some(at(1))).expect("a valid time");
+    let timeout = impatient.begin(AcquireOptions::new().wait(SECOND)).await;
+    assert_eq!(timeout.expect_err("held").kind(), ErrorKind::Timeout);
+    running.abandon();
+    let manual = schedule.manual_firing().expect("valid settings");
+    drop(manual.begin(()).await.expect("the nodes respond"));
+    assert_eq!(unfinished(&schedule).await, [at(0)]);
+    assert_eq!(unfinished(&schedule.clone().takeover(false)).await, []);
+    sleep(120 * SECOND).await;
+    assert_eq!(unfinished(&schedule).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_that_kills_its_runners_is_resumed_nine_times() {
+    let servers = Servers::start();
+    let observer = replica(&servers);
+    for deaths in 1..=10 {
+        let is_dead = Arc::new(AtomicBool::new(false));
+        let runner = unreliable_client(&servers, &is_dead).schedule("report");
+        let _guard = begin(&runner, 0).await.expect("the firing is unfinished");
+        is_dead.store(true, Ordering::Relaxed);
+        sleep(60 * SECOND).await;
+        let run = observer.last_run().await.expect("responds").expect("a run");
+        assert_eq!((run.outcome, run.duration), (RunOutcome::Interrupted, None));
+        assert_eq!(unfinished(&observer).await.len(), usize::from(deaths < 10));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn firings_run_oldest_first_after_an_outage() {
+    // With 12 clients, each firing is called by a different process, as with cron.
+    for client_count in [1, 2, 12] {
+        let (servers, is_down) = (Servers::start(), Arc::new(AtomicBool::new(true)));
+        let client = |_| unreliable_client(&servers, &is_down).schedule("report");
+        let replicas: Vec<Schedule> = (0..client_count).map(client).collect();
+        let order = RefCell::new(Vec::new());
+        let call = |due| {
+            fire(
+                &replicas[due as usize % client_count],
+                due,
+                SECOND / 7,
+                &order,
+            )
+        };
+        let recover = async {
+            sleep(20 * SECOND).await;
+            is_down.store(false, Ordering::Relaxed);
+        };
+        tokio::join!(join_all((0..12).map(call)), recover);
+        assert_eq!(order.into_inner(), Vec::from_iter(0..12), "{client_count}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn earlier_firing_overtakes_a_later_one_in_the_queue() {
+    let servers = Servers::start();
+    let running = begin(&replica(&servers), 0).await.expect("the first call");
+    let order = RefCell::new(Vec::new());
+    let call = async |due: u64| {
+        sleep(Duration::from_secs(10 - due)).await;
+        let guard = begin(&replica(&servers), due).await.expect("not run yet");
+        order.borrow_mut().push(due);
+        guard.complete().await.expect("held");
+    };
+    let finish = async {
+        sleep(20 * SECOND).await;
+        running.complete().await.expect("held");
+    };
+    tokio::join!(join_all((1..=4).map(call)), finish);
+    assert_eq!(order.into_inner(), [1, 2, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn overlap_selects_the_firings_of_a_slow_job() {
+    for (overlap, expected) in [
+        (Overlap::Wait, &[0, 10, 20, 30, 40, 50][..]),
+        (Overlap::Skip, &[0, 40]),
+        (Overlap::Latest, &[0, 30, 50]),
+    ] {
+        // Either both replicas call each firing, or each firing has its own process.
+        for is_shared in [true, false] {
+            let servers = Servers::start();
+            let replicas = [(); 6].map(|()| replica(&servers).overlap(overlap));
+            let order = RefCell::new(Vec::new());
+            let calls = (0..6).flat_map(|index| {
+                let callers = if is_shared { 0..2 } else { index..index + 1 };
+                callers.map(move |caller| (caller, index as u64 * 10))
+            });
+            join_all(calls.map(|(caller, due)| fire(&replicas[caller], due, 35 * SECOND, &order)))
+                .await;
+            assert_eq!(order.into_inner(), expected, "{overlap:?}, {is_shared}");
+            assert_eq!(unfinished(&replicas[0]).await, []);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_run_has_the_due_time_runner_duration_and_outcome() {
+    let servers = Servers::start();
+    let (client, reader) = (servers.healthy_client(), replica(&servers));
+    let schedule = client.schedule("report");
+    assert_eq!(outcome(&reader).await, None);
+    let guard = begin(&schedule, 0).await.expect("the first call runs");
+    sleep(3 * SECOND).await;
+    assert_eq!(outcome(&reader).await, Some(RunOutcome::Running));
+    let holder = client.inspect("report").await.expect("responds").holder;
+    guard.mark_failed();
+    guard.complete().await.expect("held");
+    let run = reader.last_run().await.expect("responds").expect("a run");
+    assert_eq!((run.due, run.started), (at(0), at(0)));
+    assert_eq!(
+        (run.duration, run.outcome),
+        (Some(3 * SECOND), RunOutcome::Failed)
+    );
+    assert_eq!(Some(&run.runner), holder.as_ref());
+    let inspection = client.inspect_all("report").await.expect("responds");
+    assert_eq!(inspection.last_run, Some(run));
+    assert_eq!(client.stats().expect("open").firings_failed, 1);
+    drop(begin(&schedule, 1).await);
+    sleep(SECOND).await;
+    assert_eq!(outcome(&reader).await, Some(RunOutcome::Interrupted));
+    begin(&schedule, 1)
+        .await
+        .expect("unfinished")
+        .complete()
+        .await
+        .expect("held");
+    assert_eq!(outcome(&reader).await, Some(RunOutcome::Succeeded));
+}
+
+#[tokio::test(start_paused = true)]
+async fn firing_is_not_done_before_its_failure_is_stored() {
+    let servers = Servers::start();
+    let is_blocked = Arc::new(AtomicBool::new(true));
+    let blocks = Arc::clone(&is_blocked);
+    let client = servers.client(move |_, command| match command {
+        Command::Runs { change, .. }
+            if blocks.load(Ordering::Relaxed)
+                && (change.add.iter()).any(|(entry, _)| entry.state == RunState::Failed) =>
+        {
+            Delivery::Stalled
+        }
+        _ => Delivery::Normal,
+    });
+    let (runner, standby) = (client.schedule("report"), replica(&servers));
+    let observe = async {
+        sleep(SECOND).await;
+        assert!(begin(&standby, 0).await.is_none());
+        assert_eq!(outcome(&standby).await, Some(RunOutcome::Failed));
+    };
+    let recover = async {
+        sleep(60 * SECOND).await;
+        is_blocked.store(false, Ordering::Relaxed);
+    };
+    assert!(tokio::join!(attempt(&runner, true), observe, recover).0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_failed_repeats_a_firing_until_it_succeeds() {
+    let servers = Servers::start();
+    let (plain, retrying) = (replica(&servers), replica(&servers).retry_failed(true));
+    assert!(attempt(&plain, true).await);
+    assert!(!attempt(&plain, false).await);
+    assert!(attempt(&retrying, true).await);
+    let both = tokio::join!(attempt(&retrying, false), attempt(&retrying, false));
+    assert!(both.0 != both.1);
+    assert!(!attempt(&retrying, false).await);
+    assert_eq!(outcome(&plain).await, Some(RunOutcome::Succeeded));
+    let error = retrying.takeover(false).validate().expect_err("a conflict");
+    assert_eq!(error.kind(), ErrorKind::InvalidArgument);
+}
+
+#[tokio::test(start_paused = true)]
+async fn manual_run_always_runs_and_replaces_no_firing() {
+    let servers = Servers::start();
+    for takeover in [true, false] {
+        let schedule = servers.healthy_client().schedule(takeover.to_string());
+        let schedule = schedule.takeover(takeover).with_clock(at(0));
+        for _ in 0..2 {
+            let due = schedule.run_now((), async |_, due| Ok::<_, Error>(due));
+            assert_eq!(due.await.expect("no error"), at(0));
+        }
+        assert_eq!(outcome(&schedule).await, Some(RunOutcome::Succeeded));
+        assert!(attempt(&schedule, false).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fake_clock_selects_the_firing() {
+    let schedule = replica(&Servers::start());
+    for (day, is_new) in [(1, true), (1, false), (2, true), (3, true)] {
+        let now = UNIX_EPOCH + SECOND * 86_400 * day;
+        let schedule = schedule.with_clock(now);
+        let ran = schedule.run(None, (), async |_, due| Ok::<_, Error>(due));
+        assert_eq!(ran.await.expect("no error"), is_new.then_some(now));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_calls_behind_an_earlier_firing_are_overdue() {
+    let servers = Servers::start();
+    let (runner, client) = (replica(&servers), servers.healthy_client());
+    let start = |schedule: &Schedule, due| {
+        let firing = schedule.firing(Some(at(due))).expect("a valid time");
+        firing.start_begin(AcquireOptions::new())
+    };
+    let first = begin(&runner, 0).await.expect("the first call runs");
+    let next = start(&runner, 1);
+    sleep(SECOND).await;
+    let _standby = start(&client.schedule("report"), 0);
+    sleep(60 * SECOND).await;
+    assert_eq!(client.stats().expect("open").firings_overdue, 0);
+    let _behind = start(&client.schedule("report"), 1);
+    sleep(60 * SECOND).await;
+    assert_eq!(client.stats().expect("open").firings_overdue, 1);
+    first.complete().await.expect("held");
+    let _second = next.await.expect("responds").expect("not run yet");
+    sleep(60 * SECOND).await;
+    assert_eq!(client.stats().expect("open").firings_overdue, 0);
+}
