@@ -7,7 +7,12 @@ const TTL_MS = 10_000
 /** The peers' retry interval. It is short, so that it does not dominate the handover time. */
 const RETRY_MS = 5
 const WAIT_MS = 15_000
-const RETRIES = { retryCount: WAIT_MS / RETRY_MS, retryDelay: RETRY_MS, retryJitter: RETRY_MS }
+/**
+ * The peers' wait, which only needs to exceed one handover sample. After a split vote, some peers
+ * keep their keys and retry until the TTL expires, so a long wait can stall a sample for minutes.
+ */
+const PEER_WAIT_MS = 500
+const RETRIES = { retryCount: PEER_WAIT_MS / RETRY_MS, retryDelay: RETRY_MS, retryJitter: RETRY_MS }
 
 /** Turns a function from ioredis connections to `acquire` into a contender. */
 const peer = (makeAcquire) => async (urls) => {
@@ -60,7 +65,7 @@ export const contenders = {
 
   'redis-semaphore': peer(async (redis) => {
     const { Mutex, RedlockMutex } = await import('redis-semaphore')
-    const options = { acquireTimeout: WAIT_MS, retryInterval: RETRY_MS, lockTimeout: TTL_MS }
+    const options = { acquireTimeout: PEER_WAIT_MS, retryInterval: RETRY_MS, lockTimeout: TTL_MS }
     // For one server, the library has a faster class.
     const [Lock, servers] = redis.length === 1 ? [Mutex, redis[0]] : [RedlockMutex, redis]
     return async (key) => {
@@ -73,7 +78,7 @@ export const contenders = {
   'redlock-universal': peer(async (redis) => {
     const { createRedlock, IoredisAdapter } = await import('redlock-universal')
     const adapters = redis.map((one) => new IoredisAdapter(one))
-    const retryAttempts = WAIT_MS / RETRY_MS
+    const retryAttempts = PEER_WAIT_MS / RETRY_MS
     return async (key) => {
       const lock = createRedlock({
         adapters,
