@@ -20,6 +20,12 @@ PYTHON: dict[str, str] = {
         "It expects a private class to wait 2 s in the worker, which delayed the jobs of other keys."
     ),
     "test_api.py::test_the_api_is_as_written_down": "The exact snapshot lacks the API additions.",
+    "test_metrics.py::test_the_names_match_the_engine_and_the_page": (
+        "The test expects an exact list of metrics, and two node gauges were added."
+    ),
+    "test_vectors.py::test_inputs['waiters_max: 10001']": (
+        "The test expects the earlier upper limit of `waiters_max`, which was raised."
+    ),
     "test_calls.py::test_a_direct_call_does_not_reenter_a_block_that_runs_elsewhere": _DIRECT_CALL,
     **{
         f"test_calls.py::test_rq_locks_a_call_that_is_not_the_job[{way}]": _DIRECT_CALL
