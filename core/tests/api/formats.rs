@@ -10,13 +10,13 @@ use quorlock::Ticket;
 use quorlock::testing::config::NodeAddress;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
-    Capabilities, Claim, ClientId, Command, MarkerOp, MarkerUpdate, QueuePosition, Release, Reply,
-    SpentTicket, TurnAction, WaiterId, Wake,
+    Capabilities, Claim, ClientId, Command, HistoryChange, MarkerOp, MarkerUpdate, QueuePosition,
+    Release, Reply, SpentTicket, TurnAction, WaiterId, Wake,
 };
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::{
-    Entropy, Keys, Mode, OwnerLabel, OwnerToken, RwState, TicketId, Ttl, marker_key, trial_key,
-    wake_channel,
+    Entropy, Keys, Mode, OwnerLabel, OwnerToken, RunEntry, RunState, RwState, TicketId, Ttl,
+    marker_key, trial_key, wake_channel,
 };
 use serde_json::{Value, json};
 
@@ -116,6 +116,15 @@ impl Server {
 
     fn release(&mut self, keys: &Keys, by: u8, tombstone_ms: u64, spent: Option<SpentTicket>) {
         self.run(Command::Release(release(keys, by, tombstone_ms, spent)));
+    }
+
+    /// Adds `entry` to a run history, and checks that the stored form is read back.
+    fn add_run(&mut self, keys: &Keys, entry: RunEntry) {
+        let reply = self.run(Command::Runs {
+            keys: keys.clone(),
+            change: Box::new(HistoryChange::add(entry.clone(), 10_000)),
+        });
+        assert!(matches!(reply, Reply::Runs(entries) if entries.contains(&entry)));
     }
 
     /// The same about a read/write lock, by an owner that claims it in this mode.
@@ -234,6 +243,34 @@ fn stored(row: &Row) -> Value {
                 mark: TicketId::firing(NOW / 1000),
                 ms: 10_000,
             });
+        }
+        "a schedule's failed firing that has since succeeded" => {
+            server.acquire(&door, 1);
+            let done = SpentTicket {
+                ticket: TicketId::firing(NOW / 1000 + (1 << 62)),
+                ..SpentTicket::once(owner(1), 10_000)
+            };
+            server.release(&door, 1, 0, Some(done));
+        }
+        "the run histories of two schedules" => {
+            server.add_run(&key("{user42}:cart"), RunEntry::waiting(NOW / 1000));
+            for (state, is_manual, duration_ms) in [
+                (RunState::Running, false, 0),
+                (RunState::Failed, false, 1500),
+                (RunState::Interrupted, false, 1500),
+                (RunState::Succeeded, true, 1500),
+            ] {
+                let run = RunEntry {
+                    number: NOW / 1000 + 30,
+                    state,
+                    due_ms: NOW / 1000,
+                    is_manual,
+                    started_ms: NOW / 1000 + 20,
+                    duration_ms,
+                    runner: owner(1).label().to_owned(),
+                };
+                server.add_run(&door, run);
+            }
         }
         "the turns of a mutex and a semaphore" => {
             let job_time = TurnAction::End(Duration::from_millis(1500));

@@ -28,6 +28,7 @@ pub fn locks(server: &Server) -> Vec<String> {
         ":sharedbeats",
         ":operations",
         ":turns",
+        ":runs",
     ];
     found.retain(|key| !waiting.iter().any(|mark| key.ends_with(mark)));
     found

@@ -8,6 +8,7 @@ mod newer;
 mod operator;
 mod random;
 mod rig;
+mod runs;
 mod shared;
 mod step;
 mod target;

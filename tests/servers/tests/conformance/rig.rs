@@ -244,6 +244,8 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::Unadopt { keys, .. }
         | Command::CheckDone { keys, .. }
         | Command::Turn { keys, .. }
+        | Command::ReadBacklog { keys }
+        | Command::Runs { keys, .. }
         | Command::Break { keys, .. }
         | Command::StoreTicketNote { keys, .. }
         | Command::MarkDone { keys, .. } => Some(keys),

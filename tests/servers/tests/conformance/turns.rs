@@ -70,3 +70,24 @@ fn line_of_requeued_jobs() {
     rig.run([Step::SetHash(keys(POOL).turns())]);
     assert_eq!(rig.step(&turn(TurnAction::Ask(0))), None);
 }
+
+#[test]
+fn backlog_of_requeued_jobs() {
+    let rig = &mut Rig::new("backlog", ABLE);
+    let read = Step::Run(Command::ReadBacklog { keys: keys(POOL) });
+    assert_eq!(rig.step(&read), Some(Reply::Backlog(0)));
+    rig.run([turn(TurnAction::Ask(0)), turn(TurnAction::Ask(0))]);
+    assert_eq!(rig.step(&read), Some(Reply::Backlog(2)));
+    for (stored, jobs) in [
+        ("103 100 90 0 0 0 0", 3),
+        ("103 100 90 0 0 0 0 more", 3),
+        ("100 103 90 0 0 0 0", 0),
+        ("garbage", 0),
+        ("99999999999999999999 1 0 1 1 0 0", 0),
+    ] {
+        rig.run([store(stored)]);
+        assert_eq!(rig.step(&read), Some(Reply::Backlog(jobs)), "{stored}");
+    }
+    rig.run([Step::SetHash(keys(POOL).turns())]);
+    assert_eq!(rig.step(&read), None);
+}

@@ -11,7 +11,7 @@ use quorlock_test_support::{
 };
 
 use crate::rig::{LONG, nothing_held, patient, value, within};
-use crate::turns::{check_schedules, check_turns};
+use crate::turns::{check_backlog, check_run_history, check_schedules, check_turns};
 
 /// Servers of one cluster; the first ones have the slots, in equal parts.
 pub(crate) struct Cluster {
@@ -246,7 +246,9 @@ fn every_lock_lives_on_one_server_of_the_cluster() {
             );
         }
         check_turns(&client, &cluster.servers, "");
+        check_backlog(&client);
         check_schedules(&client);
+        check_run_history(&client);
         let health = client.health().expect("a report");
         assert_eq!(health.nodes[0].mode.as_deref(), Some("cluster"));
         let warnings: Vec<_> = health.warnings.iter().map(Warning::name).collect();

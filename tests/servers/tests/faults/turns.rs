@@ -1,9 +1,9 @@
 //! Turns and schedules on real servers. The tests of clusters and of the documented ACL rule also call these checks.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorlock::testing::types::Keys;
-use quorlock::{Turn, blocking};
+use quorlock::testing::types::{Keys, TicketId};
+use quorlock::{Error, ErrorKind, ListOptions, RunOutcome, Turn, blocking};
 use quorlock_test_support::{Server, ServerKind, eventually};
 
 use crate::rig::{LONG, blocking, value, within};
@@ -46,16 +46,97 @@ pub(crate) fn check_turns(client: &blocking::Client, servers: &[Server], prefix:
     }
 }
 
+/// Checks that a free lock with a requeued job is listed with its backlog.
+pub(crate) fn check_backlog(client: &blocking::Client) {
+    for name in ["tenant:7", "{tenant:8}:import"] {
+        let lock = client.semaphore(name, 1);
+        let running = acquire(&lock, None);
+        eventually(LONG, "a turn number", || requeue(&lock, None).0 != 0);
+        running.release().expect("held");
+        let listing = client.locks(name, ListOptions::new()).expect("responds");
+        let is_listed = matches!(&listing.locks[..], [lock] if lock.backlog > 0);
+        assert!(is_listed, "{listing:?}");
+    }
+}
+
 /// Checks that each firing runs once, with and without takeover.
 pub(crate) fn check_schedules(client: &blocking::Client) {
     for (name, takeover) in [("report", true), ("{report}:once", false)] {
         let (schedule, now) = (client.schedule(name).takeover(takeover), SystemTime::now());
         for due in [now, now + Duration::from_secs(1)] {
-            let run = || schedule.run(Some(due), (), |_, _| Ok::<(), quorlock::Error>(()));
+            let run = || schedule.run(Some(due), (), |_, _| Ok::<(), Error>(()));
             assert_eq!(run().expect("responds"), Some(()));
             assert_eq!(run().expect("responds"), None);
         }
     }
+}
+
+/// Runs the firing `due`, and returns true if it ran here.
+fn fire(schedule: &blocking::Schedule, due: SystemTime, fails: bool) -> bool {
+    let firing = schedule.firing(Some(due)).expect("valid");
+    let Some(guard) = firing.begin(()).expect("responds") else {
+        return false;
+    };
+    if fails {
+        guard.mark_failed();
+    }
+    guard.complete().expect("held");
+    true
+}
+
+/// Checks that an abandoned firing is resumed, and that its failure and its retry are recorded.
+pub(crate) fn check_run_history(client: &blocking::Client) {
+    for name in ["backup", "{backup}:eu"] {
+        let (schedule, due) = (client.schedule(name).retry_failed(true), SystemTime::now());
+        let outcome = || Some(schedule.last_run().expect("responds")?.outcome);
+        assert_eq!(outcome(), None);
+        let begun = schedule.firing(Some(due)).expect("valid").begin(());
+        begun.expect("responds").expect("not done").abandon();
+        assert_eq!(schedule.unfinished(()).expect("responds").len(), 1);
+        assert!(fire(&schedule, due, true));
+        assert_eq!(outcome(), Some(RunOutcome::Failed));
+        assert!(fire(&schedule, due, false));
+        assert_eq!(outcome(), Some(RunOutcome::Succeeded));
+        assert!(!fire(&schedule, due, false));
+    }
+}
+
+#[test]
+fn run_history_keeps_unknown_entries_and_uses_the_pinned_keys() {
+    let server = Server::start(ServerKind::Valkey);
+    let keys = Keys::new("", "report").expect("valid");
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now_ms = 1000 * now.expect("after 1970").as_secs();
+    let due = |index| UNIX_EPOCH + Duration::from_millis(now_ms + index);
+    let unknown = [
+        "v2".to_owned(),
+        format!("{now_ms} planned {} paused 0 0 a", 2 * now_ms),
+        "5 planned 7 paused 0 0 a".to_owned(),
+    ];
+    for entry in &unknown {
+        server.command(&["ZADD", &keys.runs(), "5", entry]);
+    }
+    let client = blocking(&[server.url()]);
+    let schedule = client.schedule("report").retry_failed(true);
+    assert_eq!(schedule.last_run().expect("responds"), None);
+    assert!(schedule.unfinished(()).expect("responds").is_empty());
+
+    assert!(fire(&schedule, due(0), true));
+    assert!(fire(&schedule, due(0), false));
+    let retry_mark = keys.ticket_mark(&TicketId::firing(now_ms + (1 << 62)));
+    assert_eq!(value(&server, &retry_mark).as_deref(), Some("spent"));
+
+    // These runs make the history delete its oldest entries.
+    assert!((1..20).all(|index| fire(&schedule, due(index), false)));
+    let first = schedule.firing(Some(due(0))).expect("valid");
+    assert_eq!(first.last_run().expect("responds"), None);
+    for entry in &unknown {
+        let score = server.command(&["ZSCORE", &keys.runs(), entry]).text();
+        assert_eq!(score.as_deref(), Some("5"), "{entry}");
+    }
+    let days = server.command(&["TTL", &keys.runs()]).int();
+    let days = days.map(|seconds| (seconds + 3600) / (24 * 3600));
+    assert_eq!(days, Some(35));
 }
 
 #[test]
@@ -66,6 +147,8 @@ fn smallest_acl_rule_keeps_the_limit_without_turn_numbers() {
     assert!(server.command(&rule.split(' ').collect::<Vec<_>>()).is_ok());
     let client = blocking(&[server.url_as("app", "hunter2")]);
     check_schedules(&client);
+    let denied = client.schedule("report").last_run().expect_err("denied");
+    assert_eq!(denied.kind(), ErrorKind::Config, "{denied}");
     let lock = client.semaphore("customer:7", 1);
     let running = acquire(&lock, None);
     let (turn, delay) = requeue(&lock, None);

@@ -7,7 +7,7 @@ use quorlock::{Event, EventKind, NodeStatus, blocking};
 use quorlock_test_support::{Rule, Ruling, Server, ServerKind, ServerOptions, Service, eventually};
 
 use crate::rig::{LONG, patient, within};
-use crate::turns::{check_schedules, check_turns};
+use crate::turns::{check_run_history, check_schedules, check_turns};
 
 /// What a client was warned of: the names and the texts.
 type Told = Arc<Mutex<Vec<(String, String)>>>;
@@ -174,6 +174,7 @@ fn the_documented_rights_give_everything() {
 
         check_turns(&client, std::slice::from_ref(&server), "app:");
         check_schedules(&client);
+        check_run_history(&client);
 
         // Who wants one permit passes who waits for more than there are.
         let slots = client.semaphore("s", 3);
