@@ -18,12 +18,8 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | ReadersAdmittedSingly
         | ChangedModeNotRestored
         | EagerStartOvertakes
-        | MarkBeforeEveryStart => 1,
-        NoDrift
-        | RenewFirstOfMulti
-        | ClientClockForExpiry
-        | SlowQueueNodeAlwaysLeft
-        | ScheduleIgnoresTtl => 2,
+        | FiringMarkExpiresEarly => 1,
+        NoDrift | RenewFirstOfMulti | ClientClockForExpiry | SlowQueueNodeAlwaysLeft => 2,
         GuardedNodeRenewsMissingKey | VotesByClientClock | BreakLeavesNoTombstone => 3,
         UnchangedCounterCounts | OwnKeyCountsAsHeld => 4,
         RelockChecksTooEarly | UnansweredCountsAsUnsent => 5,
@@ -33,7 +29,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | PositionIgnoresLatency
         | NoMarkBeforeStart => 6,
         ShortenedTooLate | WorkerLockNotRenewed => 7,
-        WaitersOfHeldLockHidden | SentinelFailoverIgnored => 8,
+        WaitersOfHeldLockHidden | SentinelFailoverIgnored | FiringsInAnyOrder => 8,
         LossNeverSignalled => 9,
         FirstWaiterNeverPolls => 14,
         BlankByMajority => 17,
@@ -44,12 +40,13 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         WaiterWithoutMajorityStays => 38,
         OnceAsksOneNode => 42,
         QueueNodeTrustedAlone => 45,
-        FiringStartsAfterLoss => 48,
         OneTtlForAllReaders => 52,
         CountVotesTwice => 70,
         VoteOfAnyRun => 72,
+        FiringStartsAfterLoss => 83,
         RenewalSequenceIgnored | SentinelsNotDiscovered => 84,
         ReplacedServerNotRechecked => 85,
+        FailureNotConfirmed => 86,
         NodesChangedTogether => 93,
         PositionLeftEarly => 120,
         RaiseFirstOfMulti => 133,
@@ -258,9 +255,12 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         // Without fencing tokens, whose order would reveal the bug before two runs overlap.
         LockPerFiring => Scenario {
             unfenced: 1000,
-            ..Scenario::calm_schedules()
+            ..Scenario::backlogged_schedules()
         },
         FiringStartsAfterLoss => Scenario::schedules_without_takeover(),
+        FiringNotInHistory => Scenario::deployed_schedules(),
+        FiringsInAnyOrder => Scenario::backlogged_schedules(),
+        FailureNotConfirmed => Scenario::failing_schedules(),
         TurnSkipsPermit | TurnNumberLost => Scenario::calm_turns(),
         BreakByDelete | BreakFreedBeforeRelease => Scenario::broken_locks(),
         // A renewal must run between the read and the swap.

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorlock::{Firing, Guard, Schedule};
+use quorlock::{AcquireOptions, Firing, Guard, Schedule};
 use tokio::time::sleep;
 
 use crate::clock::BEGAN_MICROS;
+use crate::counts::Count;
 use crate::judge::Oracle;
 use crate::judge::causes::Demand;
 use crate::net::micros;
 use crate::rng::Rng;
 use crate::scenario::ScheduleScenario;
 use crate::user::{Stage, User};
+use crate::world::World;
 
 /// Longer than any run. The Progress oracle limits the wait of a replica that can use a majority.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -28,6 +30,9 @@ struct Timer {
     period: Duration,
     takeover: bool,
     by_window: bool,
+    retry_failed: bool,
+    /// True if the survivor has no timer, like a replica that a deployment starts after the timers have fired.
+    has_new_replica: bool,
 }
 
 impl Timer {
@@ -45,32 +50,71 @@ pub(crate) fn start_replicas(stage: &Arc<Stage>, scenario: ScheduleScenario, see
     let plan = &stage.world.plan;
     let rng = &mut Rng::stream(seed, 40);
     let firings = plan.users.first().map_or(1, |(_, steps)| *steps);
+    let takeover = !rng.chance(scenario.no_takeover);
     let timer = Timer {
         scenario,
         firings,
         period: Duration::from_millis(plan.quiet_micros / 1000 / firings),
-        takeover: !rng.chance(scenario.no_takeover),
+        takeover,
         by_window: rng.chance(scenario.by_window),
+        retry_failed: rng.chance(scenario.retry_failed) && takeover && plan.calm,
+        has_new_replica: rng.chance(scenario.new_replica) && takeover,
     };
-    if plan.calm {
+    if plan.calm && timer.has_new_replica {
+        stage.world.judge().expect_resume();
+    } else if plan.calm {
         let mut judge = stage.world.judge();
         judge.expect_firings(timer.planned(), timer.takeover);
     }
     for client in 0..plan.clients {
         let replica = User::new(stage, client, rng.draw());
-        replica.start(move |mut user| Box::pin(async move { user.run_timer(timer).await }));
+        replica.start(move |mut user| match client {
+            SURVIVOR if timer.has_new_replica => Box::pin(async move { user.join(timer).await }),
+            _ => Box::pin(async move { user.run_timer(timer).await }),
+        });
     }
 }
 
 impl User {
+    fn schedule(&self, timer: Timer) -> Schedule {
+        self.stage.clients[self.client]
+            .schedule(&self.stage.names[0])
+            .window(timer.period)
+            .takeover(timer.takeover)
+            .retry_failed(timer.retry_failed)
+    }
+
+    /// Resumes unfinished firings while the other replicas run, and again after they have all stopped.
+    async fn join(&mut self, timer: Timer) {
+        let stage = Arc::clone(&self.stage);
+        let (world, plan) = (&stage.world, &stage.world.plan);
+        let starts_at = self.rng.below(2 * plan.quiet_micros);
+        sleep(Duration::from_micros(starts_at)).await;
+        self.resume(timer).await;
+        let has_stopped =
+            |client| client == SURVIVOR || world.is_idle(client) || stage.is_stranded(client);
+        while !(0..plan.clients).all(has_stopped) {
+            sleep(plan.tick()).await;
+        }
+        self.resume(timer).await;
+    }
+
+    /// Does what `Schedule::resume` does, with the oracles watching each firing.
+    async fn resume(&mut self, timer: Timer) {
+        let schedule = self.schedule(timer);
+        let unfinished = schedule.unfinished(AcquireOptions::new().wait(WAIT_MAX));
+        let unfinished = self.call("unfinished", WAIT_MAX, None, unfinished).await;
+        for firing in unfinished.and_then(Result::ok).unwrap_or_default() {
+            self.stage.world.judge().count(Count::FiringResumed);
+            self.fire(timer, firing).await;
+        }
+    }
+
     async fn run_timer(&mut self, timer: Timer) {
         let stage = Arc::clone(&self.stage);
         let world = &stage.world;
         let pace = Arc::clone(&world.net().paces[self.client]);
-        let schedule: Schedule = stage.clients[self.client]
-            .schedule(&stage.names[0])
-            .window(timer.period)
-            .takeover(timer.takeover);
+        let schedule = self.schedule(timer);
         let late_percent = match timer.by_window {
             true => self.rng.below(80),
             false => self.rng.within(timer.scenario.late_percent),
@@ -80,6 +124,10 @@ impl User {
             // The wall clock may step while the timer sleeps.
             while let left @ 1.. = fires_at.saturating_sub(pace.wall_micros(world.now())) {
                 sleep(Duration::from_micros(left)).await;
+            }
+            let may_miss = self.client != SURVIVOR && timer.scenario.miss > 0;
+            if may_miss && self.rng.chance(timer.scenario.miss) {
+                continue;
             }
             let due = UNIX_EPOCH + Duration::from_micros(planned);
             let firing = schedule.firing((!timer.by_window).then_some(due));
@@ -96,7 +144,7 @@ impl User {
     async fn fire(&mut self, timer: Timer, firing: Firing) {
         let world = Arc::clone(&self.stage.world);
         let due = unix_micros(firing.due());
-        world.judge().firing_called(self.client, due);
+        world.judge().firing_called(world.now(), self.client, due);
         let begun = self.call("begin", WAIT_MAX, None, firing.begin(()));
         // Without takeover, a replica that may have recorded the firing must not try again.
         let demand = Demand {
@@ -107,10 +155,7 @@ impl User {
         world.judge().firing_returned(self.client, due);
         match begun {
             Some(Ok(Some(guard))) => self.run_firing(timer, due, Arc::new(guard)).await,
-            Some(Ok(None)) => {
-                let mut judge = world.judge();
-                judge.firing_skipped(world.now(), self.client, due, timer.takeover);
-            }
+            Some(Ok(None)) => self.check_skipped(timer, &firing).await,
             Some(Err(error)) if world.plan.calm => {
                 let what = format!("nothing failed, but {error}");
                 world.judge().object(world.now(), Oracle::Schedule, what);
@@ -120,10 +165,30 @@ impl User {
         world.stop_if_violated();
     }
 
+    /// Checks a firing that `begin` has reported as done, and reads its outcome.
+    async fn check_skipped(&self, timer: Timer, firing: &Firing) {
+        let (world, client, due) = (&self.stage.world, self.client, unix_micros(firing.due()));
+        (world.judge()).firing_skipped(world.now(), client, due, timer.takeover);
+        if timer.retry_failed {
+            return world.judge().retry_skipped(world.now(), client, due);
+        }
+        // Without takeover, a firing is done before its job has an outcome.
+        if timer.takeover
+            && let Some(Ok(run)) = (self.call("last_run", WAIT_MAX, None, firing.last_run())).await
+            && keeps_history(world)
+        {
+            (world.judge()).outcome_read(client, due, run.map(|run| run.outcome));
+        }
+    }
+
     async fn run_firing(&mut self, timer: Timer, due: u64, guard: Arc<Guard>) {
         let (world, client) = (Arc::clone(&self.stage.world), self.client);
         // All firings count as holders of one resource, so the Exclusion oracle reports runs that overlap.
         let number = self.watch(&[0], &guard);
+        // A retry does not wait for earlier firings, and a resumed firing pauses before it waits for the lock.
+        if world.plan.calm && !timer.retry_failed && !timer.has_new_replica {
+            world.judge().check_firing_order(world.now(), client, due);
+        }
         world
             .judge()
             .firing_started(world.now(), client, due, timer.takeover);
@@ -143,15 +208,32 @@ impl User {
             return guard.abandon();
         }
         let ended = world.now();
-        world.judge().firing_ending(due);
+        let has_failed = self.rng.chance(timer.scenario.fail);
+        if has_failed {
+            guard.mark_failed();
+        }
+        world.judge().firing_ending(due, has_failed);
         // `complete` retries an unconfirmed record until the lease's deadline, and each retry takes two rounds.
-        let limit = world.plan.ttl + world.plan.call_slack();
+        // It stores a failure in the same way before that.
+        let limit = (world.plan.ttl + world.plan.call_slack()) * (1 + u32::from(has_failed));
         let completed = self.call("complete", limit, None, guard.complete());
         if let Some(Ok(())) = completed.await {
             let mut judge = world.judge();
-            judge.firing_completed(world.now(), (client, ended), due);
+            match has_failed && timer.retry_failed {
+                true => judge.retry_allowed(due),
+                false => judge.firing_completed(world.now(), (client, ended), due),
+            }
         }
     }
+}
+
+/// Returns true if every client may write the run history, and the same servers still have all their data.
+fn keeps_history(world: &World) -> bool {
+    let net = world.net();
+    let losses = [Count::Wiped, Count::Tailed, Count::Replaced];
+    world.plan.relists == 0
+        && losses.iter().all(|loss| net.counts.of(*loss) == 0)
+        && net.wires.iter().all(|wire| wire.abilities.queue)
 }
 
 fn unix_micros(time: SystemTime) -> u64 {

@@ -64,6 +64,9 @@ impl Judge {
                 kind,
                 None | Some(Timeout | NotHeld | Contended | QuorumUnavailable | Closed)
             ),
+            "last_run" | "unfinished" => {
+                matches!(kind, None | Some(QuorumUnavailable | Config | Closed))
+            }
             "break_lock" => matches!(kind, None | Some(QuorumUnavailable | Closed)),
             "change_nodes" => matches!(
                 kind,

@@ -1,7 +1,10 @@
-//! The Schedule oracle: each firing is completed once, none is missed, and a dead runner is replaced in time.
+//! The Schedule oracle: each firing is completed once and in order, none is missed, a dead runner is replaced in time,
+//! and a failure is visible to all replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use quorlock::RunOutcome;
 
 use crate::counts::Count;
 use crate::judge::jobs::Job;
@@ -10,6 +13,9 @@ use crate::net::micros;
 
 /// A waiting replica takes over within the TTL plus this time.
 const TAKEOVER_SLACK: Duration = Duration::from_secs(1);
+
+/// In a calm run, a call reaches the nodes within this time.
+const ARRIVAL: Duration = Duration::from_millis(100);
 
 /// The history of the run's schedule.
 #[derive(Default)]
@@ -20,17 +26,23 @@ pub(crate) struct Firings {
     expected: Vec<(u64, bool)>,
     /// The time by which the next run must start, after a runner was killed.
     takeover_by: Option<u64>,
+    /// True if a new replica must complete every firing that has reached the nodes.
+    expects_resume: bool,
 }
 
 #[derive(Default)]
 struct FiringLog {
     job: Job,
-    /// The replicas that are inside `begin`.
-    waiting: BTreeSet<usize>,
+    /// The replicas that are inside `begin`, and when each called it.
+    waiting: BTreeMap<usize, u64>,
     starts: u32,
     /// A runner has called `complete`, whatever the result.
     was_ended: bool,
+    /// One of those runners had a job that succeeded.
+    has_succeeded: bool,
     is_completed: bool,
+    /// A replica that found the firing done after a failure, and the other outcome that it read.
+    misread: Option<(usize, Option<RunOutcome>)>,
 }
 
 impl Judge {
@@ -39,9 +51,14 @@ impl Judge {
         self.firings.expected = planned.map(|due| (due, takeover)).collect();
     }
 
+    /// Requires that each firing is completed that was started, or whose caller was killed while it waited.
+    pub(crate) fn expect_resume(&mut self) {
+        self.firings.expects_resume = true;
+    }
+
     /// Records that a replica calls `begin`.
-    pub(crate) fn firing_called(&mut self, client: usize, due: u64) {
-        self.firing(due).waiting.insert(client);
+    pub(crate) fn firing_called(&mut self, now: u64, client: usize, due: u64) {
+        self.firing(due).waiting.insert(client, now);
     }
 
     /// Records that a replica's `begin` has returned.
@@ -59,10 +76,46 @@ impl Judge {
         }
     }
 
+    /// Checks a `begin` with `retry_failed` that reported the firing as done.
+    pub(crate) fn retry_skipped(&mut self, now: u64, client: usize, due: u64) {
+        if !self.firing(due).has_succeeded {
+            let what = format!("client {client} does not retry it, but no run has succeeded");
+            self.object_to_firing(now, due, &what);
+        }
+    }
+
+    /// Records the outcome that a replica has read after it found the firing done.
+    pub(crate) fn outcome_read(&mut self, client: usize, due: u64, outcome: Option<RunOutcome>) {
+        let log = self.firing(due);
+        match (log.has_succeeded, outcome) {
+            (true, _) => {}
+            (false, Some(RunOutcome::Failed)) => self.count(Count::FailureRead),
+            (false, _) => log.misread = Some((client, outcome)),
+        }
+    }
+
+    /// Checks that `due` does not start while a live replica waits to start an earlier firing. A firing has no claim
+    /// to its position if it was called after a newer firing had started.
+    pub(crate) fn check_firing_order(&mut self, now: u64, client: usize, due: u64) {
+        let newest_first = self.firings.by_due.iter().rev();
+        let not_started = newest_first.take_while(|(_, log)| log.starts == 0);
+        let is_waiting = |(other, since): (&usize, &u64)| {
+            since + micros(ARRIVAL) < now && !self.processes[*other].is_dead()
+        };
+        let mut earlier = not_started.filter(|(earlier, _)| **earlier < due);
+        if let Some((earlier, _)) = earlier.find(|(_, log)| log.waiting.iter().any(is_waiting)) {
+            let what = format!("client {client} starts it while firing {earlier} is waiting");
+            self.object_to_firing(now, due, &what);
+        }
+    }
+
     /// Checks a `begin` that returned a guard.
     pub(crate) fn firing_started(&mut self, now: u64, client: usize, due: u64, takeover: bool) {
         if self.firings.takeover_by.take().is_some() {
             self.count(Count::TakenOver);
+        }
+        if self.firings.expects_resume {
+            self.firings.expected.push((due, true));
         }
         let log = self.firing(due);
         log.starts += 1;
@@ -75,16 +128,30 @@ impl Judge {
 
     /// Starts the takeover deadline if another replica is waiting for the killed runner's firing.
     pub(crate) fn runner_killed(&mut self, now: u64, runner: usize, due: u64, ttl: Duration) {
+        let firings = &mut self.firings;
+        for (due, log) in firings.by_due.iter().filter(|_| firings.expects_resume) {
+            if (log.waiting.get(&runner)).is_some_and(|since| since + micros(ARRIVAL) < now) {
+                firings.expected.push((*due, true));
+            }
+        }
         let waiting = self.firing(due).waiting.clone();
         let is_alive = |client: usize| client != runner && !self.processes[client].is_dead();
-        if waiting.into_iter().any(is_alive) {
+        if waiting.into_keys().any(is_alive) {
             self.firings.takeover_by = Some(now + micros(ttl + TAKEOVER_SLACK));
         }
     }
 
     /// Records that a runner calls `complete`.
-    pub(crate) fn firing_ending(&mut self, due: u64) {
-        self.firing(due).was_ended = true;
+    pub(crate) fn firing_ending(&mut self, due: u64, has_failed: bool) {
+        let log = self.firing(due);
+        log.was_ended = true;
+        log.has_succeeded |= !has_failed;
+    }
+
+    /// Records a `complete` that succeeded for a failed run, which `retry_failed` allows to start again.
+    pub(crate) fn retry_allowed(&mut self, due: u64) {
+        self.count(Count::FiringRetried);
+        self.firing(due).is_completed = true;
     }
 
     /// Checks a `complete` that succeeded. `by` is the client and the time of its call.
@@ -105,8 +172,17 @@ impl Judge {
         }
     }
 
-    /// Reports missed firings, after all replicas have finished.
+    /// Reports missed firings and hidden failures, after all replicas have finished.
     pub(crate) fn look_at_firings(&mut self, now: u64) {
+        // After an unconfirmed completion or a second start, another outcome can be true.
+        let logs = self.firings.by_due.iter();
+        let mut completed = logs.filter(|(_, log)| log.is_completed && log.starts == 1);
+        if let Some((due, (client, outcome))) =
+            completed.find_map(|(due, log)| Some((*due, log.misread?)))
+        {
+            let what = format!("it failed, but client {client} finds it done with {outcome:?}");
+            self.object_to_firing(now, due, &what);
+        }
         for (due, must_complete) in std::mem::take(&mut self.firings.expected) {
             let log = self.firing(due);
             if log.starts == 0 || must_complete && !log.is_completed {

@@ -27,6 +27,14 @@ pub struct ScheduleScenario {
     pub kill: u64,
     /// The chance that a replica abandons a firing.
     pub abandon: u64,
+    /// The chance that a job fails.
+    pub fail: u64,
+    /// The chance that a calm run with takeover runs failed firings again.
+    pub retry_failed: u64,
+    /// The chance that a run with takeover has a new replica, which has no timer and only resumes firings.
+    pub new_replica: u64,
+    /// The chance that a timer misses a firing. The survivor's timer misses none.
+    pub miss: u64,
 }
 
 /// The parameters of a job queue.
@@ -48,6 +56,10 @@ const SCHEDULE: ScheduleScenario = ScheduleScenario {
     late_percent: (0, 400),
     kill: 150,
     abandon: 100,
+    fail: 300,
+    retry_failed: 250,
+    new_replica: 300,
+    miss: 0,
 };
 
 impl Scenario {
@@ -75,6 +87,51 @@ impl Scenario {
                 ..SCHEDULE
             }),
             calm: 1000,
+            ..Scenario::schedules()
+        }
+    }
+
+    /// A deployment kills the replicas whose timers fired, so a new replica must resume their firings.
+    pub fn deployed_schedules() -> Self {
+        Scenario {
+            workload: Workload::Schedule(ScheduleScenario {
+                no_takeover: 0,
+                kill: 600,
+                fail: 0,
+                new_replica: 1000,
+                ..SCHEDULE
+            }),
+            ..Scenario::calm_schedules()
+        }
+    }
+
+    /// Long jobs build a backlog, and timers miss firings, so only the run history can order the backlog.
+    pub fn backlogged_schedules() -> Self {
+        Scenario {
+            workload: Workload::Schedule(ScheduleScenario {
+                kill: 0,
+                abandon: 0,
+                fail: 0,
+                retry_failed: 0,
+                new_replica: 0,
+                miss: 500,
+                ..SCHEDULE
+            }),
+            hold_ms: (500, 1500),
+            ..Scenario::calm_schedules()
+        }
+    }
+
+    /// Every job fails, and connections break while the failures are stored.
+    pub fn failing_schedules() -> Self {
+        Scenario {
+            workload: Workload::Schedule(ScheduleScenario {
+                no_takeover: 0,
+                fail: 1000,
+                ..SCHEDULE
+            }),
+            nodes: (1, 3),
+            hostile: 1000,
             ..Scenario::schedules()
         }
     }
