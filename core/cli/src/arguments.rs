@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use quorlock::Fencing;
+use quorlock::{Fencing, Overlap};
 
 use crate::duration;
 use crate::exit;
@@ -36,7 +36,7 @@ pub(crate) enum Command {
     Ls(Ls),
     /// Take a stuck lock from its holder, without creating a second holder
     Break(Break),
-    /// Show the holders and waiters of a lock on each node
+    /// Show the holders and waiters of a lock on each node, and a schedule's last run
     Inspect(Inspect),
     /// Check that the nodes are reachable and safely configured
     Health(Health),
@@ -203,6 +203,18 @@ pub(crate) struct ScheduleArguments {
     /// Never start a firing twice, even if its command is interrupted or its machine crashes
     #[arg(long, requires = "scheduled", help_heading = help::SCHEDULES)]
     pub(crate) no_takeover: bool,
+    /// Run the command again if this firing has already run and failed. Each waiting machine also retries, until one run
+    /// succeeds
+    #[arg(long, requires = "scheduled", conflicts_with = "no_takeover", help_heading = help::SCHEDULES)]
+    pub(crate) retry_failed: bool,
+    /// What a firing does while an earlier firing runs: wait, skip (exit with 0) or latest (wait, but exit with 0 if a
+    /// newer firing arrives) [default: wait]
+    #[arg(long, value_name = "MODE", requires = "scheduled", value_parser = input::choice::<Overlap>, help_heading = help::SCHEDULES)]
+    pub(crate) overlap: Option<Overlap>,
+    /// Run the command once for each unfinished firing, oldest first, instead of for the current firing. Use it when a
+    /// machine starts
+    #[arg(long, requires = "scheduled", conflicts_with_all = ["due", "no_takeover"], help_heading = help::SCHEDULES)]
+    pub(crate) resume: bool,
     /// How long after the end of its window a firing can still start [default: 24h]
     #[arg(long, value_name = "TIME", requires = "scheduled", value_parser = duration::parse, help_heading = help::SCHEDULES)]
     pub(crate) retention: Option<Duration>,

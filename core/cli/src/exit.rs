@@ -21,6 +21,8 @@ pub(crate) const NOTHING_TO_BREAK: u8 = TICKET_REFUSED;
 pub(crate) const TICKET_REFUSED: u8 = 77;
 /// The ticket has expired or its command failed. The caller can acquire the lock again.
 pub(crate) const TICKET_EXPIRED: u8 = 78;
+/// The firing was skipped because it has already run, and that run failed or was interrupted.
+pub(crate) const FIRING_FAILED: u8 = 79;
 /// The lock was lost while the command ran.
 pub(crate) const LOST: u8 = 80;
 /// The command cannot be executed.

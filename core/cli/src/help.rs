@@ -39,6 +39,7 @@ Exit codes:
   77     the ticket's job is already completed or running elsewhere
          (`break`: the lock was not held)
   78     the ticket has expired or its command failed: acquire the lock again
+  79     the scheduled firing was skipped, because it has already run and did not succeed
   80     the lock was lost while the command ran
   126    the command could not be executed
   127    the command was not found
@@ -65,8 +66,9 @@ The command gets the lock's name in QUORLOCK_RESOURCE. QUORLOCK_FENCING_TOKEN is
 larger than every earlier holder's token. With --scheduled, QUORLOCK_DUE is the time of the firing
 in UTC, such as 2027-01-31T03:00:00Z.
 
-With --scheduled, a command that exits with any code has run, and the other machines exit with 0.
-If the command is interrupted or its machine crashes, a waiting machine runs the command again.
+With --scheduled, a command that exits with any code has run. The other machines then exit with 0
+if the command succeeded, or with 79 if it failed. If the command is interrupted or its machine
+crashes, a waiting machine runs the command again. To run the job by hand, omit --scheduled.
 
 The command runs in a separate process group, to which quorlock forwards signals. If the lock is
 lost, the group receives SIGTERM and then SIGKILL. If the command exits on its own, its background
@@ -76,8 +78,8 @@ Warnings about the servers, such as key eviction or missing ACL permissions, are
 command exits, and only if standard error is a terminal. `quorlock health` always prints them.
 
 The exit code is the command's own, or one of these: 2 invalid argument, 69 no quorum, 75 lock not
-acquired, 77 ticket already used, 78 ticket expired, 80 lock lost, 126 command not executable,
-127 command not found, 128+N terminated by signal N.";
+acquired, 77 ticket already used, 78 ticket expired, 79 firing has already failed, 80 lock lost,
+126 command not executable, 127 command not found, 128+N terminated by signal N.";
 
 pub(crate) const TICKET_HELP: &str = "\
 A ticket is a secret string that transfers a held lock to another process without releasing it.
@@ -98,6 +100,8 @@ version of Quorlock acquired has no \"held for\" time. These marks can precede a
   [broken]          `quorlock break` took the lock, and the lock is not free yet
   [unconfirmed]     the holder is stored on fewer than a majority of the nodes
   [nodes disagree]  the nodes store different holders
+
+[backlog: N] after a holder estimates how many jobs of Python queues were requeued for this key.
 
 Each listing scans all keys of every node. The Redis user needs the ACL rules +scan +getrange.
 Exits with 69 if fewer than a majority of the nodes can be scanned.";

@@ -4,7 +4,9 @@
 //! A sharer is a holder of the read/write lock, and a slot is a semaphore permit. The JSON types are also used by
 //! `watch`, and their field names are stable.
 
-use quorlock::{Fault, FencingToken, FullInspection, HeldSlot, Inspection, NodeView, SharerView};
+use quorlock::{
+    Fault, FencingToken, FullInspection, HeldSlot, Inspection, NodeView, ScheduleRun, SharerView,
+};
 use serde::Serialize;
 
 use crate::arguments::Inspect;
@@ -13,7 +15,9 @@ use crate::escape;
 use crate::exit;
 use crate::failure::{Failure, with_flags};
 use crate::output::{self, row, table};
+use crate::schedule;
 use crate::summary::{sharers, state, summary, voters, waiters, waiting_suffix};
+use crate::timestamp;
 
 /// Prints the inspection. Exits with 69 if fewer than a quorum of nodes responded.
 pub(crate) async fn run(arguments: Inspect) -> Result<u8, Failure> {
@@ -41,7 +45,7 @@ pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
     counters.map(FencingToken::get).max()
 }
 
-/// Formats the inspection as a summary line and a table of nodes.
+/// Formats the inspection as a summary line, a table of nodes and the last run of a schedule.
 fn render(all: &FullInspection) -> String {
     let mut rows = vec![row([
         "node",
@@ -76,8 +80,15 @@ fn render(all: &FullInspection) -> String {
     } else {
         "\nSemaphore holders are confirmed by a quorum. An individual node may not have every permit.\n"
     };
+    let last_run = all.last_run.as_ref().map_or_else(String::new, |run| {
+        let (due, outcome) = (timestamp::format(run.due), run.outcome.name());
+        format!(
+            "\nlast run: due {due}, {outcome} {}\n",
+            schedule::describe(run)
+        )
+    });
     format!(
-        "{}: {}{}\n\n{}{note}",
+        "{}: {}{}\n\n{}{note}{last_run}",
         escape::name(&all.lock.resource),
         escape::text(&summary(all)),
         waiting_suffix(all),
@@ -125,6 +136,17 @@ pub(crate) struct InspectionJson<'a> {
     slots: Vec<SlotJson<'a>>,
     semaphore_waiters: u64,
     done_for_ms: Option<u64>,
+    last_run: Option<RunJson<'a>>,
+}
+
+/// The last run of the schedule. The times have the format of `QUORLOCK_DUE`.
+#[derive(Serialize)]
+struct RunJson<'a> {
+    due: String,
+    started: String,
+    runner: &'a str,
+    duration_ms: Option<u64>,
+    outcome: &'static str,
 }
 
 /// A held permit of the semaphore.
@@ -161,6 +183,18 @@ pub(crate) struct FaultJson<'a> {
     detail: &'a str,
 }
 
+impl<'a> From<&'a ScheduleRun> for RunJson<'a> {
+    fn from(run: &'a ScheduleRun) -> RunJson<'a> {
+        RunJson {
+            due: timestamp::format(run.due),
+            started: timestamp::format(run.started),
+            runner: &run.runner,
+            duration_ms: run.duration.map(as_millis),
+            outcome: run.outcome.name(),
+        }
+    }
+}
+
 impl<'a> From<&'a SharerView> for SharerJson<'a> {
     fn from(sharer: &'a SharerView) -> SharerJson<'a> {
         SharerJson {
@@ -182,6 +216,7 @@ impl<'a> From<&'a FullInspection> for InspectionJson<'a> {
             slots: slots.collect(),
             semaphore_waiters: waiters(&all.semaphore),
             done_for_ms: all.done_for.map(as_millis),
+            last_run: all.last_run.as_ref().map(RunJson::from),
             resource: &inspection.resource,
             holder: inspection.holder.as_deref(),
             fencing_token: fencing_token(inspection),

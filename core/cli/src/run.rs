@@ -5,6 +5,7 @@
 //! * By default, `run` acquires a mutex.
 //! * With `--limit`, it acquires one permit of a semaphore.
 //! * With `--scheduled`, it begins one firing of a schedule. The `schedule` module decides when a firing has run.
+//!   With `--resume`, it does so for each unfinished firing.
 //! * With `--once`, it begins a run-once job. The nodes record its completion, so that other machines skip the job.
 //! * With `--ticket`, it adopts a lock that another process acquired. A ticket is a secret string that transfers a held
 //!   lock. `quorlock ticket` prints one instead of running a command, which is called detaching.
@@ -17,11 +18,13 @@
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorlock::{
-    AcquireOptions, Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Released, Ticket,
+    AcquireOptions, Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Released, Schedule,
+    Ticket,
 };
+use tokio::time::Instant;
 
 use crate::arguments::Run;
 use crate::exit;
@@ -37,7 +40,6 @@ use crate::os::terminal::Terminal;
 use crate::output;
 use crate::schedule;
 use crate::summary::{contention_reason, limit_reason};
-use crate::timestamp;
 
 /// The maximum time to wait for slow nodes before exiting. Any key that remains expires after its TTL.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -75,7 +77,7 @@ pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
     let ticket = decode_ticket(&arguments)?;
     let warnings = Arc::default();
     let client = connect(&arguments, &warnings)?;
-    let outcome = run_locked(&client, &arguments, ticket).await;
+    let outcome = run_all(&client, &arguments, ticket).await;
     // Closing also removes the keys of an interrupted acquire.
     let _ = client.close(CLOSE_TIMEOUT).await;
     if !quiet && io::stderr().is_terminal() {
@@ -94,35 +96,108 @@ pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
     Ok(outcome.code)
 }
 
+/// Runs the command once, or with `--resume` once for each unfinished firing.
+async fn run_all(
+    client: &Client,
+    arguments: &Run,
+    ticket: Option<Ticket>,
+) -> Result<Outcome, Failure> {
+    let schedule = schedule::from_flags(client, arguments)?;
+    let mut signals = Signals::listen().map_err(Failure::system)?;
+    let firing = match schedule {
+        Some(schedule) if arguments.schedule.resume => {
+            return resume(client, arguments, &schedule, &mut signals).await;
+        }
+        Some(schedule) => Some(schedule.firing(arguments.schedule.due)?),
+        None => None,
+    };
+    run_locked(client, arguments, ticket, firing, &mut signals).await
+}
+
+/// Runs the unfinished firings, and returns the first exit code that is not 0. Continues after a firing that failed or
+/// timed out. Stops after an interruption or another error.
+async fn resume(
+    client: &Client,
+    arguments: &Run,
+    schedule: &Schedule,
+    signals: &mut Signals,
+) -> Result<Outcome, Failure> {
+    let firings = match until_signal(schedule::unfinished(schedule, arguments), signals).await {
+        Ok(firings) => firings?,
+        Err(interrupted) => return Ok(interrupted),
+    };
+    let mut first_code = exit::OK;
+    for firing in firings {
+        let code = match run_locked(client, arguments, None, Some(firing), signals).await {
+            // A skipped firing has the code 0, but no command that has exited.
+            Ok(outcome)
+                if outcome.interrupted_by.is_none()
+                    && (outcome.has_exited || outcome.code == exit::OK) =>
+            {
+                outcome.code
+            }
+            Ok(outcome) if first_code == exit::OK => return Ok(outcome),
+            Ok(outcome) => {
+                return Ok(Outcome {
+                    code: first_code,
+                    ..outcome
+                });
+            }
+            Err(failure) if matches!(failure.code(), exit::FIRING_FAILED | exit::NOT_ACQUIRED) => {
+                failure.silenced_if(arguments.lock.quiet).report()
+            }
+            Err(failure) => return Err(failure),
+        };
+        if first_code == exit::OK {
+            first_code = code;
+        }
+    }
+    Ok(Outcome::from_code(first_code))
+}
+
+/// Returns the result of `work`, or the outcome to exit with if a terminating signal arrives first.
+async fn until_signal<T>(
+    work: impl Future<Output = T>,
+    signals: &mut Signals,
+) -> Result<T, Outcome> {
+    tokio::select! {
+        result = work => Ok(result),
+        signal = signals.next_terminating() => {
+            let key_signal = Terminal::open().key_signal(signal);
+            Err(Outcome { key_signal, ..Outcome::from_code(exit_code_for(signal)) })
+        }
+    }
+}
+
 /// Acquires the lock, runs the command or prints a ticket, and then releases, completes or abandons the lock.
 async fn run_locked(
     client: &Client,
     arguments: &Run,
     ticket: Option<Ticket>,
+    firing: Option<Firing>,
+    signals: &mut Signals,
 ) -> Result<Outcome, Failure> {
     let started = Instant::now();
-    let firing = schedule::firing(client, arguments)?;
     let due = firing.as_ref().map(Firing::due);
-    let mut signals = Signals::listen().map_err(Failure::system)?;
-    let guard = {
-        let acquiring =
-            std::pin::pin!(acquire(client, arguments, ticket.as_ref(), firing.as_ref()));
-        tokio::select! {
-            guard = acquiring => guard?,
-            signal = signals.next_terminating() => {
-                let key_signal = Terminal::open().key_signal(signal);
-                return Ok(Outcome { key_signal, ..Outcome::from_code(exit_code_for(signal)) });
+    let acquiring = async {
+        let guard = acquire(client, arguments, ticket.as_ref(), firing.as_ref()).await?;
+        if guard.is_none() {
+            let notice = match &firing {
+                Some(firing) => schedule::check_skipped(firing, arguments, started).await?,
+                None => "skipped: the run-once job is already done".to_owned(),
+            };
+            // Print only on a terminal, because cron sends mail for any output.
+            if !arguments.lock.quiet && io::stderr().is_terminal() {
+                output::log(&notice);
             }
         }
+        Ok::<_, Failure>(guard)
+    };
+    let guard = match until_signal(acquiring, signals).await {
+        Ok(guard) => guard?,
+        Err(interrupted) => return Ok(interrupted),
     };
     let Some(guard) = guard else {
-        // Print only on a terminal, because cron sends mail for any output.
-        if !arguments.lock.quiet && io::stderr().is_terminal() {
-            output::log(&match due.map(timestamp::format) {
-                Some(due) => format!("skipped: the firing of {due} has already run"),
-                None => "skipped: the run-once job is already done".to_owned(),
-            });
-        }
         return Ok(Outcome::from_code(exit::OK));
     };
     if arguments.detach {
@@ -130,7 +205,7 @@ async fn run_locked(
         return Ok(Outcome::from_code(code));
     }
     let command = prepare(&guard, &arguments.command, due)?;
-    let outcome = supervise(command, &guard, arguments, &mut signals).await;
+    let outcome = supervise(command, &guard, arguments, signals).await;
     let is_unfinished = match firing {
         Some(_) => !schedule::has_run(&outcome, arguments),
         None => release_marks_completion(&guard) && !has_completed(&outcome, arguments),
@@ -141,6 +216,12 @@ async fn run_locked(
         guard.abandon();
         !is_held
     } else if firing.is_some() {
+        if outcome
+            .as_ref()
+            .is_ok_and(|outcome| outcome.code != exit::OK)
+        {
+            guard.mark_failed();
+        }
         guard.complete().await?;
         false
     } else if let Some(once) = arguments.once {

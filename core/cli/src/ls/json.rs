@@ -26,6 +26,7 @@ struct LockJson<'a> {
     longest_wait_ms: Option<u64>,
     held_for_ms: Option<u64>,
     nodes_disagree: bool,
+    backlog: u64,
 }
 
 /// A holder in the output of `ls --json` and `break --json`.
@@ -83,6 +84,7 @@ impl<'a> From<&'a ListedLock> for LockJson<'a> {
             longest_wait_ms: lock.longest_wait.map(as_millis),
             held_for_ms: lock.held_for().map(as_millis),
             nodes_disagree: lock.nodes_disagree,
+            backlog: lock.backlog,
         }
     }
 }

@@ -58,6 +58,10 @@ fn rows_of(lock: &ListedLock) -> Vec<Vec<String>> {
     if lock.nodes_disagree {
         endings[0][2].insert_str(0, "[nodes disagree] ");
     }
+    if lock.backlog > 0 {
+        // A new column would shift the fields that scripts read.
+        endings[0][2] += &format!(" [backlog: {}]", lock.backlog);
+    }
     let mut waiting = [lock.waiters.to_string(), time(lock.longest_wait)];
     let complete = |ending: [String; 3]| {
         let start = [escape::name(&lock.resource), lock.kind.name().to_owned()];
@@ -145,6 +149,10 @@ pub(super) fn legend(locks: &[ListedLock]) -> Vec<String> {
         (
             locks.iter().any(|lock| lock.nodes_disagree),
             "[nodes disagree]: `quorlock inspect NAME` shows each node",
+        ),
+        (
+            locks.iter().any(|lock| lock.backlog > 0),
+            "[backlog: N]: about N jobs were requeued, and have not run yet",
         ),
     ];
     let used = marks.into_iter().filter(|(is_used, _)| *is_used);

@@ -10,22 +10,31 @@ use std::os::unix::net;
 use std::task::{Context, Poll, ready};
 
 use nix::sys::signal;
-use signal_hook::low_level::pipe;
+use signal_hook::SigId;
+use signal_hook::low_level::{pipe, unregister};
 use tokio::net::UnixStream;
 
 /// Notifications of one signal. Deliveries between two polls are coalesced into one notification.
 pub(crate) struct SignalStream {
     socket: UnixStream,
+    registration: SigId,
 }
 
 /// Installs a handler that replaces the default action of `signal` for the rest of the process's life.
 pub(crate) fn subscribe(signal: signal::Signal) -> io::Result<SignalStream> {
     let (reader, writer) = net::UnixStream::pair()?;
     reader.set_nonblocking(true)?;
-    pipe::register(signal as i32, writer)?;
     Ok(SignalStream {
         socket: UnixStream::from_std(reader)?,
+        registration: pipe::register(signal as i32, writer)?,
     })
+}
+
+impl Drop for SignalStream {
+    fn drop(&mut self) {
+        // Closes the write end. `--resume` subscribes once for each command, and would run out of descriptors.
+        unregister(self.registration);
+    }
 }
 
 impl SignalStream {

@@ -46,6 +46,14 @@ impl Signals {
 
     /// Also handles SIGTSTP (Ctrl+Z) and SIGCONT (`fg`). Until there is a command to stop, their default actions apply.
     pub(crate) fn listen_for_job_control(&mut self) -> io::Result<()> {
+        // `--resume` runs several commands.
+        if self
+            .streams
+            .iter()
+            .any(|(signal, _)| *signal == Signal::SIGCONT)
+        {
+            return Ok(());
+        }
         self.add(Signal::SIGCONT)?;
         if is_ignored(Signal::SIGTSTP)? {
             return Ok(());
@@ -66,11 +74,11 @@ impl Signals {
         .await
     }
 
-    /// Waits for the next signal whose default action is termination. Call this only before job control is enabled.
+    /// Waits for the next signal whose default action is termination. Discards other signals.
     pub(crate) async fn next_terminating(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
-            if signal != Signal::SIGWINCH {
+            if !matches!(signal, Signal::SIGWINCH | Signal::SIGCONT | Signal::SIGTSTP) {
                 return signal;
             }
         }

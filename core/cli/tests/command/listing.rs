@@ -223,3 +223,24 @@ fn a_lock_on_which_the_nodes_disagree_is_marked() {
     let table = run(&["ls", name]).out;
     assert!(row(&table, name).contains("[nodes disagree] "), "{table}");
 }
+
+#[test]
+fn a_backlog_follows_the_holder_and_adds_no_column() {
+    let client = client("billing");
+    let permits = client.semaphore("ls:backlog:permits", 1);
+    let _running = permits.acquire(()).expect("free");
+    assert_eq!(list(&["ls:backlog:"])["locks"][0]["backlog"], 0);
+    let before = run(&["ls", "ls:backlog:"]).out;
+    assert!(!before.contains("[backlog"), "{before}");
+    for _ in 0..3 {
+        let no_wait = quorlock::AcquireOptions::new().wait(Duration::ZERO);
+        let turn = permits.acquire_in_turn(None, no_wait).expect("a quorum");
+        assert!(matches!(turn, quorlock::Turn::Later { .. }));
+    }
+    assert_eq!(list(&["ls:backlog:"])["locks"][0]["backlog"], 3);
+    let after = run(&["ls", "ls:backlog:"]).out;
+    let permit = row(&after, "ls:backlog:permits");
+    assert!(permit.ends_with("(slot 0) [backlog: 3]"), "{after}");
+    assert!(after.contains("\n[backlog: N]: "), "{after}");
+    assert_eq!(before.lines().next(), after.lines().next());
+}

@@ -15,6 +15,7 @@ mod losing;
 mod rig;
 mod rolling_restart;
 mod running;
+mod schedule_history;
 mod schedules;
 mod signals;
 mod terminal;

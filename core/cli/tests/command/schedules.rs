@@ -6,13 +6,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::rig::{Ran, Running, run, servers, wait_for_waiters};
 
 /// The planned time of the tests' firings, in Unix seconds.
-static DUE: LazyLock<u64> = LazyLock::new(|| UNIX_EPOCH.elapsed().expect("after 1970").as_secs());
+pub(crate) static DUE: LazyLock<u64> =
+    LazyLock::new(|| UNIX_EPOCH.elapsed().expect("after 1970").as_secs());
 
 /// A script that runs until it is interrupted, and then exits with 0.
-const ENDLESS: &str = "trap 'exit 0' TERM; echo started; while :; do sleep 0.1; done";
+pub(crate) const ENDLESS: &str = "trap 'exit 0' TERM; echo started; while :; do sleep 0.1; done";
 
 /// Starts `script` for the firing at `due`.
-fn start(key: &str, due: u64, flags: &[&str], script: &str) -> Running {
+pub(crate) fn start(key: &str, due: u64, flags: &[&str], script: &str) -> Running {
     let due = format!("--due={due}");
     let parts = [
         &["run", key, "--scheduled", &due],
@@ -23,7 +24,7 @@ fn start(key: &str, due: u64, flags: &[&str], script: &str) -> Running {
 }
 
 #[track_caller]
-fn assert_ended(ran: &Ran, code: i32, out: &str) {
+pub(crate) fn assert_ended(ran: &Ran, code: i32, out: &str) {
     assert_eq!((ran.code, &*ran.out), (Some(code), out), "{ran:?}");
 }
 
@@ -37,8 +38,8 @@ fn one_of_four_machines_runs_a_firing_even_if_the_command_fails() {
         results.sort_by_key(|ran| ran.out.is_empty());
         assert_ended(&results[0], code as i32, "ran\n");
         for skipped in &results[1..] {
-            assert_ended(skipped, 0, "");
-            assert_eq!(skipped.err, "");
+            assert_ended(skipped, if code == 0 { 0 } else { 79 }, "");
+            assert_eq!(skipped.err.is_empty(), code == 0, "{skipped:?}");
         }
     }
 }
@@ -107,7 +108,9 @@ fn without_takeover_a_firing_never_starts_twice() {
     assert_eq!(first.line(), "started");
     first.signal("TERM");
     assert!(first.end().err.contains("does not run again"));
-    assert_ended(&start(key, *DUE, &flags, "echo ran").end(), 0, "");
+    let skipped = start(key, *DUE, &flags, "echo ran").end();
+    assert_ended(&skipped, 79, "");
+    assert!(skipped.err.contains(" was interrupted on "), "{skipped:?}");
     assert_ended(&start(key, *DUE + 1, &flags, "echo ran").end(), 0, "ran\n");
 }
 
@@ -171,6 +174,14 @@ fn invalid_flags_are_rejected_with_a_reason() {
         ("--due=1", "--scheduled"),
         ("--no-takeover", "--scheduled"),
         ("--retention=1h", "--scheduled"),
+        ("--retry-failed", "--scheduled"),
+        ("--overlap=skip", "--scheduled"),
+        ("--resume", "--scheduled"),
+        ("--scheduled --overlap=queue", "latest"),
+        ("--scheduled --retry-failed --no-takeover", "--no-takeover"),
+        ("--scheduled --resume --no-takeover", "--no-takeover"),
+        ("--scheduled --resume --due=1", "--due"),
+        ("--scheduled=0 --resume", "quorlock: --scheduled"),
     ] {
         let line = format!("run timer:invalid {flags} -- echo");
         let ran = run(&line.split(' ').collect::<Vec<_>>());
