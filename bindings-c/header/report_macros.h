@@ -1,9 +1,9 @@
 /* The ABI version of this header. quorlock_abi_version() returns the ABI version of the library. */
-#define QUORLOCK_ABI_VERSION 16
+#define QUORLOCK_ABI_VERSION 20
 
 /* Initializers for the structs that receive reports. Each sets `size`. */
 #define QUORLOCK_STATS_INIT \
-    { sizeof(quorlock_stats), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 }
+    { sizeof(quorlock_stats), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 }
 #define QUORLOCK_HEALTH_INFO_INIT \
     { sizeof(quorlock_health_info), 0, 0, 0, false }
 #define QUORLOCK_NODE_HEALTH_INIT \
@@ -21,7 +21,7 @@
 #define QUORLOCK_LISTING_INFO_INIT \
     { sizeof(quorlock_listing_info), 0, 0, 0, NULL }
 #define QUORLOCK_LISTED_LOCK_INIT \
-    { sizeof(quorlock_listed_lock), NULL, NULL, 0, 0, 0, 0, false }
+    { sizeof(quorlock_listed_lock), NULL, NULL, 0, 0, 0, 0, false, 0 }
 #define QUORLOCK_LISTED_HOLDER_INIT \
     { sizeof(quorlock_listed_holder), NULL, NULL, 0, NULL, NULL, NULL, NULL, 0, 0, 0, 0, QUORLOCK_MODE_NONE }
 #define QUORLOCK_LISTED_NODE_INIT \

@@ -44,6 +44,7 @@ mod pulse;
 mod release;
 mod report_fields;
 mod report_structs;
+mod run_history;
 mod rwlock;
 mod schedule;
 mod semaphore;

@@ -10,7 +10,7 @@ use crate::rwlock::Mode;
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 16;
+pub(crate) const ABI_VERSION: u32 = 20;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -64,6 +64,13 @@ pub struct CStats {
     /// The number of nodes that can vote now. Excludes nodes that are unavailable, too slow or under the
     /// restart guard.
     pub nodes_voting: u64,
+    /// The number of a schedule's runs in this client whose job ended with an error.
+    pub firings_failed: u64,
+    /// The number of a schedule's calls that its `overlap` option skipped.
+    pub firings_skipped: u64,
+    /// The number of a schedule's calls that cannot start now, because an earlier firing is unfinished or
+    /// too few nodes respond. Standbys of a firing that runs elsewhere are not counted.
+    pub firings_overdue: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -97,6 +104,9 @@ impl ReportStruct for CStats {
             waiting: fields.integer("waiting"),
             nodes_configured: fields.integer("nodes_configured"),
             nodes_voting: fields.integer("nodes_voting"),
+            firings_failed: fields.integer("firings_failed"),
+            firings_skipped: fields.integer("firings_skipped"),
+            firings_overdue: fields.integer("firings_overdue"),
         }
     }
 }
@@ -590,11 +600,14 @@ pub struct CListedLock {
     pub held_for_ms: i64,
     /// True if a holder was missing on some of the voting nodes in two consecutive reads.
     pub nodes_disagree: bool,
+    /// The estimated number of jobs that a Python queue adapter has requeued because this lock was held.
+    /// Jobs that were deleted from their queue can be counted for five more minutes.
+    pub backlog: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
 unsafe impl Versioned for CListedLock {
-    const SIZE_MIN: usize = size_of::<Self>();
+    const SIZE_MIN: usize = offset_of!(Self, backlog);
 }
 
 impl ReportStruct for CListedLock {
@@ -610,6 +623,7 @@ impl ReportStruct for CListedLock {
             longest_wait_ms: fields.optional_millis("longest_wait"),
             held_for_ms: fields.optional_millis("held_for"),
             nodes_disagree: fields.flag("nodes_disagree"),
+            backlog: fields.integer("backlog"),
         }
     }
 }

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use engine::{Client, Error, Firing, Schedule};
+use engine::{Client, Error, Firing, Overlap, Schedule};
 
 use crate::boundary::boundary;
 use crate::call_error::{CallError, to_c_message};
 use crate::client::{ClientHandle, client_of};
 use crate::convert::{millis, read_str};
-use crate::guard::{GuardHandle, guard_handle};
+use crate::guard::{GuardHandle, guard_handle, guard_of};
 use crate::handle::{Live, Table};
 use crate::options::{
     AcquireOptionsGiven, UNSET, UNSET_FLAG, optional_flag, optional_span, reject_zeroed,
@@ -49,11 +49,14 @@ pub struct ScheduleOptions {
     /// How long after the end of its window a firing can still start. The nodes remember each firing
     /// for one hour longer. Range: 1 s to 100 days. Default: 24 h.
     pub retention_ms: u64,
+    /// What a firing does while an earlier firing runs: `QUORLOCK_OVERLAP_WAIT` (the default),
+    /// `QUORLOCK_OVERLAP_SKIP` or `QUORLOCK_OVERLAP_LATEST`.
+    pub overlap: i32,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and has only integers.
 unsafe impl Versioned for ScheduleOptions {
-    const SIZE_MIN: usize = size_of::<Self>();
+    const SIZE_MIN: usize = offset_of!(Self, overlap);
 }
 
 impl ScheduleOptions {
@@ -63,6 +66,7 @@ impl ScheduleOptions {
             takeover: UNSET_FLAG,
             window_ms: UNSET,
             retention_ms: UNSET,
+            overlap: UNSET_FLAG,
         }
     }
 
@@ -82,7 +86,16 @@ impl ScheduleOptions {
         if let Some(takeover) = optional_flag("schedule.takeover", self.takeover)? {
             schedule = schedule.takeover(takeover);
         }
-        Ok(schedule)
+        Ok(match self.overlap {
+            UNSET_FLAG => schedule,
+            0 => schedule.overlap(Overlap::Wait),
+            1 => schedule.overlap(Overlap::Skip),
+            2 => schedule.overlap(Overlap::Latest),
+            _ => {
+                let message = "must be one of QUORLOCK_OVERLAP_WAIT, QUORLOCK_OVERLAP_SKIP, QUORLOCK_OVERLAP_LATEST";
+                return Err(Error::invalid("schedule.overlap", message).into());
+            }
+        })
     }
 }
 
@@ -90,7 +103,7 @@ static SCHEDULES: Table<ScheduleEntry> = Table::new(9);
 
 /// The object behind a [`ScheduleHandle`].
 pub(crate) struct ScheduleEntry {
-    schedule: Schedule,
+    pub(crate) schedule: Schedule,
     pub(crate) client: Client,
     /// The engine reports at most one warning per schedule. It must stay valid until the schedule is freed.
     warning: OnceLock<CString>,
@@ -178,8 +191,9 @@ pub unsafe extern "C" fn quorlock_client_schedule(
 /// to use the current time, rounded down to `window_ms`.
 ///
 /// On `QUORLOCK_OK`, `guard_out` receives a guard if you should run the job, or NULL if the firing has
-/// already run. After the work, call `quorlock_guard_complete`, even if the work failed. Otherwise
-/// every replica repeats the failure. If the guard is abandoned, freed or lost, or the process
+/// already run or `overlap` skips it. After the work, call `quorlock_guard_complete`, even if the work
+/// failed. Otherwise every replica repeats the failure. To record a failure, call
+/// `quorlock_guard_mark_failed` first. If the guard is abandoned, freed or lost, or the process
 /// crashes, a waiting replica takes over.
 ///
 /// ```c
@@ -219,6 +233,47 @@ pub unsafe extern "C" fn quorlock_schedule_begin(
         if let Some(guard) = wait_or_cancel(canceller, || firing.start_begin(options))? {
             out.set(guard_handle(guard, Some(entry.client.clone()))?);
         }
+        Ok(())
+    })
+}
+
+/// Starts a manual run, whose due time is the current time. Blocks while another run is in progress.
+/// Use the guard, `options` and errors as with `quorlock_schedule_begin`.
+///
+/// On `QUORLOCK_OK`, the guard is never NULL. The run becomes the schedule's last run. It does not
+/// replace a planned firing, and no replica resumes it.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_schedule_begin_now(
+    schedule: *const ScheduleHandle,
+    options: *const AcquireOptionsGiven,
+    guard_out: *mut *mut GuardHandle,
+) -> Status {
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
+    let out = unsafe { Out::new("guard_out", guard_out) };
+    boundary(out, |out| {
+        let entry = schedule_of(schedule)?;
+        // SAFETY: the caller guarantees that `options` is NULL or valid.
+        let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
+        let firing = entry.schedule.manual_firing()?;
+        if let Some(guard) = wait_or_cancel(canceller, || firing.start_begin(options))? {
+            out.set(guard_handle(guard, Some(entry.client.clone()))?);
+        }
+        Ok(())
+    })
+}
+
+/// Marks a schedule's run as failed. Does no I/O. The next `quorlock_guard_complete` or
+/// `quorlock_guard_release` records the firing as run, with the outcome `failed`. Has no effect on a
+/// guard that is not from a schedule.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_mark_failed(guard: *const GuardHandle) -> Status {
+    boundary((), |()| {
+        guard_of(guard)?.guard.mark_failed();
         Ok(())
     })
 }

@@ -282,6 +282,29 @@ pub unsafe extern "C" fn quorlock_schedule_begin_async(
     })
 }
 
+/// Starts `quorlock_schedule_begin_now` without blocking.
+/// The result is in the completion's `guard` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_schedule_begin_now_async(
+    schedule: *const ScheduleHandle,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let entry = schedule_of(schedule)?;
+        // SAFETY: the caller guarantees that `options` is NULL or valid.
+        let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
+        let (firing, client) = (entry.schedule.manual_firing()?, entry.client.clone());
+        call.cancellable(canceller)?.start(
+            || firing.start_begin(options),
+            |guard| guard.map_or(Ok(Output::Nothing), acquired_by(client)),
+        )
+    })
+}
+
 /// Starts `quorlock_client_adopt` without blocking.
 /// The result is in the completion's `guard` field.
 ///

@@ -20,7 +20,8 @@ use crate::health::health_handle;
 use crate::inspection::inspection_handle;
 use crate::listing::{list_options, listing_handle};
 use crate::once::once;
-use crate::options::optional_span;
+use crate::options::{AcquireOptionsGiven, optional_span};
+use crate::run_history::{first_after, run_handle};
 use crate::schedule::{ScheduleHandle, schedule_of};
 use crate::semaphore::semaphore;
 use crate::status::Status;
@@ -231,6 +232,59 @@ pub extern "C" fn quorlock_schedule_is_done_async(
     submit(queue, user_data, |call| {
         let firing = schedule_of(schedule)?.firing(due_ms)?;
         call.start(|| firing.start_is_done(), checked)
+    })
+}
+
+/// Starts `quorlock_schedule_next_unfinished` without blocking.
+/// The result is in the completion's `due_ms` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_schedule_next_unfinished_async(
+    schedule: *const ScheduleHandle,
+    after_ms: u64,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let (entry, find) = (schedule_of(schedule)?, first_after(after_ms)?);
+        // SAFETY: the caller guarantees that `options` is NULL or valid.
+        let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
+        call.cancellable(canceller)?.start(
+            || entry.schedule.start_unfinished(options),
+            |firings| {
+                let due_ms = find(firings);
+                Ok(Output::with(move |completion| {
+                    completion.due_ms = due_ms;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_schedule_last_run` without blocking.
+/// The result is in the completion's `run` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_schedule_last_run_async(
+    schedule: *const ScheduleHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let entry = schedule_of(schedule)?;
+        call.start(
+            || entry.schedule.start_last_run(),
+            |run| {
+                Ok(Output::with(move |completion| {
+                    completion.run = run_handle(run)?;
+                    Ok(())
+                }))
+            },
+        )
     })
 }
 

@@ -13,6 +13,7 @@ use crate::inspection::InspectionHandle;
 use crate::listing::ListingHandle;
 use crate::loss::Loss;
 use crate::release::ReleaseResult;
+use crate::run_history::RunHandle;
 use crate::status::Status;
 use crate::ticket::TicketHandle;
 use crate::versioned::Versioned;
@@ -56,6 +57,10 @@ pub struct Completion {
     pub listing: *mut ListingHandle,
     /// The report from `quorlock_client_break_lock_async`.
     pub report: *mut BreakReportHandle,
+    /// The run from `quorlock_schedule_last_run_async`.
+    pub run: *mut RunHandle,
+    /// The due time from `quorlock_schedule_next_unfinished_async`.
+    pub due_ms: u64,
 }
 
 // SAFETY: `repr(C)`, `size` is first, and zero is a valid value of every field.
@@ -81,6 +86,8 @@ impl Completion {
             finished: false,
             listing: ptr::null_mut(),
             report: ptr::null_mut(),
+            run: ptr::null_mut(),
+            due_ms: 0,
         }
     }
 }

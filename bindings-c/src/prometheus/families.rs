@@ -112,6 +112,21 @@ pub(super) fn families() -> Vec<Family> {
         )
         .by("change", &["guarded", "admitted"]),
         Family::new(
+            "quorlock_firings_failed_total",
+            Kind::Counter,
+            "Runs of schedules that failed.",
+        ),
+        Family::new(
+            "quorlock_firings_skipped_total",
+            Kind::Counter,
+            "Firings that the overlap option skipped.",
+        ),
+        Family::new(
+            "quorlock_firings_overdue",
+            Kind::Gauge,
+            "Firings that cannot start because of an earlier firing or a missing quorum.",
+        ),
+        Family::new(
             "quorlock_left_behind_total",
             Kind::Counter,
             "Nodes that had not confirmed every release when a client closed.",

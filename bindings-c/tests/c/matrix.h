@@ -23,6 +23,7 @@ typedef struct {
     quorlock_health *health;
     quorlock_election *election;
     quorlock_schedule *schedule;
+    quorlock_run *run;
     /* Contains one completion. */
     quorlock_queue *queue;
     const char *text;
@@ -31,10 +32,11 @@ typedef struct {
 
 static world dead;
 
-/* Listings and break reports are slow to create and never change, so worlds share them until a call frees them. */
+/* Listings, runs and break reports are slow to create and never change, so worlds share them until a call frees them. */
 static void add_reports(world *made) {
     static quorlock_listing *listing;
     static quorlock_break_report *report;
+    static quorlock_run *run;
     if (quorlock_listing_read(listing, &(quorlock_listing_info)QUORLOCK_LISTING_INFO_INIT) != QUORLOCK_OK) {
         OK(quorlock_client_locks(made->client, "held", QUORLOCK_UNSET, NULL, &listing));
     }
@@ -46,6 +48,14 @@ static void add_reports(world *made) {
         OK(quorlock_client_break_lock(made->client, "broken", "test", &force, &report));
         OK(quorlock_guard_free(broken));
     }
+    if (quorlock_run_read(run, &(quorlock_run_info)QUORLOCK_RUN_INFO_INIT) != QUORLOCK_OK) {
+        quorlock_guard *running;
+        OK(quorlock_schedule_begin_now(made->schedule, NULL, &running));
+        OK(quorlock_guard_complete(running));
+        OK(quorlock_guard_free(running));
+        OK(quorlock_schedule_last_run(made->schedule, &run));
+    }
+    made->run = run;
     made->listing = listing;
     made->break_report = report;
 }
@@ -69,10 +79,10 @@ static world make_world(void) {
     OK(quorlock_canceller_new(&made.canceller));
     OK(quorlock_client_inspect(made.client, "shared", &made.inspection));
     OK(quorlock_semaphore_inspect(made.client, "shared", 1, &made.slots));
-    add_reports(&made);
     OK(quorlock_client_health(made.client, &made.health));
     OK(quorlock_client_elect(made.client, "led", NULL, &made.election));
     OK(quorlock_client_schedule(made.client, "timed", NULL, &made.schedule));
+    add_reports(&made);
     return made;
 }
 
@@ -88,6 +98,7 @@ static void end_world(world *made) {
     quorlock_inspection_free(made->slots);
     if (made == &dead) {
         quorlock_listing_free(made->listing);
+        quorlock_run_free(made->run);
         quorlock_break_report_free(made->break_report);
     }
     quorlock_health_free(made->health);

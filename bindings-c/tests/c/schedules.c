@@ -139,6 +139,181 @@ static void invalid_options_and_times_are_rejected(void) {
     OK(quorlock_client_free(client));
 }
 
+/* Returns whether the schedule's last run has this outcome and due time. */
+static bool last_run_is(quorlock_schedule *schedule, const char *outcome, uint64_t due_ms) {
+    quorlock_run *run;
+    quorlock_run_info info = QUORLOCK_RUN_INFO_INIT;
+    OK(quorlock_schedule_last_run(schedule, &run));
+    OK(quorlock_run_read(run, &info));
+    bool matches = same(info.outcome, outcome) && info.due_ms == due_ms;
+    OK(quorlock_run_free(run));
+    return matches;
+}
+
+static void complete(quorlock_guard *guard) {
+    OK(quorlock_guard_complete(guard));
+    OK(quorlock_guard_free(guard));
+}
+
+static void the_last_run_has_its_times_runner_and_outcome(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_run_info info = QUORLOCK_RUN_INFO_INIT;
+    quorlock_schedule *schedule;
+    quorlock_guard *guard;
+    quorlock_run *run;
+    uint64_t before_ms = unix_ms(), due_ms = before_ms - HOUR_MS;
+    OK(quorlock_client_schedule(client, "c:last", NULL, &schedule));
+    OK(quorlock_schedule_last_run(schedule, &run));
+    CHECK(run == NULL);
+
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    OK(quorlock_schedule_last_run(schedule, &run));
+    OK(quorlock_run_read(run, &info));
+    CHECK(same(info.outcome, "running") && info.duration_ms == QUORLOCK_UNSET);
+    CHECK(info.due_ms == due_ms && info.started_ms >= before_ms && strstr(info.runner, "/c") != NULL);
+    OK(quorlock_run_free(run));
+    sleep_ms(30);
+    OK(quorlock_guard_mark_failed(guard));
+    complete(guard);
+    OK(quorlock_schedule_last_run(schedule, &run));
+    OK(quorlock_run_read(run, &info));
+    CHECK(same(info.outcome, "failed") && info.duration_ms >= 20 && info.duration_ms < HOUR_MS);
+    OK(quorlock_run_free(run));
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    CHECK(guard == NULL);
+
+    OK(quorlock_schedule_begin(schedule, due_ms + 1, NULL, &guard));
+    complete(guard);
+    CHECK(last_run_is(schedule, "succeeded", due_ms + 1));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void unfinished_firings_are_returned_oldest_first(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
+    quorlock_schedule *schedule;
+    quorlock_guard *guard;
+    quorlock_queue *queue;
+    uint64_t first_ms = unix_ms(), due_ms;
+    OK(quorlock_queue_new(NULL, NULL, &queue));
+    OK(quorlock_client_schedule(client, "c:resumed", NULL, &schedule));
+    for (uint64_t offset = 0; offset < 2; offset++) {
+        OK(quorlock_schedule_begin(schedule, first_ms + offset, NULL, &guard));
+        OK(quorlock_guard_abandon(guard));
+        OK(quorlock_guard_free(guard));
+    }
+    CHECK(last_run_is(schedule, "interrupted", first_ms + 1));
+    OK(quorlock_schedule_next_unfinished_async(schedule, first_ms, NULL, queue, NULL));
+    OK(quorlock_queue_next(queue, 30000, &done));
+    CHECK(done.status == QUORLOCK_OK && done.due_ms == first_ms + 1);
+    OK(quorlock_schedule_next_unfinished(schedule, first_ms + 1, NULL, &due_ms));
+    CHECK(due_ms == 0);
+    for (uint64_t offset = 0; offset < 2; offset++) {
+        OK(quorlock_schedule_next_unfinished(schedule, 0, NULL, &due_ms));
+        CHECK(due_ms == first_ms + offset);
+        OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+        complete(guard);
+    }
+    OK(quorlock_schedule_next_unfinished(schedule, 0, NULL, &due_ms));
+    CHECK(due_ms == 0);
+    OK(quorlock_queue_free(queue));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void a_manual_run_takes_the_mutex_and_replaces_no_firing(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
+    quorlock_run_info info = QUORLOCK_RUN_INFO_INIT;
+    quorlock_schedule *schedule;
+    quorlock_guard *guard, *none;
+    quorlock_queue *queue;
+    uint64_t due_ms, before_ms = unix_ms();
+    OK(quorlock_queue_new(NULL, NULL, &queue));
+    OK(quorlock_client_schedule(client, "c:manual", NULL, &schedule));
+    OK(quorlock_schedule_due(schedule, &due_ms));
+    OK(quorlock_schedule_begin_now(schedule, NULL, &guard));
+    EXPECT(QUORLOCK_CONTENDED, quorlock_mutex_try_acquire(client, "c:manual", NULL, &none));
+    OK(quorlock_schedule_begin_now_async(schedule, NULL, queue, NULL));
+    complete(guard);
+    OK(quorlock_queue_next(queue, 30000, &done));
+    OK(quorlock_guard_mark_failed(done.guard));
+    complete(done.guard);
+
+    OK(quorlock_schedule_last_run_async(schedule, queue, NULL));
+    OK(quorlock_queue_next(queue, 30000, &done));
+    OK(quorlock_run_read(done.run, &info));
+    CHECK(same(info.outcome, "failed") && info.due_ms >= before_ms);
+    OK(quorlock_run_free(done.run));
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    complete(guard);
+    OK(quorlock_queue_free(queue));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void overlap_skips_a_firing_or_keeps_the_latest(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_schedule_options options = QUORLOCK_SCHEDULE_OPTIONS_INIT;
+    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
+    quorlock_schedule *skip, *latest;
+    quorlock_guard *guard, *none;
+    quorlock_queue *queue;
+    uint64_t due_ms = unix_ms(), waiting_ms = 0;
+    OK(quorlock_queue_new(NULL, NULL, &queue));
+    options.overlap = QUORLOCK_OVERLAP_SKIP;
+    OK(quorlock_client_schedule(client, "c:skip", &options, &skip));
+    OK(quorlock_schedule_begin(skip, due_ms, NULL, &guard));
+    OK(quorlock_schedule_begin_async(skip, due_ms + 1, NULL, queue, NULL));
+    OK(quorlock_queue_next(queue, 30000, &done));
+    CHECK(done.status == QUORLOCK_OK && done.guard == NULL);
+    complete(guard);
+
+    options.overlap = QUORLOCK_OVERLAP_LATEST;
+    OK(quorlock_client_schedule(client, "c:latest", &options, &latest));
+    OK(quorlock_schedule_begin(latest, due_ms, NULL, &guard));
+    OK(quorlock_schedule_begin_async(latest, due_ms + 2, NULL, queue, NULL));
+    for (int poll = 0; poll < 3000 && waiting_ms == 0; poll++) {
+        sleep_ms(10);
+        OK(quorlock_schedule_next_unfinished(latest, due_ms, NULL, &waiting_ms));
+    }
+    OK(quorlock_schedule_begin(latest, due_ms + 1, NULL, &none));
+    CHECK(none == NULL);
+    complete(guard);
+    OK(quorlock_queue_next(queue, 30000, &done));
+    complete(done.guard);
+
+    options.overlap = 3;
+    OK(quorlock_schedule_free(skip));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_client_schedule(client, "c:skip", &options, &skip));
+    CHECK(same(last_error().field, "schedule.overlap"));
+    OK(quorlock_queue_free(queue));
+    OK(quorlock_schedule_free(latest));
+    OK(quorlock_client_free(client));
+}
+
+static void structs_of_the_previous_header_are_accepted(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_schedule_options options = QUORLOCK_SCHEDULE_OPTIONS_INIT;
+    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
+    quorlock_schedule *schedule;
+    quorlock_queue *queue;
+    options.size = 32;
+    options.overlap = 3; /* beyond the size, so it is not read */
+    done.size = 88;
+    done.due_ms = 7;
+    OK(quorlock_queue_new(NULL, NULL, &queue));
+    OK(quorlock_client_schedule(client, "c:previous", &options, &schedule));
+    OK(quorlock_schedule_begin_async(schedule, QUORLOCK_UNSET, NULL, queue, NULL));
+    OK(quorlock_queue_next(queue, 30000, &done));
+    CHECK(done.due_ms == 7);
+    complete(done.guard);
+    OK(quorlock_queue_free(queue));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
 int main(int argc, char **argv) {
     static const test tests[] = {
         TEST(a_firing_runs_once_and_runs_do_not_overlap),
@@ -146,6 +321,11 @@ int main(int argc, char **argv) {
         TEST(a_queue_receives_the_guard_or_null),
         TEST(a_timer_that_is_faster_than_the_window_gets_one_warning),
         TEST(invalid_options_and_times_are_rejected),
+        TEST(the_last_run_has_its_times_runner_and_outcome),
+        TEST(unfinished_firings_are_returned_oldest_first),
+        TEST(a_manual_run_takes_the_mutex_and_replaces_no_firing),
+        TEST(overlap_skips_a_firing_or_keeps_the_latest),
+        TEST(structs_of_the_previous_header_are_accepted),
     };
     return RUN(tests);
 }

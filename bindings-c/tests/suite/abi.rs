@@ -10,10 +10,11 @@ use crate::program::{binding, compile, compiler, folder, library, succeed};
 
 /// The structs of the interface and their sizes on 64-bit targets: they may grow, and then
 /// `QUORLOCK_ABI_VERSION` grows, and `SIZE_MIN` keeps the size that is here.
-const SIZES: [(&str, usize); 22] = [
+const SIZES: [(&str, usize); 23] = [
     ("client_options", 264),
     ("acquire_options", 64),
-    ("schedule_options", 32),
+    ("schedule_options", 40),
+    ("run_info", 48),
     ("break_options", 48),
     ("error", 88),
     ("outcome", 48),
@@ -23,7 +24,7 @@ const SIZES: [(&str, usize); 22] = [
     ("slot_view", 24),
     ("sharer_view", 32),
     ("listing_info", 40),
-    ("listed_lock", 64),
+    ("listed_lock", 72),
     ("listed_holder", 104),
     ("listed_node", 32),
     ("break_info", 48),
@@ -31,7 +32,7 @@ const SIZES: [(&str, usize); 22] = [
     ("node_health", 112),
     ("warning", 24),
     ("stats", 136),
-    ("completion", 88),
+    ("completion", 104),
     ("event", 56),
 ];
 

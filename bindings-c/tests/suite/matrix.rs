@@ -24,7 +24,7 @@ const OPTIONS: [&str; 4] = [
     "break_options",
 ];
 /// The handles, and the member of the world that is one.
-const HANDLES: [&str; 11] = [
+const HANDLES: [&str; 12] = [
     "client",
     "guard",
     "canceller",
@@ -35,6 +35,7 @@ const HANDLES: [&str; 11] = [
     "health",
     "election",
     "schedule",
+    "run",
     "queue",
 ];
 
@@ -400,6 +401,7 @@ fn first_size(kind: &str) -> String {
         "node_health" | "node_view" => format!("offsetof(quorlock_{kind}, guarded_ms)"),
         "error" => "offsetof(quorlock_error, ticket_state)".to_owned(),
         "completion" => "offsetof(quorlock_completion, listing)".to_owned(),
+        "listed_lock" => "offsetof(quorlock_listed_lock, backlog)".to_owned(),
         "stats" => "offsetof(quorlock_stats, nodes_lost)".to_owned(),
         "inspection_info" => format!("offsetof(quorlock_{kind}, slot_count)"),
         _ => format!("sizeof(quorlock_{kind})"),
