@@ -143,8 +143,8 @@ import type { AcquireOptions } from '../options.js';
 import { type Locked } from './locked-data.js';
 /** The function that processes a job. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
 export type LockedWork<T, R, G extends Guard | null = Guard> = (job: Job<Locked<T>, R>, guard: G, signal: AbortSignal) => Promise<R>;
-/** Options of {@link lockedProcessor}. */
-export interface LockedProcessorOptions {
+/** Options of {@link lockedProcessor}. If `limit` is a function, use `LockedProcessorOptions<(job: Job) => number>`. */
+export interface LockedProcessorOptions<Limit extends number | ((job: Job) => number) = number> {
     /**
      * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
      * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
@@ -196,7 +196,7 @@ export interface LockedProcessorOptions {
      * A job that was published with a lock holds both that lock and a permit. `work` receives the guard of the published
      * lock, and its `signal` is aborted if the lock or the permit is lost.
      */
-    readonly limit?: number | ((job: Job) => number) | undefined;
+    readonly limit?: Limit | undefined;
 }
 /** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
 export interface UnlockedProcessorOptions extends Omit<LockedProcessorOptions, 'whenUnlocked' | 'key' | 'limit'> {
@@ -239,7 +239,7 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  *
  * @throws {InvalidArgumentError} if an argument or option is unknown or invalid
  */
-export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R>, options?: LockedProcessorOptions): LockedProcessor<T, R>;
+export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R>, options?: LockedProcessorOptions<number | ((job: Job) => number)>): LockedProcessor<T, R>;
 export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R, Guard | null>, options: UnlockedProcessorOptions): LockedProcessor<T, R>;
 
 // bullmq/publish.d.ts
@@ -1034,6 +1034,11 @@ export declare class Guard {
      */
     complete(): Promise<void>;
     /**
+     * Marks the run of a schedule's firing as failed. Call it before {@link Guard.complete}, which then records the firing
+     * as run and failed. Does no I/O, and has no effect on other lock types.
+     */
+    markFailed(): void;
+    /**
      * Releases the lock in the background, without recording the work as done. Call it after a failure, so that a
      * {@link Once} job or a redelivered job runs again. Does nothing if the lock was already released or detached.
      */
@@ -1083,7 +1088,7 @@ export type { BreakLockOptions, LocksOptions } from './operator-options.js';
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js';
 export type { BreakReport, Fault, FaultClass, Health, HealthWarning, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockEvent, LossReason, Mode, NodeHealth, NodeOutcome, NodeStatus, NodeView, Released, Sharer, Stats, } from './reports.js';
 export { ModeLock, RwLock } from './rwlock.js';
-export { Schedule, type FiringOptions, type ScheduledWork, type ScheduleOptions, } from './schedule.js';
+export { Schedule, type FiringOptions, type ScheduledWork, type ScheduleOptions, type ScheduleRun, } from './schedule.js';
 export { Semaphore } from './semaphore.js';
 export { Ticket } from './ticket.js';
 
@@ -1295,12 +1300,15 @@ export declare abstract class LockedWorkerHost<T extends object, R> extends Work
      * @param options the options of {@link lockedProcessor}. With `whenUnlocked: 'run'`, {@link work} receives `null` as
      *   the guard of a job without a lock.
      */
-    constructor(client?: Client, options?: LockedProcessorOptions | UnlockedProcessorOptions);
+    constructor(client?: Client, options?: LockedProcessorOptions<number | ((job: Job) => number)> | UnlockedProcessorOptions);
     /** Processes one job while its lock is held. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
     protected abstract work(job: Job<Locked<T>, R>, guard: Guard, signal: AbortSignal): Promise<R>;
     /** Acquires the job's lock and calls {@link work}. BullMQ calls this method for each delivery. */
     process(job: Job<Locked<T>, R>, token?: string, signal?: AbortSignal): Promise<R | undefined>;
-    /** Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. */
+    /**
+     * Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. Also waits up to 10 s
+     * until the jobs that this worker delayed for a busy `key` are promoted for other workers.
+     */
     onModuleDestroy(): Promise<void>;
 }
 
@@ -1468,6 +1476,7 @@ export { QuorlockHealthIndicator, type QuorlockHealthResult } from './health.js'
 export { Locked, type LockedOptions, type LockKey } from './locked.js';
 export { QuorlockModule } from './module.js';
 export type { QuorlockAsyncOptions, QuorlockNaming, QuorlockOptions, QuorlockOptionsFactory, } from './options.js';
+export { scheduleOf, type MethodSchedule } from './method-schedule.js';
 export { currentDue, Scheduled, type ScheduledOptions } from './scheduled.js';
 export { QuorlockTestingModule } from './testing.js';
 export { InjectQuorlock, quorlockToken } from './tokens.js';
@@ -1555,6 +1564,47 @@ export declare function Locked<Args extends readonly any[]>(options: LockedOptio
 export declare function copyMetadata(method: object, wrapper: object): void;
 export {};
 
+// nestjs/method-schedule.d.ts
+/**
+ * Runs a `@Scheduled()` method on demand, resumes its unfinished firings, and reads its last run.
+ *
+ * The method is called on its object, as its timer calls it, so that the decorators above `@Scheduled()` apply. The
+ * requested firing passes through those decorators in an `AsyncLocalStorage`.
+ */
+import type { ScheduleRun } from '../schedule.js';
+/** The schedule of one `@Scheduled()` method. Get it from {@link scheduleOf}. */
+export interface MethodSchedule<Args extends readonly unknown[], Result> {
+    /**
+     * Calls the method with `args` in addition to its planned firings, and resolves with its result. If the method is
+     * running on any replica, waits for that run to end. See {@link Schedule.runNow}.
+     *
+     * @throws {AbortError} if the application starts to shut down before the method starts
+     */
+    runNow(...args: Args): Promise<Result>;
+    /**
+     * Calls the method with `args` for each unfinished firing, and resolves with the number of firings that it ran. A
+     * shutdown cancels the call without an error. See {@link Schedule.resume}.
+     *
+     * A method with a running `@Cron()` or `@Interval()` timer resumes automatically at startup. Call this method if you
+     * start the timer yourself.
+     */
+    resume(...args: Args): Promise<number>;
+    /** Returns the method's most recent run on any replica, or `null` if there is none. See {@link Schedule.lastRun}. */
+    lastRun(): Promise<ScheduleRun | null>;
+}
+/**
+ * Returns the schedule of the `@Scheduled()` method `name` of `instance`. Does no I/O.
+ *
+ * ```ts
+ * const report = scheduleOf(app.get(Tasks), 'writeReport')
+ * await report.runNow()
+ * console.log(await report.lastRun())
+ * ```
+ *
+ * @throws {InvalidArgumentError} if `instance` has no such `@Scheduled()` method
+ */
+export declare function scheduleOf<Instance extends Record<Name, (...args: never[]) => unknown>, Name extends string | symbol>(instance: Instance, name: Name): MethodSchedule<Parameters<Instance[Name]> | [], Awaited<ReturnType<Instance[Name]>>>;
+
 // nestjs/module.d.ts
 /** Defines `QuorlockModule`, which turns module options into an injectable client. */
 import { type DynamicModule } from '@nestjs/common';
@@ -1638,6 +1688,9 @@ export interface ScheduledOptions extends ScheduleOptions, InspectOptions, Omit<
 /**
  * Runs the decorated method on one replica for each firing of its timer. Put it below `@Cron()` or `@Interval()` from
  * `@nestjs/schedule`. The other replicas wait, and one of them takes over if the runner dies. See {@link Schedule.run}.
+ *
+ * When the application starts, the method resumes its unfinished firings in the background. To run the method on demand
+ * or to read its last run, use {@link scheduleOf}.
  *
  * With `@Interval()`, the window is the interval. With `@Cron()`, the application fails to start if the expression
  * fires more often than `windowMs`, which is one minute by default.
@@ -2604,6 +2657,16 @@ export interface Stats {
      * under the restart guard.
      */
     readonly nodesVoting: number;
+    /** The number of a schedule's runs in this client whose job ended with an error. */
+    readonly firingsFailed: number;
+    /** The number of a schedule's calls that its `overlap` option skipped. */
+    readonly firingsSkipped: number;
+    /**
+     * The number of a schedule's calls that cannot start now, because an earlier firing is
+     * unfinished or too few nodes respond. Standbys of a firing that runs elsewhere are not
+     * counted.
+     */
+    readonly firingsOverdue: number;
     /** An alias of `renewalMarginMinMs`, with the same value. */
     readonly renewalMarginMsMin: number | null;
 }
@@ -2721,6 +2784,11 @@ export interface ListedLock {
     readonly longestWaitMs: number | null;
     /** True if a holder was missing on some of the voting nodes in two consecutive reads. */
     readonly nodesDisagree: boolean;
+    /**
+     * The estimated number of jobs that a Python queue adapter has requeued because this lock was
+     * held. Jobs that were deleted from their queue can be counted for five more minutes.
+     */
+    readonly backlog: number;
     /**
      * The longest time for which one of the holders has held the lock, in milliseconds. `null` if
      * unknown.
@@ -2861,6 +2929,24 @@ export interface ScheduleOptions {
      * remember each firing for one hour longer. Default: 24 h.
      */
     readonly retentionMs?: number | undefined;
+    /**
+     * What happens to a firing while an earlier firing is running. With `'wait'`, it runs afterwards. With `'skip'`, it
+     * is skipped. With `'latest'`, it waits, but is skipped as soon as a newer firing is called. Default: `'wait'`.
+     */
+    readonly overlap?: 'wait' | 'skip' | 'latest' | undefined;
+}
+/** One run of a schedule. {@link Schedule.lastRun} returns the most recent run. */
+export interface ScheduleRun {
+    /** The time of the firing. For {@link Schedule.runNow}, it is the time of the call. */
+    readonly due: Date;
+    /** When the run started. */
+    readonly started: Date;
+    /** Identifies the client that ran the firing. */
+    readonly runner: string;
+    /** How long the run took, in milliseconds. `null` if it is still running, or if its runner died. */
+    readonly durationMs: number | null;
+    /** The state of the run. It is `'interrupted'` if the runner died, lost the lock or abandoned the guard. */
+    readonly outcome: 'running' | 'succeeded' | 'failed' | 'interrupted';
 }
 /**
  * Options of one call of a {@link Schedule}. Two defaults differ from the client's: `waitMs` lasts until the firing is
@@ -2881,7 +2967,8 @@ export type ScheduledWork = (guard: Guard, signal: AbortSignal, due: Date) => un
  * with {@link Client.schedule}, and call {@link Schedule.run} from the timer on every replica.
  *
  * One replica runs the firing under the mutex with the schedule's name, so runs never overlap. The other replicas
- * wait, and one of them takes over if the runner dies.
+ * wait, and one of them takes over if the runner dies. Call {@link Schedule.resume} at startup, so that a replica that
+ * starts during a run can take over too.
  *
  * ```ts
  * const report = client.schedule('report')
@@ -2895,13 +2982,13 @@ export declare class Schedule {
     /**
      * Runs `work` unless the firing has already run. If another replica is running the schedule, waits for the outcome.
      *
-     * The firing counts as run even if `work` throws, so that the replicas do not repeat the failure in turn. The error
-     * is passed through. Another replica can take over if `work` throws after `options.signal` was aborted or after it
-     * called `guard.abandon()`, or if the lock is lost or the client is closed.
+     * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
+     * so that the replicas do not repeat the failure in turn. Another replica can take over if `work` throws after
+     * `options.signal` was aborted or after it called `guard.abandon()`, or if the lock is lost or the client is closed.
      *
      * If `work` returns running work, such as a child process or a pipe, the run lasts until that work has finished.
      *
-     * @returns `true` if this call ran the firing, and `false` if the firing had already run
+     * @returns `true` if this call ran the firing, and `false` if the firing had already run or `overlap` skipped it
      * @throws {LeaseLostError} if the lock was lost before the firing was recorded
      * @throws {QuorumUnavailableError} if too few nodes recorded the firing, so it may run again
      * @throws the same errors as {@link Schedule.begin}
@@ -2909,10 +2996,38 @@ export declare class Schedule {
     run(work: ScheduledWork): Promise<boolean>;
     run(options: (FiringOptions & InspectOptions) | undefined, work: ScheduledWork): Promise<boolean>;
     /**
-     * Acquires the schedule's lock for one firing, and returns its guard. Returns `null` if the firing has already run.
-     * If another replica is running the schedule, waits for the outcome.
+     * Runs `work` for each unfinished firing, oldest first. A firing is unfinished if a replica started it or was waiting
+     * to start it, and it is neither recorded as run nor older than `retentionMs`. With `takeover: false`, no firing is
+     * unfinished.
      *
-     * Call `guard.complete()` to record the firing, or `guard.abandon()` to let another replica take over.
+     * Call it once at startup, after the timer has started. If another replica is running a firing, the call waits for
+     * the outcome, so do not await it before your application serves requests.
+     *
+     * Each firing runs as in {@link Schedule.run}. If `work` throws, the remaining firings still run, and the call then
+     * rejects with the first error.
+     *
+     * @returns the number of firings that this call ran
+     * @throws {ConfigError} if the ACL of the nodes denies access to the run history
+     * @throws the same errors as {@link Schedule.run}
+     */
+    resume(work: ScheduledWork): Promise<number>;
+    resume(options: (AcquireOptions & InspectOptions) | undefined, work: ScheduledWork): Promise<number>;
+    /**
+     * Runs `work` in addition to the planned firings, and resolves with its result. If the schedule is running, waits for
+     * that run to end.
+     *
+     * The run appears in {@link Schedule.lastRun}. It does not replace a planned firing, and no replica takes it over.
+     *
+     * @throws the same errors as {@link Schedule.run}
+     */
+    runNow<T>(work: (guard: Guard, signal: AbortSignal, due: Date) => T | PromiseLike<T>): Promise<T>;
+    runNow<T>(options: (AcquireOptions & InspectOptions) | undefined, work: (guard: Guard, signal: AbortSignal, due: Date) => T | PromiseLike<T>): Promise<T>;
+    /**
+     * Acquires the schedule's lock for one firing, and returns its guard. Returns `null` if the firing has already run,
+     * or if `overlap` skips it. If another replica is running the schedule, waits for the outcome.
+     *
+     * Call `guard.complete()` to record the firing, or `guard.abandon()` to let another replica take over. If the work
+     * failed, call `guard.markFailed()` before `guard.complete()`.
      *
      * @throws {InvalidArgumentError} if `due` is invalid, has no time zone, or is more than `retentionMs` from now
      * @throws {LockTimeoutError | LockContendedError} if another replica is still running the schedule after `waitMs`
@@ -2925,6 +3040,13 @@ export declare class Schedule {
      * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
      */
     isDone(due: Date | number | string): Promise<boolean>;
+    /**
+     * Returns the schedule's most recent run on any replica, or `null` if it has not run in the last 35 days.
+     *
+     * @throws {ConfigError} if the ACL of the nodes denies access to the run history
+     * @throws {QuorumUnavailableError | ClientClosedError}
+     */
+    lastRun(): Promise<ScheduleRun | null>;
 }
 
 // semaphore.d.ts

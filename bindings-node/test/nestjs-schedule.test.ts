@@ -9,7 +9,7 @@ import { Module, type INestApplicationContext, type Provider, type Type } from '
 import { NestFactory } from '@nestjs/core'
 import { Cron, CronExpression, Interval, ScheduleModule } from '@nestjs/schedule'
 import { CronTime } from 'cron'
-import { Client, InvalidArgumentError, NotHeldError, Schedule } from 'quorlock'
+import { Client, InvalidArgumentError, NotHeldError } from 'quorlock'
 import {
   currentDue,
   currentGuard,
@@ -238,22 +238,14 @@ test('early and late calls of a @Cron method share the firing of the planned tim
     const next = from ? cronTime.getNextDateFrom(new Date(from), zone.timeZone) : cronTime.sendAt()
     const planned = next.toMillis()
     const dues: unknown[] = []
-    const Jobs = jobs(Cron(expression, zone as object), { retentionMs: 48 * HOUR_MS })
+    const Jobs = jobs(Cron(expression, zone as object))
     const instance = (await start(t, Jobs)).get(Jobs)
-    // The engine reads the real clock and would reject the distant dates, so those cases check the argument.
-    const run = from
-      ? t.mock.method(Schedule.prototype, 'run', () => Promise.resolve(false))
-      : undefined
     for (const delayMs of [-1000, -1, 0, 1, 1000, 2000, 58_999]) {
       const now = t.mock.method(Date, 'now', () => planned + delayMs)
       dues.push(await instance.run())
       now.mock.restore()
     }
-    if (run) {
-      const passed = run.mock.calls.map((call) => (call.arguments[0] as { due: number }).due)
-      assert.deepEqual(new Set(passed), new Set([planned]), expression)
-      run.mock.restore()
-    } else assert.deepEqual(dues.filter(Boolean), [new Date(planned)], expression)
+    assert.deepEqual(dues.filter(Boolean), [new Date(planned)], expression)
   }
 })
 

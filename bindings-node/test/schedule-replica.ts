@@ -13,7 +13,7 @@ import { Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Cron, Interval, ScheduleModule, SchedulerRegistry } from '@nestjs/schedule'
 import cron from 'node-cron'
-import { Client, type QuorlockError } from 'quorlock'
+import { Client, Schedule, type FiringOptions, type QuorlockError } from 'quorlock'
 import { currentDue, QuorlockModule, Scheduled } from 'quorlock/nestjs'
 
 import { later, PATIENT } from './nodes.js'
@@ -36,6 +36,14 @@ const [delayMs, ...nodes] = process.argv.slice(2)
 const replies = new EventEmitter()
 const pending = new Set<Promise<unknown>>()
 
+/** The `due` option of the most recent call of `Schedule.run`. */
+let requestedDue: FiringOptions['due']
+const run = Reflect.get(Schedule.prototype, 'run') as (...args: unknown[]) => Promise<boolean>
+Schedule.prototype.run = function (this: Schedule, ...args: unknown[]): Promise<boolean> {
+  requestedDue = (args[0] as FiringOptions).due
+  return run.apply(this, args)
+}
+
 function report(message: Report): void {
   process.send?.(message)
 }
@@ -54,6 +62,8 @@ async function work(name: string, date: Date): Promise<number> {
 function observe(name: string, call: () => Promise<number | undefined>, due?: number): void {
   const before = Date.now()
   const result = call()
+  // A call that resumes a firing at startup can be for an earlier window.
+  if (typeof requestedDue === 'number' && requestedDue <= before - 900) due = requestedDue
   // Without `due`, the engine adds a tenth of the window to the clock and rounds down.
   const windowAt = (time: number): number => due ?? Math.floor((time + 100) / 1000) * 1000
   const between = [windowAt(before), windowAt(Date.now() + 1)] as const

@@ -205,16 +205,13 @@ for (const [season, month] of [
       await new Promise(setImmediate)
     }
     await task.destroy()
-    t.mock.timers.reset()
     assert.ok(planned.length >= 3 && planned.some((date) => +date > clockChange(month)))
 
-    // The engine reads the real clock and rejects distant times, so move all firings to the present.
-    const shiftMs = Date.now() - clockChange(month)
     const ran: Date[] = []
-    for (const date of planned) {
-      const due = date.getTime() + shiftMs
-      for (const { schedule } of fleet) await schedule.run({ due }, () => ran.push(date))
+    for (const due of planned) {
+      for (const { schedule } of fleet) await schedule.run({ due }, () => ran.push(due))
     }
+    t.mock.timers.reset()
     assert.deepEqual(ran, planned)
   })
 }

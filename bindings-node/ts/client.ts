@@ -36,7 +36,7 @@ import {
 } from './options.js'
 import type { BreakReport, Health, Inspection, Listing, LockEvent, Stats } from './reports.js'
 import { RwLock } from './rwlock.js'
-import { Schedule, SCHEDULE_OPTIONS, type ScheduleOptions } from './schedule.js'
+import { overlapOf, Schedule, SCHEDULE_OPTIONS, type ScheduleOptions } from './schedule.js'
 import { Semaphore } from './semaphore.js'
 import { Ticket } from './ticket.js'
 import { warnOfEmbedded } from './cluster-warning.js'
@@ -199,6 +199,7 @@ export class Client {
       input.optionalNumber('schedule.window_ms', given.windowMs),
       input.optionalBoolean('schedule.takeover', given.takeover),
       input.optionalNumber('schedule.retention_ms', given.retentionMs),
+      overlapOf('schedule.overlap', given.overlap),
     )
     if ('code' in made) throw errorOf(made)
     return new Schedule(made, this, checked, this.#warnings)

@@ -417,6 +417,14 @@ export class Guard {
   }
 
   /**
+   * Marks the run of a schedule's firing as failed. Call it before {@link Guard.complete}, which then records the firing
+   * as run and failed. Does no I/O, and has no effect on other lock types.
+   */
+  markFailed(): void {
+    this.#native.markFailed()
+  }
+
+  /**
    * Releases the lock in the background, without recording the work as done. Call it after a failure, so that a
    * {@link Once} job or a redelivered job runs again. Does nothing if the lock was already released or detached.
    */

@@ -57,6 +57,7 @@ export {
   type FiringOptions,
   type ScheduledWork,
   type ScheduleOptions,
+  type ScheduleRun,
 } from './schedule.js'
 export { Semaphore } from './semaphore.js'
 export { Ticket } from './ticket.js'

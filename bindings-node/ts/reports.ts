@@ -370,6 +370,16 @@ export interface Stats {
    * under the restart guard.
    */
   readonly nodesVoting: number
+  /** The number of a schedule's runs in this client whose job ended with an error. */
+  readonly firingsFailed: number
+  /** The number of a schedule's calls that its `overlap` option skipped. */
+  readonly firingsSkipped: number
+  /**
+   * The number of a schedule's calls that cannot start now, because an earlier firing is
+   * unfinished or too few nodes respond. Standbys of a firing that runs elsewhere are not
+   * counted.
+   */
+  readonly firingsOverdue: number
   /** An alias of `renewalMarginMinMs`, with the same value. */
   readonly renewalMarginMsMin: number | null
 }
@@ -508,6 +518,11 @@ export interface ListedLock {
   readonly longestWaitMs: number | null
   /** True if a holder was missing on some of the voting nodes in two consecutive reads. */
   readonly nodesDisagree: boolean
+  /**
+   * The estimated number of jobs that a Python queue adapter has requeued because this lock was
+   * held. Jobs that were deleted from their queue can be counted for five more minutes.
+   */
+  readonly backlog: number
   /**
    * The longest time for which one of the holders has held the lock, in milliseconds. `null` if
    * unknown.

@@ -2,15 +2,15 @@
 
 import { types } from 'node:util'
 
-import type { NativeGuard, NativeSchedule } from '../native/index.js'
+import type { NativeGuard, NativeSchedule, RunReport } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
-import { rejectGeneratorFunction, runToCompletion } from './deferred-results.js'
-import { errorOf, invalid } from './errors.js'
+import { rejectGeneratorFunction, runToCompletion, type ResultOptions } from './deferred-results.js'
+import { errorOf, InternalError, invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { workOf, type InspectOptions } from './lock.js'
-import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from './options.js'
+import { ACQUIRE_OPTIONS, acquireCall, type AcquireCall, type AcquireOptions } from './options.js'
 import type { Warnings } from './warnings.js'
 
 /** Options of {@link Client.schedule}. Use the same values on every replica. */
@@ -31,6 +31,25 @@ export interface ScheduleOptions {
    * remember each firing for one hour longer. Default: 24 h.
    */
   readonly retentionMs?: number | undefined
+  /**
+   * What happens to a firing while an earlier firing is running. With `'wait'`, it runs afterwards. With `'skip'`, it
+   * is skipped. With `'latest'`, it waits, but is skipped as soon as a newer firing is called. Default: `'wait'`.
+   */
+  readonly overlap?: 'wait' | 'skip' | 'latest' | undefined
+}
+
+/** One run of a schedule. {@link Schedule.lastRun} returns the most recent run. */
+export interface ScheduleRun {
+  /** The time of the firing. For {@link Schedule.runNow}, it is the time of the call. */
+  readonly due: Date
+  /** When the run started. */
+  readonly started: Date
+  /** Identifies the client that ran the firing. */
+  readonly runner: string
+  /** How long the run took, in milliseconds. `null` if it is still running, or if its runner died. */
+  readonly durationMs: number | null
+  /** The state of the run. It is `'interrupted'` if the runner died, lost the lock or abandoned the guard. */
+  readonly outcome: 'running' | 'succeeded' | 'failed' | 'interrupted'
 }
 
 /** @internal */
@@ -38,7 +57,14 @@ export const SCHEDULE_OPTIONS: ReadonlySet<string> = new Set([
   'windowMs',
   'takeover',
   'retentionMs',
+  'overlap',
 ])
+
+/** @internal Checks the type of the `overlap` option. The engine checks its value. */
+export function overlapOf(field: string, value: unknown): string | undefined {
+  if (value !== undefined) input.choice(field, value, ['wait', 'skip', 'latest'])
+  return input.optionalString(field, value)
+}
 
 /**
  * Options of one call of a {@link Schedule}. Two defaults differ from the client's: `waitMs` lasts until the firing is
@@ -55,16 +81,29 @@ export interface FiringOptions extends AcquireOptions {
 
 const BEGIN_OPTIONS: ReadonlySet<string> = new Set(['due', ...ACQUIRE_OPTIONS.names])
 const RUN_OPTIONS: ReadonlySet<string> = new Set([...BEGIN_OPTIONS, 'inspectResult'])
+/** The options of `runNow` and `resume`, which determine the due time themselves. */
+const UNDATED_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS.names, 'inspectResult'])
+
+type RunOptions = FiringOptions & InspectOptions
+
+/** The checked arguments of a call that runs work. */
+interface RunCall<T> extends AcquireCall, ResultOptions {
+  readonly due: FiringOptions['due']
+  readonly work: Work<T>
+}
 
 /** The work of one firing. `signal` is aborted if the lock is lost. `due` is the same on every replica. */
 export type ScheduledWork = (guard: Guard, signal: AbortSignal, due: Date) => unknown
+
+type Work<T> = (guard: Guard, signal: AbortSignal, due: Date) => T | PromiseLike<T>
 
 /**
  * A job that runs once for each firing of a timer, across all processes that use the same nodes and name. Create one
  * with {@link Client.schedule}, and call {@link Schedule.run} from the timer on every replica.
  *
  * One replica runs the firing under the mutex with the schedule's name, so runs never overlap. The other replicas
- * wait, and one of them takes over if the runner dies.
+ * wait, and one of them takes over if the runner dies. Call {@link Schedule.resume} at startup, so that a replica that
+ * starts during a run can take over too.
  *
  * ```ts
  * const report = client.schedule('report')
@@ -89,13 +128,13 @@ export class Schedule {
   /**
    * Runs `work` unless the firing has already run. If another replica is running the schedule, waits for the outcome.
    *
-   * The firing counts as run even if `work` throws, so that the replicas do not repeat the failure in turn. The error
-   * is passed through. Another replica can take over if `work` throws after `options.signal` was aborted or after it
-   * called `guard.abandon()`, or if the lock is lost or the client is closed.
+   * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
+   * so that the replicas do not repeat the failure in turn. Another replica can take over if `work` throws after
+   * `options.signal` was aborted or after it called `guard.abandon()`, or if the lock is lost or the client is closed.
    *
    * If `work` returns running work, such as a child process or a pipe, the run lasts until that work has finished.
    *
-   * @returns `true` if this call ran the firing, and `false` if the firing had already run
+   * @returns `true` if this call ran the firing, and `false` if the firing had already run or `overlap` skipped it
    * @throws {LeaseLostError} if the lock was lost before the firing was recorded
    * @throws {QuorumUnavailableError} if too few nodes recorded the firing, so it may run again
    * @throws the same errors as {@link Schedule.begin}
@@ -106,46 +145,78 @@ export class Schedule {
     first: (FiringOptions & InspectOptions) | ScheduledWork | undefined,
     second?: ScheduledWork,
   ): Promise<boolean> {
-    const field = 'run.work'
-    const [given, work] = workOf<FiringOptions & InspectOptions, ScheduledWork>(
-      field,
-      first,
-      second,
-    )
-    rejectGeneratorFunction(field, work)
-    const options = input.options('run', given, RUN_OPTIONS)
-    const inspectResult = input.optionalBoolean('run.inspect_result', options.inspectResult)
-    const [guard, due] = await this.#begin(options, RUN_OPTIONS)
-    if (guard === null) return false
-    try {
-      try {
-        await runToCompletion(guard, () => work(guard, guard.signal, due), { field, inspectResult })
-      } catch (error) {
-        if (options.signal?.aborted !== true) await guard.complete().catch(() => undefined)
-        throw error
-      }
-      await guard.complete()
-      return true
-    } catch (error) {
-      // Awaited, because a serverless function may be frozen as soon as this call rejects.
-      await guard[Symbol.asyncDispose]().catch(() => undefined)
-      throw error
-    }
+    const run = runCall('run', RUN_OPTIONS, first, second)
+    return this.#run(run, run.due)
   }
 
   /**
-   * Acquires the schedule's lock for one firing, and returns its guard. Returns `null` if the firing has already run.
-   * If another replica is running the schedule, waits for the outcome.
+   * Runs `work` for each unfinished firing, oldest first. A firing is unfinished if a replica started it or was waiting
+   * to start it, and it is neither recorded as run nor older than `retentionMs`. With `takeover: false`, no firing is
+   * unfinished.
    *
-   * Call `guard.complete()` to record the firing, or `guard.abandon()` to let another replica take over.
+   * Call it once at startup, after the timer has started. If another replica is running a firing, the call waits for
+   * the outcome, so do not await it before your application serves requests.
+   *
+   * Each firing runs as in {@link Schedule.run}. If `work` throws, the remaining firings still run, and the call then
+   * rejects with the first error.
+   *
+   * @returns the number of firings that this call ran
+   * @throws {ConfigError} if the ACL of the nodes denies access to the run history
+   * @throws the same errors as {@link Schedule.run}
+   */
+  resume(work: ScheduledWork): Promise<number>
+  resume(
+    options: (AcquireOptions & InspectOptions) | undefined,
+    work: ScheduledWork,
+  ): Promise<number>
+  async resume(
+    first: (AcquireOptions & InspectOptions) | ScheduledWork | undefined,
+    second?: ScheduledWork,
+  ): Promise<number> {
+    const run = runCall('resume', UNDATED_OPTIONS, first, second)
+    return this.resumeWith(run, (dueMs) => this.#run(run, dueMs))
+  }
+
+  /**
+   * Runs `work` in addition to the planned firings, and resolves with its result. If the schedule is running, waits for
+   * that run to end.
+   *
+   * The run appears in {@link Schedule.lastRun}. It does not replace a planned firing, and no replica takes it over.
+   *
+   * @throws the same errors as {@link Schedule.run}
+   */
+  runNow<T>(work: (guard: Guard, signal: AbortSignal, due: Date) => T | PromiseLike<T>): Promise<T>
+  runNow<T>(
+    options: (AcquireOptions & InspectOptions) | undefined,
+    work: (guard: Guard, signal: AbortSignal, due: Date) => T | PromiseLike<T>,
+  ): Promise<T>
+  async runNow<T>(
+    first: (AcquireOptions & InspectOptions) | Work<T> | undefined,
+    second?: Work<T>,
+  ): Promise<T> {
+    const run = runCall('run_now', UNDATED_OPTIONS, first, second)
+    const nowMs = Date.now()
+    const guard = await this.#begin(run, undefined, nowMs)
+    if (guard === null) throw new InternalError('the engine skipped a manual run')
+    return runAndRecord(guard, run, nowMs)
+  }
+
+  /**
+   * Acquires the schedule's lock for one firing, and returns its guard. Returns `null` if the firing has already run,
+   * or if `overlap` skips it. If another replica is running the schedule, waits for the outcome.
+   *
+   * Call `guard.complete()` to record the firing, or `guard.abandon()` to let another replica take over. If the work
+   * failed, call `guard.markFailed()` before `guard.complete()`.
    *
    * @throws {InvalidArgumentError} if `due` is invalid, has no time zone, or is more than `retentionMs` from now
    * @throws {LockTimeoutError | LockContendedError} if another replica is still running the schedule after `waitMs`
    * @throws {QuorumUnavailableError | AbortError | ConfigError | ClientClosedError}
    */
   async begin(options?: FiringOptions): Promise<Guard | null> {
-    const [guard] = await this.#begin(input.options('begin', options, BEGIN_OPTIONS), BEGIN_OPTIONS)
-    return guard
+    const given = input.options('begin', options, BEGIN_OPTIONS)
+    const acquire = acquireCall(given, { ...ACQUIRE_OPTIONS, names: BEGIN_OPTIONS })
+    const nowMs = Date.now()
+    return this.#begin(acquire, this.#firing(given.due, nowMs), nowMs)
   }
 
   /**
@@ -154,33 +225,132 @@ export class Schedule {
    * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
    */
   async isDone(due: Date | number | string): Promise<boolean> {
-    const dueMs = this.#firing(millisecondsOf(due))
+    const nowMs = Date.now()
+    const dueMs = this.#firing(millisecondsOf(due), nowMs)
     return call((id) => {
-      this.#native.isDone(bridge, id, dueMs)
+      this.#native.isDone(bridge, id, dueMs, nowMs)
     })
   }
 
-  async #begin(options: FiringOptions, names: ReadonlySet<string>): Promise<[Guard | null, Date]> {
-    const { terms, signal } = acquireCall(options, { ...ACQUIRE_OPTIONS, names })
-    const dueMs = this.#firing(options.due === undefined ? undefined : millisecondsOf(options.due))
+  /**
+   * Returns the schedule's most recent run on any replica, or `null` if it has not run in the last 35 days.
+   *
+   * @throws {ConfigError} if the ACL of the nodes denies access to the run history
+   * @throws {QuorumUnavailableError | ClientClosedError}
+   */
+  async lastRun(): Promise<ScheduleRun | null> {
+    const run = await call<RunReport | undefined>((id) => {
+      this.#native.lastRun(bridge, id)
+    })
+    if (run === undefined) return null
+    return {
+      due: new Date(run.dueMs),
+      started: new Date(run.startedMs),
+      runner: run.runner,
+      durationMs: run.durationMs ?? null,
+      outcome: run.outcome as ScheduleRun['outcome'],
+    }
+  }
+
+  /** @internal Implements {@link Schedule.resume}. `runFiring` resolves with `true` if it ran the firing. */
+  async resumeWith(
+    { terms, signal }: AcquireCall,
+    runFiring: (dueMs: number) => Promise<boolean>,
+  ): Promise<number> {
+    const unfinished = await call<number[]>(
+      (id) => {
+        this.#native.unfinished(bridge, id, Date.now(), terms)
+      },
+      { signal, operation: 'resume', resource: this.name },
+    )
+    const errors: unknown[] = []
+    let count = 0
+    for (const dueMs of unfinished) {
+      try {
+        if (await runFiring(dueMs)) count++
+      } catch (error) {
+        errors.push(error)
+      }
+    }
+    if (errors.length > 0) throw errors[0]
+    return count
+  }
+
+  async #run(run: RunCall<unknown>, due: FiringOptions['due']): Promise<boolean> {
+    const nowMs = Date.now()
+    const dueMs = this.#firing(due, nowMs)
+    const guard = await this.#begin(run, dueMs, nowMs)
+    if (guard === null) return false
+    await runAndRecord(guard, run, dueMs)
+    return true
+  }
+
+  /** Acquires the lock for the firing `dueMs`, or for a manual run if `dueMs` is `undefined`. */
+  async #begin(
+    { terms, signal }: AcquireCall,
+    dueMs: number | undefined,
+    nowMs: number,
+  ): Promise<Guard | null> {
     const guard = await callToAcquire<NativeGuard | undefined>(
       this.#client,
       (id) => {
-        this.#native.begin(bridge, id, dueMs, terms)
+        this.#native.begin(bridge, id, dueMs, nowMs, terms)
       },
       { signal, operation: 'begin', resource: this.name },
     )
-    return [guard === undefined ? null : guardOf(guard, this.#client, this.name), new Date(dueMs)]
+    return guard === undefined ? null : guardOf(guard, this.#client, this.name)
   }
 
-  /** Returns the time that identifies the firing, in milliseconds since the Unix epoch. */
-  #firing(dueMs: number | undefined): number {
-    const firing = this.#native.firing(dueMs)
+  /**
+   * Returns the time that identifies the firing, in milliseconds since the Unix epoch. `nowMs` comes from `Date.now()`
+   * instead of the engine's clock, so that fake timers apply.
+   */
+  #firing(due: FiringOptions['due'], nowMs: number): number {
+    const firing = this.#native.firing(due === undefined ? undefined : millisecondsOf(due), nowMs)
     if ('code' in firing) throw errorOf(firing)
     if (firing.warning) {
       this.#warnings.warn('QUORLOCK_WINDOW_TOO_LONG', `schedule:${this.name}`, firing.warning)
     }
     return firing.dueMs
+  }
+}
+
+/** Checks the arguments of the method `operation`, whose options are limited to `names`. */
+function runCall<T>(
+  operation: string,
+  names: ReadonlySet<string>,
+  first: RunOptions | Work<T> | undefined,
+  second: Work<T> | undefined,
+): RunCall<T> {
+  const field = `${operation}.work`
+  const [given, work] = workOf<RunOptions, Work<T>>(field, first, second)
+  rejectGeneratorFunction(field, work)
+  const options = input.options(operation, given, names)
+  const inspectResult = input.optionalBoolean(`${operation}.inspect_result`, options.inspectResult)
+  const acquire = acquireCall(options, { ...ACQUIRE_OPTIONS, names })
+  return { ...acquire, field, inspectResult, due: options.due, work }
+}
+
+/** Runs the work under `guard`, records its outcome, and returns its result. */
+async function runAndRecord<T>(guard: Guard, run: RunCall<T>, dueMs: number): Promise<T> {
+  const { work, signal } = run
+  try {
+    let result: T
+    try {
+      result = await runToCompletion(guard, () => work(guard, guard.signal, new Date(dueMs)), run)
+    } catch (error) {
+      if (signal?.aborted !== true) {
+        guard.markFailed()
+        await guard.complete().catch(() => undefined)
+      }
+      throw error
+    }
+    await guard.complete()
+    return result
+  } catch (error) {
+    // Awaited, because a serverless function may be frozen as soon as this call rejects.
+    await guard[Symbol.asyncDispose]().catch(() => undefined)
+    throw error
   }
 }
 

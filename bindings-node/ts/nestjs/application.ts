@@ -13,6 +13,7 @@ import {
   Injectable,
   Logger,
   Module,
+  type OnApplicationBootstrap,
   type OnApplicationShutdown,
   type OnModuleDestroy,
 } from '@nestjs/common'
@@ -25,6 +26,8 @@ import { DefaultFilter } from './exception-filter.js'
 import type { QuorlockOptions } from './options.js'
 import { OverrideCheck } from './overrides.js'
 import { ScheduleCheck } from './schedule-check.js'
+import { resumeAtStartup } from './schedule-resume.js'
+import { scheduledMethodsIn } from './scheduled-methods.js'
 import { SHUTDOWN_MS, shutdownOf } from './shutdown.js'
 
 checkPeer('@nestjs/common')
@@ -52,6 +55,7 @@ export class ClientRegistry {
   readonly #modules: ModulesContainer
   readonly #adapterHost: HttpAdapterHost
   readonly #registrations: Registration[] = []
+  #startedBoundaries = 0
   #firstBoundary: BoundaryModule | undefined
   #isClosed = false
 
@@ -113,6 +117,16 @@ export class ClientRegistry {
   provides(instance: unknown): boolean {
     for (const each of this.#providers()) if (each === instance) return true
     return false
+  }
+
+  /** Handles the bootstrap hook of a boundary module. The second boundary is called after all timers have started. */
+  start(): void {
+    if (++this.#startedBoundaries !== 2) return
+    for (const [instance, method] of scheduledMethodsIn(this.#modules)) {
+      // A testing module starts with an empty node, so it could only resume the firings that its test calls.
+      if (this.testOptions(method.clientName) === undefined)
+        resumeAtStartup(instance, method, this.#providers())
+    }
   }
 
   /** Stops BullMQ workers from taking new jobs, and starts each client's shutdown timer. */
@@ -219,15 +233,21 @@ class ClientsModule {}
 
 /**
  * A module at one end of the order in which Nest calls lifecycle hooks. The direction of that order differs between
- * Nest versions, so there is one at each end. The first to be called starts the shutdown timer. The last closes the
- * clients, after every module that uses them.
+ * Nest versions, so there is one at each end. At startup, the last to be called resumes the schedules. At shutdown, the
+ * first starts the shutdown timer, and the last closes the clients, after every module that uses them.
  */
-abstract class BoundaryModule implements OnModuleDestroy, OnApplicationShutdown {
+abstract class BoundaryModule
+  implements OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
+{
   readonly #clients: ClientRegistry
 
   constructor(clients: ClientRegistry, distance: number) {
     this.#clients = clients
     clients.setDistance(new.target, distance)
+  }
+
+  onApplicationBootstrap(): void {
+    this.#clients.start()
   }
 
   onModuleDestroy(): void {

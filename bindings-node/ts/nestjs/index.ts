@@ -15,6 +15,7 @@ export type {
   QuorlockOptions,
   QuorlockOptionsFactory,
 } from './options.js'
+export { scheduleOf, type MethodSchedule } from './method-schedule.js'
 export { currentDue, Scheduled, type ScheduledOptions } from './scheduled.js'
 export { QuorlockTestingModule } from './testing.js'
 export { InjectQuorlock, quorlockToken } from './tokens.js'

@@ -9,11 +9,18 @@ import * as input from '../input.js'
 import type { InspectOptions } from '../lock.js'
 import { nameOf } from '../names.js'
 import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from '../options.js'
-import { SCHEDULE_OPTIONS, type Schedule, type ScheduleOptions } from '../schedule.js'
+import {
+  overlapOf,
+  SCHEDULE_OPTIONS,
+  type Schedule,
+  type ScheduledWork,
+  type ScheduleOptions,
+} from '../schedule.js'
 import { Holder, holdersOf } from './current-guard.js'
 import { checkMethod, injectedClient } from './injected.js'
 import { copyMetadata } from './locked.js'
-import { checkAtStartup } from './schedule-check.js'
+import { requestFor, withoutRequest } from './method-schedule.js'
+import { registerScheduled, type ScheduledMethod } from './scheduled-methods.js'
 import { shutdownOf } from './shutdown.js'
 import { hasTimer, plannedTimeOf, windowOf } from './timers.js'
 import { InjectQuorlock } from './tokens.js'
@@ -46,6 +53,9 @@ function missingKeyError(): Error {
  * Runs the decorated method on one replica for each firing of its timer. Put it below `@Cron()` or `@Interval()` from
  * `@nestjs/schedule`. The other replicas wait, and one of them takes over if the runner dies. See {@link Schedule.run}.
  *
+ * When the application starts, the method resumes its unfinished firings in the background. To run the method on demand
+ * or to read its last run, use {@link scheduleOf}.
+ *
  * With `@Interval()`, the window is the interval. With `@Cron()`, the application fails to start if the expression
  * fires more often than `windowMs`, which is one minute by default.
  *
@@ -77,7 +87,7 @@ export function Scheduled(
     typeof options === 'string' ? { key: options } : options,
     SCHEDULED_OPTIONS,
   )
-  const { key, client, windowMs, takeover, retentionMs, inspectResult, ...acquire } = given
+  const { key, client, windowMs, takeover, retentionMs, overlap, inspectResult, ...acquire } = given
   if (key === undefined) throw missingKeyError()
   const name = nameOf('scheduled.key', key)
   if (/[{}]/.test(name)) {
@@ -89,7 +99,8 @@ export function Scheduled(
   input.optionalString('scheduled.client', client)
   input.optionalNumber('scheduled.window_ms', windowMs)
   input.optionalBoolean('scheduled.inspect_result', inspectResult)
-  acquireCall(acquire)
+  overlapOf('scheduled.overlap', overlap)
+  const { terms } = acquireCall(acquire)
   const injected = Symbol.for(`quorlock.client:${client ?? ''}`)
 
   return (target, property, descriptor) => {
@@ -117,11 +128,14 @@ export function Scheduled(
           windowMs: windowOf(outermost(), label, windowMs),
           takeover,
           retentionMs,
+          overlap,
         })
         schedules.set(self, schedule)
       }
       return schedule
     }
+
+    const declared: ScheduledMethod = { property, clientName: client, terms, clientOf, scheduleOf }
 
     async function scheduled(this: object, ...args: never[]): Promise<unknown> {
       const owner = clientOf(this)
@@ -133,26 +147,31 @@ export function Scheduled(
       }
       const shutdown = shutdownOf(owner)
       const { signal } = shutdown
-      if (signal.aborted) return undefined
+      const request = requestFor(declared)
+      const isManual = request?.due === 'now'
+      if (signal.aborted && !isManual) return undefined
       const schedule = scheduleOf(this)
-      plannedTime ??= plannedTimeOf(outermost(), windowMs)
-      const firing = { ...acquire, inspectResult, signal, due: plannedTime() }
+      const options = { ...acquire, inspectResult, signal }
       const call = { hasStarted: false, result: undefined as unknown }
       try {
-        await shutdown.run(name, (track) =>
-          schedule.run(firing, (guard, _signal, due) => {
+        await shutdown.run<unknown>(name, (track) => {
+          const run: ScheduledWork = (guard, _signal, due) => {
             call.hasStarted = true
+            if (request !== undefined) request.hasStarted = true
             track(guard)
             const holder = new Holder(guard, { self: this, property, method })
             const work = holder.withFrameName(
               async () => (call.result = await method.apply(this, args)),
             )
-            return dueTimes.run(due, () => holder.within(work))
-          }),
-        )
+            return withoutRequest(() => dueTimes.run(due, () => holder.within(work)))
+          }
+          if (isManual) return schedule.runNow(options, run)
+          plannedTime ??= plannedTimeOf(outermost(), windowMs)
+          return schedule.run({ ...options, due: request?.due ?? plannedTime() }, run)
+        })
       } catch (error) {
-        // A shutdown cancels the wait. Nest would log that as a failure of the job.
-        if (call.hasStarted || !(error instanceof AbortError)) throw error
+        // A shutdown cancels the wait. Nest would log that as a failure of the job, but another replica runs the firing.
+        if (isManual || call.hasStarted || !(error instanceof AbortError)) throw error
       }
       return call.result
     }
@@ -160,7 +179,7 @@ export function Scheduled(
     descriptor.value = scheduled as unknown as typeof method
     // An outer decorator may read `target[property]` before TypeScript updates the prototype.
     Object.defineProperty(target, property, descriptor)
-    checkAtStartup(target, { property, clientOf, scheduleOf })
+    registerScheduled(target, declared)
   }
 }
 

@@ -17,8 +17,10 @@ const EARLY_MAX_MS = 1000
 /** The shortest window for a cron timer, unless it fires more often. This rejects up to an hour typed in seconds. */
 const CRON_WINDOW_MIN_MS = 5000
 
-interface CronOptions extends CronZone {
+export interface CronOptions extends CronZone {
   readonly cronTime: unknown
+  readonly disabled?: boolean | undefined
+  readonly initialDelay?: number | undefined
 }
 
 /** Returns true if `method` has `@Cron()`, `@Interval()` or `@Timeout()`. */
@@ -94,6 +96,6 @@ export function plannedTimeOf(method: object, windowMs = WINDOW_MS): () => numbe
 }
 
 /** Returns the arguments of the `@Cron()` decorator of `method`. */
-function cronOf(method: object): CronOptions | undefined {
+export function cronOf(method: object): CronOptions | undefined {
   return Reflect.getMetadata('SCHEDULE_CRON_OPTIONS', method) as CronOptions | undefined
 }
