@@ -129,6 +129,34 @@ for (const [name, create] of Object.entries(LIBRARIES)) {
     await expectValues(library, { hold_seconds_count: 2 })
   })
 
+  test(`${name}: failed, skipped and overdue firings are counted once`, async (t) => {
+    const library = create()
+    const client = clientOf(t)
+    const fail = (): Promise<void> =>
+      assert.rejects(client.schedule('fails').runNow(() => assert.fail()))
+    await fail()
+    const { uninstrument } = library.instrument(client)
+    assert.equal(await valueOf(library, 'firings_failed_total'), 0)
+    await fail()
+
+    const schedule = client.schedule('slow', { overlap: 'latest' })
+    const due = (minutes: number): { due: Date } => ({
+      due: new Date(Date.now() - minutes * 60_000),
+    })
+    const calls: Promise<unknown>[] = []
+    await schedule.run(due(3), async () => {
+      calls.push(...[2, 1].map((minutes) => schedule.run(due(minutes), () => undefined)))
+      await expectValues(library, { firings_skipped_total: 1, firings_overdue: 1 })
+    })
+    await Promise.all(calls)
+    await expectValues(library, { firings_failed_total: 1, firings_overdue: 0 })
+
+    await fail()
+    uninstrument()
+    await fail()
+    await expectValues(library, { firings_failed_total: 2, firings_skipped_total: 1 })
+  })
+
   test(`${name}: the label group is limited to 100 values, and survives a failing function`, async (t) => {
     const library = create()
     const client = clientOf(t)

@@ -5,7 +5,7 @@ import { inspect } from 'node:util'
 import type { Client } from './client.js'
 import { invalid } from './errors.js'
 import * as input from './input.js'
-import type { LockEvent } from './reports.js'
+import type { LockEvent, Stats } from './reports.js'
 
 /** Options that `quorlock/prometheus` and `quorlock/opentelemetry` share. */
 export interface MetricsOptions {
@@ -30,6 +30,8 @@ export interface Backend {
   counter(name: string, help: string, labelNames: string[]): Write
   histogram(name: string, help: string, buckets: number[]): Write
   gauge(name: string, help: string, read: () => number): void
+  /** Creates a counter whose total is read at each scrape. */
+  observedCounter(name: string, help: string, read: () => number): void
 }
 
 const GROUPS_MAX = 100
@@ -68,6 +70,8 @@ const NODE_COUNTERS = {
 } as const
 
 type Counter = keyof typeof LOCK_COUNTERS | keyof typeof NODE_COUNTERS
+/** The counters of `Stats` that have no events. */
+type FiringCounts = Record<'firingsFailed' | 'firingsSkipped', number>
 type CounterTable = Record<string, readonly [help: string, label?: string, values?: string]>
 
 /** @internal Returns the engine's name for an error code, such as `Timeout` for `QUORLOCK_TIMEOUT`. */
@@ -84,10 +88,23 @@ export function checkClient(client: Client): void {
   throw invalid('client', `must be a Client, but is ${input.kind(client)}`)
 }
 
+/** Returns `undefined` if the client was collected or its WebAssembly engine has stopped, which must not fail a scrape. */
+function statsOf(client: WeakRef<Client>): Stats | undefined {
+  try {
+    return client.deref()?.stats()
+  } catch {
+    return undefined
+  }
+}
+
 /** @internal The metrics of one registry or meter provider. They are the sums over its clients. */
 export class Metrics {
-  /** Weak references, so that a registry does not prevent the garbage collection of a client. */
-  readonly #clients = new Set<WeakRef<Client>>()
+  /**
+   * Each client, with its counts when they were last read. The references are weak, so that a registry does not prevent
+   * the garbage collection of a client.
+   */
+  readonly #clients = new Map<WeakRef<Client>, FiringCounts | undefined>()
+  readonly #firings: FiringCounts = { firingsFailed: 0, firingsSkipped: 0 }
   readonly #collected = new FinalizationRegistry<WeakRef<Client>>((client) =>
     this.#clients.delete(client),
   )
@@ -120,6 +137,19 @@ export class Metrics {
       this.#sum('nodesConfigured'),
     )
     backend.gauge('quorlock_nodes_voting', 'Nodes that can vote', () => this.#sum('nodesVoting'))
+    backend.gauge('quorlock_firings_overdue', 'Firings that cannot start', () =>
+      this.#sum('firingsOverdue'),
+    )
+    backend.observedCounter(
+      'quorlock_firings_failed_total',
+      'Runs of schedules that failed',
+      () => this.#countFirings().firingsFailed,
+    )
+    backend.observedCounter(
+      'quorlock_firings_skipped_total',
+      'Firings that the overlap option skipped',
+      () => this.#countFirings().firingsSkipped,
+    )
     this.#startAtZero(NODE_COUNTERS, {})
   }
 
@@ -130,7 +160,7 @@ export class Metrics {
     }
     if (group === undefined) this.#startAtZero(LOCK_COUNTERS, {})
     const reference = new WeakRef(client)
-    this.#clients.add(reference)
+    this.#clients.set(reference, statsOf(reference))
     this.#collected.register(client, reference)
     client.observe(this, (event) => {
       const isGrouped = group !== undefined && event.resource !== ''
@@ -145,6 +175,7 @@ export class Metrics {
       }
     })
     return () => {
+      this.#countFirings()
       if (this.#clients.delete(reference)) reference.deref()?.observe(this, undefined)
     }
   }
@@ -203,15 +234,23 @@ export class Metrics {
     }
   }
 
-  #sum(field: 'holding' | 'waiting' | 'nodesConfigured' | 'nodesVoting'): number {
-    let sum = 0
-    for (const client of this.#clients) {
-      try {
-        sum += client.deref()?.stats()[field] ?? 0
-      } catch {
-        // A client whose WebAssembly engine has stopped holds no locks, and must not fail the whole scrape.
-      }
+  /** Adds each client's new firings to the totals, and returns the totals. They never fall when a client is removed. */
+  #countFirings(): FiringCounts {
+    for (const [client, counted] of this.#clients) {
+      const stats = statsOf(client)
+      if (stats === undefined) continue
+      this.#firings.firingsFailed += stats.firingsFailed - (counted?.firingsFailed ?? 0)
+      this.#firings.firingsSkipped += stats.firingsSkipped - (counted?.firingsSkipped ?? 0)
+      this.#clients.set(client, stats)
     }
+    return this.#firings
+  }
+
+  #sum(
+    field: 'holding' | 'waiting' | 'nodesConfigured' | 'nodesVoting' | 'firingsOverdue',
+  ): number {
+    let sum = 0
+    for (const client of this.#clients.keys()) sum += statsOf(client)?.[field] ?? 0
     return sum
   }
 }

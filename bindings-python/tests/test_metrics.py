@@ -7,6 +7,8 @@ import gc
 import re
 import time
 import weakref
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -142,6 +144,33 @@ def test_gauges_add_up_blocking_and_asyncio_clients(
     asyncio.run(main())
     assert backend.value("release_total", outcome="released") == 3
     assert backend.value("locks_held") == backend.value("waiters") == 0
+
+
+def test_failed_skipped_and_overdue_firings_are_counted_once(backend: Backend, client: Client) -> None:
+    def fail() -> None:
+        with pytest.raises(ZeroDivisionError):
+            client.schedule("fails").run_now(lambda *_: 1 / 0)
+
+    fail()
+    instrumentation = backend.instrument(client, group=str)
+    assert backend.value("firings_failed_total") == 0
+    fail()
+    schedule, now = client.schedule("slow", overlap="latest"), datetime.now(timezone.utc)
+    with ThreadPoolExecutor() as pool:
+
+        def job(*_: object) -> None:
+            for minutes in (2, 1):
+                pool.submit(schedule.run, lambda *_: None, now - timedelta(minutes=minutes))
+            until(
+                lambda: backend.value("firings_skipped_total") == backend.value("firings_overdue") == 1
+            )
+
+        schedule.run(job, now - timedelta(minutes=3))
+    assert (backend.value("firings_failed_total"), backend.value("firings_overdue")) == (1, 0)
+    fail()
+    instrumentation.uninstrument()
+    fail()
+    assert (backend.value("firings_failed_total"), backend.value("firings_skipped_total")) == (2, 1)
 
 
 def test_a_scrape_waits_for_queued_events(
@@ -281,6 +310,41 @@ def test_multiprocess_mode_adds_up_forked_workers(tmp_path: Path) -> None:
     """
     code, out, err = run(script, str(tmp_path))
     assert (code, out) == (0, "9.0 0.0\n"), err
+
+
+def test_multiprocess_mode_counts_failed_firings_before_and_after_a_fork(tmp_path: Path) -> None:
+    script = """
+        import contextlib, os, sys, time
+        os.environ["PROMETHEUS_MULTIPROC_DIR"] = sys.argv[1]
+        import quorlock.prometheus
+        from prometheus_client import CollectorRegistry, multiprocess
+
+        quorlock.prometheus._GAUGE_SECONDS = 0.02
+        client = quorlock.Client(["memory://firings"])
+        quorlock.prometheus.instrument(client)
+        registry = CollectorRegistry()
+        multiprocess.MultiProcessCollector(registry)
+
+        def fail(count, total):
+            for _ in range(count):
+                with contextlib.suppress(ZeroDivisionError):
+                    client.schedule("report").run_now(lambda *_: 1 / 0)
+            deadline = time.monotonic() + 20
+            while (value := registry.get_sample_value("quorlock_firings_failed_total")) < total:
+                if time.monotonic() > deadline:
+                    break
+                time.sleep(0.01)
+            print(value, flush=True)
+
+        fail(2, 2)
+        if os.fork() == 0:
+            fail(1, 3)
+            os._exit(0)
+        os.wait()
+        fail(1, 4)
+    """
+    code, out, err = run(script, str(tmp_path))
+    assert (code, out) == (0, "2.0\n3.0\n4.0\n"), err
 
 
 def test_a_fork_waits_until_a_metric_is_written() -> None:

@@ -276,3 +276,24 @@ tests:
       - eval_time: 35m
         alertname: QuorlockNodeLostData
         exp_alerts: []
+
+  - name: Firings pile up in a process whose other schedule skips firings
+    interval: 1m
+    input_series:
+      - series: 'quorlock_firings_overdue{job="shop"}'
+        values: 1x79 2x20
+      - series: 'quorlock_firings_skipped_total{job="shop"}'
+        values: 0+1x100
+      - series: 'quorlock_hold_seconds_sum{job="shop"}'
+        values: 0+60x100
+    alert_rule_test:
+      - eval_time: 94m
+        alertname: QuorlockScheduleOverdue
+        exp_alerts: []
+      - eval_time: 96m
+        alertname: QuorlockScheduleOverdue
+        exp_alerts:
+          - exp_labels: { job: shop, severity: warning }
+            exp_annotations:
+              summary: "A scheduled job of shop cannot start"
+              description: "An earlier run has not ended, or there is no quorum. Run `quorlock ls --held-over 15m`."

@@ -54,6 +54,37 @@ groups:
           summary: "An operator broke a lock that {{ $labels.job }} held"
           description: "The `lost` event shows who broke the lock and why."
 
+      - alert: QuorlockScheduleFailed
+        expr: |
+          sum by (job) (
+            (quorlock_firings_failed_total unless last_over_time(quorlock_firings_failed_total[1h] offset 10m))
+            or increase(quorlock_firings_failed_total[10m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A scheduled job of {{ $labels.job }} failed"
+          description: "Find the error in the application's log. `quorlock inspect NAME` shows a schedule's last run."
+
+      # With overlap="latest", a healthy slow job always has one firing waiting, and skips the others. In a process that
+      # skips firings, one overdue firing therefore counts only after an hour in which no long runs have ended.
+      - alert: QuorlockScheduleOverdue
+        expr: |
+          max by (job) (
+            quorlock_firings_overdue > 1
+            or (quorlock_firings_overdue > 0 unless increase(quorlock_firings_skipped_total[1h]) > 0)
+            or (
+              (quorlock_firings_overdue > 0 and quorlock_firings_overdue offset 1h > 0)
+                unless on (job) sum by (job) (increase(quorlock_hold_seconds_sum[1h])) > 900
+            )
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A scheduled job of {{ $labels.job }} cannot start"
+          description: "An earlier run has not ended, or there is no quorum. Run `quorlock ls --held-over 15m`."
+
       - alert: QuorlockWaitersStalled
         expr: |
           sum by (job, instance) (min_over_time(quorlock_waiters[5m])) > 0

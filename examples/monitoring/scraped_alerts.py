@@ -3,9 +3,11 @@
 
 import json
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,7 @@ from quorlock.prometheus import instrument
 from servers import Servers, eventually
 
 MINUTES = 130
+Scrape = dict[str, float]
 
 
 class Service:
@@ -31,17 +34,27 @@ class Service:
     def wait_for_voters(self, count: int) -> None:
         eventually(lambda: self.registry.get_sample_value("quorlock_nodes_voting") == count)
 
-    def assert_alerts(self, *names: str) -> None:
-        """Asserts that exactly these alerts fire if the current metrics last for over two hours."""
-        series = []
+    def scrape(self) -> Scrape:
+        values = {}
         for family in self.registry.collect():
             for sample in family.samples:
                 labels = "".join(f',{key}="{value}"' for key, value in sample.labels.items())
-                name = f'{sample.name}{{job="shop"{labels}}}'
-                series.append({"series": name, "values": f"{sample.value:f}+0x{MINUTES}"})
+                values[f'{sample.name}{{job="shop"{labels}}}'] = sample.value
+        return values
+
+    def assert_alerts(self, *names: str) -> None:
+        """Asserts that exactly these alerts fire if the current metrics last for over two hours."""
+        self.assert_alerts_after([self.scrape()] * MINUTES, *names)
+
+    def assert_alerts_after(self, minutes: list[Scrape], *names: str) -> None:
+        """Asserts that exactly these alerts fire after these scrapes, one per minute."""
+        series = [
+            {"series": name, "values": " ".join(f"{scrape[name]:f}" for scrape in minutes)}
+            for name in minutes[0]
+        ]
         query = {
             "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
-            "eval_time": f"{MINUTES}m",
+            "eval_time": f"{len(minutes) - 1}m",
             "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in names],
         }
         test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
@@ -87,6 +100,65 @@ def test_a_standby_fires_no_alert(service: Service) -> None:
 
         runner.schedule("backup", window=86400).run(job)
         assert runner.stats().acquired == 1
+
+
+def minutes_ago(minutes: int) -> datetime:
+    return datetime.now(timezone.utc) - timedelta(minutes=minutes)
+
+
+def test_a_failed_job_fires_an_alert_for_ten_minutes(service: Service) -> None:
+    healthy = [service.scrape()] * MINUTES
+    with pytest.raises(ZeroDivisionError):
+        service.client.schedule("backup").run(lambda *_: 1 / 0)
+    service.assert_alerts_after(healthy + [service.scrape()] * 2, "QuorlockScheduleFailed")
+    service.assert_alerts_after(healthy + [service.scrape()] * 15)
+
+
+def test_a_hung_job_fires_an_alert_15_minutes_after_the_next_firing(service: Service) -> None:
+    healthy = [service.scrape()] * MINUTES
+    with ThreadPoolExecutor() as pool, Client(service.servers.urls) as runner:
+
+        def job(*_: object) -> None:
+            pool.submit(service.client.schedule("backup").run, lambda *_: None, minutes_ago(1))
+            eventually(lambda: any(lock.waiters for lock in runner.locks().locks))
+            service.assert_alerts_after(healthy + [service.scrape()] * 14)
+            service.assert_alerts_after(healthy + [service.scrape()] * 17, "QuorlockScheduleOverdue")
+
+        assert runner.schedule("backup").run(job, minutes_ago(2))
+    service.assert_alerts()
+
+
+@pytest.mark.parametrize("is_hung", [False, True])
+def test_overlap_latest_fires_an_alert_only_if_no_run_ends(service: Service, is_hung: bool) -> None:
+    """Fires a schedule every 5 minutes, for 100 minutes. A healthy run takes 20 minutes."""
+    schedule, may_end = service.client.schedule("sync", overlap="latest"), threading.Semaphore(0)
+    started: list[datetime] = []
+    minutes = [service.scrape()] * MINUTES
+
+    def job(_guard: object, due: datetime) -> None:
+        started.append(due)
+        assert may_end.acquire(timeout=120)
+
+    with ThreadPoolExecutor() as pool:
+        try:
+            for firing in range(20):
+                if firing % 4 == 0 and firing > 0 and not is_hung:
+                    may_end.release()
+                    eventually(lambda firing=firing: len(started) == firing // 4 + 1)
+                pool.submit(schedule.run, job, minutes_ago(100 - 5 * firing))
+                # Each call has started or was skipped, except that the newest call waits.
+                expected = (max(0, firing - len(started)), min(1, firing))
+                stats = service.client.stats
+                eventually(
+                    lambda e=expected, s=stats: started and (s().firings_skipped, s().firings_overdue) == e
+                )
+                # The test's runs take milliseconds, so stretch their duration like the time between scrapes.
+                held = {'quorlock_hold_seconds_sum{job="shop"}': (len(started) - 1) * 20 * 60.0}
+                minutes += [service.scrape() | held] * 5
+        finally:
+            may_end.release(20)
+    service.assert_alerts_after(minutes[: MINUTES + 30])
+    service.assert_alerts_after(minutes, *(["QuorlockScheduleOverdue"] if is_hung else []))
 
 
 def test_a_requeued_job_is_not_a_timeout(service: Service) -> None:

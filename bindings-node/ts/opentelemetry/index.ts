@@ -83,6 +83,11 @@ function backendOf(meter: Meter): Backend {
       const histogram = meter.createHistogram(name, { description, unit, advice })
       return histogram.record.bind(histogram)
     },
+    observedCounter(name, description, read) {
+      meter.createObservableCounter(name, { description }).addCallback((result) => {
+        result.observe(read())
+      })
+    },
     gauge(name, description, read) {
       meter.createObservableUpDownCounter(name, { description }).addCallback((result) => {
         result.observe(read())

@@ -64,6 +64,19 @@ function backendOf(registry: Registry): Backend {
         histogram.observe(labels, value)
       }
     },
+    observedCounter(name, help, read) {
+      let counted = 0
+      const counter: Counter = new Counter({
+        name,
+        help,
+        registers,
+        collect: () => {
+          const total = read()
+          counter.inc(total - counted)
+          counted = total
+        },
+      })
+    },
     gauge(name, help, read) {
       const gauge: Gauge = new Gauge({
         name,

@@ -24,7 +24,7 @@ from quorlock.reports import LossReason
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from quorlock.reports import Event
+    from quorlock.reports import Event, Stats
 
 GROUPS_MAX = 100
 OTHER_GROUP = "other"
@@ -159,6 +159,21 @@ DROPPED = Metric(
     "Events that were dropped because the process did not handle them fast enough.",
     is_per_lock=False,
 )
+FIRINGS_FAILED = Metric(
+    "quorlock_firings_failed_total", "counter", "Runs of schedules that failed.", is_per_lock=False
+)
+FIRINGS_SKIPPED = Metric(
+    "quorlock_firings_skipped_total",
+    "counter",
+    "Firings that the overlap option skipped.",
+    is_per_lock=False,
+)
+FIRINGS_OVERDUE = Metric(
+    "quorlock_firings_overdue",
+    "gauge",
+    "Firings that cannot start because of an earlier firing or a missing quorum.",
+    is_per_lock=False,
+)
 HELD = Metric("quorlock_locks_held", "gauge", "Locks that are held now.", is_per_lock=False)
 WAITERS = Metric("quorlock_waiters", "gauge", "Acquire calls that are in progress.", is_per_lock=False)
 CONFIGURED = Metric(
@@ -168,10 +183,10 @@ VOTING = Metric("quorlock_nodes_voting", "gauge", "Nodes that can vote now.", is
 
 COUNTERS = (
     *(ACQUIRE, RENEW, LOST, RELEASE, DETACH, ADOPT),
-    *(NODE_FAULT, NODE, NODE_GUARD, LEFT_BEHIND, DROPPED),
+    *(NODE_FAULT, NODE, NODE_GUARD, LEFT_BEHIND, DROPPED, FIRINGS_FAILED, FIRINGS_SKIPPED),
 )
 HISTOGRAMS = (ACQUIRE_SECONDS, ACQUIRE_ROUNDS, RENEW_MARGIN, HOLD_SECONDS)
-GAUGES = (HELD, WAITERS, CONFIGURED, VOTING)
+GAUGES = (HELD, WAITERS, CONFIGURED, VOTING, FIRINGS_OVERDUE)
 
 
 class Metrics:
@@ -190,7 +205,10 @@ class Metrics:
         """Hook for subclasses. Called before a client's first call in each process."""
 
     def write_gauges(self) -> None:
-        """Hook for subclasses whose gauges are not read at the time of a scrape."""
+        """Writes the counters that come from `stats`. A subclass can also write its gauges here."""
+        with writing:
+            for recorder in self.recorders:
+                recorder.count_firings()
 
     def start_counters(self, group: str | None, *, per_lock: bool) -> None:
         """Creates counters at zero, so that a query for their increase includes the first event."""
@@ -235,6 +253,7 @@ class Metrics:
             WAITERS: sum(each.waiting for each in stats),
             CONFIGURED: sum(each.nodes_configured for each in stats),
             VOTING: sum(each.nodes_voting for each in stats),
+            FIRINGS_OVERDUE: sum(each.firings_overdue for each in stats),
         }
 
 
@@ -250,6 +269,10 @@ class Recorder:
         self._metrics = metrics
         self._group = group
         self._has_group_failed = False
+        stats = client.stats()
+        # The client's counts that are already recorded or predate the recorder, and their process.
+        self._counted = _firing_counts(stats)
+        self._counted_pid = os.getpid()
         with writing:
             if any(other.client() is client for other in metrics.recorders):
                 raise already_instrumented()
@@ -285,6 +308,18 @@ class Recorder:
         # A `multiprocessing` child can exit without running `atexit` handlers.
         if (util := sys.modules.get("multiprocessing.util")) is not None:
             util.Finalize(self, flush_events, exitpriority=0)
+
+    def count_firings(self) -> None:
+        """Adds the firings that failed or were skipped since the last call. They emit no events."""
+        client = self.client()
+        if client is None or self.pid != os.getpid():
+            return
+        if self._counted_pid != self.pid:
+            # A forked child's statistics start at zero.
+            self._counted, self._counted_pid = {}, self.pid
+        for metric, count in _firing_counts(client.stats()).items():
+            self._metrics.add(metric, count - self._counted.get(metric, 0))
+            self._counted[metric] = count
 
     def record(self, event: Event) -> None:
         """Updates the metrics that `event` affects."""
@@ -341,6 +376,10 @@ class Recorder:
                 )
             return OTHER_GROUP
         return group
+
+
+def _firing_counts(stats: Stats) -> dict[Metric, int]:
+    return {FIRINGS_FAILED: stats.firings_failed, FIRINGS_SKIPPED: stats.firings_skipped}
 
 
 def check_arguments(client: object, group: Any) -> None:

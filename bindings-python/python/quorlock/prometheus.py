@@ -137,6 +137,7 @@ class _RegistryMetrics(_metrics.Metrics):
 
     def write_gauges(self) -> None:
         with _metrics.writing:
+            super().write_gauges()
             for metric, value in self.read_gauges().items():
                 self._families[metric].set(value)
 
