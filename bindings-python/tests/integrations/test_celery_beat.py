@@ -14,7 +14,7 @@ from celery.schedules import BaseSchedule, crontab, schedule, solar
 from quorlock import Client, InvalidArgumentError
 from quorlock.integrations._celery_due import aligned, due_of
 from quorlock.integrations.celery import PersistentScheduler, Scheduler
-from servers import eventually
+from servers import Servers, eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -111,6 +111,43 @@ def test_failed_send_is_not_a_run(fleet: Fleet, sender: int) -> None:
     eventually(lambda: (beats[sender].tick(), fleet.sent)[1])
     eventually(lambda: min(each.tick() for each in beats) > 60)
     assert len(fleet.sent) == 1
+
+
+@pytest.mark.parametrize("when", [crontab(minute=0), 3600], ids=["crontab", "interval"])
+def test_new_beat_sends_a_firing_that_a_stopped_beat_began(fleet: Fleet, when: Any) -> None:
+    stopped = fleet.beat(when)
+    fleet.failures = 1
+    fleet.advance(HOUR, stopped)
+    assert (fleet.failures, fleet.sent) == (0, [])
+    fleet.advance(MINUTE)
+    for _ in range(2):
+        started = fleet.beat(when)
+        eventually(lambda started=started: started.tick() > 60)
+        assert len(fleet.sent) == 1
+
+
+def test_beat_that_starts_during_an_outage_resumes_afterwards(
+    fleet: Fleet, client: Client, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    stopped = fleet.beat(crontab(minute=0))
+    fleet.failures = 1
+    fleet.advance(HOUR, stopped)
+    with Servers(1) as servers, Client(servers.urls) as unreachable:
+        servers.servers[0].kill()
+        fleet.app.conf.quorlock_client = unreachable
+        started = fleet.beat(crontab(minute=0))
+    assert "could not check for unsent firings of 'report'" in caplog.text
+    monkeypatch.setattr(started, "_client", client)
+    eventually(lambda: started.tick() > 60)
+    assert len(fleet.sent) == 1
+
+
+def test_stopped_schedules_do_not_count_as_sent(fleet: Fleet, client: Client) -> None:
+    scheduler = fleet.beat(crontab(minute=0))
+    client.stop_schedules()
+    fleet.advance(HOUR, scheduler)
+    assert fleet.sent == []
+    assert len(scheduler._backlogs["report"].firings) == 1
 
 
 def test_held_lock_does_not_block_the_loop(fleet: Fleet, client: Client) -> None:

@@ -18,6 +18,7 @@ from quorlock._events import logger
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import (
+    ConfigError,
     InvalidArgumentError,
     LockContendedError,
     LockTimeoutError,
@@ -28,6 +29,7 @@ from quorlock.integrations._celery_due import RETENTION_MAX, aligned, due_of, re
 
 if TYPE_CHECKING:
     from quorlock.guard import Guard
+    from quorlock.schedule import Schedule
 
 __all__: list[str] = []
 
@@ -55,13 +57,16 @@ class _Backlog:
     firings: deque[_Firing] = field(default_factory=deque)
     retry_at: float = 0.0
     error_delay: float = _POLL_SECONDS
+    # Whether the beat has yet to read the firings that earlier beats left unfinished.
+    must_resume: bool = False
 
 
 class Scheduler(beat.Scheduler):  # type: ignore[misc]
     """A Celery beat scheduler that sends each firing once, however many beats are running.
 
-    Start every beat with `--scheduler quorlock.integrations.celery:Scheduler`. This class keeps no
-    file, so it does not catch up after a restart. `PersistentScheduler` does.
+    Start every beat with `--scheduler quorlock.integrations.celery:Scheduler`. After a start, it
+    sends the firings that another beat began to send but did not finish. This class keeps no file, so
+    it does not catch up with firings that no beat saw. `PersistentScheduler` does.
 
     The scheduler reads two Celery settings:
 
@@ -89,7 +94,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         super().setup_schedule()
         for entry in self.schedule.values():
             require_supported(entry)
-            self._client.schedule(self._name_of(entry))
+            self._schedule_of(entry)
+            self._backlogs.setdefault(entry.name, _Backlog()).must_resume = True
 
     def populate_heap(self, *args: Any, **kwargs: Any) -> None:
         """Plans the first firing of each entry. An interval fires at multiples of its length."""
@@ -148,26 +154,45 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         if time.monotonic() < backlog.retry_at:
             return
         try:
-            self._send(firings[0])
+            if backlog.must_resume:
+                self._resume(name, backlog)
+            if firings:
+                self._send(firings[0])
+                firings.popleft()
         except (LockContendedError, LockTimeoutError):
             backlog.retry_at = time.monotonic() + _POLL_SECONDS
         except (QuorlockError, beat.SchedulingError) as error:
             delay = backlog.error_delay = min(2 * backlog.error_delay, _RETRY_MAX_SECONDS)
             backlog.retry_at = time.monotonic() + delay
-            logger.error("beat could not send %r, and retries in %gs: %s", name, delay, error)
+            action = "send" if firings else "check for unsent firings of"
+            logger.error("beat could not %s %r, and retries in %gs: %s", action, name, delay, error)
         else:
-            firings.popleft()
             backlog.error_delay = _POLL_SECONDS
             if not firings:
                 del self._backlogs[name]
 
+    def _resume(self, name: str, backlog: _Backlog) -> None:
+        """Adds the firings that a beat began to send, but that are not recorded as sent."""
+        due_times: list[float] = []
+        if (entry := self.schedule.get(name)) is not None:
+            native = self._schedule_of(entry)._native
+            try:
+                due_times = self._client._run(native.unfinished, time.time(), wait=0)
+            except ConfigError as error:
+                logger.warning("beat cannot resume the unsent firings of %r: %s", name, error)
+        unfinished = [
+            _Firing(entry, None, datetime.fromtimestamp(due, timezone.utc)) for due in due_times
+        ]
+        # If a firing is queued twice, its second attempt finds the completion mark.
+        firings = sorted([*backlog.firings, *unfinished], key=lambda firing: firing.due)
+        backlog.firings.clear()
+        backlog.firings.extend(firings)
+        backlog.must_resume = False
+
     def _send(self, firing: _Firing) -> None:
         """Sends `firing` unless it was sent or is too old. Raises if it needs another attempt."""
         entry = firing.entry
-        retention = self._retention
-        if isinstance(entry.schedule, schedules.schedule):
-            retention = max(retention, min(2 * entry.schedule.run_every, RETENTION_MAX))
-        if datetime.now(timezone.utc) - firing.due > retention:
+        if datetime.now(timezone.utc) - firing.due > self._retention_for(entry):
             logger.warning(
                 "beat skipped the firing of %r at %s: it is older than quorlock_beat_retention, so "
                 "another beat may have sent it",
@@ -189,9 +214,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 failure = error
                 guard.abandon()
 
-        schedule = self._client.schedule(self._name_of(entry), retention=retention)
         try:
-            schedule.run(send, firing.due, wait=0)
+            self._schedule_of(entry).run(send, firing.due, wait=0)
         except Exception as error:
             if not has_started:
                 raise
@@ -200,9 +224,18 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 logger.warning("beat sent %r, but then failed to record it: %s", entry.name, error)
         if failure is not None:
             raise failure
+        # After `Client.stop_schedules`, `run` returns as it does for a firing that was sent.
+        if not has_started and self._client._schedule_stop.is_set():
+            raise beat.SchedulingError("the client's schedules were stopped")
 
-    def _name_of(self, entry: Any) -> str:
-        return f"celery-beat:{self.app.main or ''}:{entry.name}"
+    def _schedule_of(self, entry: Any) -> Schedule:
+        name = f"celery-beat:{self.app.main or ''}:{entry.name}"
+        return self._client.schedule(name, retention=self._retention_for(entry))
+
+    def _retention_for(self, entry: Any) -> timedelta:
+        if isinstance(entry.schedule, schedules.schedule):
+            return max(self._retention, min(2 * entry.schedule.run_every, RETENTION_MAX))
+        return self._retention
 
 
 class PersistentScheduler(Scheduler, beat.PersistentScheduler):  # type: ignore[misc]
