@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict'
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
 import { after, before, describe, test, type TestContext } from 'node:test'
 
-import { DelayedError, Queue, Worker, type Job, type WorkerOptions } from 'bullmq'
+import { DelayedError, FlowProducer, Job, Queue, Worker, type WorkerOptions } from 'bullmq'
+import { Redis } from 'ioredis'
 import { Client, InvalidArgumentError, LeaseLostError } from 'quorlock'
 import {
   addLocked,
@@ -15,7 +19,7 @@ import {
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory, waitUntil } from './nodes.js'
+import { later, memory, PATIENT, waitUntil } from './nodes.js'
 
 interface Import {
   readonly customer: string
@@ -37,14 +41,16 @@ after(() => broker.stop())
 
 /** A queue with its own lock node. Each worker has a separate client, like a separate process. */
 class Fleet {
-  readonly #nodes = memory()
-  readonly #connection = { host: '127.0.0.1', port: broker.port }
+  readonly #nodes: string[]
+  readonly connection = { host: '127.0.0.1', port: broker.port }
   readonly #clients: Client[] = []
   readonly #workers: Worker[] = []
-  readonly queue = new Queue<Data>(`limits-${++last}`, { connection: this.#connection })
-  readonly client = this.newClient()
+  readonly queue = new Queue<Data>(`limits-${++last}`, { connection: this.connection })
+  readonly client: Client
 
-  constructor(t: TestContext) {
+  constructor(t: TestContext, nodes = memory()) {
+    this.#nodes = nodes
+    this.client = this.newClient()
     t.after(async () => {
       await Promise.all([this.queue, ...this.#workers].map((each) => each.close()))
       await Promise.all(this.#clients.map((client) => client.close()))
@@ -52,21 +58,42 @@ class Fleet {
   }
 
   newClient(): Client {
-    const client = new Client(this.#nodes)
+    const client = new Client(this.#nodes, { ...PATIENT, restartGuard: 'off' })
     this.#clients.push(client)
     return client
   }
 
-  processor(work: Work, options?: LockedProcessorOptions): LockedProcessor<Import, unknown> {
+  processor<Limit extends number | ((job: Job) => number)>(
+    work: Work,
+    options?: LockedProcessorOptions<Limit>,
+  ): LockedProcessor<Import, unknown> {
     return lockedProcessor(this.newClient(), work, { key, ...options })
   }
 
   /** Starts a worker. Without a processor, the test fetches jobs manually. */
   start(processor?: LockedProcessor<Import, unknown>, options?: Partial<WorkerOptions>): Worker {
-    const all = { connection: this.#connection, concurrency: 4, ...options }
+    const all = { connection: this.connection, concurrency: 4, ...options }
     const worker = new Worker(this.queue.name, processor, all)
     this.#workers.push(worker)
     return worker
+  }
+
+  /** Starts a NestJS processor with its worker. */
+  host(
+    work: (job: Job) => Promise<void>,
+    client = this.newClient(),
+  ): LockedWorkerHost<Import, unknown> {
+    class Host extends LockedWorkerHost<Import, unknown> {
+      override get worker(): Worker {
+        return worker
+      }
+      work(job: Job): Promise<void> {
+        return work(job)
+      }
+    }
+    const host = new Host(client, { key })
+    const worker = this.start((job, token, signal) => host.process(job, token, signal))
+    return host
   }
 
   add(customer: string, count = 1): Promise<Job<Data>[]> {
@@ -120,6 +147,33 @@ class Overlap {
   }
 }
 
+/** Promotions that are held back until `resume` is called. */
+interface SlowPromotions {
+  started: number
+  finished: number
+  readonly resume: () => void
+}
+
+/** Holds back the first `count` promotions in `queue`. They then take at least one more round trip. */
+function slowPromotions(queue: Queue<Data>, count = Infinity): SlowPromotions {
+  let resume = (): void => undefined
+  const resumed = new Promise<void>((resolve) => (resume = resolve))
+  const state = { started: 0, finished: 0, resume }
+  const promote = Reflect.get(Job.prototype, 'promote')
+  // Other tests run concurrently, so the wrapper stays in place and ignores their queues.
+  Job.prototype.promote = async function (this: Job): Promise<void> {
+    if (this.queueName !== queue.name || state.started >= count) return promote.call(this)
+    state.started++
+    await resumed
+    try {
+      await promote.call(new Job(queue, '', {}, {}, this.id))
+    } finally {
+      state.finished++
+    }
+  }
+  return state
+}
+
 void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
   for (const limit of [undefined, 1, 2]) {
     test(`limit ${limit} is never exceeded, and a requeue consumes no attempt`, async (t) => {
@@ -146,7 +200,7 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
         return overlap.work(job)
       }
     }
-    const host = new Host(fleet.client, { key, limit: 2 })
+    const host = new Host(fleet.client, { key, limit: () => 2 })
     const jobs = await fleet.add('a', 6)
     fleet.start((job, token, signal) => host.process(job, token, signal))
     for (const job of jobs) await fleet.finished(job)
@@ -232,21 +286,143 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
     await held.release()
   })
 
+  test('a NestJS shutdown waits until the parked jobs are promoted', async (t) => {
+    const fleet = new Fleet(t)
+    const held = await fleet.client.mutex('customer:a').acquire()
+    const host = fleet.host(() => assert.fail())
+    await fleet.add('a', 3)
+    await fleet.delayed(3)
+    await fleet.queue.pause()
+    const promotions = slowPromotions(fleet.queue)
+    const destroyed = host.onModuleDestroy()
+    await once(host.worker, 'closed')
+    promotions.resume()
+    await destroyed
+    assert.equal(promotions.finished, 3)
+    assert.equal(await fleet.queue.getDelayedCount(), 0)
+    await held.release()
+  })
+
+  test('a NestJS shutdown waits for a lock that is being passed to a job', async (t) => {
+    const fleet = new Fleet(t)
+    const mutex = fleet.client.mutex('customer:a')
+    const held = await mutex.acquire()
+    const client = fleet.newClient()
+    const host = fleet.host(() => assert.fail(), client)
+    await fleet.add('a')
+    await fleet.delayed(1)
+    await fleet.queue.pause()
+    const promotions = slowPromotions(fleet.queue, 1)
+    await held.release()
+    await waitUntil('the waiter promotes the job', () => promotions.started === 1)
+    const destroyed = host.onModuleDestroy()
+    await once(host.worker, 'closed')
+    await fleet.delayed(0)
+    promotions.resume()
+    await destroyed
+    // The shutdown promoted the job first, so the waiter must have released its reservation.
+    await client.close()
+    assert.equal(promotions.finished, 1)
+    await (await mutex.acquire({ waitMs: 0 })).release()
+  })
+
+  for (const limit of [undefined, 1]) {
+    test(`the background waiter for limit ${limit} does not count as waiting`, async (t) => {
+      const fleet = new Fleet(t)
+      const client = fleet.newClient()
+      const lock = limit ? client.semaphore('customer:a', limit) : client.mutex('customer:a')
+      const held = await lock.acquire()
+      fleet.start(lockedProcessor(client, resourceOf, { key, limit }), { concurrency: 1 })
+      // With one slot, the waiter has started before the second job is delayed.
+      const jobs = await fleet.add('a', 2)
+      await fleet.delayed(2)
+      const { waiting } = client.stats()
+      const ordinary = lock.acquire()
+      await waitUntil('an ordinary waiter counts', () => client.stats().waiting > waiting)
+      await held.release()
+      await (await ordinary).release()
+      for (const job of jobs) await fleet.finished(job)
+      assert.equal(waiting, 0)
+    })
+  }
+
+  test('jobs are woken with a client from an older copy of the package', async (t) => {
+    const fleet = new Fleet(t)
+    const client = fleet.newClient()
+    const mutex = client.mutex('customer:a')
+    const older = { acquire: mutex.acquire.bind(mutex), tryAcquire: mutex.tryAcquire.bind(mutex) }
+    Object.assign(client, { mutex: () => older })
+    const held = await mutex.acquire()
+    fleet.start(lockedProcessor(client, resourceOf, { key }))
+    const [job] = await fleet.add('a')
+    await fleet.delayed(1)
+    await held.release()
+    await fleet.finished(job)
+    assert.match((await fleet.logs(job)).join(), /reserved lock/)
+  })
+
+  test('the jobs of a killed worker keep their fallback delay, and its key stays usable', async (t) => {
+    const url = `redis://127.0.0.1:${broker.port}`
+    const fleet = new Fleet(t, [url])
+    const held = await fleet.client.mutex('customer:a').acquire()
+    const child = fork(join(__dirname, 'bullmq-worker.js'), [url, fleet.queue.name])
+    t.after(() => child.kill('SIGKILL'))
+    const orphans = await fleet.add('a', 4)
+    await fleet.delayed(4)
+    child.kill('SIGKILL')
+    await once(child, 'exit')
+    const killedAt = Date.now()
+    const redis = new Redis(fleet.connection)
+    t.after(() => redis.quit())
+    for (const { id = '', timestamp } of orphans) {
+      // BullMQ uses the lowest 12 bits of the score as a counter.
+      const dueAt = Math.floor(Number(await redis.zscore(fleet.queue.toKey('delayed'), id)) / 4_096)
+      assert.ok(dueAt >= timestamp + 30_000 && dueAt <= killedAt + 30_000 + 3 * 250)
+    }
+
+    const overlap = new Overlap(1)
+    fleet.start(fleet.processor(overlap.work))
+    const [next] = await fleet.add('a')
+    await fleet.delayed(5)
+    await held.release()
+    assert.equal((await fleet.finished(next)).attemptsStarted, 2)
+    await fleet.queue.promoteJobs()
+    for (const job of orphans) assert.equal((await fleet.finished(job)).attemptsMade, 1)
+    assert.deepEqual([overlap.max, overlap.ids.toSorted()], [1, ['1', '2', '3', '4', '5']])
+  })
+
+  test('the children and the parent of a flow are woken, and the parent gets the results', async (t) => {
+    const fleet = new Fleet(t)
+    const flows = new FlowProducer({ connection: fleet.connection })
+    t.after(() => flows.close())
+    const children = await fleet.client.mutex('customer:child').acquire()
+    const parent = await fleet.client.mutex('customer:parent').acquire()
+    const work: Work = async (job) =>
+      job.name === 'child' ? job.attemptsStarted : Object.values(await job.getChildrenValues())
+    fleet.start(fleet.processor(work))
+    const node = (name: string) => ({ name, queueName: fleet.queue.name, data: { customer: name } })
+    const flow = await flows.add({ ...node('parent'), children: ['child', 'child'].map(node) })
+    await fleet.delayed(2)
+    assert.equal(await flow.job.getState(), 'waiting-children')
+    await children.release()
+    await waitUntil('the parent is delayed', () => flow.job.isDelayed())
+    await parent.release()
+    const job = await fleet.finished(flow.job)
+    assert.deepEqual([job.returnvalue, job.attemptsStarted], [[2, 2], 2])
+    assert.ok(Number(job.finishedOn) - job.timestamp < 30_000, 'a job was not woken')
+  })
+
+  test('LockedProcessorOptions has a numeric limit by default', () => {
+    const limitOf = ({ limit = 1 }: LockedProcessorOptions): number => limit
+    assert.equal(limitOf({ key, limit: 2 }), 2)
+  })
+
   test('every job runs once while each NestJS worker is replaced during a backlog', async (t) => {
     const fleet = new Fleet(t)
     const overlap = new Overlap(1)
-    class Host extends LockedWorkerHost<Import, unknown> {
-      readonly #worker = fleet.start((job, token, signal) => this.process(job, token, signal))
-      override get worker(): Worker {
-        return this.#worker
-      }
-      work(job: Job): Promise<void> {
-        return overlap.work(job)
-      }
-    }
-    const start = (): [Host, Client] => {
+    const start = (): [LockedWorkerHost<Import, unknown>, Client] => {
       const client = fleet.newClient()
-      return [new Host(client, { key }), client]
+      return [fleet.host(overlap.work, client), client]
     }
     const jobs = await fleet.add('a', 40)
     for (const [index, [host, client]] of [start(), start(), start()].entries()) {

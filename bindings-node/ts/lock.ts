@@ -152,17 +152,27 @@ export abstract class Lock<Options extends AcquireOptions> {
     return hold(guard, () => work(guard, guard.signal), { inspectResult })
   }
 
+  /** @internal Acquires like `acquire`, but does not count in `stats().waiting` or as a timeout. */
+  async acquireInBackground(options: Options): Promise<Guard> {
+    const guard = await this.#acquire('acquire', options, 'acquireInBackground')
+    return guardOf(guard, this.#client, this.#resource)
+  }
+
   /** @internal */
   read(options: Options | undefined): AcquireCall {
     return acquireCall(options)
   }
 
-  #acquire(operation: string, options: Options | undefined): Promise<NativeGuard> {
+  #acquire(
+    operation: string,
+    options: Options | undefined,
+    method: 'acquire' | 'acquireInBackground' = 'acquire',
+  ): Promise<NativeGuard> {
     const { terms, signal } = this.read(options)
     return callToAcquire(
       this.#client,
       (id) => {
-        this.#native.acquire(id, this.#lock, terms)
+        this.#native[method](id, this.#lock, terms)
       },
       { signal, operation, resource: this.#resource },
     )

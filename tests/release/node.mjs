@@ -28,8 +28,10 @@ const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 const MEANT = new Map([
   [
     'quorlock/bullmq LockedProcessorOptions.limit',
-    'The option also accepts a function, and no call returns these options.',
+    'Its type is a type parameter, whose default is `number`.',
   ],
+  ['quorlock/bullmq lockedProcessor() takes 2', '`limit` also accepts a function.'],
+  ['new quorlock/nestjs-bullmq LockedWorkerHost() takes 1', '`limit` also accepts a function.'],
 ])
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */

@@ -93,6 +93,25 @@ function backlogsOf(worker: Worker): Map<string, Backlog> {
   return created
 }
 
+/** The running waiters and promotions of each worker. BullMQ's `close()` does not wait for them. */
+const tasks = new WeakMap<Worker, Set<Promise<void>>>()
+
+function track(worker: Worker, task: Promise<void>): void {
+  const running = tasks.get(worker) ?? new Set()
+  tasks.set(worker, running.add(task))
+  void task.finally(() => running.delete(task))
+}
+
+/** Waits up to 10 s until a closed worker has promoted its parked jobs and passed on its locks. */
+export async function waitForPromotions(worker: Worker): Promise<void> {
+  const running = tasks.get(worker)
+  if (running === undefined) return
+  await Promise.race([
+    Promise.allSettled(running),
+    later(PROMOTE_MAX_MS, undefined, { ref: false }),
+  ])
+}
+
 /** Returns false for a sandboxed job and for a mock job, because neither has access to its worker. */
 export function canPark(job: Job): boolean {
   return canRequeue(job) && 'getNextJob' in (workerOf(job) ?? {})
@@ -136,12 +155,12 @@ export async function park(job: Job, token: string | undefined, key: KeyLock): P
     const priority = (job as Partial<Job>).priority ?? job.opts.priority ?? 0
     const backlog = all.get(key.id) ?? new Backlog(worker, key)
     backlog.add({ id, priority, timestamp, attemptsStarted, fallbackAt, delays })
-    if (!all.has(key.id)) void backlog.run(all)
+    if (!all.has(key.id)) track(worker, backlog.run(all))
   }
   throw new DelayedError()
 }
 
-/** Waits up to `ms` for the lock. The wait is cancelled, so that the metrics do not count a timeout. */
+/** Waits up to `ms` for the lock. The metrics count neither a waiter nor a timeout, because a backlog is healthy. */
 async function waitFor(
   { lock, options }: KeyLock,
   ms: number,
@@ -155,7 +174,9 @@ async function waitFor(
   const timer = setTimeout(cancel, ms)
   signal?.addEventListener('abort', cancel)
   try {
-    return await lock.acquire({ ...options, waitMs: FALLBACK_MAX_MS, signal: controller.signal })
+    // The client may come from an older copy of this package.
+    const method = 'acquireInBackground' in lock ? 'acquireInBackground' : 'acquire'
+    return await lock[method]({ ...options, waitMs: FALLBACK_MAX_MS, signal: controller.signal })
   } catch (error) {
     if (controller.signal.aborted) return null
     throw error
@@ -201,7 +222,7 @@ class Backlog {
   /** Stops the waiter, and promotes the parked jobs so that other workers take them over. */
   close(): void {
     this.#closed.abort()
-    if (this.size > 0) void promoteAll(this.#worker, this.#parked.splice(0))
+    if (this.size > 0) track(this.#worker, promoteAll(this.#worker, this.#parked.splice(0)))
   }
 
   /** Wakes jobs until none is parked. The backlog is registered in `all` during that time. */

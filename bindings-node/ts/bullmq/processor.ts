@@ -78,8 +78,8 @@ export type LockedWork<T, R, G extends Guard | null = Guard> = (
   signal: AbortSignal,
 ) => Promise<R>
 
-/** Options of {@link lockedProcessor}. */
-export interface LockedProcessorOptions {
+/** Options of {@link lockedProcessor}. If `limit` is a function, use `LockedProcessorOptions<(job: Job) => number>`. */
+export interface LockedProcessorOptions<Limit extends number | ((job: Job) => number) = number> {
   /**
    * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
    * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
@@ -131,7 +131,7 @@ export interface LockedProcessorOptions {
    * A job that was published with a lock holds both that lock and a permit. `work` receives the guard of the published
    * lock, and its `signal` is aborted if the lock or the permit is lost.
    */
-  readonly limit?: number | ((job: Job) => number) | undefined
+  readonly limit?: Limit | undefined
 }
 
 /** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
@@ -209,7 +209,7 @@ const CLOCK_SKEW_MS = 1_000
 export function lockedProcessor<T extends object, R>(
   client: Client,
   work: LockedWork<T, R>,
-  options?: LockedProcessorOptions,
+  options?: LockedProcessorOptions<number | ((job: Job) => number)>,
 ): LockedProcessor<T, R>
 export function lockedProcessor<T extends object, R>(
   client: Client,
@@ -219,7 +219,7 @@ export function lockedProcessor<T extends object, R>(
 export function lockedProcessor<T extends object, R>(
   client: Client,
   work: LockedWork<T, R> | LockedWork<T, R, Guard | null>,
-  options: LockedProcessorOptions | UnlockedProcessorOptions = {},
+  options: Options = {},
 ): LockedProcessor<T, R> {
   checkClient(client)
   input.callable('work', work)
@@ -321,7 +321,7 @@ function keyOf(options: Options): LockedProcessorOptions['key'] {
   return 'key' in options ? options.key : undefined
 }
 
-function limitOf(options: Options): LockedProcessorOptions['limit'] {
+function limitOf(options: Options): number | ((job: Job) => number) | undefined {
   return 'limit' in options ? options.limit : undefined
 }
 
@@ -338,7 +338,7 @@ function earlierResult<T, R>(job: Job<T, R>): R | undefined {
   return isInProcess ? (job.returnvalue ?? undefined) : undefined
 }
 
-function checkOptions(options: LockedProcessorOptions | UnlockedProcessorOptions): void {
+function checkOptions(options: Options): void {
   checkLimit(input.options<object>('processor', options, PROCESSOR_OPTIONS))
   const { whenExpired = 'acquire', busyMs } = options
   const key = keyOf(options)
@@ -362,7 +362,7 @@ interface Delivery {
   readonly signal: AbortSignal | undefined
 }
 
-type Options = LockedProcessorOptions | UnlockedProcessorOptions
+type Options = LockedProcessorOptions<number | ((job: Job) => number)> | UnlockedProcessorOptions
 
 /** Records why an attempt to acquire a job's locks failed. */
 interface Attempt {

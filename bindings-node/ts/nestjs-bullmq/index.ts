@@ -10,6 +10,7 @@ import { Optional, type OnModuleDestroy } from '@nestjs/common'
 import type { Job, Worker } from 'bullmq'
 
 import { checkClient } from '../bullmq/arguments.js'
+import { waitForPromotions } from '../bullmq/backlog.js'
 import {
   lockedProcessor,
   type LockedProcessor,
@@ -66,7 +67,8 @@ export abstract class LockedWorkerHost<T extends object, R>
   implements OnModuleDestroy
 {
   readonly #client: Client | undefined
-  readonly #options: LockedProcessorOptions | UnlockedProcessorOptions | undefined
+  readonly #options:
+    LockedProcessorOptions<number | ((job: Job) => number)> | UnlockedProcessorOptions | undefined
   #process: LockedProcessor<T, R> | undefined
 
   /**
@@ -76,7 +78,10 @@ export abstract class LockedWorkerHost<T extends object, R>
    * @param options the options of {@link lockedProcessor}. With `whenUnlocked: 'run'`, {@link work} receives `null` as
    *   the guard of a job without a lock.
    */
-  constructor(client?: Client, options?: LockedProcessorOptions | UnlockedProcessorOptions) {
+  constructor(
+    client?: Client,
+    options?: LockedProcessorOptions<number | ((job: Job) => number)> | UnlockedProcessorOptions,
+  ) {
     super()
     if (client !== undefined) checkClient(client)
     this.#client = client
@@ -114,9 +119,15 @@ export abstract class LockedWorkerHost<T extends object, R>
     this.#processor()
   }
 
-  /** Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. */
+  /**
+   * Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. Also waits up to 10 s
+   * until the jobs that this worker delayed for a busy `key` are promoted for other workers.
+   */
   async onModuleDestroy(): Promise<void> {
-    await this.#worker()?.close()
+    const worker = this.#worker()
+    if (worker === undefined) return
+    await worker.close()
+    await waitForPromotions(worker)
   }
 
   #lockOverrides(): void {
