@@ -25,6 +25,7 @@ mod migration;
 mod release;
 mod renewal;
 mod run;
+mod run_end;
 mod running_work;
 
 pub(crate) use context::{LeaseContext, describe_local_holder, register_client};

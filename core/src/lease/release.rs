@@ -323,8 +323,11 @@ impl Lease {
             self.finish_release(self.abandon()).await;
             return Err(lost);
         }
-        if self.options.firing_ms.is_some() {
-            Box::pin(self.record_failure()).await;
+        if self.options.firing_ms.is_some()
+            && let Err(error) = Box::pin(self.record_failure()).await
+        {
+            self.abandon_in_background();
+            return Err(error);
         }
         let released = self.finish_release(self.begin_release(End::Released)).await;
         // The job was not recorded if it is a lost firing, or if `close` or another guard abandoned the lease.

@@ -52,6 +52,8 @@ pub(super) struct Plan {
     pub(super) overlap: Overlap,
     pub(super) retry_failed: bool,
     pub(super) is_manual: bool,
+    /// True if the firing comes from the history. It then counts as called when `begin` starts.
+    pub(super) is_resumed: bool,
 }
 
 impl Plan {
@@ -90,12 +92,15 @@ pub(super) async fn begin(
         return Box::pin(start.run_again(MANUAL_MARK)).await;
     }
     let decision = Box::pin(start.decide()).await;
-    let has_given_up =
-        |error: &Error| matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Contended);
-    // A firing that was only cancelled stays in the history, so that another replica can resume it.
-    if decision.as_ref().map_or_else(has_given_up, |decision| {
-        matches!(decision, Decision::Skipped)
-    }) {
+    // A firing that was only cancelled stays in the history, so that another replica can resume it. So does a firing for
+    // which this call did not wait, or waited only as a late standby.
+    let is_timely =
+        start.keeps_order() && start.plan.called_ms <= plan.due_ms + millis(plan.window);
+    let is_dropped = match &decision {
+        Ok(decision) => matches!(decision, Decision::Skipped),
+        Err(error) => error.kind() == ErrorKind::Timeout && is_timely && !plan.is_resumed,
+    };
+    if is_dropped {
         start.stop_waiting();
     }
     match decision? {
@@ -120,9 +125,12 @@ impl Start {
         engine: Arc<Engine>,
         mut keys: Keys,
         mut options: LeaseOptions,
-        plan: Plan,
+        mut plan: Plan,
     ) -> Result<Self> {
         let (bugs, now_ms) = (&engine.env.bugs, unix_ms(&engine, plan.clock_offset_ms));
+        if plan.is_resumed {
+            plan.called_ms = now_ms;
+        }
         let time_left = Duration::from_millis(plan.deadline_ms().saturating_sub(now_ms));
         let mark_ms = match bugs.has(InjectedBug::FiringMarkExpiresEarly) {
             true => millis(plan.window),
@@ -172,14 +180,19 @@ impl Start {
         let mut history = self.report_call().await?;
         let (keeps_order, mut gave_way_to) = (self.keeps_order(), Vec::new());
         loop {
-            if keeps_order && position.has_earlier() {
-                let first = position.until(|position| !position.has_earlier());
-                // After the deadline, the attempt below reports the timeout.
-                let _ = timeout_at(self.deadline, self.pause(first)).await;
-                history = self.history(HistoryChange::default(), None).await?;
-            }
             if self.is_skipped(&history) || self.is_skipped_for_running(&history).await {
                 return Ok(Decision::Skipped);
+            }
+            if keeps_order && position.has_earlier() && Instant::now() < self.deadline {
+                let first = position.until(|position| !position.has_earlier());
+                // After the deadline, the attempt below reports the timeout.
+                tokio::select! {
+                    biased;
+                    _ = timeout_at(self.deadline, self.pause(first)) => {}
+                    never = self.clear_when_first(&mut overdue) => match never {},
+                }
+                history = self.history(HistoryChange::default(), None).await?;
+                continue;
             }
             if history.ahead_of(due_ms).is_empty() {
                 drop(overdue.take());
@@ -271,7 +284,7 @@ impl Start {
         match self.plan.overlap {
             Overlap::Wait => false,
             Overlap::Skip => history.has_earlier_run_since(self.plan.due_ms, self.plan.called_ms),
-            Overlap::Latest => history.has_newer(self.plan.due_ms),
+            Overlap::Latest => history.has_newer(self.plan.due_ms, self.now_ms()),
         }
     }
 
@@ -287,14 +300,23 @@ impl Start {
 
     /// Acquires the schedule's lock. Returns `None` if the firing's mark exists.
     async fn acquire(&self) -> Result<Option<Guard>> {
-        // A call that has waited must end with `Timeout`, which a wait of zero would turn into `Contended`.
         let wait = self.deadline.saturating_duration_since(Instant::now());
-        let wait = wait.max(self.options.wait.min(Duration::from_millis(2)));
         let options = LeaseOptions {
             wait,
             ..self.options
         };
-        let guard = once::begin(Arc::clone(&self.engine), self.keys.clone(), options).await?;
+        let guard = match once::begin(Arc::clone(&self.engine), self.keys.clone(), options).await {
+            // The call has used up its wait behind earlier firings.
+            Err(error) if error.kind() == ErrorKind::Contended && self.keeps_order() => {
+                let message =
+                    "timed out while waiting for another run of the schedule. Increase the wait";
+                let timeout = Error::new(ErrorKind::Timeout, message).with_operation("acquire");
+                return Err(timeout
+                    .with_resource(self.keys.name())
+                    .with_outcomes(error.outcomes().to_vec()));
+            }
+            result => result?,
+        };
         // After the deadline, a missing mark may have expired. Read the clock after the mark.
         if guard.is_some() && self.now_ms() > self.plan.deadline_ms() {
             let message =
@@ -323,7 +345,11 @@ impl Start {
             runner: guard.lease().held.token.label().to_owned(),
         };
         if guard.is_held() && !self.has_bug(InjectedBug::FiringNotInHistory) {
-            let oldest_ms = (start.started_ms).saturating_sub(millis(plan.window + plan.retention));
+            let oldest_ms = match plan.is_manual {
+                // An operator's script may have a shorter retention than the application.
+                true => 0,
+                false => (start.started_ms).saturating_sub(millis(plan.window + plan.retention)),
+            };
             let change = HistoryChange {
                 remove: history.obsolete(oldest_ms),
                 ..HistoryChange::add(start.clone(), self.history_ms())

@@ -214,6 +214,7 @@ impl Schedule {
             overlap: self.overlap,
             retry_failed: self.retry_failed,
             is_manual: false,
+            is_resumed: false,
         };
         Ok(Firing {
             mutex: self.mutex.clone(),
@@ -407,9 +408,14 @@ async fn unfinished(
         }
     };
     for due_ms in history.unfinished() {
-        let plan = Plan { due_ms, ..now.plan };
-        let is_replaced = plan.overlap == Overlap::Latest && history.has_newer(due_ms);
-        let is_expired = unix_ms(&engine, plan.clock_offset_ms) > plan.deadline_ms();
+        let plan = Plan {
+            due_ms,
+            is_resumed: true,
+            ..now.plan
+        };
+        let now_ms = unix_ms(&engine, plan.clock_offset_ms);
+        let is_replaced = plan.overlap == Overlap::Latest && history.has_newer(due_ms, now_ms);
+        let is_expired = now_ms > plan.deadline_ms();
         if is_replaced || is_expired || history.runs_without_end(due_ms) >= DEATHS_MAX {
             continue;
         }

@@ -48,7 +48,8 @@ async fn exchange_once(
         return Ok(history);
     }
     Err(DoneCheckFailure {
-        permanent: denied > nodes.size() - nodes.quorum(),
+        // Locks can work with a node that denies the history, so a schedule must not wait for the absent nodes.
+        permanent: replied + denied >= nodes.quorum() || denied > nodes.size() - nodes.quorum(),
         outcomes: round.outcomes(),
     })
 }

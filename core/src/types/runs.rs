@@ -11,6 +11,9 @@ const SUCCEEDED_MAX: usize = 8;
 /// How many failed or interrupted firings the history keeps.
 const UNSUCCESSFUL_MAX: usize = 32;
 
+/// How far ahead of the reader's clock a due time can be, and still replace earlier firings.
+const EARLY_MAX_MS: u64 = 60_000;
+
 /// What an entry reports. Of two entries for one run, the greater state applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunState {
@@ -151,9 +154,11 @@ impl RunHistory {
         ahead
     }
 
-    /// Returns true if a planned firing after `due_ms` has been called.
-    pub fn has_newer(&self, due_ms: u64) -> bool {
-        (self.0.iter()).any(|entry| !entry.is_manual && entry.due_ms > due_ms)
+    /// Returns true if a planned firing after `due_ms` has been called. A firing that is due long after `now_ms` does not
+    /// count, because one wrong due time would otherwise stop the schedule until then.
+    pub fn has_newer(&self, due_ms: u64, now_ms: u64) -> bool {
+        let newer = due_ms + 1..=now_ms + EARLY_MAX_MS;
+        (self.0.iter()).any(|entry| !entry.is_manual && newer.contains(&entry.due_ms))
     }
 
     /// Returns true if the run of a firing before `due_ms` ended after the Unix time `since_ms`.

@@ -32,6 +32,19 @@ fn unreliable_client(servers: &Servers, is_down: &Arc<AtomicBool>) -> Client {
     })
 }
 
+fn client_that_cannot_store_failures(servers: &Servers, is_blocked: &Arc<AtomicBool>) -> Client {
+    let is_blocked = Arc::clone(is_blocked);
+    servers.client(move |_, command| match command {
+        Command::Runs { change, .. }
+            if is_blocked.load(Ordering::Relaxed)
+                && (change.add.iter()).any(|(entry, _)| entry.state == RunState::Failed) =>
+        {
+            Delivery::Stalled
+        }
+        _ => Delivery::Normal,
+    })
+}
+
 async fn begin(schedule: &Schedule, due: u64) -> Option<Guard> {
     let firing = schedule.firing(Some(at(due))).expect("a valid time");
     firing.begin(()).await.expect("the nodes respond")
@@ -234,16 +247,7 @@ async fn last_run_has_the_due_time_runner_duration_and_outcome() {
 async fn firing_is_not_done_before_its_failure_is_stored() {
     let servers = Servers::start();
     let is_blocked = Arc::new(AtomicBool::new(true));
-    let blocks = Arc::clone(&is_blocked);
-    let client = servers.client(move |_, command| match command {
-        Command::Runs { change, .. }
-            if blocks.load(Ordering::Relaxed)
-                && (change.add.iter()).any(|(entry, _)| entry.state == RunState::Failed) =>
-        {
-            Delivery::Stalled
-        }
-        _ => Delivery::Normal,
-    });
+    let client = client_that_cannot_store_failures(&servers, &is_blocked);
     let (runner, standby) = (client.schedule("report"), replica(&servers));
     let observe = async {
         sleep(SECOND).await;
@@ -251,7 +255,7 @@ async fn firing_is_not_done_before_its_failure_is_stored() {
         assert_eq!(outcome(&standby).await, Some(RunOutcome::Failed));
     };
     let recover = async {
-        sleep(60 * SECOND).await;
+        sleep(5 * SECOND).await;
         is_blocked.store(false, Ordering::Relaxed);
     };
     assert!(tokio::join!(attempt(&runner, true), observe, recover).0);
@@ -319,4 +323,56 @@ async fn only_calls_behind_an_earlier_firing_are_overdue() {
     let _second = next.await.expect("responds").expect("not run yet");
     sleep(60 * SECOND).await;
     assert_eq!(client.stats().expect("open").firings_overdue, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_that_cannot_be_stored_leaves_the_firing_unfinished() {
+    let servers = Servers::start();
+    let client = client_that_cannot_store_failures(&servers, &Arc::new(AtomicBool::new(true)));
+    let guard = begin(&client.schedule("report"), 0)
+        .await
+        .expect("the first call runs");
+    guard.mark_failed();
+    let error = guard.complete().await.expect_err("not stored");
+    assert_eq!(error.kind(), ErrorKind::QuorumUnavailable);
+    assert!(begin(&replica(&servers), 0).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn impatient_calls_do_not_drop_a_firing_that_another_replica_waits_for() {
+    let servers = Servers::start();
+    let (patient, impatient) = (replica(&servers), replica(&servers));
+    let _running = begin(&patient, 0).await.expect("the first call runs");
+    let firing = |schedule: &Schedule, due| schedule.firing(Some(at(due))).expect("a valid time");
+    let _waiting = firing(&patient, 1).start_begin(AcquireOptions::new());
+    let _standby = firing(&impatient, 0).start_begin(AcquireOptions::new());
+    sleep(SECOND).await;
+    let wait = |wait| AcquireOptions::new().wait(wait);
+    let contended = firing(&impatient, 1).begin(wait(Duration::ZERO)).await;
+    assert_eq!(contended.expect_err("held").kind(), ErrorKind::Contended);
+    let resumed = impatient.resume(wait(SECOND), async |_, _| Ok::<(), Error>(()));
+    assert_eq!(resumed.await.expect_err("held").kind(), ErrorKind::Timeout);
+    let behind = firing(&impatient, 2).begin(wait(SECOND)).await;
+    assert_eq!(behind.expect_err("held").kind(), ErrorKind::Timeout);
+    assert_eq!(unfinished(&impatient).await, [at(0), at(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn standby_skips_without_waiting() {
+    let servers = Servers::start();
+    let [runner, standby] = [(); 2].map(|()| replica(&servers).overlap(Overlap::Skip));
+    let _running = begin(&runner, 0).await.expect("the first call runs");
+    let firing = standby.firing(Some(at(0))).expect("a valid time");
+    let _waiting = firing.start_begin(AcquireOptions::new());
+    sleep(SECOND).await;
+    let skipped = tokio::time::timeout(SECOND, begin(&standby, 1)).await;
+    assert!(skipped.expect("does not wait").is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn due_time_in_the_future_does_not_replace_current_firings() {
+    let schedule = replica(&Servers::start()).overlap(Overlap::Latest);
+    let early = begin(&schedule, 3600).await.expect("the first call runs");
+    early.complete().await.expect("held");
+    assert!(attempt(&schedule, false).await);
 }
