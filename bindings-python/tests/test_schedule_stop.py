@@ -51,6 +51,19 @@ def test_standby_exits_without_running(kind: str) -> None:
     assert run(STANDBYS[kind]) == (0, "", "")
 
 
+def test_script_can_submit_a_job_to_a_pool_and_end() -> None:
+    script = """
+import quorlock._stopping
+quorlock._stopping._EXIT_GRACE = 60
+def at_exit():
+    while not threading._SHUTTING_DOWN:
+        time.sleep(0.01)
+    job()
+ThreadPoolExecutor().submit(at_exit)
+"""
+    assert run(BEFORE + script) == (0, "ran\n", "")
+
+
 def test_running_job_finishes_at_exit() -> None:
     script = """
 started = threading.Event()

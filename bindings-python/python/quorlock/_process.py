@@ -23,7 +23,7 @@ from quorlock._greenlets import park_if_forked, until_readable, wait_in_process
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
 from quorlock._platform import after_fork
 from quorlock._quorlock import NativeBridge
-from quorlock._stopping import Stop
+from quorlock._stopping import ClientStop
 from quorlock.errors import QuorlockError
 
 if TYPE_CHECKING:
@@ -137,7 +137,7 @@ class _Closable:
     _tracer: LockTracer | None = None
 
     def __init__(self) -> None:
-        self._schedule_stop = Stop()
+        self._schedule_stop = ClientStop()
         _clients.add(self)
 
     def _keep_locks_at_exit(self) -> None:

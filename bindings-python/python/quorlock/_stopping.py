@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import sys
 import threading
+import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -13,45 +14,58 @@ if TYPE_CHECKING:
 
 __all__: list[str] = []
 
+# At exit, a call gets this many seconds to start, so that a script can submit a job to a pool and end.
+_EXIT_GRACE = 1.0
+
 
 class Stopped(BaseException):
     """Cancels a waiting call. Like other cancellations, it is not an `Exception`."""
 
 
-class Stop:
+class ClientStop:
     """Whether one client may still start scheduled jobs. A signal handler may set it."""
 
     def __init__(self) -> None:
-        self._is_set = False
-        self._waiters: dict[asyncio.Future[object], Callable[[], None]] = {}
+        self.is_set = False
+        self.waiters: dict[asyncio.Future[object], Callable[[], None]] = {}
 
     def set(self) -> None:
         """Stops the waiting calls and all later calls."""
-        self._is_set = True
-        for future, cancel in self._waiters.copy().items():
+        self.is_set = True
+        for future, cancel in self.waiters.copy().items():
             # The loop may be closed already.
             with contextlib.suppress(RuntimeError):
                 future.get_loop().call_soon_threadsafe(cancel)
 
+
+class Stop:
+    """Whether one call may still start its job."""
+
+    def __init__(self, client: ClientStop) -> None:
+        self._client = client
+        self._started = time.monotonic()
+
     def is_set(self) -> bool:
-        """Returns whether a call on this thread must not start its job."""
-        return self._is_set or _is_exit_waiting_for_pool()
+        """Returns whether the call must not start its job."""
+        if self._client.is_set:
+            return True
+        return _is_exit_waiting_for_pool() and time.monotonic() - self._started > _EXIT_GRACE
 
     def check(self) -> None:
-        """Raises `Stopped` if a call on this thread must not start its job."""
+        """Raises `Stopped` if the call must not start its job."""
         if self.is_set():
             raise Stopped
 
     def watch(self, future: asyncio.Future[object], cancel_call: Callable[[], None]) -> None:
-        """Makes `set` cancel the engine call of `future`, and fail `future` with `Stopped`."""
+        """Makes `ClientStop.set` cancel the engine call of `future`, and fail `future` with `Stopped`."""
 
         def cancel() -> None:
             if not future.done():
                 cancel_call()
                 future.set_exception(Stopped())
 
-        self._waiters[future] = cancel
-        future.add_done_callback(self._waiters.pop)
+        self._client.waiters[future] = cancel
+        future.add_done_callback(self._client.waiters.pop)
         if self.is_set():
             cancel()
 

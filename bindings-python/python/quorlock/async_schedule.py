@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from quorlock import _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
-from quorlock._stopping import Stopped
+from quorlock._stopping import Stop, Stopped
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import QuorlockError
 from quorlock.options import callback_of, flag_of
@@ -95,7 +95,7 @@ class AsyncSchedule:
         """
         options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
         options.check(self._client, self._name, work, is_async=True)
-        stop = self._client._schedule_stop
+        stop = Stop(self._client._schedule_stop)
         runs = 0
         errors: list[Exception] = []
         try:
@@ -166,7 +166,7 @@ class AsyncSchedule:
         options: _firings.RunOptions,
     ) -> bool:
         """Returns whether `work` ran. Raises `Stopped` if the replica stops before `work` starts."""
-        stop = self._client._schedule_stop
+        stop = Stop(self._client._schedule_stop)
         stop.check()
         native = await self._client._ready().run(
             firing.begin(**options.for_begin()), self._client._tracer, self, stop

@@ -389,6 +389,14 @@ class Stats:
     """The number of nodes that can vote now. Excludes nodes that are unavailable, too slow or under
     the restart guard.
     """
+    firings_failed: int = 0
+    """The number of a schedule's runs in this client whose job ended with an error."""
+    firings_skipped: int = 0
+    """The number of a schedule's calls that its ``overlap`` option skipped."""
+    firings_overdue: int = 0
+    """The number of a schedule's calls that cannot start now, because an earlier firing is
+    unfinished or too few nodes respond. Standbys of a firing that runs elsewhere are not counted.
+    """
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> Stats:
@@ -413,6 +421,9 @@ class Stats:
             waiting=fields["waiting"],
             nodes_configured=fields["nodes_configured"],
             nodes_voting=fields["nodes_voting"],
+            firings_failed=fields["firings_failed"],
+            firings_skipped=fields["firings_skipped"],
+            firings_overdue=fields["firings_overdue"],
         )
 
 
@@ -600,6 +611,10 @@ class ListedLock:
     """How long the first waiter has waited, in seconds. ``None`` if there is no waiter."""
     nodes_disagree: bool = False
     """True if a holder was missing on some of the voting nodes in two consecutive reads."""
+    backlog: int = 0
+    """The estimated number of jobs that a Python queue adapter has requeued because this lock was
+    held. Jobs that were deleted from their queue can be counted for five more minutes.
+    """
     held_for: float | None = None
     """The longest time for which one of the holders has held the lock, in seconds. ``None`` if
     unknown.
@@ -614,6 +629,7 @@ class ListedLock:
             waiters=fields["waiters"],
             longest_wait=fields["longest_wait"],
             nodes_disagree=fields["nodes_disagree"],
+            backlog=fields["backlog"],
             held_for=fields["held_for"],
         )
 

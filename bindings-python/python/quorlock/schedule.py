@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from quorlock import _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
-from quorlock._stopping import Stopped
+from quorlock._stopping import Stop, Stopped
 from quorlock.errors import QuorlockError
 from quorlock.guard import Guard
 from quorlock.options import callback_of, flag_of
@@ -142,7 +142,7 @@ class Schedule:
         """
         options = _firings.RunOptions(wait, ttl, hold_max, on_lost, inspect_result)
         options.check(self._client, self._name, work, is_async=False)
-        stop = self._client._schedule_stop
+        stop = Stop(self._client._schedule_stop)
         runs = 0
         errors: list[Exception] = []
         try:
@@ -216,7 +216,7 @@ class Schedule:
         options: _firings.RunOptions,
     ) -> bool:
         """Returns whether `work` ran. Raises `Stopped` if the replica stops before `work` starts."""
-        stop = self._client._schedule_stop
+        stop = Stop(self._client._schedule_stop)
         stop.check()
         native = self._client._run(firing.begin, subject=self, stop=stop, **options.for_begin())
         if native is None:

@@ -225,7 +225,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         if failure is not None:
             raise failure
         # After `Client.stop_schedules`, `run` returns as it does for a firing that was sent.
-        if not has_started and self._client._schedule_stop.is_set():
+        if not has_started and self._client._schedule_stop.is_set:
             raise beat.SchedulingError("the client's schedules were stopped")
 
     def _schedule_of(self, entry: Any) -> Schedule:
