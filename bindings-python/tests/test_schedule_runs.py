@@ -249,3 +249,18 @@ def test_fake_clock(client: Client, async_client: AsyncClient, library: str, yea
             run = client.schedule("report").last_run()
             assert run is not None
             assert (run.due, run.outcome) == (due, "succeeded")
+
+
+def test_job_can_return_a_future_that_does_not_report_its_outcome(client: Client) -> None:
+    class Minimal:
+        def done(self) -> bool:
+            return True
+
+        def add_done_callback(self, callback: object) -> None:
+            raise AssertionError("the future is done")
+
+    schedule = client.schedule("minimal-future")
+    assert schedule.run(lambda guard, due: Minimal())
+    run = schedule.last_run()
+    assert run is not None
+    assert run.outcome == "succeeded"

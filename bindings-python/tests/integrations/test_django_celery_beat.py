@@ -128,7 +128,7 @@ def test_real_beats_send_each_firing_once_while_leaders_are_replaced(
             killed = beats.pop(senders()[-1])
             killed.kill()
             killed.wait()
-            # This entry becomes due while there is no leader.
+            # This entry becomes due while no beat is the leader.
             add(models, "missed")
             wait_for_sends(3)
 

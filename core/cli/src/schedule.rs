@@ -102,8 +102,8 @@ async fn retry_during_outage<T>(
 /// Returns the notice for a firing that this process does not run. Fails if the firing's run did not succeed, so that
 /// a scheduler does not record a retry of a failed job as a success.
 ///
-/// With `--no-takeover`, a firing is skipped as soon as it has started, so this waits for the run to end. `--wait`
-/// counts from `started`.
+/// With `--no-takeover`, a firing is skipped as soon as it has started, so this waits for the run to end. If
+/// `--wait`, which counts from `started`, expires first, the skip is not an error.
 pub(crate) async fn check_skipped(
     firing: &Firing,
     arguments: &Run,
@@ -123,11 +123,10 @@ pub(crate) async fn check_skipped(
         match run {
             Some(run) if run.outcome == RunOutcome::Running => {
                 if time_left == Some(Duration::ZERO) {
-                    let message = format!(
-                        "--wait expired while the firing of {due} is still running {}",
+                    return Ok(format!(
+                        "skipped: the firing of {due} is running {}",
                         describe(&run)
-                    );
-                    return Err(Failure::new(exit::NOT_ACQUIRED, message));
+                    ));
                 }
             }
             run => break run,

@@ -27,8 +27,9 @@ impl Lease {
         }
     }
 
-    /// Stores the failure of this lease's run on a majority, so that whoever finds the completion mark also finds the
-    /// failure. Retries for the time that the lease has left now. After an error, the firing must get no mark.
+    /// Stores the failure of this lease's run on a majority, so that a client that finds the completion mark also
+    /// finds the failure. Retries for the time that the lease has left now.
+    /// After an error, the firing must get no mark.
     pub(super) async fn record_failure(&self) -> Result<()> {
         let env = &self.context.nodes.env;
         let Some(run) = locked(&self.state).run.clone() else {

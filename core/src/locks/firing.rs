@@ -90,6 +90,7 @@ impl Firing {
 
     /// Returns the latest run of this firing. Returns `None` if it has not started, if an older version of Quorlock ran
     /// it, or if the history has dropped it: the nodes keep the last 8 successful and 32 other firings.
+    /// If a retry of a failed firing was interrupted, returns the failed run.
     ///
     /// # Errors
     /// Same as [`Schedule::last_run`](crate::Schedule::last_run).

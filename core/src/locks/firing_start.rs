@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -78,6 +79,8 @@ struct Start {
     plan: Plan,
     deadline: Instant,
     mark_ms: u64,
+    /// True if this call has added the firing to the history.
+    has_added: AtomicBool,
 }
 
 /// Returns a guard if the caller should run the firing, or `None` if it has run or is skipped.
@@ -92,13 +95,10 @@ pub(super) async fn begin(
         return Box::pin(start.run_again(MANUAL_MARK)).await;
     }
     let decision = Box::pin(start.decide()).await;
-    // A firing that was only cancelled stays in the history, so that another replica can resume it. So does a firing for
-    // which this call did not wait, or waited only as a late standby.
-    let is_timely =
-        start.keeps_order() && start.plan.called_ms <= plan.due_ms + millis(plan.window);
+    // A firing stays in the history if the call was only cancelled, or if another call has added it.
     let is_dropped = match &decision {
         Ok(decision) => matches!(decision, Decision::Skipped),
-        Err(error) => error.kind() == ErrorKind::Timeout && is_timely && !plan.is_resumed,
+        Err(error) => error.kind() == ErrorKind::Timeout && start.has_added.load(Ordering::Relaxed),
     };
     if is_dropped {
         start.stop_waiting();
@@ -154,6 +154,7 @@ impl Start {
             options,
             plan,
             mark_ms,
+            has_added: AtomicBool::new(false),
         })
     }
 
@@ -178,7 +179,8 @@ impl Start {
             return Ok(Decision::Done);
         }
         let mut history = self.report_call().await?;
-        let (keeps_order, mut gave_way_to) = (self.keeps_order(), Vec::new());
+        let (keeps_order, mut gave_way_to, mut last_number) =
+            (self.keeps_order(), Vec::new(), None);
         loop {
             if self.is_skipped(&history) || self.is_skipped_for_running(&history).await {
                 return Ok(Decision::Skipped);
@@ -211,7 +213,11 @@ impl Start {
             if self.is_skipped(&history) {
                 return Ok(Decision::Skipped);
             }
-            // Giving way a second time for the same firings would not help: their callers are gone.
+            // If nothing has run since the call gave way to the same firings, their callers are gone.
+            let number = history.last_run(None).map(|run| run.number);
+            if std::mem::replace(&mut last_number, number) != number {
+                gave_way_to.clear();
+            }
             let ahead = history.ahead_of(due_ms);
             let pause = GIVE_WAY * ahead.len().min(GIVE_WAY_MAX) as u32;
             let gives_way = position.has_earlier() || self.gives_way(&ahead, &gave_way_to);
@@ -255,11 +261,13 @@ impl Start {
     /// Adds the firing to the history, unless the call would not wait for an earlier run. Returns the history.
     async fn report_call(&self) -> Result<RunHistory> {
         let waits = self.keeps_order() && self.plan.overlap != Overlap::Skip;
-        let change = match waits && !self.has_bug(InjectedBug::FiringNotInHistory) {
-            true => HistoryChange::add(RunEntry::waiting(self.plan.due_ms), self.history_ms()),
-            false => HistoryChange::default(),
-        };
-        let history = self.history(change, None).await?;
+        let mut history = self.history(HistoryChange::default(), None).await?;
+        let is_new = !history.unfinished().contains(&self.plan.due_ms);
+        if waits && is_new && !self.has_bug(InjectedBug::FiringNotInHistory) {
+            self.has_added.store(true, Ordering::Relaxed);
+            let change = HistoryChange::add(RunEntry::waiting(self.plan.due_ms), self.history_ms());
+            history = self.history(change, None).await?;
+        }
         if waits && self.now_ms() > self.plan.called_ms + millis(OUTAGE) {
             let wait = self.deadline.saturating_duration_since(Instant::now());
             self.pause(sleep_until(Instant::now() + OUTAGE.min(wait / 2)))
@@ -306,7 +314,7 @@ impl Start {
             ..self.options
         };
         let guard = match once::begin(Arc::clone(&self.engine), self.keys.clone(), options).await {
-            // The call has used up its wait behind earlier firings.
+            // The call has spent its whole wait behind earlier firings.
             Err(error) if error.kind() == ErrorKind::Contended && self.keeps_order() => {
                 let message =
                     "timed out while waiting for another run of the schedule. Increase the wait";

@@ -44,7 +44,13 @@ pub(crate) async fn last_run(
         history = read().await?;
         is_alive = history.last_run(due_ms) != Some(&run);
     }
-    Ok(history.last_run(due_ms).map(|run| ScheduleRun {
+    let is_interrupted = |run: &RunEntry| run.state == RunState::Interrupted || !is_alive;
+    let run = history.last_run(due_ms).map(|run| match due_ms {
+        // An interrupted retry leaves the firing failed.
+        Some(due_ms) if is_interrupted(run) => history.last_failure(due_ms).unwrap_or(run),
+        _ => run,
+    });
+    Ok(run.map(|run| ScheduleRun {
         due: UNIX_EPOCH + Duration::from_millis(run.due_ms),
         started: UNIX_EPOCH + Duration::from_millis(run.started_ms),
         runner: run.runner.clone(),

@@ -137,6 +137,13 @@ impl RunHistory {
         has(RunState::Failed) && !has(RunState::Succeeded)
     }
 
+    /// Returns the latest failed run of the firing.
+    pub fn last_failure(&self, due_ms: u64) -> Option<&RunEntry> {
+        self.planned(due_ms)
+            .filter(|entry| entry.state == RunState::Failed)
+            .max()
+    }
+
     /// Returns the due times of the firings that were called and have not ended, oldest first.
     pub fn unfinished(&self) -> Vec<u64> {
         let latest = self.latest_by_firing().into_values();

@@ -352,6 +352,9 @@ async fn impatient_calls_do_not_drop_a_firing_that_another_replica_waits_for() {
     assert_eq!(contended.expect_err("held").kind(), ErrorKind::Contended);
     let resumed = impatient.resume(wait(SECOND), async |_, _| Ok::<(), Error>(()));
     assert_eq!(resumed.await.expect_err("held").kind(), ErrorKind::Timeout);
+    // The bindings resume a firing by its due time.
+    let by_due_time = firing(&impatient, 1).begin(wait(SECOND)).await;
+    assert_eq!(by_due_time.expect_err("held").kind(), ErrorKind::Timeout);
     let behind = firing(&impatient, 2).begin(wait(SECOND)).await;
     assert_eq!(behind.expect_err("held").kind(), ErrorKind::Timeout);
     assert_eq!(unfinished(&impatient).await, [at(0), at(1)]);

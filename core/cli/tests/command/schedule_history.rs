@@ -59,6 +59,8 @@ fn a_failed_firing_is_reported_until_a_retry_succeeds() {
         4,
         "ran\n",
     );
+    assert_ended(&start(key, *DUE, &retry, "kill -KILL $$").end(), 137, "");
+    assert_ended(&start(key, *DUE, &[], "echo ran").end(), 79, "");
     assert_ended(&start(key, *DUE, &retry, "echo ran").end(), 0, "ran\n");
     assert_ended(&start(key, *DUE, &retry, "echo ran").end(), 0, "");
     assert_ended(&start(key, *DUE, &[], "echo ran").end(), 0, "");
@@ -79,7 +81,7 @@ fn without_takeover_a_standby_waits_for_the_outcome() {
     assert_eq!(first.line(), "started");
     let standby = start(key, *DUE, &flags, "echo ran");
     let impatient = start(key, *DUE, &["--no-takeover", "--wait=300ms"], "echo ran");
-    assert_ended(&impatient.end(), 75, "");
+    assert_ended(&impatient.end(), 0, "");
     first.signal("USR1");
     assert_ended(&standby.end(), 79, "");
 }
