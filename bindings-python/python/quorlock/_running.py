@@ -64,7 +64,7 @@ def is_future(kind: type) -> bool:
 def has_failed(future: Any) -> bool:
     """Returns whether `future`, which must be done, was cancelled or has an exception."""
     # `is_future` accepts objects that do not report their outcome.
-    if not _has(type(future), "cancelled", "exception"):
+    if not (hasattr(future, "cancelled") and hasattr(future, "exception")):
         return False
     return future.cancelled() or _exception_of(future) is not None
 

@@ -57,7 +57,7 @@ class Stop:
             raise Stopped
 
     def watch(self, future: asyncio.Future[object], cancel_call: Callable[[], None]) -> None:
-        """Makes `ClientStop.set` cancel the engine call of `future`, and fail `future` with `Stopped`."""
+        """Makes a stop cancel the engine call of `future`, and fail `future` with `Stopped`."""
 
         def cancel() -> None:
             if not future.done():

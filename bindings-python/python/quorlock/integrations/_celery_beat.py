@@ -234,7 +234,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
     def _retention_for(self, entry: Any) -> timedelta:
         if isinstance(entry.schedule, schedules.schedule):
-            return max(self._retention, min(2 * entry.schedule.run_every, RETENTION_MAX))
+            period: timedelta = entry.schedule.run_every
+            return max(self._retention, min(2 * period, RETENTION_MAX))
         return self._retention
 
 

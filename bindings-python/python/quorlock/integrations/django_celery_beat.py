@@ -90,7 +90,8 @@ class DatabaseScheduler(schedulers.DatabaseScheduler):  # type: ignore[misc]
     def populate_heap(self, *args: Any, **kwargs: Any) -> None:
         """Plans the next firing of each entry."""
         # Sending a task updates the entry's row, but not the entry itself.
-        for entry in self.schedule.values():
+        entries: Any = self.schedule
+        for entry in entries.values():
             entry.last_run_at = entry.model.last_run_at
         super().populate_heap(*args, **kwargs)
 
