@@ -206,7 +206,8 @@ fn locks(server: &Server) -> Vec<String> {
         let goes = [":tomb:", ":spent:", ":ticket:"]
             .iter()
             .any(|mark| key.contains(mark))
-            || key.ends_with(":operations");
+            || key.ends_with(":operations")
+            || key.ends_with(":runs");
         !stays && !goes
     });
     found

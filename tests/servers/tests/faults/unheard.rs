@@ -12,7 +12,7 @@ use quorlock_test_support::{
     repeat_if_paused,
 };
 
-use crate::rig::{LONG, median, nothing_held, within};
+use crate::rig::{LONG, home_of, median, nothing_held, within};
 
 /// As people write it.
 const DEAF: &str = "on >pw ~* resetchannels +@all";
@@ -54,14 +54,14 @@ const LOCKS: [(&str, Acquire); 4] = [
 ];
 
 /// How many wait for anything called `a`.
-fn waiting(client: &blocking::Client) -> u64 {
+fn waiting(servers: &Servers, client: &blocking::Client) -> u64 {
     let slots = client.semaphore("a", 1).inspect().expect("open");
     let nodes = client.inspect("a").expect("open").nodes;
     let most = |counts: &mut dyn Iterator<Item = Option<u64>>| counts.flatten().max().unwrap_or(0);
     // A writer registers on every node, but only the queue node gives it a position.
-    let writers = nodes.iter().map(|node| node.sharers_waiting.unwrap_or(0));
+    let writers = nodes[home_of("a", servers, &[])].sharers_waiting;
     most(&mut nodes.iter().map(|node| node.waiters))
-        .max(writers.min().unwrap_or(0))
+        .max(writers.unwrap_or(0))
         .max(most(&mut slots.nodes.iter().map(|node| node.waiters)))
 }
 
@@ -81,7 +81,7 @@ fn served(servers: &Servers, watcher: &blocking::Client, what: &str, acquire: Ac
             order.lock().expect("no panic").push(turn);
             guard.release().expect("held");
         }));
-        eventually(LONG, what, || waiting(watcher) == turn + 1);
+        eventually(LONG, what, || waiting(servers, watcher) == turn + 1);
     }
     holder.release().expect("held");
     for waiter in waiters {
@@ -123,7 +123,9 @@ fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
             let guard = waiter.mutex("a").acquire(within(60_000));
             guard.expect("its turn comes").release().expect("held");
         });
-        eventually(LONG, "it stands in the queue", || waiting(&clients[0]) == 1);
+        eventually(LONG, "it stands in the queue", || {
+            waiting(&servers, &clients[0]) == 1
+        });
         // Measurements over time: there is nothing to wait for.
         let asked = |span: Duration| {
             let all = || servers.iter().map(requests).sum::<u64>();
@@ -153,7 +155,9 @@ fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
             guard.expect("its turn comes").release().expect("held");
             had
         });
-        eventually(LONG, "it stands in the queue", || waiting(&clients[0]) == 1);
+        eventually(LONG, "it stands in the queue", || {
+            waiting(&servers, &clients[0]) == 1
+        });
         let released = Instant::now();
         guard.release().expect("held");
         let had = next.join().expect("no panic");
