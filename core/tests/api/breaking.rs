@@ -291,9 +291,11 @@ async fn a_cancelled_using_keeps_the_lock_until_its_deadline() {
     assert_eq!(error.kind(), ErrorKind::Timeout);
 }
 
-#[tokio::test]
+/// Uses its own runtime, because this much work on the shared engine thread delays the renewals of other tests.
+#[cfg(feature = "testing")]
+#[tokio::test(start_paused = true)]
 async fn a_break_reaches_more_readers_than_a_node_lists() {
-    let client = client_of("readers", "worker", &[0]);
+    let client = crate::slow_nodes::Servers::start().healthy_client();
     let mut readers = Vec::new();
     for _ in 0..1200 {
         let guard = try_acquire(&client, "read").await.expect("shared");
