@@ -1576,20 +1576,20 @@ import type { ScheduleRun } from '../schedule.js';
 export interface MethodSchedule<Args extends readonly unknown[], Result> {
     /**
      * Calls the method with `args` in addition to its planned firings, and resolves with its result. If the method is
-     * running on any replica, waits for that run to end. See {@link Schedule.runNow}.
+     * running on any replica, waits for that run to end. See `Schedule.runNow()`.
      *
      * @throws {AbortError} if the application starts to shut down before the method starts
      */
     runNow(...args: Args): Promise<Result>;
     /**
      * Calls the method with `args` for each unfinished firing, and resolves with the number of firings that it ran. A
-     * shutdown cancels the call without an error. See {@link Schedule.resume}.
+     * shutdown cancels the call without an error. See `Schedule.resume()`.
      *
      * A method with a running `@Cron()` or `@Interval()` timer resumes automatically at startup. Call this method if you
      * start the timer yourself.
      */
     resume(...args: Args): Promise<number>;
-    /** Returns the method's most recent run on any replica, or `null` if there is none. See {@link Schedule.lastRun}. */
+    /** Returns the method's most recent run on any replica, or `null` if there is none. See `Schedule.lastRun()`. */
     lastRun(): Promise<ScheduleRun | null>;
 }
 /**
