@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from celery import Celery, beat
 from celery.schedules import BaseSchedule, crontab, schedule, solar
-from quorlock import Client, InvalidArgumentError
+from quorlock import Client, Guard, InvalidArgumentError
 from quorlock.integrations._celery_due import aligned, due_of
 from quorlock.integrations.celery import PersistentScheduler, Scheduler
 from servers import Servers, eventually
@@ -124,6 +124,30 @@ def test_new_beat_sends_a_firing_that_a_stopped_beat_began(fleet: Fleet, when: A
         started = fleet.beat(when)
         eventually(lambda started=started: started.tick() > 60)
         assert len(fleet.sent) == 1
+
+
+@pytest.mark.parametrize("is_contended", [False, True])
+def test_firing_whose_lock_was_lost_after_the_send_is_not_sent_again(
+    fleet: Fleet, client: Client, is_contended: bool
+) -> None:
+    guards: list[Guard] = []
+
+    def send_and_lose(*args: Any, **options: Any) -> None:
+        fleet.sent.append(fleet.now)
+        assert client.simulate_loss(LOCK) == 1
+        if is_contended:
+            guards.append(client.mutex(LOCK).acquire(wait=30))
+
+    scheduler = fleet.beat(crontab(minute=0))
+    fleet.app.send_task = send_and_lose
+    fleet.advance(HOUR, scheduler)
+    fleet.app.send_task = fleet._send
+    for guard in guards:
+        guard.release()
+    eventually(lambda: scheduler.tick() > 60)
+    started = fleet.beat(crontab(minute=0))
+    eventually(lambda: started.tick() > 60)
+    assert len(fleet.sent) == 1
 
 
 def test_beat_that_starts_during_an_outage_resumes_afterwards(

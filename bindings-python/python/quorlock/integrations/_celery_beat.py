@@ -43,11 +43,13 @@ _UNSENT_KEY = "quorlock_unsent"
 
 
 class _Firing(NamedTuple):
-    """A firing that no beat is known to have sent."""
+    """A firing that is not recorded as sent."""
 
     entry: Any
     producer: Any
     due: datetime
+    # Whether this beat has sent the task, so that only the record is missing.
+    is_sent: bool = False
 
 
 @dataclass
@@ -157,14 +159,19 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             if backlog.must_resume:
                 self._resume(name, backlog)
             if firings:
-                self._send(firings[0])
+                if not self._send(firings[0]):
+                    # Without the record, the next beat that starts would send the task again.
+                    firings[0] = firings[0]._replace(is_sent=True)
+                    self._send(firings[0])
                 firings.popleft()
         except (LockContendedError, LockTimeoutError):
             backlog.retry_at = time.monotonic() + _POLL_SECONDS
         except (QuorlockError, beat.SchedulingError) as error:
             delay = backlog.error_delay = min(2 * backlog.error_delay, _RETRY_MAX_SECONDS)
             backlog.retry_at = time.monotonic() + delay
-            action = "send" if firings else "check for unsent firings of"
+            action = "check for unsent firings of"
+            if firings:
+                action = "record the sent firing of" if firings[0].is_sent else "send"
             logger.error("beat could not %s %r, and retries in %gs: %s", action, name, delay, error)
         else:
             backlog.error_delay = _POLL_SECONDS
@@ -189,23 +196,29 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         backlog.firings.extend(firings)
         backlog.must_resume = False
 
-    def _send(self, firing: _Firing) -> None:
-        """Sends `firing` unless it was sent or is too old. Raises if it needs another attempt."""
+    def _send(self, firing: _Firing) -> bool:
+        """Sends and records `firing`, unless it is recorded or too old.
+
+        Returns `False` if this call sent the task but could not record it. Raises after other failures.
+        """
         entry = firing.entry
         if datetime.now(timezone.utc) - firing.due > self._retention_for(entry):
-            logger.warning(
-                "beat skipped the firing of %r at %s: it is older than quorlock_beat_retention, so "
-                "another beat may have sent it",
-                entry.name,
-                firing.due.isoformat(),
-            )
-            return
+            if not firing.is_sent:
+                logger.warning(
+                    "beat skipped the firing of %r at %s: it is older than quorlock_beat_retention, so "
+                    "another beat may have sent it",
+                    entry.name,
+                    firing.due.isoformat(),
+                )
+            return True
         failure: Exception | None = None
         has_started = False
 
         def send(guard: Guard, due: datetime) -> None:
             nonlocal failure, has_started
             has_started = True
+            if firing.is_sent:
+                return
             self.logger.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
             try:
                 # Celery's `apply_entry` only logs an error, so a failed send would count as a run.
@@ -217,16 +230,18 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         try:
             self._schedule_of(entry).run(send, firing.due, wait=0)
         except Exception as error:
-            if not has_started:
+            if not has_started or firing.is_sent:
                 raise
             if failure is None:
                 # The lock was lost or the schedule file could not be written. Do not send again.
                 logger.warning("beat sent %r, but then failed to record it: %s", entry.name, error)
+                return False
         if failure is not None:
             raise failure
         # After `Client.stop_schedules`, `run` returns as it does for a firing that was sent.
         if not has_started and self._client._schedule_stop.is_set:
             raise beat.SchedulingError("the client's schedules were stopped")
+        return True
 
     def _schedule_of(self, entry: Any) -> Schedule:
         name = f"celery-beat:{self.app.main or ''}:{entry.name}"
@@ -263,7 +278,7 @@ class PersistentScheduler(Scheduler, beat.PersistentScheduler):  # type: ignore[
         # Celery also calls this method during the setup, and after it has closed the file.
         if self._is_open:
             self._store[_UNSENT_KEY] = {
-                name: [firing.due for firing in backlog.firings]
+                name: [firing.due for firing in backlog.firings if not firing.is_sent]
                 for name, backlog in self._backlogs.items()
             }
         super().sync()
