@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from quorlock._quorlock import NativeFiring, NativeSchedule
     from quorlock.options import Span
+    from quorlock.schedule_run import ScheduleRun
 
 __all__: list[str] = []
 
@@ -69,6 +70,24 @@ def log_unrecorded(name: str, due: datetime, error: Exception) -> None:
 def log_stopped(name: str) -> None:
     """Logs that a call returned without running its job, because the replica is stopping."""
     logger.info("this process is stopping, so it leaves the schedule %r to other replicas", name)
+
+
+def warn_unless_run(name: str, due: datetime, last_run: ScheduleRun | None) -> None:
+    """Warns about the firing of a stopped call, unless `last_run` shows that another call runs it."""
+    if last_run is None or last_run.due != due or last_run.outcome == "interrupted":
+        logger.warning(
+            "schedule %r did not run for %s, because this process is stopping. No other replica is "
+            "known to run this firing, so check whether you must run the job by hand",
+            name,
+            due.isoformat(),
+        )
+
+
+def warn_of_unread_history(name: str) -> None:
+    """Warns that the exit stopped `resume` before it had read the unfinished firings."""
+    logger.warning(
+        "schedule %r was not resumed, because the process exited before the nodes responded", name
+    )
 
 
 def stopped_error(name: str) -> ClientClosedError:

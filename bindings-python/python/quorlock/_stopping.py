@@ -12,10 +12,15 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from quorlock._quorlock import NativeClient
+
 __all__: list[str] = []
 
 # At exit, a call gets this many seconds to start, so that a script can submit a job to a pool and end.
 _EXIT_GRACE = 1.0
+# With takeover off, a stopped call that may hold its lock gets this many seconds to start its job.
+_WINNER_GRACE = 2.0
+_POLL_SECONDS = 0.05
 
 
 class Stopped(BaseException):
@@ -44,6 +49,21 @@ class Stop:
     def __init__(self, client: ClientStop) -> None:
         self._client = client
         self._started = time.monotonic()
+        self._engine: NativeClient | None = None
+        self._cancel_at: float | None = None
+
+    def spare_winner(self, engine: NativeClient) -> None:
+        """Delays the cancellation while `engine` holds a lock, for at most `_WINNER_GRACE` seconds.
+
+        With takeover off, the engine records the firing between acquiring the lock and returning the
+        guard. No replica runs the job if the call is cancelled after that record. The engine reports
+        only how many locks it holds, so the time limit covers a client that holds unrelated locks.
+        """
+        self._engine = engine
+
+    def is_automatic(self) -> bool:
+        """Returns whether a stopped call was stopped by the exit, and not by `stop_schedules`."""
+        return not self._client.is_set
 
     def is_set(self) -> bool:
         """Returns whether the call must not start its job."""
@@ -52,15 +72,19 @@ class Stop:
         return _is_exit_waiting_for_pool() and time.monotonic() - self._started > _EXIT_GRACE
 
     def check(self) -> None:
-        """Raises `Stopped` if the call must not start its job."""
-        if self.is_set():
+        """Raises `Stopped` if the call must be cancelled now."""
+        if self.is_set() and not self._may_have_won():
             raise Stopped
 
     def watch(self, future: asyncio.Future[object], cancel_call: Callable[[], None]) -> None:
         """Makes a stop cancel the engine call of `future`, and fail `future` with `Stopped`."""
 
         def cancel() -> None:
-            if not future.done():
+            if future.done():
+                return
+            if self._may_have_won():
+                future.get_loop().call_later(_POLL_SECONDS, cancel)
+            else:
                 cancel_call()
                 future.set_exception(Stopped())
 
@@ -68,6 +92,13 @@ class Stop:
         future.add_done_callback(self._client.waiters.pop)
         if self.is_set():
             cancel()
+
+    def _may_have_won(self) -> bool:
+        if self._engine is None:
+            return False
+        if self._cancel_at is None:
+            self._cancel_at = time.monotonic() + _WINNER_GRACE
+        return time.monotonic() < self._cancel_at and self._engine.stats()["holding"] > 0
 
 
 def _is_exit_waiting_for_pool() -> bool:

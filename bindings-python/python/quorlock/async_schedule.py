@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 import time
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from datetime import datetime
 
-    from quorlock._quorlock import NativeFiring
+    from quorlock._quorlock import NativeFiring, NativeGuard
     from quorlock.async_client import AsyncClient
     from quorlock.options import Span
 
@@ -98,9 +99,10 @@ class AsyncSchedule:
         stop = Stop(self._client._schedule_stop)
         runs = 0
         errors: list[Exception] = []
+        due_times: list[float] = []
         try:
             stop.check()
-            due_times: list[float] = await self._client._ready().run(
+            due_times = await self._client._ready().run(
                 self._native.unfinished(time.time(), wait=wait), stop=stop
             )
             for due in due_times:
@@ -109,6 +111,8 @@ class AsyncSchedule:
                 except Exception as error:
                     errors.append(error)
         except Stopped:
+            if stop.is_automatic() and not due_times:
+                _firings.warn_of_unread_history(self._name)
             _firings.log_stopped(self._name)
         _firings.raise_first(self._name, errors)
         return runs
@@ -159,6 +163,29 @@ class AsyncSchedule:
         done: bool = await self._client._ready().run(firing.is_done())
         return done
 
+    async def _begin(self, firing: NativeFiring, options: _firings.RunOptions) -> NativeGuard | None:
+        """Returns a guard if this call runs `firing`. Raises `Stopped` if the replica stops first."""
+        stop = Stop(self._client._schedule_stop)
+        stop.check()
+        if not self._has_takeover:
+            stop.spare_winner(self._client._native)
+        try:
+            native: NativeGuard | None = await self._client._ready().run(
+                firing.begin(**options.for_begin()), self._client._tracer, self, stop
+            )
+            # With takeover off, the firing is already recorded, so no other replica would run it.
+            if native is not None and self._has_takeover and stop.is_set():
+                await self._client._ready().run(native.abandon())
+                raise Stopped
+        except Stopped:
+            if stop.is_automatic() or not self._has_takeover:
+                last_run = None
+                with contextlib.suppress(QuorlockError):
+                    last_run = await self.last_run()
+                _firings.warn_unless_run(self._name, _firings.due_of(firing), last_run)
+            raise
+        return native
+
     async def _run_firing(
         self,
         firing: NativeFiring,
@@ -166,17 +193,9 @@ class AsyncSchedule:
         options: _firings.RunOptions,
     ) -> bool:
         """Returns whether `work` ran. Raises `Stopped` if the replica stops before `work` starts."""
-        stop = Stop(self._client._schedule_stop)
-        stop.check()
-        native = await self._client._ready().run(
-            firing.begin(**options.for_begin()), self._client._tracer, self, stop
-        )
+        native = await self._begin(firing, options)
         if native is None:
             return False
-        # With takeover off, the firing is already recorded, so no other replica would run it.
-        if self._has_takeover and stop.is_set():
-            await self._client._ready().run(native.abandon())
-            raise Stopped
         guard = AsyncGuard(self._client, native, options.on_lost)
         guard._due = due = _firings.due_of(firing)
         failure: Exception | None = None

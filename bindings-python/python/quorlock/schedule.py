@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import time
 from typing import TYPE_CHECKING, Any, Literal
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import datetime
 
-    from quorlock._quorlock import NativeFiring
+    from quorlock._quorlock import NativeFiring, NativeGuard
     from quorlock.client import Client
     from quorlock.options import Span
 
@@ -145,17 +146,18 @@ class Schedule:
         stop = Stop(self._client._schedule_stop)
         runs = 0
         errors: list[Exception] = []
+        due_times: list[float] = []
         try:
             stop.check()
-            due_times: list[float] = self._client._run(
-                self._native.unfinished, time.time(), stop=stop, wait=wait
-            )
+            due_times = self._client._run(self._native.unfinished, time.time(), stop=stop, wait=wait)
             for due in due_times:
                 try:
                     runs += self._run_firing(self._native.firing(due, time.time()), work, options)
                 except Exception as error:
                     errors.append(error)
         except Stopped:
+            if stop.is_automatic() and not due_times:
+                _firings.warn_of_unread_history(self._name)
             _firings.log_stopped(self._name)
         _firings.raise_first(self._name, errors)
         return runs
@@ -209,6 +211,29 @@ class Schedule:
         done: bool = self._client._run(_firings.firing_of(self._native, due).is_done)
         return done
 
+    def _begin(self, firing: NativeFiring, options: _firings.RunOptions) -> NativeGuard | None:
+        """Returns a guard if this call runs `firing`. Raises `Stopped` if the replica stops first."""
+        stop = Stop(self._client._schedule_stop)
+        stop.check()
+        if not self._has_takeover:
+            stop.spare_winner(self._client._native)
+        try:
+            native: NativeGuard | None = self._client._run(
+                firing.begin, subject=self, stop=stop, **options.for_begin()
+            )
+            # With takeover off, the firing is already recorded, so no other replica would run it.
+            if native is not None and self._has_takeover and stop.is_set():
+                self._client._run(native.abandon)
+                raise Stopped
+        except Stopped:
+            if stop.is_automatic() or not self._has_takeover:
+                last_run = None
+                with contextlib.suppress(QuorlockError):
+                    last_run = self.last_run()
+                _firings.warn_unless_run(self._name, _firings.due_of(firing), last_run)
+            raise
+        return native
+
     def _run_firing(
         self,
         firing: NativeFiring,
@@ -216,15 +241,9 @@ class Schedule:
         options: _firings.RunOptions,
     ) -> bool:
         """Returns whether `work` ran. Raises `Stopped` if the replica stops before `work` starts."""
-        stop = Stop(self._client._schedule_stop)
-        stop.check()
-        native = self._client._run(firing.begin, subject=self, stop=stop, **options.for_begin())
+        native = self._begin(firing, options)
         if native is None:
             return False
-        # With takeover off, the firing is already recorded, so no other replica would run it.
-        if self._has_takeover and stop.is_set():
-            self._client._run(native.abandon)
-            raise Stopped
         guard = Guard(self._client, native, options.on_lost)
         guard._due = due = _firings.due_of(firing)
         failure: Exception | None = None
