@@ -54,6 +54,10 @@ const RETRY_MAX: Duration = Duration::from_millis(200);
 const RETRY_MIN: Duration = Duration::from_millis(4);
 /// How long a waiter avoids a queue node that has failed.
 const QUEUE_NODE_COOLDOWN: Duration = Duration::from_secs(1);
+/// The number of permits from which a fleet's polls can overload a queue node.
+const LARGE_SEMAPHORE: u32 = 64;
+/// The longest random time that a waiter of such a semaphore adds to the cooldown.
+const EXTRA_COOLDOWN_MAX: Duration = Duration::from_secs(16);
 
 /// How many attempts in a row may lack the deciding votes before the waiter lets other waiters try.
 const UNDECIDED_MAX: u32 = 3;
@@ -97,6 +101,8 @@ pub(crate) struct Waiter {
     queued_on: BTreeSet<usize>,
     /// For each node, the time until which the waiter does not use it as the queue node.
     avoided_until: Vec<Option<Instant>>,
+    /// The number of times that it has left a failed or slow queue node.
+    queue_node_failures: u32,
     /// The number of consecutive attempts that the queue node granted but the majority did not.
     minority_grants: u32,
     /// Whether too few nodes responded to its last attempt.
@@ -147,6 +153,7 @@ impl Waiter {
             score: upgrades.then_some(0),
             queued_on: BTreeSet::new(),
             avoided_until: vec![None; nodes.size()],
+            queue_node_failures: 0,
             minority_grants: 0,
             lacks_majority: false,
             undecided: 0,
@@ -330,8 +337,20 @@ impl Waiter {
     }
 
     /// Stops using `node` as the queue node for a while.
+    ///
+    /// The waiters of a large semaphore back off exponentially, provided that another node can store their queue. If
+    /// they all returned after one second, their polls would keep the node overloaded.
     pub(super) fn avoid(&mut self, node: usize) {
-        self.avoided_until[node] = Some(Instant::now() + QUEUE_NODE_COOLDOWN);
+        let until = Instant::now() + QUEUE_NODE_COOLDOWN;
+        self.avoided_until[node] = Some(until);
+        self.queue_node_failures = self.queue_node_failures.saturating_add(1);
+        let is_large = self.keys.is_semaphore() && self.keys.total_permits() >= LARGE_SEMAPHORE;
+        if is_large && self.queue_node().is_some() {
+            let factor = 2u32.saturating_pow(self.queue_node_failures);
+            let limit = QUEUE_NODE_COOLDOWN.saturating_mul(factor);
+            let extra = self.nodes.env.jitter(limit.min(EXTRA_COOLDOWN_MAX));
+            self.avoided_until[node] = Some(until + extra);
+        }
     }
 
     /// Wraps `command` if the lock is a read/write lock.

@@ -1,7 +1,7 @@
 //! The cost and the progress of many waiters. Time is virtual.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -241,4 +241,39 @@ async fn burst_on_free_locks_succeeds_with_a_short_node_timeout() {
     for result in join_all(mutexes.iter().map(|mutex| mutex.try_acquire(()))).await {
         assert!(result.expect("healthy nodes").is_some());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_that_overload_the_servers_with_large_polls_settle() {
+    let servers = Servers::start();
+    let holder = servers.healthy_client();
+    let all_permits = AcquireOptions::new().permits(64);
+    let guard = holder.semaphore("a", 64).acquire(all_permits).await;
+    let polls = Arc::new(AtomicUsize::new(0));
+    let busy_until = Arc::new(Mutex::new([Instant::now(); 3]));
+    let start_waiter = |_| {
+        let (polls, busy_until) = (Arc::clone(&polls), Arc::clone(&busy_until));
+        // Each server runs one command at a time, and needs 2.4 s for one poll of every waiter.
+        let client = servers.client(move |node, command| {
+            let is_poll = matches!(command, Command::Poll(..));
+            polls.fetch_add(is_poll.into(), Relaxed);
+            let end = &mut busy_until.lock().expect("no panic")[node];
+            *end = (*end).max(Instant::now()) + ms(12) / if is_poll { 1 } else { 40 };
+            Delivery::LateReply(*end - Instant::now())
+        });
+        tokio::spawn(async move {
+            let options = AcquireOptions::new().wait(ms(600_000));
+            let guard = client.semaphore("a", 64).acquire(options).await;
+            guard.expect("a permit").release().await.expect("held");
+            Instant::now()
+        })
+    };
+    let waiters = (0..200).map(start_waiter).collect();
+    sleep(ms(40_000)).await;
+    polls.store(0, Relaxed);
+    sleep(ms(3000)).await;
+    // The first waiter polls five times per second, and the next seven once.
+    assert!(polls.load(Relaxed) <= 50, "{polls:?} polls");
+    guard.expect("free").release().await.expect("held");
+    assert_eq!(results(waiters).await.len(), 200);
 }
