@@ -63,7 +63,7 @@ fn not_voting(health: &quorlock::Health, waited: Duration) -> Failure {
     Failure::new(exit::NO_QUORUM, message)
 }
 
-/// Merges warnings that differ only in the node and in numbers, and replaces option names with flags.
+/// Merges warnings that differ only in the node and in times, and replaces option names with flags.
 ///
 /// A warning about one node has the form `URL verb ...`. Merged warnings read `each of URL and URL verb ...`.
 pub(crate) fn merge_warnings<'a>(warnings: impl Iterator<Item = &'a String>) -> Vec<String> {
@@ -75,8 +75,9 @@ pub(crate) fn merge_warnings<'a>(warnings: impl Iterator<Item = &'a String>) -> 
             continue;
         };
         let rest = with_flags(rest);
-        // Ignore digits when comparing, because measured times differ between nodes.
-        let without_digits = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+        // Ignore digits when comparing, because measured times differ between nodes. Percentages must stay exact.
+        let is_ignored = |c: char| c.is_ascii_digit() && !rest.contains('%');
+        let without_digits = |text: &str| text.replace(is_ignored, "");
         let same = groups.iter_mut().find(|(text, nodes)| {
             !nodes.is_empty() && without_digits(text) == without_digits(&rest)
         });
@@ -135,8 +136,13 @@ fn render(health: &quorlock::Health) -> String {
         "NO QUORUM"
     };
     // Scripts search for "nodes answer", so it changes only if it would be false.
-    let is_guarded = health.nodes.iter().any(|node| node.not_voting().is_some());
-    let verb = if is_guarded { "can vote" } else { "answer" };
+    let only_answers = |node: &quorlock::NodeHealth| {
+        node.not_voting().is_some() || node.server.is_some() && !node.votes()
+    };
+    let verb = match health.nodes.iter().any(only_answers) {
+        true => "can vote",
+        false => "answer",
+    };
     let mut text = format!(
         "{quorum}: {} of {} nodes {verb}, {} {} needed\n\n{}",
         health.nodes.iter().filter(|node| node.votes()).count(),
@@ -218,6 +224,19 @@ impl<'a> From<&'a NodeHealth> for NodeJson<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warnings_with_different_percentages_are_not_merged() {
+        let warnings = [("a", 85), ("b", 97), ("c", 85)]
+            .map(|(host, percent)| format!("redis://{host} has used {percent}%"));
+        assert_eq!(
+            merge_warnings(warnings.iter()),
+            [
+                "each of redis://a and redis://c has used 85%",
+                "redis://b has used 97%"
+            ]
+        );
+    }
 
     #[test]
     fn warnings_name_flags_instead_of_rust_options() {

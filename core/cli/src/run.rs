@@ -222,7 +222,13 @@ async fn run_locked(
         {
             guard.mark_failed();
         }
-        guard.complete().await?;
+        guard.complete().await.inspect_err(|_| {
+            if let Ok(Outcome { code, .. }) = &outcome {
+                output::log(&format!(
+                    "the command exited with code {code}, but its run may not be recorded, so the firing can run again"
+                ));
+            }
+        })?;
         false
     } else if let Some(once) = arguments.once {
         guard
