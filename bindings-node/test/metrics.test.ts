@@ -157,6 +157,15 @@ for (const [name, create] of Object.entries(LIBRARIES)) {
     await expectValues(library, { firings_failed_total: 2, firings_skipped_total: 1 })
   })
 
+  test(`${name}: a client of an older package copy counts no firings`, async (t) => {
+    const library = create()
+    const client = clientOf(t)
+    const fields = Object.entries(client.stats()).filter(([key]) => !key.startsWith('firings'))
+    t.mock.method(client, 'stats', () => Object.fromEntries(fields))
+    library.instrument(client)
+    assert.equal(await valueOf(library, 'firings_failed_total'), 0)
+  })
+
   test(`${name}: the label group is limited to 100 values, and survives a failing function`, async (t) => {
     const library = create()
     const client = clientOf(t)

@@ -91,7 +91,10 @@ export function checkClient(client: Client): void {
 /** Returns `undefined` if the client was collected or its WebAssembly engine has stopped, which must not fail a scrape. */
 function statsOf(client: WeakRef<Client>): Stats | undefined {
   try {
-    return client.deref()?.stats()
+    const stats = client.deref()?.stats()
+    // A client from an older copy of the package does not count firings.
+    const defaults: Partial<Stats> = { firingsFailed: 0, firingsSkipped: 0, firingsOverdue: 0 }
+    return stats && { ...defaults, ...stats }
   } catch {
     return undefined
   }

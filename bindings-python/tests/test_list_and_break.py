@@ -19,6 +19,7 @@ from quorlock import (
     ClientClosedError,
     InvalidArgumentError,
     LeaseLostError,
+    ListedLock,
     Listing,
 )
 
@@ -166,3 +167,8 @@ def test_closed_client_raises(operator: Operator) -> None:
         operator.break_lock("a", reason="hangs")
     with pytest.raises(ClientClosedError):
         operator.simulate_loss("a")
+
+
+def test_listed_lock_keeps_the_order_of_its_positional_arguments():
+    lock = ListedLock("a", "mutex", (), 0, None, False, 900.0)
+    assert (lock.held_for, lock.backlog) == (900.0, 0)

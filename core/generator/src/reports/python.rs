@@ -133,7 +133,13 @@ fn class(class: &Class) -> String {
         .iter()
         .filter(|field| alias_of(field).is_none())
         .collect();
-    stored.sort_by_key(|field| position(field).unwrap_or(usize::MAX));
+    // `ListedLock.backlog` is newer than the computed `held_for`, and must not change that argument's position.
+    stored.sort_by_key(|field| {
+        (
+            position(field).unwrap_or(usize::MAX),
+            field.name == "backlog",
+        )
+    });
 
     let mut source = format!(
         "\n\n@dataclass(frozen=True)\nclass {}:\n",
