@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from databases import Database, running_mariadb, running_postgresql
 from servers import Server, Servers
 
 if TYPE_CHECKING:
@@ -16,3 +17,24 @@ def server() -> Iterator[Server]:
     """Starts an empty server, which stores the locks and the test's records."""
     with Servers(1) as servers:
         yield servers.servers[0]
+
+
+@pytest.fixture(scope="session")
+def postgresql(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
+    """Starts PostgreSQL. All tests share the database."""
+    with running_postgresql(tmp_path_factory.mktemp("postgresql")) as database:
+        yield database
+
+
+@pytest.fixture(scope="session")
+def mariadb(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
+    """Starts MariaDB. All tests share the database."""
+    with running_mariadb(tmp_path_factory.mktemp("mariadb")) as database:
+        yield database
+
+
+@pytest.fixture(scope="session", params=["postgresql", "mariadb"])
+def database(request: pytest.FixtureRequest) -> Database:
+    """Runs a test once with each database."""
+    selected: Database = request.getfixturevalue(request.param)
+    return selected

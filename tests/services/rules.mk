@@ -3,15 +3,17 @@
 SERVICES := target/services
 # Celery 5.5 handles RabbitMQ's delayed delivery differently from the version in .venv.
 OLD_CELERY := target/celery-5.5.3
+MARIADB := target/mariadb
+DATABASE_DRIVERS := .venv/.database-drivers-ready
 
 checks: check-services
 
 .PHONY: check-services
-check-services: build-python $(PYTHON_TOOLS)
+check-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
 	$(IN_PYTHON) mypy ../tests/services
 
 .PHONY: install-services
-install-services: $(SERVICES)/.ready
+install-services: $(SERVICES)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready)
 
 $(SERVICES)/.ready: tests/services/packages.txt
 	@command -v micromamba >/dev/null || \
@@ -20,9 +22,27 @@ $(SERVICES)/.ready: tests/services/packages.txt
 	micromamba create --yes --quiet --prefix $(CURDIR)/$(SERVICES) --override-channels --channel conda-forge --file $<
 	@touch $@
 
+# conda-forge has no MariaDB server. Unpacking Debian's packages needs no root access and starts no service.
+# The simulated installation lists the libraries that this system lacks.
+DOWNLOAD_MARIADB := apt-get download --quiet mariadb-server-core \
+	$$(apt-get install --simulate --no-install-recommends mariadb-server-core | awk '/^Inst lib/ { print $$2 }')
+$(MARIADB)/.ready:
+	@command -v apt-get >/dev/null || \
+		{ echo 'mariadbd is not on PATH. Install the MariaDB server with your package manager.' >&2; exit 1; }
+	rm -rf $(MARIADB) && mkdir -p $(MARIADB)
+	cd $(MARIADB) && { $(DOWNLOAD_MARIADB) || { apt-get update --quiet && $(DOWNLOAD_MARIADB); }; }
+	cd $(MARIADB) && for package in *.deb; do dpkg -x "$$package" . && rm "$$package"; done
+	@touch $@
+
+$(DATABASE_DRIVERS): tests/services/requirements.txt | $(PYTHON_TOOLS)
+	.venv/bin/python3 -m pip install --quiet --requirement $<
+	@touch $@
+
 $(OLD_CELERY): | $(PYTHON_TOOLS)
 	.venv/bin/python3 -m pip install --quiet --no-deps --target $@ celery==5.5.3 kombu==5.5.4
 
 .PHONY: run-services
-run-services: build-python $(PYTHON_TOOLS) $(OLD_CELERY)
+run-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS) $(OLD_CELERY)
 	PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest tests/services $(ARGS)
+
+-include tests/services/node/rules.mk

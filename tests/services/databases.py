@@ -1,0 +1,174 @@
+"""Starts PostgreSQL and MariaDB on free loopback ports, with Quorlock's tables and without fsync."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import pwd
+import signal
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import psycopg
+import pymysql
+import pytest
+from processes import ROOT, TIMEOUT, free_port, program
+from servers import eventually
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+#: The directory into which `make install-services` unpacks Debian's MariaDB packages.
+UNPACKED_MARIADB = ROOT / "target/mariadb"
+#: The user that runs the databases if the tests run as root. PostgreSQL does not start as root.
+UNPRIVILEGED = pwd.getpwnam("nobody") if os.geteuid() == 0 else None
+
+
+@dataclass(frozen=True)
+class Database:
+    """The address of a database. The user needs no password."""
+
+    dialect: str
+    port: int
+    host: str = "127.0.0.1"
+    user: str = "app"
+    name: str = "app"
+
+    @property
+    def url(self) -> str:
+        """Returns a `postgresql://` or `mysql://` URL."""
+        return f"{self.dialect}://{self.user}@{self.host}:{self.port}/{self.name}"
+
+    def connect(self, *, autocommit: bool = False) -> Any:
+        """Opens a psycopg or PyMySQL connection."""
+        if self.dialect == "postgresql":
+            return psycopg.connect(self.url, autocommit=autocommit)
+        return pymysql.connect(
+            host=self.host,
+            port=self.port,
+            user=self.user,
+            database=self.name,
+            autocommit=autocommit,
+            ssl_disabled=True,
+        )
+
+    def query(self, sql: str) -> list[tuple[Any, ...]]:
+        """Runs one statement in autocommit mode, and returns its rows."""
+        with self.connect(autocommit=True) as connection, connection.cursor() as cursor:
+            cursor.execute(sql)
+            return list(cursor.fetchall()) if cursor.description else []
+
+    def create(self, name: str) -> Database:
+        """Creates another database with Quorlock's tables on the same server."""
+        self.query(f"CREATE DATABASE {name}")
+        created = replace(self, name=name)
+        for statement in schema(self.dialect):
+            created.query(statement)
+        return created
+
+
+@functools.cache
+def schema(dialect: str) -> tuple[str, ...]:
+    """Returns the statements that `quorlock schema` prints."""
+    command = [sys.executable, "-m", "quorlock", "schema", "--dialect", dialect]
+    lines = subprocess.check_output(command, text=True).splitlines()
+    return tuple(line for line in lines if line.startswith("CREATE"))
+
+
+@contextlib.contextmanager
+def running_postgresql(directory: Path) -> Generator[Database, None, None]:
+    """Starts PostgreSQL, which writes its log to `directory`."""
+    programs = _postgresql_programs()
+    server = Database("postgresql", free_port(), name="postgres")
+    with _data_directory() as data:
+        options = {"cwd": data, **_as_unprivileged()}
+        initdb = [programs / "initdb", "--no-sync", "--auth=trust", "--encoding=UTF8", "--locale=C"]
+        initdb += [f"--username={server.user}", data]
+        subprocess.run(initdb, check=True, stdout=subprocess.DEVNULL, **options)
+        command = [str(programs / "postgres"), "-D", str(data), "-h", server.host, f"--port={server.port}"]
+        command += ["--unix_socket_directories=", "--fsync=off", "--full_page_writes=off"]
+        command += ["--max_connections=200"]
+        # SIGKILL would leak PostgreSQL's shared memory. SIGQUIT is its immediate shutdown.
+        with _serving(server, command, directory / "postgresql.log", signal.SIGQUIT, options):
+            yield server.create("app")
+
+
+@contextlib.contextmanager
+def running_mariadb(directory: Path) -> Generator[Database, None, None]:
+    """Starts MariaDB, which writes its log to `directory`."""
+    directories = os.pathsep.join([str(UNPACKED_MARIADB / "usr/sbin"), "/usr/sbin"])
+    mariadbd = Path(program("mariadbd", "mariadb-server-core", directories)).resolve()
+    libraries = {str(library.parent) for library in UNPACKED_MARIADB.glob("**/lib*.so.*")}
+    environment = {**os.environ, "LD_LIBRARY_PATH": os.pathsep.join(sorted(libraries))}
+    server = Database("mysql", free_port(), name="information_schema")
+    with _data_directory() as data:
+        command = [str(mariadbd), "--no-defaults", f"--basedir={mariadbd.parents[1]}"]
+        command += [f"--datadir={data}", f"--tmpdir={data}", f"--socket={data}/socket"]
+        command += [f"--bind-address={server.host}", f"--port={server.port}", "--skip-name-resolve"]
+        command += ["--skip-grant-tables", "--character-set-server=utf8mb4"]
+        command += ["--innodb-flush-log-at-trx-commit=0", "--debug-no-sync", "--innodb-use-native-aio=0"]
+        command += ["--innodb-log-file-size=8M"]
+        command += [f"--user={UNPRIVILEGED.pw_name}"] if UNPRIVILEGED else []
+        options = {"cwd": data, "env": environment}
+        with _serving(server, command, directory / "mariadb.log", signal.SIGKILL, options):
+            yield server.create("app")
+
+
+def _as_unprivileged() -> dict[str, Any]:
+    """Returns the arguments for `subprocess` that drop root privileges."""
+    if UNPRIVILEGED is None:
+        return {}
+    return {"user": UNPRIVILEGED.pw_uid, "group": UNPRIVILEGED.pw_gid, "extra_groups": []}
+
+
+def _postgresql_programs() -> Path:
+    """Returns the directory of the first PostgreSQL installation that its user is allowed to run."""
+    debian = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
+    preferred = program("postgres", "postgresql", str(debian[0]) if debian else "/usr/sbin")
+    for programs in [Path(preferred).resolve().parent, *debian]:
+        probe = subprocess.run(["test", "-x", programs / "postgres"], cwd="/", **_as_unprivileged())
+        if probe.returncode == 0:
+            return programs
+    advice = "Run the tests as a regular user, or `apt-get install postgresql`."
+    pytest.fail(f"The user nobody is not allowed to run {preferred}. {advice}", pytrace=False)
+
+
+@contextlib.contextmanager
+def _data_directory() -> Generator[Path, None, None]:
+    """Creates a directory for a database. Only root can enter the directories that pytest creates."""
+    with tempfile.TemporaryDirectory(prefix="quorlock-database-") as data:
+        if UNPRIVILEGED:
+            os.chown(data, UNPRIVILEGED.pw_uid, UNPRIVILEGED.pw_gid)
+        yield Path(data)
+
+
+@contextlib.contextmanager
+def _serving(
+    server: Database, command: list[str], log: Path, stop: signal.Signals, options: dict[str, Any]
+) -> Generator[None, None, None]:
+    """Starts a database and waits until it accepts queries. Sends it the signal `stop` on exit."""
+
+    def accepts_queries() -> bool:
+        assert process.poll() is None, f"{command[0]} exited:\n{log.read_text()}"
+        try:
+            return bool(server.query("SELECT 1"))
+        except (psycopg.OperationalError, pymysql.OperationalError):
+            return False
+
+    log.parent.mkdir(parents=True, exist_ok=True)
+    with (
+        log.open("w") as output,
+        subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, **options
+        ) as process,
+    ):
+        try:
+            eventually(accepts_queries, TIMEOUT)
+            yield
+        finally:
+            process.send_signal(stop)
