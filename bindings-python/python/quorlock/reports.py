@@ -611,13 +611,13 @@ class ListedLock:
     """How long the first waiter has waited, in seconds. ``None`` if there is no waiter."""
     nodes_disagree: bool = False
     """True if a holder was missing on some of the voting nodes in two consecutive reads."""
-    backlog: int = 0
-    """The estimated number of jobs that a Python queue adapter has requeued because this lock was
-    held. Jobs that were deleted from their queue can be counted for five more minutes.
-    """
     held_for: float | None = None
     """The longest time for which one of the holders has held the lock, in seconds. ``None`` if
     unknown.
+    """
+    backlog: int = 0
+    """The estimated number of jobs that a Python queue adapter has requeued because this lock was
+    held. Jobs that were deleted from their queue can be counted for five more minutes.
     """
 
     @classmethod
@@ -629,8 +629,8 @@ class ListedLock:
             waiters=fields["waiters"],
             longest_wait=fields["longest_wait"],
             nodes_disagree=fields["nodes_disagree"],
-            backlog=fields["backlog"],
             held_for=fields["held_for"],
+            backlog=fields["backlog"],
         )
 
 
