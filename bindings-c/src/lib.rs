@@ -23,6 +23,7 @@ mod client;
 mod convert;
 mod credentials;
 mod election;
+mod fence;
 mod guard;
 mod handle;
 mod health;

@@ -24,8 +24,10 @@ pub enum Status {
     QUORLOCK_LEASE_LOST = -4,
     /// The guard was already released or handed over, or the ticket cannot be adopted.
     QUORLOCK_NOT_HELD = -5,
-    /// The call was cancelled through its canceller. Retryable.
+    /// The call was cancelled through its canceller, or by a database error. Retryable.
     QUORLOCK_CANCELLED = -6,
+    /// An earlier transaction has recorded the job as done, through `quorlock_guard_fence`.
+    QUORLOCK_ALREADY_DONE = -7,
     /// An argument, option or handle is invalid. Nothing was sent to the nodes.
     QUORLOCK_INVALID_ARGUMENT = -10,
     /// The node list is invalid, or the servers do not meet the requirements of the options.
@@ -51,6 +53,7 @@ impl Status {
             ErrorKind::LeaseLost => Status::QUORLOCK_LEASE_LOST,
             ErrorKind::NotHeld => Status::QUORLOCK_NOT_HELD,
             ErrorKind::Cancelled => Status::QUORLOCK_CANCELLED,
+            ErrorKind::AlreadyDone => Status::QUORLOCK_ALREADY_DONE,
             ErrorKind::InvalidArgument => Status::QUORLOCK_INVALID_ARGUMENT,
             ErrorKind::Config => Status::QUORLOCK_INVALID_CONFIG,
             ErrorKind::Closed => Status::QUORLOCK_CLOSED,
@@ -98,6 +101,7 @@ fn code(status: i32) -> &'static CStr {
         -4 => c"QUORLOCK_LEASE_LOST",
         -5 => c"QUORLOCK_NOT_HELD",
         -6 => c"QUORLOCK_CANCELLED",
+        -7 => c"QUORLOCK_ALREADY_DONE",
         -10 => c"QUORLOCK_INVALID_ARGUMENT",
         -11 => c"QUORLOCK_INVALID_CONFIG",
         -12 => c"QUORLOCK_CLOSED",

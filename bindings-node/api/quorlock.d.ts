@@ -210,8 +210,11 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * and then releases it.
  *
  * ```ts
- * const processor = lockedProcessor<Order, void>(client, async (job, guard, signal) => {
- *   await store.write(job.data, guard.fencingToken, { signal })
+ * const processor = lockedProcessor<Order, void>(client, async (job, guard) => {
+ *   await db.transaction(async (tx) => {
+ *     await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
+ *     await debit(tx, job.data)
+ *   })
  * })
  * const worker = new Worker('payments', processor, { connection })
  * ```
@@ -233,7 +236,8 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws, the job fails with that error. If BullMQ will retry the job, the job keeps its lock until the
+ * - If `work` throws `AlreadyDoneError`, the job completes like a duplicate delivery, and is not retried.
+ * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
  *
@@ -727,7 +731,7 @@ import type { LossReason, NodeOutcome } from './reports.js';
 /**
  * The stable code of an error. `ABORT_ERR` is the code that Node.js uses for operations cancelled by an `AbortSignal`.
  */
-export type ErrorCode = 'QUORLOCK_CONTENDED' | 'QUORLOCK_TIMEOUT' | 'QUORLOCK_QUORUM_UNAVAILABLE' | 'QUORLOCK_LEASE_LOST' | 'QUORLOCK_NOT_HELD' | 'ABORT_ERR' | 'QUORLOCK_INVALID_ARGUMENT' | 'QUORLOCK_INVALID_CONFIG' | 'QUORLOCK_CLOSED' | 'QUORLOCK_FORKED' | 'QUORLOCK_PROTOCOL' | 'QUORLOCK_INTERNAL';
+export type ErrorCode = 'QUORLOCK_CONTENDED' | 'QUORLOCK_TIMEOUT' | 'QUORLOCK_QUORUM_UNAVAILABLE' | 'QUORLOCK_LEASE_LOST' | 'QUORLOCK_NOT_HELD' | 'ABORT_ERR' | 'QUORLOCK_INVALID_ARGUMENT' | 'QUORLOCK_INVALID_CONFIG' | 'QUORLOCK_CLOSED' | 'QUORLOCK_FORKED' | 'QUORLOCK_PROTOCOL' | 'QUORLOCK_INTERNAL' | 'QUORLOCK_ALREADY_DONE';
 /** The fields of an error other than its message. */
 export interface ErrorDetails {
     /** The error code. Default: the code of the error's class, such as `QUORLOCK_TIMEOUT` for `LockTimeoutError`. */
@@ -804,6 +808,9 @@ export declare class NotHeldError extends QuorlockError {
      */
     get ticketState(): 'spent' | 'adopted' | 'expired' | null;
 }
+/** An earlier transaction has recorded the job as done, through the `done` option of `Guard.fence()`. */
+export declare class AlreadyDoneError extends QuorlockError {
+}
 /** The call was cancelled through its `AbortSignal`. `cause` is the signal's reason. */
 export declare class AbortError extends QuorlockError {
 }
@@ -841,6 +848,19 @@ export declare function invalid(field: string, message: string, typed?: string):
 /** Returns the error for a call that its `AbortSignal` cancelled. */
 export declare function aborted({ operation, resource, signal }: Abortable): AbortError;
 
+// fence.d.ts
+/** Runs the engine's fence statements with the application's SQL function. */
+/** Options of `Guard.fence()`. */
+export interface FenceOptions {
+    /** The database's SQL dialect. Use `'mysql'` for MariaDB too. Default: `'postgresql'`. */
+    readonly dialect?: 'postgresql' | 'mysql' | 'sqlite' | undefined;
+    /**
+     * A job ID of at most 1,024 bytes to record in the same transaction, such as `charge:${orderId}`. Use an ID that is
+     * the same for every attempt of the job.
+     */
+    readonly done?: string | undefined;
+}
+
 // guard.d.ts
 /**
  * Defines `Guard`, the handle of a held lock.
@@ -851,6 +871,7 @@ export declare function aborted({ operation, resource, signal }: Abortable): Abo
 import { inspect } from 'node:util';
 import type { NativeGuard } from '../native/index.js';
 import type { Client } from './client.js';
+import { type FenceOptions } from './fence.js';
 import type { LossReason, Mode, Released } from './reports.js';
 import { Ticket } from './ticket.js';
 /** Options of {@link Guard.detach}. */
@@ -938,6 +959,26 @@ export declare class Guard {
      * @throws {NotHeldError} if the lock was released or detached
      */
     check(): void;
+    /**
+     * Makes your SQL database reject this transaction if a newer holder of the lock has used the database. Call it first
+     * in the transaction, before any read, and roll back after any error. Create the tables with the output of
+     * `quorlock schema`.
+     *
+     * ```ts
+     * await dataSource.transaction(async (tx) => {
+     *   await guard.fence((sql) => tx.query(sql), { done: `charge:${orderId}` })
+     *   // Read and write here.
+     * })
+     * ```
+     *
+     * @param execute runs one SQL statement in the open transaction, and returns its promise
+     * @throws {LeaseLostError} if the lock was lost
+     * @throws {AlreadyDoneError} if an earlier transaction has committed `done`
+     * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, or this is a reader's guard
+     * @throws {ConfigError} if a table is missing, or the guard has no fencing token
+     * @throws {NotHeldError} if the lock was released or detached
+     */
+    fence(execute: (sql: string) => unknown, options?: FenceOptions): Promise<void>;
     /**
      * Returns another guard for the same lock, to pass to nested code that releases its guard itself. Does no I/O.
      *
@@ -1078,7 +1119,8 @@ export declare function unpinGuardsOf(client: Client): void;
 export { Client, type ChangeNodesOptions } from './client.js';
 export type { Credentials, CredentialsProvider, CredentialsRequest } from './credentials.js';
 export { Election, type ElectOptions, type WonOptions } from './election.js';
-export { AbortError, ClientClosedError, ConfigError, InternalError, InvalidArgumentError, LeaseLostError, LockContendedError, LockTimeoutError, NotHeldError, ProtocolError, QuorlockError, QuorumUnavailableError, type ErrorCode, } from './errors.js';
+export { AbortError, AlreadyDoneError, ClientClosedError, ConfigError, InternalError, InvalidArgumentError, LeaseLostError, LockContendedError, LockTimeoutError, NotHeldError, ProtocolError, QuorlockError, QuorumUnavailableError, type ErrorCode, } from './errors.js';
+export type { FenceOptions } from './fence.js';
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js';
 export { Lock, type InspectOptions, type Work } from './lock.js';
 export { Multi } from './multi.js';
@@ -1272,14 +1314,18 @@ import type { Guard } from '../guard.js';
  * ```ts
  * @Processor('payments')
  * export class PaymentsProcessor extends LockedWorkerHost<Order, Receipt> {
- *   constructor(private readonly bank: Bank, private readonly store: Store) {
+ *   constructor(private readonly bank: Bank, private readonly db: DataSource) {
  *     super()
  *   }
  *
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
  *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
  *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
- *     await this.store.write(job.data, receipt, guard.fencingToken)
+ *     await this.db.transaction(async (manager) => {
+ *       // For a repeated job, this throws AlreadyDoneError, and the job completes.
+ *       await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
+ *       await manager.save(receipt)
+ *     })
  *     return receipt
  *   }
  * }

@@ -115,6 +115,26 @@ impl NativeGuard {
         self.guard.check().err().map(|error| Failure::from(&error))
     }
 
+    #[napi]
+    pub fn fence_statements(
+        &self,
+        dialect: String,
+        done: Option<String>,
+    ) -> Either<Vec<String>, Failure> {
+        let generate = |dialect| self.guard.fence_statements(dialect, done.as_deref());
+        match dialect.parse().and_then(generate) {
+            Ok(statements) => Either::A(statements),
+            Err(error) => Either::B(Failure::from(&error)),
+        }
+    }
+
+    /// Returns the failure for a fence statement that failed with `message`, if the engine recognises it.
+    #[napi]
+    pub fn fence_error(&self, statement: String, message: String) -> Option<Failure> {
+        let error = self.guard.fence_error(&statement, &message);
+        error.as_ref().map(Failure::from)
+    }
+
     /// Sends an event to the listener `id` if the lock is lost.
     #[napi]
     pub fn watch(&self, bridge: &Bridge, id: i64) {

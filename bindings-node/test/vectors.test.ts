@@ -64,6 +64,7 @@ test('errors.json: every kind has its class, its code and whether to try again',
     Forked: 'QuorlockError',
     Protocol: 'ProtocolError',
     Internal: 'InternalError',
+    AlreadyDone: 'AlreadyDoneError',
   }
   for (const { kind, code } of rows) assert.equal(CLASSES[code ?? '']?.name, names[kind], kind)
 })

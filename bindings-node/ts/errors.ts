@@ -20,6 +20,7 @@ export type ErrorCode =
   | 'QUORLOCK_FORKED'
   | 'QUORLOCK_PROTOCOL'
   | 'QUORLOCK_INTERNAL'
+  | 'QUORLOCK_ALREADY_DONE'
 
 /** The fields of an error other than its message. */
 export interface ErrorDetails {
@@ -132,6 +133,9 @@ export class NotHeldError extends QuorlockError {
   }
 }
 
+/** An earlier transaction has recorded the job as done, through the `done` option of `Guard.fence()`. */
+export class AlreadyDoneError extends QuorlockError {}
+
 /** The call was cancelled through its `AbortSignal`. `cause` is the signal's reason. */
 export class AbortError extends QuorlockError {}
 
@@ -172,6 +176,7 @@ const DEFAULTS = new Map<unknown, Defaults>([
   [QuorumUnavailableError, ['QUORLOCK_QUORUM_UNAVAILABLE', 'too few nodes responded']],
   [LeaseLostError, ['QUORLOCK_LEASE_LOST', 'the lock was lost']],
   [NotHeldError, ['QUORLOCK_NOT_HELD', 'the lock is not held']],
+  [AlreadyDoneError, ['QUORLOCK_ALREADY_DONE', 'the job is already done']],
   [AbortError, ['ABORT_ERR', 'the operation was aborted']],
   [InvalidArgumentError, ['QUORLOCK_INVALID_ARGUMENT', 'an argument is invalid']],
   [ConfigError, ['QUORLOCK_INVALID_CONFIG', 'the configuration is invalid']],
@@ -208,6 +213,7 @@ export const CLASSES: Readonly<Record<string, typeof QuorlockError>> = {
   QUORLOCK_FORKED: QuorlockError,
   QUORLOCK_PROTOCOL: ProtocolError,
   QUORLOCK_INTERNAL: InternalError,
+  QUORLOCK_ALREADY_DONE: AlreadyDoneError,
 }
 
 // Minifiers rename classes, but not property keys.
@@ -224,6 +230,7 @@ for (const [name, kind] of Object.entries({
   ClientClosedError,
   ProtocolError,
   InternalError,
+  AlreadyDoneError,
 })) {
   Object.defineProperty(kind, 'name', { value: name })
   Object.defineProperty(kind.prototype, 'name', { value: name, configurable: true, writable: true })

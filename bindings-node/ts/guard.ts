@@ -12,6 +12,7 @@ import type { NativeGuard, TicketReport } from '../native/index.js'
 import { bridge, call, pin, pinned, unpin, listen, resolveNow, type Abortable } from './bridge.js'
 import type { Client } from './client.js'
 import { errorOf, invalid, type QuorlockError } from './errors.js'
+import { runFence, type FenceOptions } from './fence.js'
 import * as input from './input.js'
 import { EXPIRES_SOON_MS, keepAliveForListeners, waitUntilEnded } from './loss-signal.js'
 import type { LossReason, Mode, Released } from './reports.js'
@@ -245,6 +246,29 @@ export class Guard {
     if (this.isHeld) return
     const error = this.#error()
     if (error !== undefined) throw error
+  }
+
+  /**
+   * Makes your SQL database reject this transaction if a newer holder of the lock has used the database. Call it first
+   * in the transaction, before any read, and roll back after any error. Create the tables with the output of
+   * `quorlock schema`.
+   *
+   * ```ts
+   * await dataSource.transaction(async (tx) => {
+   *   await guard.fence((sql) => tx.query(sql), { done: `charge:${orderId}` })
+   *   // Read and write here.
+   * })
+   * ```
+   *
+   * @param execute runs one SQL statement in the open transaction, and returns its promise
+   * @throws {LeaseLostError} if the lock was lost
+   * @throws {AlreadyDoneError} if an earlier transaction has committed `done`
+   * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, or this is a reader's guard
+   * @throws {ConfigError} if a table is missing, or the guard has no fencing token
+   * @throws {NotHeldError} if the lock was released or detached
+   */
+  async fence(execute: (sql: string) => unknown, options?: FenceOptions): Promise<void> {
+    await runFence(this.#native, execute, options)
   }
 
   /**

@@ -8,6 +8,7 @@ export type { Credentials, CredentialsProvider, CredentialsRequest } from './cre
 export { Election, type ElectOptions, type WonOptions } from './election.js'
 export {
   AbortError,
+  AlreadyDoneError,
   ClientClosedError,
   ConfigError,
   InternalError,
@@ -21,6 +22,7 @@ export {
   QuorumUnavailableError,
   type ErrorCode,
 } from './errors.js'
+export type { FenceOptions } from './fence.js'
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js'
 export { Lock, type InspectOptions, type Work } from './lock.js'
 export { Multi } from './multi.js'

@@ -7,11 +7,11 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::{ErrorKind, Guard, Mode};
 
-use crate::arguments::{acquire_options, span};
+use crate::arguments::{acquire_options, span, text};
 use crate::bridge::NativeBridge;
 use crate::call::NativeCall;
 use crate::client::NativeClient;
-use crate::errors::Raising;
+use crate::errors::{Raising, exception};
 use crate::exit::Detached;
 use crate::outbox::Delivery;
 
@@ -149,6 +149,28 @@ impl NativeGuard {
 
     fn check(&self) -> Raising<()> {
         Ok(self.guard.check()?)
+    }
+
+    #[pyo3(signature = (dialect, done))]
+    fn fence_statements(
+        &self,
+        dialect: &Bound<'_, PyAny>,
+        done: Option<&Bound<'_, PyAny>>,
+    ) -> Raising<Vec<String>> {
+        let dialect = text("fence.dialect", dialect)?.parse()?;
+        let done = done.map(|done| text("fence.done", done)).transpose()?;
+        Ok(self.guard.fence_statements(dialect, done.as_deref())?)
+    }
+
+    /// Returns the exception for a fence statement that failed with `message`, if the engine recognises the failure.
+    fn fence_error<'py>(
+        &self,
+        py: Python<'py>,
+        statement: &str,
+        message: &str,
+    ) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let error = self.guard.fence_error(statement, message);
+        error.map(|error| exception(py, &error)).transpose()
     }
 
     fn release(&self) -> NativeCall {

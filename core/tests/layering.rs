@@ -9,9 +9,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Each may import only from modules before it.
-const LAYERS: [&str; 16] = [
-    "platform", "error", "types", "config", "protocol", "node", "quorum", "runtime", "report",
-    "lease", "engine", "acquire", "guard", "client", "locks", "blocking",
+const LAYERS: [&str; 17] = [
+    "platform", "error", "types", "sql", "config", "protocol", "node", "quorum", "runtime",
+    "report", "lease", "engine", "acquire", "guard", "client", "locks", "blocking",
 ];
 
 /// The only imports that may close a cycle, as the importing and the imported module.

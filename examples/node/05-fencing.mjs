@@ -1,28 +1,36 @@
-// Fencing: the data store uses fencing tokens to reject writes from a stale lock holder.
+// Fencing: the database rejects the transaction of a stale lock holder.
 //
 // A process can pause between checking its lock and writing, and no lock service can prevent that.
-// Each new holder gets a larger token, so the store can reject a token below the largest it has
-// seen.
+// Each new holder gets a larger token, and `guard.fence()` compares the token in the transaction.
 import { setTimeout } from 'node:timers/promises'
 
-import { Client } from 'quorlock'
+import sqlite from 'node-sqlite3-wasm'
+import { Client, LeaseLostError } from 'quorlock'
 
 import { nodes } from './nodes.mjs'
 
-/** A data store that records the largest fencing token it has seen. */
-const store = {
-  last: 0,
-  text: '',
-  /**
-   * Writes unless a newer lock holder has written. In SQL, do this in one statement:
-   * `UPDATE … SET text = $1, token = $2 WHERE id = $3 AND token <= $2`.
-   * The same holder may write again, so an equal token is accepted.
-   */
-  write(token, text) {
-    const inTime = token >= this.last
-    if (inTime) [this.last, this.text] = [token, text]
-    return inTime
-  },
+const db = new sqlite.Database()
+// `quorlock schema --dialect sqlite` prints the first table.
+db.exec(`
+  CREATE TABLE quorlock_fences (
+    name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TEXT NOT NULL
+  );
+  CREATE TABLE document AS SELECT '' AS text;
+`)
+
+/** Writes in a fenced transaction. Returns `false` if the lock was lost. */
+async function write(guard, text) {
+  db.exec('BEGIN')
+  try {
+    await guard.fence((sql) => db.exec(sql), { dialect: 'sqlite' })
+    db.run('UPDATE document SET text = ?', [text])
+    db.exec('COMMIT')
+    return true
+  } catch (error) {
+    db.exec('ROLLBACK')
+    if (error instanceof LeaseLostError) return false
+    throw error
+  }
 }
 
 const [slow, quick] = [new Client(nodes), new Client(nodes)]
@@ -35,10 +43,10 @@ while (!late.signal.aborted) await setTimeout(10)
 console.log(`slow: ${late.signal.reason.loss}`)
 
 const guard = await quick.mutex('example:document').acquire({ waitMs })
-console.log(`quick: write accepted: ${store.write(guard.fencingToken, 'by quick')}`)
+console.log(`quick: write accepted: ${await write(guard, 'by quick')}`)
 await guard.release()
 
-// The stale holder writes without checking its lock. The store rejects the old token.
-console.log(`slow: write accepted: ${store.write(late.fencingToken, 'by slow')}`)
-console.log(`stored: ${store.text}`)
+console.log(`slow: write accepted: ${await write(late, 'by slow')}`)
+console.log(`stored: ${db.get('SELECT text FROM document').text}`)
+db.close()
 await Promise.all([slow.close(), quick.close()])

@@ -1,7 +1,7 @@
-"""Fencing: the data store uses fencing tokens to reject writes from a stale lock holder.
+"""Fencing: the database rejects the transaction of a stale lock holder.
 
 A process can pause between checking its lock and writing, and no lock service can prevent that.
-Each new holder gets a larger token, so the store can reject a token below the largest it has seen.
+Each new holder gets a larger token, and `guard.fence()` compares the token in the transaction.
 """
 
 from __future__ import annotations
@@ -9,20 +9,27 @@ from __future__ import annotations
 import sqlite3
 
 from nodes import nodes
-from quorlock import Client, Guard
+from quorlock import Client, Guard, LeaseLostError
 
-store = sqlite3.connect(":memory:")
-store.execute("CREATE TABLE document (text TEXT, token INTEGER)")
-store.execute("INSERT INTO document VALUES ('', 0)")
+db = sqlite3.connect(":memory:")
+# `quorlock schema --dialect sqlite` prints the first table.
+db.executescript("""
+CREATE TABLE quorlock_fences (
+    name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TEXT NOT NULL
+);
+CREATE TABLE document AS SELECT '' AS text;
+""")
 
 
 def write(guard: Guard, text: str) -> bool:
-    """Writes unless a newer lock holder has written. One statement checks and writes atomically.
-
-    The same holder may write again, so an equal token is accepted.
-    """
-    update = "UPDATE document SET text = ?1, token = ?2 WHERE token <= ?2"
-    return store.execute(update, (text, guard.fencing_token)).rowcount == 1
+    """Writes in a fenced transaction. Returns `False` if the lock was lost."""
+    try:
+        with db:
+            guard.fence(db.execute, dialect="sqlite")
+            db.execute("UPDATE document SET text = ?", (text,))
+    except LeaseLostError:
+        return False
+    return True
 
 
 slow, quick = Client(nodes()), Client(nodes())
@@ -35,6 +42,5 @@ print("slow:", late.loss)
 with quick.mutex("example:document").using(wait=10) as guard:
     print("quick: write accepted:", write(guard, "by quick"))
 
-# The stale holder writes without checking its lock. The store rejects the old token.
 print("slow: write accepted:", write(late, "by slow"))
-print("stored:", *store.execute("SELECT text FROM document").fetchone())
+print("stored:", *db.execute("SELECT text FROM document").fetchone())

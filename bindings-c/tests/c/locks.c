@@ -389,6 +389,36 @@ static void an_inspection_shows_who_shares_a_lock(void) {
     OK(quorlock_client_free(other));
 }
 
+/* A database that fails for the statements that contain `part`. */
+typedef struct {
+    const char *part, *message;
+    int statements;
+} database;
+
+static const char *run_sql(const char *sql, void *user_data) {
+    database *db = user_data;
+    db->statements++;
+    return db->part && strstr(sql, db->part) ? db->message : NULL;
+}
+
+static void fence_stops_at_a_database_error_and_explains_it(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_guard *guard;
+    OK(quorlock_mutex_acquire(client, "c:fence", NULL, &guard));
+    database db = { NULL, NULL, 0 };
+    OK(quorlock_guard_fence(guard, NULL, "charge:42", run_sql, &db));
+    CHECK(db.statements == 3);
+    db = (database){ "quorlock_fences", "integer overflow", 0 };
+    EXPECT(QUORLOCK_LEASE_LOST, quorlock_guard_fence(guard, "sqlite", "charge:42", run_sql, &db));
+    CHECK(db.statements == 1);
+    db = (database){ "quorlock_done", "integer overflow", 0 };
+    EXPECT(QUORLOCK_ALREADY_DONE, quorlock_guard_fence(guard, "sqlite", "charge:42", run_sql, &db));
+    db = (database){ "quorlock_done", "database is locked", 0 };
+    EXPECT(QUORLOCK_CANCELLED, quorlock_guard_fence(guard, "sqlite", "charge:42", run_sql, &db));
+    OK(quorlock_guard_free(guard));
+    OK(quorlock_client_free(client));
+}
+
 int main(int argc, char **argv) {
     static const test tests[] = {
         TEST(a_semaphore_lets_in_as_many_as_it_has_permits),
@@ -403,6 +433,7 @@ int main(int argc, char **argv) {
         TEST(a_guard_freed_while_it_is_upgraded_ends_the_call),
         TEST(an_inspection_shows_who_has_which_slot),
         TEST(an_inspection_shows_who_shares_a_lock),
+        TEST(fence_stops_at_a_database_error_and_explains_it),
     };
     return RUN(tests);
 }

@@ -112,6 +112,12 @@ static void on_loss(quorlock_loss loss, void *user_data) {
     (void)user_data;
 }
 
+static const char *execute_sql(const char *sql, void *user_data) {
+    (void)sql;
+    (void)user_data;
+    return NULL;
+}
+
 static bool is_all(const void *place, unsigned char byte, size_t size) {
     const unsigned char *at = place;
     for (size_t i = 0; i < size; i++) {

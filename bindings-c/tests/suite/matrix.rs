@@ -76,7 +76,7 @@ fn class(parameter: &Parameter) -> Class<'_> {
         "void *" => Class::UserData,
         "quorlock_credentials_asked *" => Class::Asked,
         "quorlock_ready_callback" => Class::OptionalCallback,
-        "quorlock_loss_callback" => Class::Callback,
+        "quorlock_loss_callback" | "quorlock_sql_callback" => Class::Callback,
         "size_t" | "uint64_t" | "int32_t" => Class::Number,
         _ if kind.ends_with("**") => Class::HandleOut,
         _ if HANDLES.contains(&plain) => Class::Handle(plain),
@@ -100,6 +100,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Handle("guard") if function.name.contains("grade") => "made.upgradeable".to_owned(),
         Class::Handle("inspection") if function.name.ends_with("_slot") => "made.slots".to_owned(),
         Class::Handle(kind) => format!("made.{kind}"),
+        Class::Text if name == "dialect" => "\"sqlite\"".to_owned(),
         Class::Text if name == "text" => "made.text".to_owned(),
         Class::Text if function.name.ends_with("_simulate_loss") => "\"held\"".to_owned(),
         Class::Text => "\"free\"".to_owned(),
@@ -128,6 +129,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Options(_) | Class::Asked | Class::OptionalCallback | Class::UserData => {
             "NULL".to_owned()
         }
+        Class::Callback if name == "execute" => "execute_sql".to_owned(),
         Class::Callback => "on_loss".to_owned(),
         Class::HandleOut | Class::StructOut(_) | Class::ScalarOut(_) => {
             assert!(function.returns == "quorlock_status", "{}", function.name);
@@ -187,7 +189,15 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
             ]
         }
         Class::Text => vec![
-            case("NULL", "NULL".to_owned(), Some(INVALID)),
+            case(
+                "NULL",
+                "NULL".to_owned(),
+                Some(if function.name.ends_with("_fence") {
+                    OK
+                } else {
+                    INVALID
+                }),
+            ),
             case(
                 "empty",
                 "\"\"".to_owned(),

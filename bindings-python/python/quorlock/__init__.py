@@ -27,6 +27,7 @@ from quorlock.client import Client
 from quorlock.credentials import Credentials, CredentialsRequest
 from quorlock.election import Election
 from quorlock.errors import (
+    AlreadyDoneError,
     ClientClosedError,
     ConfigError,
     Fault,
@@ -70,6 +71,7 @@ from quorlock.semaphore import Semaphore
 from quorlock.ticket import Ticket
 
 __all__ = [
+    "AlreadyDoneError",
     "AsyncClient",
     "AsyncElection",
     "AsyncGuard",

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 from weakref import WeakMethod
 
-from quorlock import _holders
+from quorlock import _fence, _holders
 from quorlock._base_guard import Holding
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
@@ -17,7 +17,7 @@ from quorlock.reports import Released
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from types import TracebackType
 
     from typing_extensions import Self
@@ -54,6 +54,35 @@ class AsyncGuard(Holding):
     def lost(self) -> AsyncLostEvent:
         """An event that is set when the lock is lost. You can check it or wait for it."""
         return AsyncLostEvent(self)
+
+    async def fence(
+        self,
+        execute: Callable[[str], object],
+        *,
+        dialect: Literal["postgresql", "mysql", "sqlite"] = "postgresql",
+        done: str | None = None,
+    ) -> None:
+        """Makes your SQL database reject this transaction if a newer holder has used the database.
+
+        Call it first in the transaction, before any read, and roll back after any error. Create the
+        tables with the output of `quorlock schema`.
+
+        Args:
+            execute: A function that runs one SQL statement in the open transaction, such as
+                `connection.execute`. Its result is awaited if it is awaitable.
+            dialect: `postgresql`, `mysql` (also for MariaDB) or `sqlite`.
+            done: A job ID of at most 1,024 bytes to record in the same transaction. Use an ID that is
+                the same for every attempt of the job.
+
+        Raises:
+            LeaseLostError: The lock was lost.
+            AlreadyDoneError: An earlier transaction has committed `done`.
+            InvalidArgumentError: No transaction is open, the dialect is wrong, or this is a
+                reader's guard.
+            ConfigError: A table is missing, or the guard has no fencing token.
+            NotHeldError: The guard was released or detached.
+        """
+        await _fence.fence_async(self._native, execute, dialect, done)
 
     def reenter(self) -> AsyncGuard:
         """Returns another guard for the same lock, for nested use. Does no I/O.

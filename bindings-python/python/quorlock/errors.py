@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, TypeAlias
 
 __all__ = [
+    "AlreadyDoneError",
     "ClientClosedError",
     "ConfigError",
     "Fault",
@@ -153,6 +154,12 @@ class NotHeldError(QuorlockError):
     code = "QUORLOCK_NOT_HELD"
 
 
+class AlreadyDoneError(QuorlockError):
+    """An earlier transaction has recorded the job as done, through `guard.fence(done=...)`."""
+
+    code = "QUORLOCK_ALREADY_DONE"
+
+
 class InvalidArgumentError(QuorlockError, ValueError):
     """An argument is invalid. Nothing was sent to the servers."""
 
@@ -204,6 +211,7 @@ _BY_CODE: dict[str, type[QuorlockError]] = {
         ForkedProcessError,
         ProtocolError,
         InternalError,
+        AlreadyDoneError,
     )
 }
 

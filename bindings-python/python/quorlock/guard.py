@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock import _holders
+from quorlock import _fence, _holders
 from quorlock._base_guard import Holding
 from quorlock._greenlets import until_readable
 from quorlock._mistakes import warn_of_milliseconds
@@ -52,6 +52,35 @@ class Guard(Holding):
     def lost(self) -> LostEvent:
         """An event that is set when the lock is lost. You can check it or wait for it."""
         return LostEvent(self)
+
+    def fence(
+        self,
+        execute: Callable[[str], object],
+        *,
+        dialect: Literal["postgresql", "mysql", "sqlite"] = "postgresql",
+        done: str | None = None,
+    ) -> None:
+        """Makes your SQL database reject this transaction if a newer holder has used the database.
+
+        Call it first in the transaction, before any read, and roll back after any error. Create the
+        tables with the output of `quorlock schema`.
+
+        Args:
+            execute: A function that runs one SQL statement in the open transaction, such as
+                `cursor.execute`.
+            dialect: `postgresql`, `mysql` (also for MariaDB) or `sqlite`.
+            done: A job ID of at most 1,024 bytes to record in the same transaction. Use an ID that is
+                the same for every attempt of the job.
+
+        Raises:
+            LeaseLostError: The lock was lost.
+            AlreadyDoneError: An earlier transaction has committed `done`.
+            InvalidArgumentError: No transaction is open, the dialect is wrong, or this is a
+                reader's guard.
+            ConfigError: A table is missing, or the guard has no fencing token.
+            NotHeldError: The guard was released or detached.
+        """
+        _fence.fence(self._native, execute, dialect, done)
 
     def reenter(self) -> Guard:
         """Returns another guard for the same lock, for nested use. Does no I/O.

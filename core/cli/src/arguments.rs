@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use quorlock::{Fencing, Overlap};
+use quorlock::{Dialect, Fencing, Overlap};
 
 use crate::duration;
 use crate::exit;
@@ -46,11 +46,13 @@ pub(crate) enum Command {
     Watch(Watch),
     /// Measure the latency and throughput of acquiring and releasing locks
     Bench(Bench),
+    /// Print the SQL tables that guard.fence() needs, for your migrations
+    Schema(Schema),
 }
 
 impl Command {
-    /// Returns the node options, which every subcommand has.
-    pub(crate) fn nodes_mut(&mut self) -> &mut Nodes {
+    /// Returns the node options, if the subcommand uses nodes.
+    pub(crate) fn nodes_mut(&mut self) -> Option<&mut Nodes> {
         match self {
             Command::Run(Run { nodes, .. })
             | Command::Ticket(Ticket { nodes, .. })
@@ -60,9 +62,18 @@ impl Command {
             | Command::Health(Health { nodes, .. })
             | Command::Admit(Admit { nodes, .. })
             | Command::Watch(Watch { nodes, .. })
-            | Command::Bench(Bench { nodes, .. }) => nodes,
+            | Command::Bench(Bench { nodes, .. }) => Some(nodes),
+            Command::Schema(_) => None,
         }
     }
+}
+
+/// Arguments of `schema`.
+#[derive(Args, Debug)]
+pub(crate) struct Schema {
+    /// SQL dialect: postgresql, mysql (also for MariaDB) or sqlite
+    #[arg(long, value_name = "NAME", default_value = "postgresql", value_parser = input::choice::<Dialect>)]
+    pub(crate) dialect: Dialect,
 }
 
 /// The arguments that `run` and `ticket` share.

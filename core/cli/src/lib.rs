@@ -71,6 +71,10 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
                 Command::Admit(arguments) => interruptible(admit::run(arguments)).await,
                 Command::Watch(arguments) => interruptible(watch::run(arguments)).await,
                 Command::Bench(arguments) => interruptible(bench::run(arguments)).await,
+                Command::Schema(arguments) => {
+                    let statements = arguments.dialect.schema().join(";\n");
+                    output::write(&format!("{statements};\n")).map(|()| exit::OK)
+                }
             }
         })
     });

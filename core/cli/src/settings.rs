@@ -77,6 +77,7 @@ pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
     let (mut urls, mut origins) = (None, Origins::default());
     if let Ok(matches) = matches_of(&lenient, &argv)
         && let Some((subcommand, parsed)) = matches.subcommand()
+        && subcommand != "schema"
         && let Some(path) = file_to_read(parsed)?
     {
         let file = nodes_file::read(path)?;
@@ -103,8 +104,8 @@ pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
     let mut command = Arguments::from_arg_matches(&matches)
         .map_err(printed)?
         .command;
-    if let Some(urls) = urls {
-        command.nodes_mut().set_urls(urls);
+    if let Some((nodes, urls)) = command.nodes_mut().zip(urls) {
+        nodes.set_urls(urls);
     }
     Ok(Settings { command, origins })
 }

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use crate::config::AcquireOptions;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::quorum::{Loss, Released};
 use crate::runtime::start_and_wait;
+use crate::sql::Dialect;
 use crate::types::{FencingToken, Mode, Ticket};
 
 /// A held lock. Blocking version of [`crate::Guard`]. Dropping it releases the lock in the background.
@@ -76,6 +77,19 @@ impl Guard {
     /// Same as [`crate::Guard::check`].
     pub fn check(&self) -> Result<()> {
         self.inner.check()
+    }
+
+    /// Returns the SQL statements that check the fencing token, and record the job `done`. Does no I/O.
+    ///
+    /// # Errors
+    /// Same as [`crate::Guard::fence_statements`].
+    pub fn fence_statements(&self, dialect: Dialect, done: Option<&str>) -> Result<Vec<String>> {
+        self.inner.fence_statements(dialect, done)
+    }
+
+    /// Returns the reason why a fence statement failed. See [`crate::Guard::fence_error`].
+    pub fn fence_error(&self, statement: &str, message: &str) -> Option<Error> {
+        self.inner.fence_error(statement, message)
     }
 
     /// Releases the lock, and marks its job as done if it has one.

@@ -67,6 +67,8 @@ error_table! {
     Protocol = -20, "QUORLOCK_PROTOCOL", true;
     /// A bug in Quorlock.
     Internal = -99, "QUORLOCK_INTERNAL", false;
+    /// An earlier transaction has recorded the job as done in the application's database.
+    AlreadyDone = -7, "QUORLOCK_ALREADY_DONE", false;
 }
 
 /// The reason why a ticket could not be adopted or decoded. A ticket passes a held lock to another process.

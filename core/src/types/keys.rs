@@ -306,7 +306,8 @@ impl Keys {
         self.0.hash
     }
 
-    fn prefix(&self) -> &str {
+    /// Returns the client's key prefix.
+    pub(crate) fn prefix(&self) -> &str {
         &self.0.lock[..self.0.prefix_bytes]
     }
 

@@ -35,6 +35,8 @@ mod semaphore;
 #[cfg(feature = "testing")]
 mod setting_warnings;
 mod slow_nodes;
+#[cfg(feature = "testing")]
+mod sql;
 mod telemetry;
 mod terms;
 mod tickets;

@@ -147,6 +147,10 @@ class _NativePair:
             self.adopted.check()
         self.permit.check()
 
+    def fence_statements(self, dialect: str, done: str | None) -> list[str]:
+        self.check()
+        return self.adopted.fence_statements(dialect, done)
+
     def reenter(self) -> _NativePair:
         self.check()
         return _NativePair(self.adopted.reenter(), self.permit.reenter())

@@ -166,6 +166,7 @@ const WRONG: &[(&[&str], &str)] = &[
     (&["watch", "k", "--interval", "often"], "--interval"),
     (&["watch", "k", "--count", "0"], "--count"),
     (&["watch", "k", "--count", "many"], "--count"),
+    (&["schema", "--dialect", "oracle"], "--dialect"),
     (&["bench", "--seconds", "0"], "--seconds"),
     (&["bench", "--seconds", "61"], "--seconds"),
     (&["bench", "--concurrency", "0"], "--concurrency"),
@@ -340,4 +341,14 @@ fn nodes_can_stand_in_a_file() {
     );
     assert_eq!(both.code, Some(2), "{both:?}");
     assert!(both.err.contains("not both"), "{both:?}");
+}
+
+#[test]
+fn schema_prints_the_tables_without_nodes() {
+    let printed = ran(bare()
+        .args(["schema", "--dialect", "mysql"])
+        .output()
+        .expect("starts"));
+    let expected = quorlock::Dialect::Mysql.schema().join(";\n") + ";\n";
+    assert_eq!(printed.out, expected, "{printed:?}");
 }

@@ -1,0 +1,174 @@
+"""`guard.fence()` on SQLite. tests/services covers PostgreSQL and MariaDB."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from quorlock import (
+    AlreadyDoneError,
+    Client,
+    ConfigError,
+    InvalidArgumentError,
+    LeaseLostError,
+    NotHeldError,
+)
+
+ROOT = Path(__file__).parents[2]
+VECTORS = json.loads((ROOT / "tests/vectors/sql.json").read_text())
+SCHEMAS = {row["dialect"]: row["statements"] for row in VECTORS["schemas"]}
+
+
+@pytest.fixture
+def db():
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.executescript(";".join(SCHEMAS["sqlite"]))
+        yield connection
+
+
+def names(db, table):
+    return [name for (name,) in db.execute(f"SELECT name FROM {table} ORDER BY name")]  # noqa: S608
+
+
+def test_database_rejects_a_holder_that_is_paused_inside_the_call(client, db):
+    stale = client.mutex("a").acquire()
+
+    def execute_after_a_newer_holder(sql):
+        stale.release()
+        with client.mutex("a") as newer, db:
+            newer.fence(db.execute, dialect="sqlite")
+        db.execute(sql)
+
+    with pytest.raises(LeaseLostError, match="newer holder") as error, db:
+        stale.fence(execute_after_a_newer_holder, dialect="sqlite", done="job")
+    assert isinstance(error.value.__cause__, sqlite3.Error)
+    assert names(db, "quorlock_done") == []
+
+
+def test_one_holder_and_later_holders_are_accepted(client, db):
+    for _ in range(2):
+        with client.mutex("a") as guard:
+            for _ in range(2):
+                with db:
+                    guard.fence(db.execute, dialect="sqlite")
+            stored = db.execute("SELECT token FROM quorlock_fences").fetchall()
+            assert stored == [(guard.fencing_token,)]
+
+
+@pytest.mark.parametrize("row", VECTORS["done"], ids=lambda row: row["row"])
+def test_only_a_committed_job_is_done(client, db, row):
+    with client.mutex("account:7") as guard:
+        guard.fence(db.execute, dialect="sqlite", done=row["id"])
+        db.rollback()
+        guard.fence(db.execute, dialect="sqlite", done=row["id"])
+        db.commit()
+    with pytest.raises(AlreadyDoneError), client.mutex("another lock") as guard, db:
+        guard.fence(db.execute, dialect="sqlite", done=row["id"])
+    assert names(db, "quorlock_done") == [row["row"]]
+    assert names(db, "quorlock_fences") == VECTORS["fences"][0]["rows"]
+
+
+def test_holders_of_different_permits_and_lock_types_do_not_reject_each_other(client, db):
+    locks = [client.semaphore("a", 2)] * 2 + [client.mutex("a"), client.rwlock("a").write()]
+    guards = [lock.acquire() for lock in locks]
+    for guard in reversed(guards):
+        guard.fence(db.execute, dialect="sqlite")
+        guard.release()
+    assert len(names(db, "quorlock_fences")) == 4
+
+
+@pytest.mark.parametrize(
+    ("options", "field"),
+    [
+        ({}, "fence.dialect"),
+        ({"dialect": "mysql"}, "fence.dialect"),
+        ({"dialect": "mariadb"}, "fence.dialect"),
+        ({"dialect": None}, "fence.dialect"),
+        ({"dialect": "sqlite", "done": ""}, "fence.done"),
+        ({"dialect": "sqlite", "done": 42}, "fence.done"),
+        ({"dialect": "sqlite", "done": "x" * 1025}, "fence.done"),
+    ],
+)
+def test_invalid_option_writes_nothing(client, db, options, field):
+    with client.mutex("a") as guard, pytest.raises(InvalidArgumentError) as error:
+        guard.fence(db.execute, **options)
+    assert (error.value.field, db.total_changes) == (field, 0)
+
+
+def test_function_that_would_run_nothing_is_rejected(client, db):
+    async def execute(sql):
+        db.execute(sql)
+
+    with client.mutex("a") as guard:
+        for invalid in (execute, db, db.cursor(), None):
+            with pytest.raises(InvalidArgumentError) as error:
+                guard.fence(invalid, dialect="sqlite")
+            assert error.value.field == "fence.execute"
+
+
+def test_guard_without_a_usable_token_runs_no_statement(client, memory):
+    statements = []
+    for lock in (client.rwlock("a").read(), client.rwlock("a").upgradeable()):
+        with lock as guard, pytest.raises(InvalidArgumentError, match="read lock"):
+            guard.fence(statements.append)
+    with pytest.raises(NotHeldError):
+        guard.fence(statements.append)
+    with Client(memory, fencing="off") as other, other.mutex("b") as guard:
+        with pytest.raises(ConfigError, match="no fencing token"):
+            guard.fence(statements.append)
+        assert statements == []
+
+
+def test_missing_table_names_the_command(client, db):
+    db.execute("DROP TABLE quorlock_done")
+    with client.mutex("a") as guard, pytest.raises(ConfigError, match="quorlock schema"):
+        guard.fence(db.execute, dialect="sqlite", done="job")
+
+
+def test_other_database_error_is_unchanged_while_a_repeat_is_handled(client, db):
+    def fail_for_done(sql):
+        if "quorlock_done" in sql:
+            raise sqlite3.OperationalError("database is locked")
+
+    with client.mutex("a") as guard:
+        guard.fence(db.execute, dialect="sqlite", done="first")
+        try:
+            guard.fence(db.execute, dialect="sqlite", done="first")
+        except AlreadyDoneError:
+            with pytest.raises(sqlite3.OperationalError, match="locked"):
+                guard.fence(fail_for_done, dialect="sqlite", done="second")
+        else:
+            pytest.fail("the repeat was accepted")
+
+
+def test_async_guard_awaits_each_statement(async_client, db):
+    async def execute(sql):
+        await asyncio.sleep(0)
+        db.execute(sql)
+
+    async def main():
+        async with async_client, async_client.mutex("a") as guard:
+            await guard.fence(db.execute, dialect="sqlite", done="job")
+            with pytest.raises(AlreadyDoneError):
+                await guard.fence(execute, dialect="sqlite", done="job")
+
+    asyncio.run(main())
+
+
+def test_guide_has_the_current_schema_and_prunes_only_old_rows(client, db):
+    page = (ROOT / "docs/guides/fencing.md").read_text()
+    assert all(statement in page for statement in SCHEMAS["postgresql"] + SCHEMAS["sqlite"])
+    for age in (31, 29):
+        with client.mutex(f"lock:{age}") as guard:
+            guard.fence(db.execute, dialect="sqlite", done=f"job:{age}")
+        for table in ("quorlock_fences", "quorlock_done"):
+            update = f"UPDATE {table} SET updated_at = datetime(updated_at, ?) WHERE token = ?"  # noqa: S608
+            db.execute(update, (f"-{age} days", guard.fencing_token))
+    for line in page.splitlines():
+        if line.startswith("DELETE"):
+            db.execute(line.replace("now() - interval '30 days'", "datetime('now', '-30 days')"))
+    assert [len(names(db, table)) for table in ("quorlock_fences", "quorlock_done")] == [1, 1]

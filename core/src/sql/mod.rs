@@ -1,0 +1,12 @@
+//! The SQL that lets a user's database reject a stale holder and a repeated job.
+//!
+//! The engine never connects to a database. It generates statements, and interprets the database's error messages. The
+//! tables and their row names are a stored format (`docs/internals/wire-format.md`).
+
+mod dialect;
+mod failure;
+mod statements;
+
+pub use dialect::Dialect;
+pub(crate) use failure::explain_failure;
+pub(crate) use statements::fence_statements;

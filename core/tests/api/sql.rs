@@ -1,0 +1,100 @@
+//! The statements of a fence, and the interpretation of database errors. The bindings' tests run them on databases.
+
+use quorlock::blocking::{Client, Guard};
+use quorlock::{AcquireOptions, Dialect, ErrorKind};
+use serde_json::json;
+
+use crate::vectors::{rows, text};
+
+fn client(node: &str, prefix: &str) -> Client {
+    let builder = Client::builder().key_prefix(prefix);
+    let connected = builder.connect([format!("memory://sql-{node}")]);
+    connected.expect("valid").into()
+}
+
+fn guard(node: &str) -> Guard {
+    client(node, "").mutex("a").acquire(()).expect("free")
+}
+
+/// Returns the names of the rows that an upsert writes, in order.
+fn row_names(statement: &str) -> Vec<&str> {
+    statement
+        .split("('")
+        .skip(1)
+        .filter_map(|row| row.get(..32))
+        .collect()
+}
+
+#[test]
+fn tables_and_row_names_match_the_vectors() {
+    for row in rows("sql.json", "schemas") {
+        let dialect: Dialect = text(&row, "dialect").parse().expect("a dialect");
+        assert_eq!(json!(dialect.schema()), row["statements"]);
+    }
+    for (index, row) in rows("sql.json", "fences").iter().enumerate() {
+        let client = client(&index.to_string(), text(row, "prefix"));
+        let names: Vec<String> = serde_json::from_value(row["names"].clone()).expect("strings");
+        let both_permits = AcquireOptions::new().permits(2);
+        let guard = match text(row, "kind") {
+            "mutex" => client.mutex(&names[0]).acquire(()),
+            "multi" => client.multi(&names).acquire(()),
+            "semaphore" => client.semaphore(&names[0], 2).acquire(both_permits),
+            _ => client.rwlock(&names[0]).write().acquire(()),
+        };
+        let statements = guard.expect("free").fence_statements(Dialect::Sqlite, None);
+        let statements = statements.expect("held");
+        assert_eq!(json!(row_names(&statements[0])), row["rows"], "{row:?}");
+    }
+    let guard = guard("done");
+    for row in rows("sql.json", "done") {
+        let statements = guard.fence_statements(Dialect::Sqlite, Some(text(&row, "id")));
+        assert_eq!(
+            row_names(&statements.expect("held")[1]),
+            [text(&row, "row")]
+        );
+    }
+}
+
+#[test]
+fn other_failures_are_not_explained_even_if_they_quote_the_statement() {
+    let guard = guard("quoted");
+    for dialect in [Dialect::Postgresql, Dialect::Mysql, Dialect::Sqlite] {
+        for statement in guard.fence_statements(dialect, Some("job")).expect("held") {
+            for failure in [
+                "deadlock detected",
+                "integer out of range",
+                "Out of range value for column 'token' at row 1",
+                "current transaction is aborted, commands ignored until end of transaction block",
+                "database \"app\" does not exist",
+            ] {
+                let message = format!("{failure} [SQL: {statement}]");
+                assert!(
+                    guard.fence_error(&statement, &message).is_none(),
+                    "{message}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_done_statement_reports_a_job_as_done() {
+    let guard = guard("rejected");
+    let statements = guard.fence_statements(Dialect::Postgresql, Some("job"));
+    let message = "invalid input syntax for type bigint: \"quorlock_rejected_35\"";
+    let kinds: Vec<_> = (statements.expect("held").iter())
+        .map(|statement| {
+            guard
+                .fence_error(statement, message)
+                .map(|error| error.kind())
+        })
+        .collect();
+    assert_eq!(
+        kinds,
+        [
+            None,
+            Some(ErrorKind::LeaseLost),
+            Some(ErrorKind::AlreadyDone)
+        ]
+    );
+}
