@@ -31,7 +31,7 @@ def db():
 
 
 def names(db, table):
-    return [name for (name,) in db.execute(f"SELECT name FROM {table} ORDER BY name")]  # noqa: S608
+    return [name for (name,) in db.execute(f"SELECT name FROM {table} ORDER BY name")]
 
 
 def test_database_rejects_a_holder_that_is_paused_inside_the_call(client, db):
@@ -166,7 +166,7 @@ def test_guide_has_the_current_schema_and_prunes_only_old_rows(client, db):
         with client.mutex(f"lock:{age}") as guard:
             guard.fence(db.execute, dialect="sqlite", done=f"job:{age}")
         for table in ("quorlock_fences", "quorlock_done"):
-            update = f"UPDATE {table} SET updated_at = datetime(updated_at, ?) WHERE token = ?"  # noqa: S608
+            update = f"UPDATE {table} SET updated_at = datetime(updated_at, ?) WHERE token = ?"
             db.execute(update, (f"-{age} days", guard.fencing_token))
     for line in page.splitlines():
         if line.startswith("DELETE"):
