@@ -162,7 +162,8 @@ def flood(per_second: int, fleet: Fleet) -> Figures:
         time.sleep(3)
         writer.call("release")
         time.sleep(0.7)
-    return {"locks lost": reader.call("lost")[0], "reads": reader.call("acquired 0")[0]}
+    lost, failed = reader.call("lost")
+    return {"locks lost": lost, "reads": reader.call("acquired 0")[0], "failed reads": failed}
 
 
 def permits(kind: str, waiters: int, fleet: Fleet) -> Figures:

@@ -52,6 +52,7 @@ while (connected.length < clients) {
 let held = []
 let acquired = 0
 let inUse = 0
+let failed = 0
 
 /** Holds the lock for 0.5 to 1.5 times `holdMs`. An error terminates the process. */
 async function call(index, holdMs) {
@@ -95,17 +96,17 @@ const commands = {
     }
     return [total / samples]
   },
-  /** Acquires ten unrelated locks, and then starts calls at a fixed rate. */
+  /** Acquires ten unrelated locks, and starts calls at a fixed rate. A slow machine can exceed `waitersMax`. */
   async flood(perSecond, holdMs) {
     held = await Promise.all(times(10, (index) => connected[0].mutex(`${key}:${index}`)))
     const start = performance.now()
     let started = 0
     setInterval(() => {
       while (started < ((performance.now() - start) * perSecond) / 1000)
-        void call(started++, holdMs)
+        call(started++, holdMs).catch(() => (failed += 1))
     }, 5)
   },
-  lost: () => [held.filter((guard) => !guard.isHeld).length],
+  lost: () => [held.filter((guard) => !guard.isHeld).length, failed],
 }
 
 console.log(process.pid)
