@@ -75,6 +75,11 @@ class Process:
         """Whether the process is running."""
         return self._child is not None and self._child.poll() is None
 
+    def send(self, value: object) -> None:
+        """Writes a value to the process's standard input, as one line of JSON."""
+        self._child.stdin.write(json.dumps(value).encode() + b"\n")
+        self._child.stdin.flush()
+
     def signal(self, number: int) -> None:
         """Sends a signal if the process is running."""
         if self.is_running:
