@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { after, before, test, type TestContext } from 'node:test'
 
 import { DelayedError, FlowProducer, Queue, Worker, type Job, type WorkerOptions } from 'bullmq'
-import { Client, LockContendedError } from 'quorlock'
+import { AlreadyDoneError, Client, LockContendedError } from 'quorlock'
 import {
   addLocked,
   addWithGuard,
@@ -71,6 +71,36 @@ async function outcome(queue: Queue<Data>, job: { id?: string } | null): Promise
   const finished = await queue.getJob(id)
   return finished?.returnvalue ?? finished?.failedReason
 }
+
+test('AlreadyDoneError completes a job without a retry, and spends its ticket', async (t) => {
+  const work = t.mock.fn(() => Promise.reject(new AlreadyDoneError()))
+  const [queue] = open(t, lockedProcessor<Transfer, unknown>(client, work, { key }))
+  const data = { account: 'done' }
+  const options = { attempts: 3 }
+  const published = await addLocked(queue, client.mutex('account:done'), 'pay', data, {
+    job: options,
+  })
+  assert.ok(published)
+  const plain = await queue.add('pay', data as Data, options)
+  for (const job of [published, plain]) {
+    await outcome(queue, job)
+    assert.equal(await job.getState(), 'completed')
+    const { logs } = await queue.getJobLogs(job.id ?? '')
+    assert.ok(logs.some((line) => line.includes("the job's work is already done")))
+  }
+  assert.equal(work.mock.callCount(), 2)
+  await assert.rejects(client.adopt(published.data.quorlock.ticket ?? ''), {
+    ticketState: 'spent',
+  })
+})
+
+test('a direct call of a processor resolves after AlreadyDoneError', async () => {
+  const work = (): Promise<never> => Promise.reject(new AlreadyDoneError())
+  const job = { data: { account: 'direct' } } as never
+  assert.equal(await lockedProcessor<Transfer, unknown>(client, work, { key })(job), undefined)
+  const unlocked = lockedProcessor<Transfer, unknown>(client, work, { whenUnlocked: 'run' })
+  assert.equal(await unlocked(job), undefined)
+})
 
 test('a retry acquires the lock for the updated data', { timeout: 30_000 }, async (t) => {
   const retries: Record<string, (job: Job<Data>) => Promise<never>> = {

@@ -16,7 +16,7 @@ import {
 } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Queue, type Job } from 'bullmq'
-import { Client } from 'quorlock'
+import { AlreadyDoneError, Client } from 'quorlock'
 import { addLocked, type Locked as LockedData } from 'quorlock/bullmq'
 import { currentGuard, Locked, QuorlockModule } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
@@ -119,6 +119,22 @@ test('a processor gets the client, however it is made', async (t) => {
     results,
     hosts.map(([queue]) => `paid 7 under ${queue}`),
   )
+})
+
+test('AlreadyDoneError completes the job of a LockedWorkerHost', async (t) => {
+  const name = `host-${++last}`
+  const work = t.mock.fn(() => Promise.reject(new AlreadyDoneError()))
+
+  @Processor(name)
+  class Repeated extends LockedWorkerHost<Order, string> {
+    protected override work(): Promise<string> {
+      return work()
+    }
+  }
+
+  // The job has neither a result nor a failure reason.
+  assert.equal(await done(t, name, Repeated), '')
+  assert.equal(work.mock.callCount(), 1)
 })
 
 test('an application whose processor could do no job does not start, and says why', async () => {

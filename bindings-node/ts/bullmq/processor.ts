@@ -49,6 +49,7 @@ import {
   reloadData,
   retryBackoffMs,
 } from './retry.js'
+import { earlierResult, skipIfDone } from './already-done.js'
 import { checkClient } from './arguments.js'
 import { saveData } from './delivery.js'
 import { followKey, hasKeyChanged, markKeyed } from './key-change.js'
@@ -177,8 +178,11 @@ const CLOCK_SKEW_MS = 1_000
  * and then releases it.
  *
  * ```ts
- * const processor = lockedProcessor<Order, void>(client, async (job, guard, signal) => {
- *   await store.write(job.data, guard.fencingToken, { signal })
+ * const processor = lockedProcessor<Order, void>(client, async (job, guard) => {
+ *   await db.transaction(async (tx) => {
+ *     await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
+ *     await debit(tx, job.data)
+ *   })
  * })
  * const worker = new Worker('payments', processor, { connection })
  * ```
@@ -200,7 +204,8 @@ const CLOCK_SKEW_MS = 1_000
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws, the job fails with that error. If BullMQ will retry the job, the job keeps its lock until the
+ * - If `work` throws `AlreadyDoneError`, the job completes like a duplicate delivery, and is not retried.
+ * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
  *
@@ -248,8 +253,8 @@ async function deliver<T extends object, R>(
   const carriesLock = hasLock(job, options)
   if (!carriesLock && options.whenUnlocked === 'run') {
     if (isLockDropped(job)) throw missingLockError(job)
-    const unlocked = (): R | PromiseLike<R> =>
-      work(job, null, signal ?? new AbortController().signal)
+    const unlocked = (): Promise<R | undefined> =>
+      skipIfDone(job, () => work(job, null, signal ?? new AbortController().signal))
     return runToCompletion(null, unlocked, resultOptions)
   }
   const held = await acquireOrRequeue(client, job, delivery, options)
@@ -275,11 +280,12 @@ async function deliver<T extends object, R>(
     logToJob(job, `the lock was lost: ${guard.loss ?? permit?.loss ?? 'unknown'}`)
   }
   for (const lost of lossSignals) lost.addEventListener('abort', logLoss, { once: true })
-  const run = async (): Promise<R> => {
+  const run = async (): Promise<R | undefined> => {
     try {
       // The permit may have been lost while the worker waited for the published lock.
       permit?.check()
-      const locked = (): R | PromiseLike<R> => work(job, guard, controller.signal)
+      const locked = (): Promise<R | undefined> =>
+        skipIfDone(job, () => work(job, guard, controller.signal))
       const result = await runToCompletion(guard, locked, resultOptions)
       if (guard.loss !== null) guard.check()
       permit?.check()
@@ -328,14 +334,6 @@ function limitOf(options: Options): number | ((job: Job) => number) | undefined 
 /** Returns `key` if it also names the locks that jobs are published with. With `limit`, it names only the semaphore. */
 function publishedKeyOf(options: Options): LockedProcessorOptions['key'] {
   return limitOf(options) === undefined ? keyOf(options) : undefined
-}
-
-/** Returns the result for a job that an earlier delivery has completed, and records the skip in the job's log. */
-function earlierResult<T, R>(job: Job<T, R>): R | undefined {
-  logToJob(job, 'skipped, because an earlier delivery has already completed this job')
-  // A sandboxed job has no `isCompleted`, and its `returnvalue` is still a JSON string.
-  const isInProcess = (job as Partial<Job>).isCompleted !== undefined
-  return isInProcess ? (job.returnvalue ?? undefined) : undefined
 }
 
 function checkOptions(options: Options): void {

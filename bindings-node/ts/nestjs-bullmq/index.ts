@@ -43,14 +43,18 @@ const INJECTED = Symbol('quorlock.host')
  * ```ts
  * @Processor('payments')
  * export class PaymentsProcessor extends LockedWorkerHost<Order, Receipt> {
- *   constructor(private readonly bank: Bank, private readonly store: Store) {
+ *   constructor(private readonly bank: Bank, private readonly db: DataSource) {
  *     super()
  *   }
  *
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
  *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
  *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
- *     await this.store.write(job.data, receipt, guard.fencingToken)
+ *     await this.db.transaction(async (manager) => {
+ *       // For a repeated job, this throws AlreadyDoneError, and the job completes.
+ *       await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
+ *       await manager.save(receipt)
+ *     })
  *     return receipt
  *   }
  * }

@@ -40,6 +40,7 @@ from quorlock._mistakes import warn_of_old_version
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._calls import acquire_for_call_async, explain_missing_guard, for_caller
 from quorlock.integrations._jobs import (
     FIELD,
@@ -331,6 +332,12 @@ def locked_job(
                 with job_scope(guard):
                     return for_caller(await function(ctx, *args, **kwargs), guard, policy)
 
+        async def run_job(ctx: dict[str, Any], args: Any, kwargs: Any) -> Any:
+            """Runs a worker's job. If its work is already done, returns the job's earlier result."""
+            with SkipIfDone(ctx["job_id"]):
+                return await function(ctx, *args, **kwargs)
+            return await _result_of(ctx)
+
         @functools.wraps(function)
         async def under_lock(ctx: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
             first = kwargs.pop(FIELD, None)
@@ -343,7 +350,7 @@ def locked_job(
                     "this job has no lock: publish it with enqueue_locked(), not enqueue_job(), "
                     "or give locked_job() a key"
                 )
-                return await function(ctx, *args, **kwargs)
+                return await run_job(ctx, args, kwargs)
             if first is not None and lock is not None and limit is None:
                 declared_lock = functools.partial(lock, (ctx, *args), kwargs)
                 await _check_ticket(client, first, declared_lock)
@@ -380,7 +387,7 @@ def locked_job(
             async with guard:
                 with job_scope(guard, ctx["job_id"]):
                     try:
-                        result = await function(ctx, *args, **kwargs)
+                        result = await run_job(ctx, args, kwargs)
                     except (Retry, RetryJob, asyncio.CancelledError) as error:
                         if first is not None and _run_of(ctx).will_retry(error):
                             defer = (getattr(error, "defer_score", None) or 0) / 1000

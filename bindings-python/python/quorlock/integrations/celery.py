@@ -49,6 +49,7 @@ from quorlock._events import logger
 from quorlock._mistakes import warn_of_old_version
 from quorlock.client import Client
 from quorlock.errors import QuorlockError, invalid
+from quorlock.integrations._already_done import SkipIfDone, is_already_done
 from quorlock.integrations._calls import (
     acquire_for_call,
     allow_blocking,
@@ -406,12 +407,19 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if is_message:
             _started.add(request)
         call = Call(request.id, guard, message_guard, (args, kwargs) if is_run else None)
+        is_job = is_message or (outer is None and batch_request(self) is not None)
+
+        def run() -> Any:
+            with SkipIfDone(request.id or self.name) if is_job else contextlib.nullcontext():
+                return body(*args, **kwargs)
+            return None
+
         if guard is None:
             with calling(self, call), explain_missing_guard(_TEST_ADVICE):
-                return body(*args, **kwargs)
+                return run()
         with guard, job_scope(guard), calling(self, call):
-            result = body(*args, **kwargs)
-            if not is_message and (outer is not None or batch_request(self) is None):
+            result = run()
+            if not is_job:
                 return for_caller(result, guard, self.quorlock_policy)
             inspect_returned(result, guard, self.quorlock_policy, self.run)
             return result
@@ -530,10 +538,13 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
 
         If new `args` or `kwargs` change the task's key, the next attempt acquires its own lock.
         A task with a `limit` does not keep its permit, so that other tasks can run in the meantime.
+        If `exc` is an `AlreadyDoneError`, raises that error instead of retrying, and the task succeeds.
         """
         call, request = current_call(self), self.request
         guard = None if call is None else call.message_guard
         given = {**dict(zip(_RETRY_PARAMETERS, args, strict=False)), **options}
+        if is_already_done(given.get("exc")):
+            raise given["exc"]
         limit = self.max_retries if given.get("max_retries") is None else given["max_retries"]
         is_last = limit is not None and request.retries >= limit
         if guard is None or not guard.is_held or is_last or request.called_directly:

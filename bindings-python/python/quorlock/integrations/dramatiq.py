@@ -56,6 +56,7 @@ from quorlock._mistakes import warn_of_old_version
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._calls import call_locked, covers
 from quorlock.integrations._jobs import (
     FIELD,
@@ -271,8 +272,8 @@ class QuorlockMiddleware(Middleware):
         self._retry_seconds = seconds_of("retry_ttl", retry_ttl)
         # The key includes the thread, because a message can be redelivered while it is running.
         self._running: dict[tuple[int, str], tuple[Guard, Token[Any]]] = {}
-        # The actor's name for each message that has its guard, until the actor's function is called.
-        self._starting: WeakKeyDictionary[Guard, str] = WeakKeyDictionary()
+        # Each message that has its guard, until the actor's function is called.
+        self._starting: WeakKeyDictionary[Guard, MessageProxy] = WeakKeyDictionary()
 
     @property
     def actor_options(self) -> set[str]:
@@ -314,26 +315,37 @@ class QuorlockMiddleware(Middleware):
         body, policy = _body(actor), self._policy_of(actor)
         lock_for = lock_of(self._client, actor.options["lock_key"], body, policy.limit)
 
-        @functools.wraps(body)
         def locked_body(*args: Any, **kwargs: Any) -> Any:
-            guard = _scopes.current()
-            if guard is not None and self._starting.get(guard) == actor.actor_name:
-                del self._starting[guard]
-            elif not policy.lock_direct_calls:
-                return body(*args, **kwargs)
-            lock = lock_for(args, kwargs)
+            guard, lock = _scopes.current(), lock_for(args, kwargs)
             is_message = any(guard is running for running, _ in list(self._running.values()))
             if guard is not None and is_message and covers(guard, lock):
                 return body(*args, **kwargs)
             return call_locked(lock, policy, functools.partial(body, *args, **kwargs))
 
+        self._wrap_body(actor, locked_body, locked_body if policy.lock_direct_calls else body)
+
+    def _wrap_body(self, actor: Actor[..., Any], for_message: Any, for_direct_call: Any) -> None:
+        """Wraps the actor's function, to distinguish messages from direct calls."""
+        body = _body(actor)
+
+        @functools.wraps(body)
+        def wrapper(*args: Any, **kwargs: Any) -> Any:
+            guard = _scopes.current()
+            message = None if guard is None else self._starting.get(guard)
+            if guard is None or message is None or message.actor_name != actor.actor_name:
+                return for_direct_call(*args, **kwargs)
+            del self._starting[guard]
+            with SkipIfDone(message.message_id):
+                return for_message(*args, **kwargs)
+            return None
+
         # For an async actor, `fn.__wrapped__` must remain the coroutine function.
-        vars(locked_body).update(getattr(body, "__dict__", {}))
-        setattr(locked_body, _BODY, body)
+        vars(wrapper).update(getattr(body, "__dict__", {}))
+        setattr(wrapper, _BODY, body)
         if isinstance(actor.fn, GenericActor):
-            vars(actor.fn)["perform"] = locked_body
+            vars(actor.fn)["perform"] = wrapper
         else:
-            actor.fn = locked_body
+            actor.fn = wrapper
 
     def before_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
         """Rejects a message without a ticket if its actor has `unlocked="fail"`."""
@@ -350,6 +362,12 @@ class QuorlockMiddleware(Middleware):
             # Check again, because the publisher's broker may not have this middleware.
             _check_unlocked(broker, message.actor_name)
             return
+        if actor is not None and actor.options.get("lock_key") is None:
+            # A middleware cannot turn an exception into a success, so `SkipIfDone` needs a wrapper.
+            # Wrapping only now leaves actors that never receive a lock unchanged.
+            body = _body(actor)
+            if body == _function(actor):
+                self._wrap_body(actor, body, body)
         while True:
             try:
                 guard = self._acquire(broker, message, actor)
@@ -372,7 +390,7 @@ class QuorlockMiddleware(Middleware):
                 # Dramatiq logs any other exception from this hook and runs the message anyway.
                 raise NotLockedError(str(error)) from error
         message.options.pop(REQUEUES, None)
-        self._starting[guard] = message.actor_name
+        self._starting[guard] = message
         self._running[get_ident(), message.message_id] = (guard, _scopes.begin(guard))
 
     def _policy_of(self, actor: Actor[..., Any] | None) -> Policy:
@@ -499,9 +517,14 @@ def _release_unrun(client: Client, message: MessageProxy) -> None:
             return
 
 
+def _function(actor: Actor[..., Any]) -> Any:
+    """Returns the function that an actor calls. For a class-based actor, this is `perform`."""
+    return actor.fn.perform if isinstance(actor.fn, GenericActor) else actor.fn
+
+
 def _body(actor: Actor[..., Any]) -> Any:
-    """Returns the user's function of an actor. For a class-based actor, this is `perform`."""
-    function = actor.fn.perform if isinstance(actor.fn, GenericActor) else actor.fn
+    """Returns the user's function of an actor, without this module's wrapper."""
+    function = _function(actor)
     original = getattr(function, _BODY, None)
     # A decorator on top of the wrapper copies the attribute, and must not be skipped.
     return original if getattr(function, "__globals__", None) is globals() else function

@@ -45,6 +45,7 @@ from quorlock._process import flush_events
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._calls import (
     acquire_for_call,
     call_locked,
@@ -355,7 +356,7 @@ def locked_job(
                         "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
                         "or give locked_job() a key"
                     )
-                    return function(*args, **kwargs)
+                    return _unless_done(job, lambda: function(*args, **kwargs))
                 else:
                     guard = acquire_for_job(lock(args, kwargs), policy, delivery)
             except JobRejected as rejection:
@@ -376,10 +377,14 @@ def locked_job(
                 if policy.when_held == "skip" and not policy.is_redelivery:
                     job.meta[_BEGUN] = True
                     job.save_meta()  # type: ignore[no-untyped-call]
-                if ticket is None:
+
+                def run() -> R:
                     return _final_result(function(*args, **kwargs), guard, policy, function)
+
+                if ticket is None:
+                    return _unless_done(job, run)
                 try:
-                    result = _final_result(function(*args, **kwargs), guard, policy, function)
+                    result = _unless_done(job, run)
                 except Exception:
                     if job.retries_left:
                         keep(job, guard, ticket)
@@ -439,6 +444,14 @@ async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Any]) -> 
         raise
     await asyncio.to_thread(guard.__exit__, None, None, None)
     return result
+
+
+def _unless_done(job: Job, run: Callable[[], R]) -> R | None:
+    """Returns the result of `run`. If the work is already done, returns the job's earlier result."""
+    with SkipIfDone(job.id):
+        return run()
+    earlier: R | None = job.return_value()
+    return earlier
 
 
 def _final_result(result: R, guard: Guard, policy: Policy, function: Any) -> R:

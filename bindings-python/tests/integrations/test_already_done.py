@@ -1,0 +1,172 @@
+"""All four queues treat an `AlreadyDoneError` that leaves a job as success."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from typing import TYPE_CHECKING, Any
+from unittest import mock
+
+import dramatiq
+import fakeredis
+import pytest
+from arq.connections import ArqRedis
+from arq.worker import Worker, func
+from celery import Celery
+from dramatiq.brokers.stub import StubBroker
+from dramatiq.middleware import Retries
+from quorlock import AlreadyDoneError, AsyncClient, AsyncGuard, Client, Guard, NotHeldError, Ticket
+from quorlock.integrations import arq, rq
+from quorlock.integrations._jobs import FIELD
+from quorlock.integrations.celery import locked_task
+from quorlock.integrations.dramatiq import QuorlockMiddleware
+from rq import Queue, Retry
+from servers import Servers
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+pytestmark = pytest.mark.filterwarnings("default")
+
+
+class Ledger:
+    """A database in which the payment is already recorded as done."""
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self.db = db
+        self.attempts = 0
+
+    def pay(self) -> str:
+        self.attempts += 1
+        with self.db:
+            Guard.current().fence(self.db.execute, dialect="sqlite", done="payment")
+        return "paid"
+
+    async def pay_async(self) -> str:
+        self.attempts += 1
+        with self.db:
+            await AsyncGuard.current().fence(self.db.execute, dialect="sqlite", done="payment")
+        return "paid"
+
+
+@pytest.fixture(scope="module")
+def schema() -> str:
+    command = [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"]
+    return subprocess.check_output(command, text=True)
+
+
+@pytest.fixture
+def ledger(schema: str, client: Client) -> Iterator[Ledger]:
+    with closing(sqlite3.connect(":memory:", check_same_thread=False)) as db:
+        db.executescript(schema)
+        with client.mutex("a") as guard, db:
+            guard.fence(db.execute, dialect="sqlite", done="payment")
+        yield Ledger(db)
+
+
+def celery_task(client: Client, body: Callable[[], Any], key: str | None) -> Any:
+    app = Celery(broker="memory://", set_as_current=False)
+
+    def pay() -> Any:
+        return body()
+
+    return app.task(pay, base=locked_task(client, key=key), autoretry_for=(Exception,), shared=False)
+
+
+def in_celery(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, str]) -> None:
+    result = celery_task(Client(nodes), ledger.pay, key).apply(headers=ticket)
+    assert (result.state, result.result) == ("SUCCESS", None)
+
+
+def in_rq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, str]) -> None:
+    function = rq.locked_job(Client(nodes), key=key)(ledger.pay)
+    queue = Queue(connection=fakeredis.FakeRedis(), is_async=False)
+    with mock.patch("rq.job.import_attribute", return_value=function):
+        job = queue.enqueue("jobs.pay", meta=ticket, retry=Retry(max=2))
+    assert (job.get_status(), job.return_value()) == ("finished", None)
+
+
+def in_arq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, Any]) -> None:
+    @arq.locked_job(AsyncClient(nodes), key=key)
+    async def pay(ctx: Any) -> str:
+        return await ledger.pay_async()
+
+    async def main(url: str) -> None:
+        pool = ArqRedis.from_url(url)
+        job = await pool.enqueue_job("pay", **ticket)
+        worker = Worker(
+            [func(pay, name="pay")], redis_pool=pool, burst=True, poll_delay=0.01, handle_signals=False
+        )
+        await worker.main()
+        assert (worker.jobs_complete, worker.jobs_failed, worker.jobs_retried) == (1, 0, 0)
+        assert await job.result() is None
+        await pool.aclose()
+
+    with Servers(1) as broker:
+        asyncio.run(main(broker.urls[0]))
+
+
+def in_dramatiq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, str]) -> None:
+    retries = Retries(max_retries=2, min_backoff=1, max_backoff=1)
+    broker = StubBroker(middleware=[retries, QuorlockMiddleware(Client(nodes))])
+    actor = dramatiq.actor(ledger.pay, broker=broker, lock_key=key)
+    broker.enqueue(actor.message().copy(options=ticket))
+    worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=10)
+    worker.start()
+    try:
+        broker.join(actor.queue_name, timeout=30_000)
+    finally:
+        worker.stop()
+    assert not broker.dead_letters
+
+
+@pytest.mark.parametrize("lock", ["key", "ticket", "key and ticket"])
+@pytest.mark.parametrize("run", [in_celery, in_rq, in_arq, in_dramatiq])
+def test_job_succeeds_without_a_retry(
+    run: Any,
+    lock: str,
+    ledger: Ledger,
+    memory: list[str],
+    client: Client,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    ticket = {FIELD: client.mutex("a").acquire().detach().encode()} if "ticket" in lock else {}
+    with caplog.at_level(logging.INFO, "quorlock"):
+        run(memory, ledger, "a" if "key" in lock else None, dict(ticket))
+
+    assert ledger.attempts == 1
+    assert sum("its work is already done" in line for line in caplog.messages) == 1
+    assert [record for record in caplog.records if record.levelno >= logging.ERROR] == []
+    assert not client.mutex("a").locked()
+    if ticket:
+        with pytest.raises(NotHeldError) as rejected:
+            client.adopt(Ticket.decode(ticket[FIELD]))
+        assert rejected.value.ticket_state == "spent"
+
+
+def test_celery_batch_continues_after_a_done_item(ledger: Ledger, client: Client) -> None:
+    task = celery_task(client, ledger.pay, "a")
+    assert task.starmap([(), ()]).apply().get() == [None, None]
+    assert ledger.attempts == 2
+
+
+def test_direct_call_raises_the_error(ledger: Ledger, client: Client, memory: list[str]) -> None:
+    @arq.locked_job(AsyncClient(memory), key="a")
+    async def pay(ctx: Any) -> str:
+        return await ledger.pay_async()
+
+    broker = StubBroker(middleware=[QuorlockMiddleware(client)])
+    calls: list[Callable[[], Any]] = [
+        celery_task(client, ledger.pay, "a"),
+        rq.locked_job(client, key="a")(ledger.pay),
+        lambda: asyncio.run(pay({})),
+        dramatiq.actor(ledger.pay, broker=broker, lock_key="a"),
+    ]
+    for call in calls:
+        with pytest.raises(AlreadyDoneError):
+            call()
+    assert ledger.attempts == len(calls)
