@@ -1,0 +1,8 @@
+/** Starts the server of docs/guides/express.md with breakpoints. The test writes `server.ts`. */
+
+import pg from 'pg'
+
+import { addBreakpoints } from './breakpoints.js'
+import './server.js'
+
+addBreakpoints(pg.Client.prototype)
