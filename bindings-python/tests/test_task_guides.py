@@ -1,7 +1,4 @@
-"""Tests the SQL and the failure handling in the language-independent guides.
-
-The pages are docs/guides/fencing.md and docs/guides/tickets.md.
-"""
+"""Tests the failure handling in docs/guides/webhooks.md and docs/guides/tickets.md."""
 
 from __future__ import annotations
 
@@ -13,6 +10,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from quorlock import LeaseLostError
 
 GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 
@@ -21,23 +19,33 @@ def blocks(page: str, language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", (GUIDES / page).read_text(), re.DOTALL | re.M)
 
 
-def test_fencing_statement_rejects_a_smaller_token() -> None:
-    create, fence, _ = blocks("fencing.md", "sql")
-    with closing(sqlite3.connect(":memory:")) as db:
-        db.execute(create)
-        rows = [db.execute(fence, ("a", token)).fetchall() for token in (7, 7, 9, 8, 9)]
-    assert rows == [[(7,)], [(7,)], [(9,)], [], [(9,)]]
+def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(memory: list[str]) -> None:
+    example, *_ = blocks("webhooks.md", "python")
+    names: dict[str, Any] = {}
+    exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example), names)
+    webhook, event = names["webhook"], {"id": "resent", "amount": 7}
 
+    with names["client"] as client, closing(names["db"]) as db:
 
-def test_single_row_update_rejects_a_smaller_token() -> None:
-    *_, update = blocks("fencing.md", "sql")
-    with closing(sqlite3.connect(":memory:")) as db:
-        db.execute("CREATE TABLE documents AS SELECT 1 AS id, '' AS body, 0 AS token")
-        counts = [
-            db.execute(update, {"id": 1, "body": "text", "token": token}).rowcount
-            for token in (7, 7, 9, 8, 9)
-        ]
-    assert counts == [1, 1, 1, 0, 1]
+        def deny_commit(_action: int, statement: str | None, *_: object) -> int:
+            return sqlite3.SQLITE_DENY if statement == "COMMIT" else sqlite3.SQLITE_OK
+
+        def lose_lock_at_commit(statement: str) -> None:
+            if statement == "COMMIT":
+                client.simulate_loss("event:resent")
+
+        db.set_authorizer(deny_commit)
+        with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+            webhook(event)
+        db.set_authorizer(lambda *_: sqlite3.SQLITE_OK)
+
+        db.set_trace_callback(lose_lock_at_commit)
+        with pytest.raises(LeaseLostError):
+            webhook(event)
+        db.set_trace_callback(None)
+
+        assert webhook(event) == 200
+        assert db.execute("SELECT count(*) FROM payments WHERE amount = 7").fetchone() == (1,)
 
 
 def test_ticket_example_loses_no_job_if_the_queue_or_the_work_fails(memory: list[str]) -> None:

@@ -94,6 +94,7 @@ class Account(models.Model):
 """
 
 DJANGO_REQUESTS = """
+import subprocess, sys
 import django
 from django.conf import settings
 from django.db import connection, transaction
@@ -111,6 +112,8 @@ from shop import models, views
 urlpatterns = [path("<int:account_id>", views.debit)]
 with connection.schema_editor() as editor:
     editor.create_model(models.Account)
+schema = [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"]
+connection.connection.executescript(subprocess.check_output(schema, text=True))
 models.Account.objects.create(pk=7, balance=100)
 
 mutex = views.client.mutex("account:7")
@@ -119,8 +122,18 @@ def check_at_commit(**_):
     transaction.on_commit(lambda: locked_at_commit.append(mutex.locked()))
 post_save.connect(check_at_commit)
 
-assert Client().post("/7", {"amount": 30}).json() == {"balance": 70}
+for _ in range(2):
+    response = Client().post("/7", {"amount": 30}, headers={"Idempotency-Key": "first"})
+    assert response.json() == {"balance": 70}
 assert locked_at_commit == [True]
+
+# A lock that is lost before the commit rolls the debit back.
+def lose_lock(**_):
+    views.client.simulate_loss("account:7")
+views.client = type(views.client)(["memory://"])
+post_save.connect(lose_lock)
+assert Client().post("/7", {"amount": 30}).status_code == 503
+assert models.Account.objects.get().balance == 70
 
 # Raise the error directly, instead of waiting five seconds for it.
 def time_out(name):
@@ -166,9 +179,9 @@ async def outage():
 async def main():
     http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://app")
     async with lifespan(app), http:
-        assert (await http.post("/invoices/42/charge")).json() == {"locked": "invoice:42"}
+        assert (await http.post("/invoices/42/render")).json() == {"locked": "invoice:42"}
         async with client.mutex("invoice:42"):
-            assert (await http.post("/invoices/42/charge")).status_code == 409
+            assert (await http.post("/invoices/42/render")).status_code == 409
         assert (await http.post("/outage")).status_code == 503
         assert (await http.post("/stream")).text == "True"
         await http.post("/steps")
