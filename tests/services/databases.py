@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -63,6 +64,16 @@ class Database:
             cursor.execute(sql)
             return list(cursor.fetchall()) if cursor.description else []
 
+    def blocked_statements(self) -> list[str]:
+        """Returns the statements that are waiting for a row lock."""
+        if self.dialect == "postgresql":
+            sql = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+        else:
+            # InnoDB updates this table only if it has not been read for 100 ms.
+            time.sleep(0.12)
+            sql = "SELECT trx_query FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'"
+        return [statement for (statement,) in self.query(sql)]
+
     def create(self, name: str) -> Database:
         """Creates another database with Quorlock's tables on the same server."""
         self.query(f"CREATE DATABASE {name}")
@@ -90,7 +101,14 @@ def running_postgresql(directory: Path) -> Generator[Database, None, None]:
         initdb = [programs / "initdb", "--no-sync", "--auth=trust", "--encoding=UTF8", "--locale=C"]
         initdb += [f"--username={server.user}", data]
         subprocess.run(initdb, check=True, stdout=subprocess.DEVNULL, **options)
-        command = [str(programs / "postgres"), "-D", str(data), "-h", server.host, f"--port={server.port}"]
+        command = [
+            str(programs / "postgres"),
+            "-D",
+            str(data),
+            "-h",
+            server.host,
+            f"--port={server.port}",
+        ]
         command += ["--unix_socket_directories=", "--fsync=off", "--full_page_writes=off"]
         command += ["--max_connections=200"]
         # SIGKILL would leak PostgreSQL's shared memory. SIGQUIT is its immediate shutdown.
@@ -111,7 +129,11 @@ def running_mariadb(directory: Path) -> Generator[Database, None, None]:
         command += [f"--datadir={data}", f"--tmpdir={data}", f"--socket={data}/socket"]
         command += [f"--bind-address={server.host}", f"--port={server.port}", "--skip-name-resolve"]
         command += ["--skip-grant-tables", "--character-set-server=utf8mb4"]
-        command += ["--innodb-flush-log-at-trx-commit=0", "--debug-no-sync", "--innodb-use-native-aio=0"]
+        command += [
+            "--innodb-flush-log-at-trx-commit=0",
+            "--debug-no-sync",
+            "--innodb-use-native-aio=0",
+        ]
         command += ["--innodb-log-file-size=8M"]
         command += [f"--user={UNPRIVILEGED.pw_name}"] if UNPRIVILEGED else []
         options = {"cwd": data, "env": environment}

@@ -45,4 +45,4 @@ $(OLD_CELERY): | $(PYTHON_TOOLS)
 run-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS) $(OLD_CELERY)
 	PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest tests/services $(ARGS)
 
--include tests/services/node/rules.mk
+include tests/services/node/rules.mk
