@@ -8,6 +8,7 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+import pytest
 from processes import HERE, ROOT
 
 if TYPE_CHECKING:
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     from databases import Database
 
 PAYMENTS = int(os.environ.get("CAMPAIGN_PAYMENTS", "200"))
+ROUNDS = os.environ.get("CAMPAIGN_ROUNDS", "1")
 VIOLATIONS = ["lost", "charged twice", "inexact balances", "accounts with a lost update"]
 FAULTS = [
     "duplicates: node and node",
@@ -51,8 +53,10 @@ def campaign(database: Database, directory: Path, *arguments: str) -> dict[str, 
     return dict(json.loads(result.stdout))
 
 
+# The full form can take long. The campaign has a separate timeout for a lack of progress.
+@pytest.mark.timeout(0)
 def test_each_payment_is_charged_exactly_once(postgresql: Database, tmp_path: Path) -> None:
-    audit = campaign(postgresql.create("campaign"), tmp_path, str(PAYMENTS))
+    audit = campaign(postgresql.create("campaign"), tmp_path, str(PAYMENTS), "--rounds", ROUNDS)
     assert audit["payments"] == PAYMENTS
     assert {name: audit[name] for name in VIOLATIONS} == dict.fromkeys(VIOLATIONS, 0)
     required = FAULTS + [name.format(each) for name in FOR_EACH_LANGUAGE for each in ("python", "node")]

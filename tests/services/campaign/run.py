@@ -42,11 +42,9 @@ ACCOUNTS = [f"account-{number}" for number in range(500)]
 BUSY_ACCOUNTS = ACCOUNTS[:5]
 OPENING_CENTS = 1_000_000_000
 TTL_MS = 1000
-# A round injects each fault once.
-PAYMENTS_PER_ROUND = 2500
 # The next fault waits until at most this many payments are still uncharged.
 BACKLOG = 150
-# A wait fails after this many seconds, so that a lost job cannot hang the campaign.
+# A wait fails after this many seconds without a new charge, so a lost job cannot hang the campaign.
 TIMEOUT = 120
 
 
@@ -102,6 +100,8 @@ class Campaign:
                 self.seen[name, event["e"]] += 1
                 if event["e"] == "suspended":
                     self.suspended[event["o"]] = name
+                elif event["e"] == "charged":
+                    deadline = time.monotonic() + TIMEOUT
                 self.bullmq_jobs = event.get("jobs", self.bullmq_jobs)
             if condition():
                 return
@@ -222,7 +222,7 @@ class Campaign:
             counts.hlen(f"dramatiq:{name}.msgs")
         return not self.bullmq_jobs and not any(counts.execute())
 
-    def run(self, payments: int, control: bool) -> None:
+    def run(self, payments: int, rounds: int, control: bool) -> None:
         """Publishes `payments` payments in total, spread over the faults, and waits for their jobs."""
         faults: list[Callable[[], None]] = [partial(self.pause_before_write, name) for name in COMMANDS]
         if not control:
@@ -231,7 +231,7 @@ class Campaign:
                 partial(self.kill, name, f"{at} commit") for at in ("before", "after") for name in OTHER
             ]
             faults += [self.stall_majority, self.deploy]
-        faults *= max(1, payments // PAYMENTS_PER_ROUND)
+        faults *= rounds
         for pair in (("python", "python"), ("node", "node"), ("python", "node")):
             self.pay(*pair)
         for number, fault in enumerate(faults):
@@ -242,6 +242,7 @@ class Campaign:
             progress = f"{self.charged()} of {payments} charged, fault {number + 1} of {len(faults)}"
             print(time.strftime("%X"), progress, file=sys.stderr)
         self.load(payments - len(self.payments))
+        self.wait("all payments to be charged", lambda: self.charged() == payments)
         self.wait("the queues to drain", self.is_drained)
         # A resumed worker can still be running a job that another worker has acknowledged.
         for name in self.workers:
@@ -279,7 +280,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("database", help="URL of a PostgreSQL database with only Quorlock's tables")
     parser.add_argument("directory", type=Path, help="empty directory for logs and server data")
-    parser.add_argument("payments", type=int, help="number of payments, at least 100 without --control")
+    parser.add_argument("payments", type=int, help="number of payments, at least 100 for each round")
+    parser.add_argument("--rounds", type=int, default=1, help="how many times to inject each fault")
     parser.add_argument("--control", action="store_true", help="use the lock without the fence")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
@@ -288,7 +290,7 @@ def main() -> None:
         )
         campaign = Campaign(options, servers, stack)
         try:
-            campaign.run(options.payments, options.control)
+            campaign.run(options.payments, options.rounds, options.control)
         finally:
             print(json.dumps(campaign.audit(), indent=2))
 

@@ -32,7 +32,7 @@ async function begin(db, guard, payment, writes) {
     try {
       await db.query(sql)
     } catch (error) {
-      if (error.message.includes('quorlock_rejected')) {
+      if (error.message.includes('_rejected_')) {
         emit(sql.includes('quorlock_done') ? 'already_done' : 'stale_token', payment)
       }
       throw error

@@ -49,7 +49,7 @@ def fence(db: psycopg.Connection[Any], payment: str, *, writes: bool) -> None:
         try:
             db.execute(sql)
         except psycopg.Error as error:
-            if "quorlock_rejected" in str(error):
+            if "_rejected_" in str(error):
                 emit("already_done" if "quorlock_done" in sql else "stale_token", payment)
             raise
 
