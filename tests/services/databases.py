@@ -98,8 +98,8 @@ def running_postgresql(directory: Path) -> Generator[Database, None, None]:
     server = Database("postgresql", free_port(), name="postgres")
     with _data_directory() as data:
         options = {"cwd": data, **_as_unprivileged()}
-        initdb = [programs / "initdb", "--no-sync", "--auth=trust", "--encoding=UTF8", "--locale=C"]
-        initdb += [f"--username={server.user}", data]
+        initdb = [str(programs / "initdb"), "--no-sync", "--auth=trust", "--encoding=UTF8"]
+        initdb += ["--locale=C", f"--username={server.user}", str(data)]
         subprocess.run(initdb, check=True, stdout=subprocess.DEVNULL, **options)
         command = [
             str(programs / "postgres"),
