@@ -96,7 +96,7 @@ def in_arq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, 
         return await ledger.pay_async()
 
     async def main(url: str) -> None:
-        pool = ArqRedis.from_url(url)
+        pool: Any = ArqRedis.from_url(url)
         job = await pool.enqueue_job("pay", **ticket)
         worker = Worker(
             [func(pay, name="pay")], redis_pool=pool, burst=True, poll_delay=0.01, handle_signals=False
@@ -113,7 +113,7 @@ def in_arq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, 
 def in_dramatiq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, str]) -> None:
     retries = Retries(max_retries=2, min_backoff=1, max_backoff=1)
     broker = StubBroker(middleware=[retries, QuorlockMiddleware(Client(nodes))])
-    actor = dramatiq.actor(ledger.pay, broker=broker, lock_key=key)
+    actor = dramatiq.actor(broker=broker, lock_key=key)(ledger.pay)
     broker.enqueue(actor.message().copy(options=ticket))
     worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=10)
     worker.start()
@@ -164,7 +164,7 @@ def test_direct_call_raises_the_error(ledger: Ledger, client: Client, memory: li
         celery_task(client, ledger.pay, "a"),
         rq.locked_job(client, key="a")(ledger.pay),
         lambda: asyncio.run(pay({})),
-        dramatiq.actor(ledger.pay, broker=broker, lock_key="a"),
+        dramatiq.actor(broker=broker, lock_key="a")(ledger.pay),
     ]
     for call in calls:
         with pytest.raises(AlreadyDoneError):

@@ -1,0 +1,115 @@
+"""Runs the BullMQ examples of job-order.md and bullmq.md on PostgreSQL, with failures and kills.
+
+`job_order_shop.mjs` contains the scenarios. They share workers and run concurrently, to save time.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from processes import HERE, ROOT, TIMEOUT, running
+from servers import Servers, eventually
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from databases import Database
+
+GUIDES = ROOT / "docs/guides"
+PORTS = ("7001", "7002", "7003", "6379")
+PACKAGES = {
+    "bullmq": ROOT / "node_modules/bullmq",
+    "pg": HERE / "node/node_modules/pg",
+    "quorlock": ROOT / "bindings-node",
+}
+#: Only these durations differ from the pages.
+SHORTER = {
+    ":7003'])": ":7003'], { ttlMs: 1000 })",
+    "backoff: 5000": "backoff: 50",
+    "every: 60_000": "every: 300",
+    "concurrency: 4": "concurrency: 4, lockDuration: 1000, stalledInterval: 250, maxStalledCount: 9",
+}
+TABLES = """
+CREATE TABLE effects (id SERIAL, key TEXT, n INT);
+CREATE TABLE handled (name TEXT PRIMARY KEY);
+CREATE TABLE products (name TEXT PRIMARY KEY, source INT DEFAULT 0, copy INT, runs INT DEFAULT 0);
+CREATE TABLE accounts AS SELECT 7 AS id, 100 AS balance;
+"""
+
+
+def write_application(directory: Path, servers: Servers) -> None:
+    """Writes the examples of both pages and the test's own modules, and links their packages."""
+    text = (GUIDES / "job-order.md").read_text()
+    for long, short in SHORTER.items():
+        assert long in text
+        text = text.replace(long, short)
+    text += (GUIDES / "bullmq.md").read_text()
+    ports = {port: str(server.port) for port, server in zip(PORTS, servers.servers, strict=True)}
+    text = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], text)
+    for code, name in re.findall(r"test_job_order.py -->\n```js\n(// (\S+)\n.*?)```", text, re.DOTALL):
+        (directory / name).write_text(code)
+
+    shutil.copy(HERE / "job_order_shop.mjs", directory)
+    (directory / "payments.js").write_text("export { handle } from './job_order_shop.mjs'")
+    (directory / "index.js").write_text("export { copyToIndex } from './job_order_shop.mjs'")
+    (directory / "package.json").write_text('{ "type": "module" }')
+    (directory / "node_modules").mkdir()
+    for name, package in PACKAGES.items():
+        (directory / "node_modules" / name).symlink_to(package)
+
+
+@pytest.fixture(scope="module")
+def outcomes(postgresql: Database, tmp_path_factory: pytest.TempPathFactory) -> Any:
+    directory = tmp_path_factory.mktemp("shop")
+    database = postgresql.create("job_order")
+    (tables,) = re.findall(r"```sql\n(.*?)```", (GUIDES / "job-order.md").read_text(), re.DOTALL)
+    database.query(tables + TABLES)
+
+    result = directory / "outcomes.json"
+    with Servers(len(PORTS)) as servers:
+        write_application(directory, servers)
+        environment = {
+            "DATABASE_URL": database.url,
+            "LOCK_NODES": ",".join(servers.urls[:3]),
+            "BROKER_PORT": str(servers.servers[3].port),
+        }
+        with running(["node", str(directory / "job_order_shop.mjs"), str(result)], environment):
+            eventually(lambda: result.exists() and result.stat().st_size > 0, TIMEOUT)
+    seen = json.loads(result.read_text())
+    assert "error" not in seen, seen["error"]
+    return seen
+
+
+def test_items_run_once_and_in_order(outcomes: Any) -> None:
+    assert outcomes["order"]["recipe"] == [0, 1, 2, 3, 4]
+    assert outcomes["kills"] >= 2
+
+
+def test_control_with_a_plain_key_runs_out_of_order(outcomes: Any) -> None:
+    order = outcomes["order"]["control"]
+    assert order != sorted(order)
+
+
+def test_row_lock_keeps_concurrent_publishers_in_order(outcomes: Any) -> None:
+    assert outcomes["publishers"] == {"locked": [0, 1], "unlocked": [1, 0]}
+
+
+def test_sweep_resumes_blocked_and_unpublished_keys(outcomes: Any) -> None:
+    assert outcomes["sweep"] == {"blocked": [], "unblocked": [1], "unpublished": [0]}
+
+
+def test_changes_during_a_run_queue_one_job(outcomes: Any) -> None:
+    assert outcomes["outdated"]["recipe"] == 0
+    assert outcomes["jobsForSixChanges"] == 2
+
+
+def test_control_with_a_plain_ticket_leaves_keys_outdated(outcomes: Any) -> None:
+    assert outcomes["outdated"]["control"] == 3
+
+
+def test_repeated_debit_completes_and_is_applied_once(outcomes: Any) -> None:
+    assert outcomes["debits"] == {"completed": 2, "balance": 70}
