@@ -1,6 +1,6 @@
 # Rules for the service tests in Node.js, included by ../rules.mk.
 
-NODE_DATABASES := tests/services/node/node_modules/.package-lock.json
+NODE_DATABASES := tests/services/node/node_modules/.ready
 
 $(NODE_DATABASES): tests/services/node/package-lock.json tests/services/node/schema.prisma
 	cd $(<D) && $(NPM) ci --loglevel=error && $(NPM) run --silent generate
