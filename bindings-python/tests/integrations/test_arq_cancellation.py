@@ -100,7 +100,15 @@ def test_a_shutdown_keeps_the_lock_whatever_the_wall_clock_shows(
     step_clock(monkeypatch, HOUR)
 
     async def main() -> None:
+        polling = asyncio.Lock()
+
+        async def poll_under_lock() -> None:
+            async with polling:
+                await poll()
+
         async def job() -> None:
+            # Stop the polling first. During a command, redis-py can lose a cancellation or a pipeline.
+            await polling.acquire()
             getattr(worker, handler)(signal.SIGTERM)
             await asyncio.sleep(60)
 
@@ -111,6 +119,8 @@ def test_a_shutdown_keeps_the_lock_whatever_the_wall_clock_shows(
                 ended.set()
 
             worker = queue.worker(job, burst=False, on_job_end=on_job_end)
+            poll = worker._poll_iteration
+            monkeypatch.setattr(worker, "_poll_iteration", poll_under_lock)
             running = asyncio.ensure_future(worker.async_run())
             await ended.wait()
             running.cancel()
