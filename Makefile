@@ -156,7 +156,7 @@ test-servers: | $(SERVERS) ## Run the conformance and fault suites on each Redis
 	bash scripts/servers.sh test $(ARGS)
 
 .PHONY: test-services
-test-services: run-services ## Test with real RabbitMQ and uWSGI; `make install-services` installs them (ARGS="-k uwsgi")
+test-services: run-services ## Test with real databases, RabbitMQ and uWSGI; `make install-services` installs them (ARGS="-k uwsgi")
 
 .PHONY: test-versions
 test-versions: ## Run the bindings' tests on other CPython and Node.js versions; needs micromamba (ARGS="python3.14t node22 test_client.py")

@@ -66,7 +66,7 @@ test('an invalid option or guard writes nothing', async (t) => {
   await using guard = await client.mutex('a').acquire()
   for (const [options, field] of [
     [undefined, 'fence.dialect'],
-    [{ dialect: 'mariadb' }, 'fence.dialect'],
+    [{ dialect: 'oracle' }, 'fence.dialect'],
     [{ dialect, done: '' }, 'fence.done'],
     [{ dialect, done: 42 }, 'fence.done'],
   ] as const) {

@@ -86,7 +86,7 @@ def test_holders_of_different_permits_and_lock_types_do_not_reject_each_other(cl
     [
         ({}, "fence.dialect"),
         ({"dialect": "mysql"}, "fence.dialect"),
-        ({"dialect": "mariadb"}, "fence.dialect"),
+        ({"dialect": "oracle"}, "fence.dialect"),
         ({"dialect": None}, "fence.dialect"),
         ({"dialect": "sqlite", "done": ""}, "fence.done"),
         ({"dialect": "sqlite", "done": 42}, "fence.done"),

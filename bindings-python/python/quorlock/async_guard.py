@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 from weakref import WeakMethod
 
 from quorlock import _fence, _holders
@@ -59,7 +59,7 @@ class AsyncGuard(Holding):
         self,
         execute: Callable[[str], object],
         *,
-        dialect: Literal["postgresql", "mysql", "sqlite"] = "postgresql",
+        dialect: str = "postgresql",
         done: str | None = None,
     ) -> None:
         """Makes your SQL database reject this transaction if a newer holder has used the database.
@@ -72,7 +72,7 @@ class AsyncGuard(Holding):
                 `connection.execute`. Its result is awaited if it is awaitable.
             dialect: `postgresql`, `mysql` (also for MariaDB) or `sqlite`.
             done: A job ID of at most 1,024 bytes to record in the same transaction. Use an ID that is
-                the same for every attempt of the job.
+                the same for every attempt of the job, and pass it only to the job's last fence.
 
         Raises:
             LeaseLostError: The lock was lost.

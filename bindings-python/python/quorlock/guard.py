@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 
 from quorlock import _fence, _holders
 from quorlock._base_guard import Holding
@@ -57,7 +57,7 @@ class Guard(Holding):
         self,
         execute: Callable[[str], object],
         *,
-        dialect: Literal["postgresql", "mysql", "sqlite"] = "postgresql",
+        dialect: str = "postgresql",
         done: str | None = None,
     ) -> None:
         """Makes your SQL database reject this transaction if a newer holder has used the database.
@@ -70,7 +70,7 @@ class Guard(Holding):
                 `cursor.execute`.
             dialect: `postgresql`, `mysql` (also for MariaDB) or `sqlite`.
             done: A job ID of at most 1,024 bytes to record in the same transaction. Use an ID that is
-                the same for every attempt of the job.
+                the same for every attempt of the job, and pass it only to the job's last fence.
 
         Raises:
             LeaseLostError: The lock was lost.

@@ -51,6 +51,8 @@ impl FromStr for Dialect {
 
     fn from_str(text: &str) -> Result<Self> {
         let all = [Dialect::Postgresql, Dialect::Mysql, Dialect::Sqlite];
+        // SQLAlchemy uses this name.
+        let text = if text == "mariadb" { "mysql" } else { text };
         let found = all.into_iter().find(|dialect| dialect.name() == text);
         found.ok_or_else(|| {
             let message = r#"must be "postgresql", "mysql" (also for MariaDB) or "sqlite""#;

@@ -4,12 +4,8 @@ use crate::error::{Error, ErrorKind};
 use crate::sql::dialect::{DONE, FENCES};
 use crate::sql::statements::{MYSQL_TRANSACTION_CHECK, POSTGRESQL_TRANSACTION_CHECK};
 
-/// The errors of the statements' failing expressions in PostgreSQL, MySQL and SQLite.
-const REJECTED: [&str; 3] = [
-    "quorlock_rejected_",
-    "value is out of range in",
-    "integer overflow",
-];
+/// The errors of the statements' failing expressions in MySQL and SQLite.
+const OVERFLOW: [&str; 2] = ["value is out of range in", "integer overflow"];
 /// The SQLSTATE codes cover servers that translate their messages.
 const NO_TRANSACTION: [&str; 3] = [
     "25p01",
@@ -31,13 +27,17 @@ const INVALID_SYNTAX: [&str; 2] = ["syntax error", "error in your sql syntax"];
 pub(crate) fn explain_failure(statement: &str, message: &str) -> Option<Error> {
     let message = message.to_ascii_lowercase();
     let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
-    let writes = |table: &str| statement.contains(&format!("INTO {table} "));
+    // PostgreSQL's error names the table, because a pipelining driver can report it for a later statement.
+    let is_rejected_by = |table: &str| {
+        message.contains(&format!("{table}_rejected_"))
+            || statement.contains(&format!("INTO {table} ")) && mentions(&OVERFLOW)
+    };
     let checks_transaction =
         statement == POSTGRESQL_TRANSACTION_CHECK || MYSQL_TRANSACTION_CHECK.contains(&statement);
-    if writes(FENCES) && mentions(&REJECTED) {
+    if is_rejected_by(FENCES) {
         let message = "the database has a newer holder's fencing token, so the lock was lost. Roll back the transaction";
         Some(Error::new(ErrorKind::LeaseLost, message))
-    } else if writes(DONE) && mentions(&REJECTED) {
+    } else if is_rejected_by(DONE) {
         let message = "the database has already recorded this job as done. Roll back the transaction, and do not retry the job";
         Some(Error::new(ErrorKind::AlreadyDone, message))
     } else if checks_transaction && mentions(&NO_TRANSACTION) {

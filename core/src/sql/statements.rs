@@ -75,7 +75,7 @@ fn digest(text: &str) -> String {
 fn failing_expression(dialect: Dialect, table: &str) -> String {
     let (token, max) = (format!("{table}.token"), i64::MAX);
     match dialect {
-        Dialect::Postgresql => format!("CAST('quorlock_' || 'rejected_' || {token} AS BIGINT)"),
+        Dialect::Postgresql => format!("CAST('{table}_' || 'rejected_' || {token} AS BIGINT)"),
         Dialect::Mysql => format!("({token} + 4) * {max}"),
         Dialect::Sqlite => format!("abs({token} - {token} - {max} - 1)"),
     }

@@ -78,23 +78,19 @@ fn other_failures_are_not_explained_even_if_they_quote_the_statement() {
 }
 
 #[test]
-fn only_the_done_statement_reports_a_job_as_done() {
+fn stale_token_is_not_reported_as_done_if_its_error_arrives_late() {
     let guard = guard("rejected");
     let statements = guard.fence_statements(Dialect::Postgresql, Some("job"));
-    let message = "invalid input syntax for type bigint: \"quorlock_rejected_35\"";
-    let kinds: Vec<_> = (statements.expect("held").iter())
-        .map(|statement| {
-            guard
-                .fence_error(statement, message)
-                .map(|error| error.kind())
-        })
-        .collect();
-    assert_eq!(
-        kinds,
-        [
-            None,
-            Some(ErrorKind::LeaseLost),
-            Some(ErrorKind::AlreadyDone)
-        ]
-    );
+    let last = statements.expect("held").pop().expect("a statement");
+    let kinds = ["fences", "done"].map(|table| {
+        let message =
+            format!("invalid input syntax for type bigint: \"quorlock_{table}_rejected_35\"");
+        guard.fence_error(&last, &message).expect("known").kind()
+    });
+    assert_eq!(kinds, [ErrorKind::LeaseLost, ErrorKind::AlreadyDone]);
+}
+
+#[test]
+fn mariadb_is_an_alias_of_mysql() {
+    assert_eq!("mariadb".parse::<Dialect>().ok(), Some(Dialect::Mysql));
 }

@@ -32,6 +32,7 @@ from __future__ import annotations
 
 import functools
 import gc
+import inspect
 import math
 import time
 from threading import get_ident
@@ -364,9 +365,10 @@ class QuorlockMiddleware(Middleware):
             return
         if actor is not None and actor.options.get("lock_key") is None:
             # A middleware cannot turn an exception into a success, so `SkipIfDone` needs a wrapper.
-            # Wrapping only now leaves actors that never receive a lock unchanged.
+            # Wrapping only now leaves actors that never receive a lock unchanged. A callable object,
+            # such as a mock, would lose its methods.
             body = _body(actor)
-            if body == _function(actor):
+            if body == _function(actor) and inspect.isroutine(body):
                 self._wrap_body(actor, body, body)
         while True:
             try:
