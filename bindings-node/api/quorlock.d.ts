@@ -856,7 +856,7 @@ export interface FenceOptions {
     readonly dialect?: 'postgresql' | 'mysql' | 'sqlite' | undefined;
     /**
      * A job ID of at most 1,024 bytes to record in the same transaction, such as `charge:${orderId}`. Use an ID that is
-     * the same for every attempt of the job.
+     * the same for every attempt of the job, and pass it only to the job's last fence.
      */
     readonly done?: string | undefined;
 }
