@@ -112,11 +112,15 @@ test('the order of imports does not affect resuming', async (t) => {
 test('a method without a running timer resumes only on request', async (t) => {
   const { nodes, due } = await unfinished(t)
   const locks = QuorlockModule.forRoot({ nodes })
+  const turnedOff: [Imports, MethodDecorator][] = [
+    [[locks, ScheduleModule.forRoot({ cronJobs: false })], Cron(DAILY)],
+    [[locks, ScheduleModule.forRoot({ intervals: false })], Interval(HOUR_MS)],
+  ]
   const cases: [Imports, MethodDecorator][] = [
     [[QuorlockTestingModule.forRoot(), ScheduleModule.forRoot()], Cron(DAILY)],
     [[locks], Cron(DAILY)],
-    [[locks, ScheduleModule.forRoot({ cronJobs: false })], Cron(DAILY)],
-    [[locks, ScheduleModule.forRoot({ intervals: false })], Interval(HOUR_MS)],
+    // In @nestjs/schedule 4.0, `forRoot` has no options and cannot turn timers off.
+    ...(ScheduleModule.forRoot.length > 0 ? turnedOff : []),
     [withTimers(nodes), Cron(DAILY, { disabled: true })],
     [withTimers(nodes), Cron(DAILY, { name: 'job', disabled: true })],
     [withTimers(nodes), () => undefined],
