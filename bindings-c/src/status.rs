@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn unknown_status_has_no_code() {
-        for number in [1, -7, -98, i32::MIN, i32::MAX] {
+        for number in [1, -8, -98, i32::MIN, i32::MAX] {
             assert_eq!(code(number), c"QUORLOCK_UNKNOWN");
             assert!(!quorlock_status_is_retryable(number));
         }

@@ -17,6 +17,7 @@ const CLASSES: Readonly<Record<string, typeof quorlock.QuorlockError | undefined
   Closed: quorlock.ClientClosedError,
   Protocol: quorlock.ProtocolError,
   Internal: quorlock.InternalError,
+  AlreadyDone: quorlock.AlreadyDoneError,
 }
 
 test('an error constructed without details has the code and isRetryable of the engine', () => {

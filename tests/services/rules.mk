@@ -6,6 +6,10 @@ OLD_CELERY := target/celery-5.5.3
 MARIADB := target/mariadb
 DATABASE_DRIVERS := .venv/.database-drivers-ready
 
+# The size of the payment campaign.
+CAMPAIGN_PAYMENTS ?= 200
+CAMPAIGN_ROUNDS ?= 1
+
 checks: check-services
 
 .PHONY: check-services
@@ -43,6 +47,7 @@ $(OLD_CELERY): | $(PYTHON_TOOLS)
 
 .PHONY: run-services
 run-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS) $(OLD_CELERY)
-	PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest tests/services $(ARGS)
+	CAMPAIGN_PAYMENTS=$(CAMPAIGN_PAYMENTS) CAMPAIGN_ROUNDS=$(CAMPAIGN_ROUNDS) \
+		PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest tests/services $(ARGS)
 
 include tests/services/node/rules.mk
