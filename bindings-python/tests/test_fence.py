@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """`guard.fence()` on SQLite. tests/services covers PostgreSQL and MariaDB."""
 
 from __future__ import annotations

@@ -169,6 +169,6 @@ def test_closed_client_raises(operator: Operator) -> None:
         operator.simulate_loss("a")
 
 
-def test_listed_lock_keeps_the_order_of_its_positional_arguments():
+def test_listed_lock_keeps_the_order_of_its_positional_arguments() -> None:
     lock = ListedLock("a", "mutex", (), 0, None, False, 900.0)
     assert (lock.held_for, lock.backlog) == (900.0, 0)
