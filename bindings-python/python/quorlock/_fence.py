@@ -46,9 +46,10 @@ async def fence_async(
                 await result
 
 
-def _check_function(execute: object) -> None:
+def _check_function(execute: Callable[[str], object]) -> None:
     # A sqlite3 connection is callable, but calling it only prepares the statement.
-    if not callable(execute) or hasattr(type(execute), "cursor"):
+    is_function = callable(execute) and not hasattr(type(execute), "cursor")
+    if not is_function:
         raise invalid(
             "fence.execute",
             "must be a function that runs one SQL statement, such as cursor.execute, "
