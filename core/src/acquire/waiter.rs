@@ -60,7 +60,9 @@ const LARGE_SEMAPHORE: u32 = 64;
 const EXTRA_COOLDOWN_MAX: Duration = Duration::from_secs(16);
 
 /// How many attempts in a row may lack the deciding votes before the waiter lets other waiters try.
-const UNDECIDED_MAX: u32 = 3;
+const UNDECIDED_MAX: usize = 32;
+/// How many of them one owner may block. A key that changes its owner belongs to newcomers, who roll it back.
+const SAME_OWNER_MAX: usize = 3;
 
 /// How many times in a row a multi-resource waiter may switch queues before it backs off.
 const IMMEDIATE_MOVES_MAX: u32 = 2;
@@ -107,8 +109,8 @@ pub(crate) struct Waiter {
     minority_grants: u32,
     /// Whether too few nodes responded to its last attempt.
     lacks_majority: bool,
-    /// The number of consecutive votes in which only a minority refused, and the deciding nodes failed.
-    undecided: u32,
+    /// The owners that blocked the consecutive votes in which only a minority refused, and the deciding nodes failed.
+    undecided: Vec<u64>,
     /// The number of consecutive switches to another resource's queue.
     moves: u32,
     /// Whether it was first in the queue at its last poll.
@@ -156,7 +158,7 @@ impl Waiter {
             queue_node_failures: 0,
             minority_grants: 0,
             lacks_majority: false,
-            undecided: 0,
+            undecided: Vec::new(),
             moves: 0,
             is_first: false,
             last_progress: (None, Instant::now()),
@@ -565,13 +567,15 @@ impl Waiter {
         match failure.refusals.evidence {
             _ if !failure.is_contended() => {}
             Evidence::Queue => {}
-            Evidence::Holder | Evidence::SplitVote => self.undecided = 0,
-            Evidence::Minority => self.undecided += 1,
+            Evidence::Holder | Evidence::SplitVote => self.undecided.clear(),
+            Evidence::Minority => self.undecided.push(failure.refusals.blocked_by),
         }
-        let is_stuck = self.undecided >= UNDECIDED_MAX;
+        let is_latest = |owner: &&u64| Some(*owner) == self.undecided.last();
+        let is_stuck = self.undecided.len() >= UNDECIDED_MAX
+            || self.undecided.iter().filter(is_latest).count() >= SAME_OWNER_MAX;
         if is_stuck {
             // The next waiter may reach the nodes that this one lacks.
-            self.undecided = 0;
+            self.undecided.clear();
             self.avoided_until
                 .fill(Some(Instant::now() + QUEUE_NODE_COOLDOWN));
         }

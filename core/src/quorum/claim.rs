@@ -10,6 +10,7 @@
 //! waiter needs the queue node to confirm that no other waiter is ahead. [`Strategy`] selects between these cases.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,6 +138,8 @@ pub struct Refusals {
     pub blocked_index: Option<usize>,
     /// How well the refusals show that the lock is held.
     pub evidence: Evidence,
+    /// A hash of the owners that caused the refusals, if those were [`Evidence::Minority`].
+    pub blocked_by: u64,
 }
 
 /// What the refusals of a contended attempt show.
@@ -641,6 +644,10 @@ impl<'a> Attempt<'a> {
     }
 
     fn failure(&mut self, reason: FailReason) -> ClaimFailure {
+        if self.refusals.evidence == Evidence::Minority {
+            let owners: BTreeSet<_> = self.holders.iter().collect();
+            self.refusals.blocked_by = BuildHasherDefault::<DefaultHasher>::new().hash_one(owners);
+        }
         ClaimFailure {
             reason,
             refusals: self.refusals,

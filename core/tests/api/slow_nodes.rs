@@ -60,6 +60,8 @@ pub(crate) enum Delivery {
     LostReply,
     /// The connection is stalled and rejects the request.
     Stalled,
+    /// The request never arrives, and the connection stays open.
+    Lost,
 }
 
 /// Chooses the delivery of a command to the node with this index.
@@ -107,6 +109,10 @@ impl Node for FaultyNode {
                 self.node.submit(submission);
                 answer.respond(Err(Fault::unresolved(FaultClass::Disconnected, "replaced")));
             }
+            Delivery::Lost => drop(tokio::spawn(async move {
+                std::future::pending::<()>().await;
+                drop(submission);
+            })),
             Delivery::Stalled => {
                 let fault = Fault::refused(FaultClass::Stalled, "stalled");
                 submission.responder.respond(Err(fault));
@@ -282,6 +288,56 @@ async fn a_waiter_polls_in_time_after_an_attempt_that_waited_for_slow_nodes() {
     let waited = waiter.mutex("a").acquire(within(8)).await;
     assert_eq!(waited.expect_err("held").kind(), ErrorKind::Timeout);
     requests.assert_position_never_expired(home);
+}
+
+/// Returns whether a waiter that lacks one node leaves the queue within a second, while a rival has the key on another
+/// node. The rival replaces its key after each `attempt`.
+async fn waiter_leaves_behind_rival(attempt: Duration) -> bool {
+    let servers = Servers::start();
+    let home = queue_node(&Keys::new("", "a").expect("valid"));
+    let (contested, down) = ((home + 1) % 3, (home + 2) % 3);
+    let settings = Settings {
+        node_timeout: Some(Duration::from_secs(4)),
+        ..Settings::default()
+    };
+    let rival = servers.client_with(settings, move |node, _| match node == contested {
+        true => Delivery::Normal,
+        false => Delivery::Lost,
+    });
+    let rival = tokio::spawn(async move {
+        loop {
+            let _ = tokio::time::timeout(attempt, rival.mutex("a").try_acquire(())).await;
+        }
+    });
+    sleep(Duration::from_micros(500)).await;
+    let has_left = Arc::new(OnceLock::new());
+    let recorded = Arc::clone(&has_left);
+    let waiter = servers.client(move |node, command| {
+        if matches!(command, Command::Leave { .. }) {
+            recorded.get_or_init(|| ());
+        }
+        match node == down {
+            true => Delivery::Stalled,
+            false => Delivery::Normal,
+        }
+    });
+    let mutex = waiter.mutex("a");
+    let has_left = tokio::select! {
+        result = mutex.acquire(within(8)) => panic!("the wait ended: {result:?}"),
+        () = sleep(Duration::from_secs(1)) => has_left.get().is_some(),
+    };
+    rival.abort();
+    has_left
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_keeps_its_position_while_failing_attempts_take_its_deciding_vote() {
+    assert!(!waiter_leaves_behind_rival(Duration::from_millis(20)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_leaves_the_queue_while_one_owner_has_its_deciding_vote() {
+    assert!(waiter_leaves_behind_rival(Duration::from_secs(2)).await);
 }
 
 /// For two seconds after a client has found a stale key on the queue node, its first waiter checks another node more
