@@ -415,8 +415,8 @@ impl Acquisition {
         let keys = &self.request.keys;
         let key_count = match strategy.queue_node() {
             _ if !keys.is_semaphore() => u32::try_from(keys.parts().len()).unwrap_or(0),
-            Some(_) => keys.total_permits(),
-            None => keys.requested_permits(),
+            Some(_) if !strategy.omits_slots() => keys.total_permits(),
+            _ => keys.requested_permits(),
         };
         let weight = 1 + key_count / KEYS_PER_ATTEMPT;
         let _in_flight = match self.engine.in_flight.try_acquire_many(weight) {

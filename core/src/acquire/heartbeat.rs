@@ -8,7 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::acquire::stale_key::StaleKeyCheck;
-use crate::acquire::waiter::{FAST_POLL_INTERVAL, POLL_INTERVAL, POSITION_TTL, Waiter};
+use crate::acquire::waiter::{
+    FAST_POLL_INTERVAL, POLL_INTERVAL, POSITION_TTL, SLOT_POLLERS, Waiter,
+};
 use crate::protocol::{Command, QueueStatus};
 use crate::quorum::send_heartbeat;
 use crate::types::InjectedBug;
@@ -27,7 +29,10 @@ const OVERDUE_INTERVAL: Duration = Duration::from_millis(300);
 const SLOT_POLL_PER_PERMIT: Duration = Duration::from_millis(10);
 const SLOT_POLL_MIN: Duration = Duration::from_secs(1);
 /// The number of waiters among which `poll_slots.lua` assigns slots.
-const SERVED_MAX: u64 = 64;
+pub(super) const SERVED_MAX: u64 = 64;
+
+/// The number of readers that poll after one reader ahead has left the queue. That reader may only have timed out.
+const POLLS_PER_DEPARTURE: u64 = 8;
 
 impl Waiter {
     /// Returns the queue node if a heartbeat can replace the next poll.
@@ -46,7 +51,7 @@ impl Waiter {
         let interval = (SLOT_POLL_PER_PERMIT * self.keys.total_permits()).max(SLOT_POLL_MIN);
         self.keys.is_semaphore()
             && match self.gets_notifications(queue_node) {
-                true => ahead < 2 * FRONT && self.polled_at.elapsed() >= interval,
+                true => ahead < SLOT_POLLERS && self.polled_at.elapsed() >= interval,
                 false => ahead < SERVED_MAX,
             }
     }
@@ -80,9 +85,13 @@ impl Waiter {
         };
         self.record_round_trip(sent.elapsed());
         self.record_progress(waiters_ahead);
+        self.confirmed_by = waiters_ahead.map(|_| queue_node);
         let keeps_idling = self.nodes.env.bugs.has(InjectedBug::FirstWaiterNeverPolls);
         let ahead = waiters_ahead.filter(|ahead| *ahead > 0 || keeps_idling)?;
-        if self.is_reader() && ahead < ahead_before {
+        let departed = ahead_before.saturating_sub(ahead);
+        let is_affected = ahead < departed.saturating_mul(POLLS_PER_DEPARTURE)
+            || !self.gets_notifications(queue_node);
+        if self.is_reader() && departed > 0 && is_affected {
             // Readers are admitted together, so this one may have missed its notification, or the key is stale.
             self.recheck = StaleKeyCheck::immediate();
             return None;

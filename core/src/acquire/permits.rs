@@ -5,9 +5,13 @@
 //! it, who then acquire concurrently. The rate of acquisitions therefore does not depend on the round trip.
 
 use crate::acquire::acquisition::{Acquisition, boxed};
+use crate::acquire::heartbeat::SERVED_MAX;
 use crate::error::Result;
 use crate::lease::{Admission, LocalWaiter, Pass, Share, Turn};
 use crate::quorum::ClaimFailure;
+
+/// The number of permits from which a new waiter learns its position before it sends the names of all slots.
+const LARGE_SEMAPHORE: u32 = 256;
 
 impl Acquisition {
     /// Waits until this caller has its permits.
@@ -42,10 +46,15 @@ impl Acquisition {
         turn: Option<Turn>,
         last: Option<ClaimFailure>,
     ) -> Result<Share> {
+        let mut waiter = self.waiter();
+        if last.is_some() && self.request.keys.total_permits() >= LARGE_SEMAPHORE {
+            waiter.needs_slots_below = Some(SERVED_MAX);
+        }
         // A wrong guess does not show that the semaphore is full, so poll even if the wait has ended.
         let last = last.filter(|failure| !failure.is_contended());
         let (attempts, followers) = (self.attempts, local_waiter.followers());
-        let mut acquired = self.wait(&mut self.waiter(), &local_waiter, last).await?;
+        let mut acquired = self.wait(&mut waiter, &local_waiter, last).await?;
+        drop(waiter);
         let reservations = std::mem::take(&mut acquired.reservations);
         if self.attempts > attempts + 1 || reservations.len() < followers {
             // Slots are scarce, so new callers must not guess ahead of the followers.

@@ -95,18 +95,25 @@ impl Acquisition {
         trigger: Trigger,
         local_waiter: &LocalWaiter,
     ) -> (Option<usize>, Result<Acquired, ClaimFailure>) {
-        self.arrivals_at_attempt = local_waiter.arrivals();
-        let strategy = waiter.prepare(trigger, local_waiter.followers());
-        let mut queue_node = strategy.queue_node();
-        let on_outage = |failure: &ClaimFailure| {
-            local_waiter.set_contended(false);
-            if waiter.leave_without_majority(failure) {
-                queue_node = None;
+        loop {
+            self.arrivals_at_attempt = local_waiter.arrivals();
+            let strategy = waiter.prepare(trigger, local_waiter.followers());
+            let (mut queue_node, omits_slots) = (strategy.queue_node(), strategy.omits_slots());
+            let on_outage = |failure: &ClaimFailure| {
+                local_waiter.set_contended(false);
+                if waiter.leave_without_majority(failure) {
+                    queue_node = None;
+                }
+                queue_node.is_none()
+            };
+            match self.attempt_or(strategy, on_outage).await {
+                // Joining and polling count as one attempt.
+                Err(failure) if omits_slots && waiter.needs_slots_after(&failure) => {
+                    self.attempts -= 1
+                }
+                result => return (queue_node, result),
             }
-            queue_node.is_none()
-        };
-        let result = self.attempt_or(strategy, on_outage).await;
-        (queue_node, result)
+        }
     }
 
     /// Sleeps for `pause`, and then for as long as heartbeats show waiters ahead. Returns true for a notification.

@@ -54,10 +54,6 @@ const RETRY_MAX: Duration = Duration::from_millis(200);
 const RETRY_MIN: Duration = Duration::from_millis(4);
 /// How long a waiter avoids a queue node that has failed.
 const QUEUE_NODE_COOLDOWN: Duration = Duration::from_secs(1);
-/// The number of permits from which a fleet's polls can overload a queue node.
-const LARGE_SEMAPHORE: u32 = 64;
-/// The longest random time that a waiter of such a semaphore adds to the cooldown.
-const EXTRA_COOLDOWN_MAX: Duration = Duration::from_secs(16);
 
 /// How many attempts in a row may lack the deciding votes before the waiter lets other waiters try.
 const UNDECIDED_MAX: usize = 32;
@@ -67,6 +63,8 @@ const SAME_OWNER_MAX: usize = 3;
 /// How many times in a row a multi-resource waiter may switch queues before it backs off.
 const IMMEDIATE_MOVES_MAX: u32 = 2;
 
+/// The number of waiters at the front of a semaphore's queue that poll for slots without a notification.
+pub(super) const SLOT_POLLERS: u64 = 8;
 /// The most callers for which one poll reserves semaphore slots.
 const FOLLOWERS_MAX: usize = 256;
 
@@ -103,8 +101,9 @@ pub(crate) struct Waiter {
     queued_on: BTreeSet<usize>,
     /// For each node, the time until which the waiter does not use it as the queue node.
     avoided_until: Vec<Option<Instant>>,
-    /// The number of times that it has left a failed or slow queue node.
-    queue_node_failures: u32,
+    /// Set if a semaphore's waiter joins a queue without naming the slots. It then polls for slots only if fewer than this
+    /// many waiters are ahead.
+    pub(super) needs_slots_below: Option<u64>,
     /// The number of consecutive attempts that the queue node granted but the majority did not.
     minority_grants: u32,
     /// Whether too few nodes responded to its last attempt.
@@ -155,7 +154,7 @@ impl Waiter {
             score: upgrades.then_some(0),
             queued_on: BTreeSet::new(),
             avoided_until: vec![None; nodes.size()],
-            queue_node_failures: 0,
+            needs_slots_below: None,
             minority_grants: 0,
             lacks_majority: false,
             undecided: Vec::new(),
@@ -241,6 +240,10 @@ impl Waiter {
         }
         let position = QueuePosition {
             followers,
+            omits_slots: self.keys.is_semaphore()
+                && trigger == Trigger::Timer
+                && self.confirmed_by != Some(queue_node)
+                && self.needs_slots_below.is_some(),
             ..self.position_on(queue_node)
         };
         // An older position may have expired, or would expire during a series of notifications. A read/write lock
@@ -333,26 +336,29 @@ impl Waiter {
     }
 
     pub(super) fn record_progress(&mut self, waiters_ahead: Option<u64>) {
+        if let Some(ahead) = waiters_ahead {
+            self.needs_slots_below = (ahead >= SLOT_POLLERS).then_some(SLOT_POLLERS);
+        }
         if self.last_progress.0 != waiters_ahead {
             self.last_progress = (waiters_ahead, Instant::now());
         }
     }
 
     /// Stops using `node` as the queue node for a while.
-    ///
-    /// The waiters of a large semaphore back off exponentially, provided that another node can store their queue. If
-    /// they all returned after one second, their polls would keep the node overloaded.
     pub(super) fn avoid(&mut self, node: usize) {
-        let until = Instant::now() + QUEUE_NODE_COOLDOWN;
-        self.avoided_until[node] = Some(until);
-        self.queue_node_failures = self.queue_node_failures.saturating_add(1);
-        let is_large = self.keys.is_semaphore() && self.keys.total_permits() >= LARGE_SEMAPHORE;
-        if is_large && self.queue_node().is_some() {
-            let factor = 2u32.saturating_pow(self.queue_node_failures);
-            let limit = QUEUE_NODE_COOLDOWN.saturating_mul(factor);
-            let extra = self.nodes.env.jitter(limit.min(EXTRA_COOLDOWN_MAX));
-            self.avoided_until[node] = Some(until + extra);
+        self.avoided_until[node] = Some(Instant::now() + QUEUE_NODE_COOLDOWN);
+        if self.score.is_none() {
+            // A burst of new waiters may have overloaded the node.
+            self.needs_slots_below = Some(SLOT_POLLERS);
         }
+    }
+
+    /// Returns true if a poll without slots found this waiter near the front, so that it must poll again with them.
+    pub(super) fn needs_slots_after(&mut self, failure: &ClaimFailure) -> bool {
+        let ahead = failure.refusals.waiters_ahead;
+        self.score = failure.refusals.score.or(self.score);
+        let is_near_front = |below: &mut u64| ahead.is_some_and(|ahead| ahead < *below);
+        self.needs_slots_below.take_if(is_near_front).is_some()
     }
 
     /// Wraps `command` if the lock is a read/write lock.
@@ -476,6 +482,7 @@ impl Waiter {
             score: self.score,
             index: self.key_index,
             followers: 0,
+            omits_slots: false,
         }
     }
 
@@ -539,6 +546,7 @@ impl Waiter {
         if self.keys.is_semaphore() {
             // The slot that the queue node chose is held on other nodes. Try the next slot.
             if is_minority_grant {
+                self.needs_slots_below = None;
                 self.key_index = failure.refusals.blocked_index.unwrap_or(self.key_index) + 1;
             }
         } else if let Some(key_index) = failure

@@ -330,6 +330,8 @@ pub struct QueuePosition {
     pub index: usize,
     /// The number of other callers for which a semaphore's poll reserves spare slots.
     pub followers: usize,
+    /// True if a semaphore's poll names no slots. Such a poll is small, and only joins the queue.
+    pub omits_slots: bool,
 }
 
 impl QueuePosition {
@@ -341,6 +343,7 @@ impl QueuePosition {
             score: None,
             index: 0,
             followers: 0,
+            omits_slots: false,
         }
     }
 

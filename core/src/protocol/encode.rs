@@ -371,7 +371,9 @@ fn poll_slots(out: &mut Encoded, claim: &Claim, position: &QueuePosition, caps: 
     let keys = &claim.keys;
     let mut key_names = poll_keys(claim, keys, caps);
     key_names.push(keys.bypass_counts());
-    key_names.extend((0..keys.total_permits()).map(|slot| keys.slot(slot)));
+    if !position.omits_slots {
+        key_names.extend((0..keys.total_permits()).map(|slot| keys.slot(slot)));
+    }
     out.call_script(&script::POLL_SLOTS, key_names.iter());
     poll_args(out, claim, position, caps);
     out.number(keys.requested_permits().into());

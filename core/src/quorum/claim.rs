@@ -64,6 +64,12 @@ impl Strategy {
         self.queue_entry().map(|(queue_node, _)| queue_node)
     }
 
+    /// Returns true if the attempt only joins a semaphore's queue, and cannot acquire.
+    pub fn omits_slots(&self) -> bool {
+        self.queue_position()
+            .is_some_and(|position| position.omits_slots)
+    }
+
     fn queue_position(&self) -> Option<&QueuePosition> {
         self.queue_entry().map(|(_, position)| position)
     }
@@ -673,11 +679,11 @@ impl Drop for Attempt<'_> {
         self.ballot.held.sent = self.ballot.round.sent();
         let asked_one = self.ballot.held.sent.len() == 1;
         if asked_one
-            && self
-                .queue_node()
-                .is_some_and(|queue_node| self.ballot.tally.vote(queue_node) == Vote::Against)
+            && self.queue_node().is_some_and(|queue_node| {
+                self.ballot.tally.vote(queue_node) == Vote::Against || self.strategy.omits_slots()
+            })
         {
-            // Only the queue node was asked, and it refused. There is nothing to undo.
+            // Only the queue node was asked, and it refused or could not grant. There is nothing to undo.
             return;
         }
         if self.has_bug(InjectedBug::ReleaseOnlyWhereGranted) {
@@ -749,6 +755,7 @@ fn picked_per_node(claim: &Arc<Request>) -> Arc<Request> {
         score: None,
         index: 0,
         followers: 0,
+        omits_slots: false,
     };
     let keys = claim.keys.with_slots(&[]);
     let any = Claim {

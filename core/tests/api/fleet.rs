@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorlock::testing::protocol::Command;
+use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Client, Guard};
 use tokio::time::{Instant, sleep};
 
-use crate::slow_nodes::{Delivery, Servers};
+use crate::slow_nodes::{Delivery, Servers, queue_node};
 
 const KINDS: [&str; 4] = ["mutex", "multi", "semaphore", "write"];
 
@@ -46,6 +47,10 @@ async fn results(waiters: Vec<tokio::task::JoinHandle<Instant>>) -> Vec<Instant>
         .into_iter()
         .map(|result| result.expect("no panic"))
         .collect()
+}
+
+fn names_slots(command: &Command) -> bool {
+    matches!(command, Command::Poll(_, position) if !position.omits_slots)
 }
 
 /// Returns a client that counts its polls.
@@ -253,12 +258,12 @@ async fn waiters_that_overload_the_servers_with_large_polls_settle() {
     let busy_until = Arc::new(Mutex::new([Instant::now(); 3]));
     let start_waiter = |_| {
         let (polls, busy_until) = (Arc::clone(&polls), Arc::clone(&busy_until));
-        // Each server runs one command at a time, and needs 2.4 s for one poll of every waiter.
+        // Each server runs one command at a time, and needs 6 s for one poll of every waiter.
         let client = servers.client(move |node, command| {
-            let is_poll = matches!(command, Command::Poll(..));
+            let is_poll = names_slots(command);
             polls.fetch_add(is_poll.into(), Relaxed);
             let end = &mut busy_until.lock().expect("no panic")[node];
-            *end = (*end).max(Instant::now()) + ms(12) / if is_poll { 1 } else { 40 };
+            *end = (*end).max(Instant::now()) + ms(20) / if is_poll { 1 } else { 70 };
             Delivery::LateReply(*end - Instant::now())
         });
         tokio::spawn(async move {
@@ -268,12 +273,70 @@ async fn waiters_that_overload_the_servers_with_large_polls_settle() {
             Instant::now()
         })
     };
-    let waiters = (0..200).map(start_waiter).collect();
-    sleep(ms(40_000)).await;
+    let waiters = (0..300).map(start_waiter).collect();
+    sleep(ms(12_000)).await;
     polls.store(0, Relaxed);
     sleep(ms(3000)).await;
     // The first waiter polls five times per second, and the next seven once.
     assert!(polls.load(Relaxed) <= 50, "{polls:?} polls");
     guard.expect("free").release().await.expect("held");
-    assert_eq!(results(waiters).await.len(), 200);
+    assert_eq!(results(waiters).await.len(), 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn back_of_a_large_semaphore_joins_and_rejoins_without_slot_names() {
+    let (servers, polls) = (Servers::start(), Arc::new(AtomicUsize::new(0)));
+    let semaphore = servers.healthy_client().semaphore("a", 256);
+    let mut guards = join_all((0..256).map(|_| semaphore.acquire(()))).await;
+    let stall = Instant::now() + ms(1000)..Instant::now() + ms(3000);
+    let home = queue_node(&Keys::new("", "a").expect("valid"));
+    let mut waiters = Vec::new();
+    for number in 0..80 {
+        let (polls, stall) = (Arc::clone(&polls), stall.clone());
+        let client = servers.client(move |node, command| {
+            polls.fetch_add((number >= 64 && names_slots(command)).into(), Relaxed);
+            match node == home && stall.contains(&Instant::now()) {
+                true => Delivery::Stalled,
+                false => Delivery::Normal,
+            }
+        });
+        waiters.push(tokio::spawn(async move {
+            let options = AcquireOptions::new().wait(ms(600_000));
+            let _guard = client
+                .semaphore("a", 256)
+                .acquire(options)
+                .await
+                .expect("a permit");
+            sleep(ms(1)).await;
+            Instant::now()
+        }));
+        sleep(ms(1)).await;
+    }
+    sleep(ms(6000)).await;
+    assert_eq!(polls.load(Relaxed), 0);
+    guards.pop();
+    assert!(results(waiters).await.is_sorted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_do_not_poll_each_time_that_a_reader_ahead_times_out() {
+    let (servers, polls) = (Servers::start(), Arc::default());
+    let holder = servers.healthy_client();
+    let guard = acquire(&holder, "write").await;
+    let impatient: Vec<_> = (0..5)
+        .map(|_| spawn_waiter(servers.healthy_client(), "read"))
+        .collect();
+    sleep(ms(10)).await;
+    let readers = (0..200)
+        .map(|_| spawn_waiter(counting(&servers, &polls), "read"))
+        .collect();
+    sleep(ms(1000)).await;
+    polls.store(0, Relaxed);
+    for reader in impatient {
+        reader.abort();
+        sleep(ms(1000)).await;
+    }
+    assert!(polls.load(Relaxed) <= 50, "{polls:?} polls");
+    guard.release().await.expect("held");
+    assert_eq!(results(readers).await.len(), 200);
 }

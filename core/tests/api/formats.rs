@@ -155,6 +155,7 @@ fn place(number: u8) -> QueuePosition {
         score: None,
         index: 0,
         followers: 0,
+        omits_slots: false,
     }
 }
 

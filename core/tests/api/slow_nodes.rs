@@ -228,7 +228,7 @@ impl Servers {
     }
 }
 
-fn queue_node(keys: &Keys) -> usize {
+pub(crate) fn queue_node(keys: &Keys) -> usize {
     let first = NodeRanking::new(NODES).first(keys.hash(), |_| true);
     first.expect("three nodes")
 }

@@ -1,7 +1,7 @@
 -- Joins or stays in a semaphore's queue, and acquires slots if enough remain after serving the waiters ahead. A waiter
 -- that needs more slots than are free can be bypassed, at most PASSES_MAX times. Slots that no waiter needs are
 -- reserved, for one heartbeat, for the followers: the callers that wait behind this caller in its client.
--- KEYS 1 fencing counters  2 queue  3 heartbeats  4 tombstone  5 bypass counts  from 6: all slots
+-- KEYS 1 fencing counters  2 queue  3 heartbeats  4 tombstone  5 bypass counts  from 6: all slots, or none to only join
 -- ARGV 1 owner token  2 ttl_ms  3 proposed fencing token, '' = no fencing  4 waiter  5 heartbeat ms
 --      6 previous score or ''  7 channel prefix  8 slots requested  9 slot to try first
 --      10 counter index of slot 0  11 number of counters  12 number of followers  13 value of a reserved slot

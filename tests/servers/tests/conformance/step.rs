@@ -98,6 +98,7 @@ pub(crate) fn place(client: &str, number: u64) -> QueuePosition {
         score: None,
         index: 0,
         followers: 0,
+        omits_slots: false,
     }
 }
 

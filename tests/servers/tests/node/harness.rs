@@ -234,6 +234,7 @@ pub(crate) fn place(number: u64, score: Option<u64>) -> QueuePosition {
         score,
         index: 0,
         followers: 0,
+        omits_slots: false,
     }
 }
 

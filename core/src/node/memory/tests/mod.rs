@@ -147,6 +147,7 @@ fn place(name: &str, number: u64) -> QueuePosition {
         score: None,
         index: 0,
         followers: 0,
+        omits_slots: false,
     }
 }
 
