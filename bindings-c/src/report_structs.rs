@@ -600,8 +600,8 @@ pub struct CListedLock {
     pub held_for_ms: i64,
     /// True if a holder was missing on some of the voting nodes in two consecutive reads.
     pub nodes_disagree: bool,
-    /// The estimated number of jobs that a Python queue adapter has requeued because this lock was held.
-    /// Jobs that were deleted from their queue can be counted for five more minutes.
+    /// The estimated number of jobs that a job queue adapter has requeued because this lock was held. Jobs
+    /// that were deleted from their queue can be counted for five more minutes.
     pub backlog: u64,
 }
 

@@ -2831,7 +2831,7 @@ export interface ListedLock {
     /** True if a holder was missing on some of the voting nodes in two consecutive reads. */
     readonly nodesDisagree: boolean;
     /**
-     * The estimated number of jobs that a Python queue adapter has requeued because this lock was
+     * The estimated number of jobs that a job queue adapter has requeued because this lock was
      * held. Jobs that were deleted from their queue can be counted for five more minutes.
      */
     readonly backlog: number;

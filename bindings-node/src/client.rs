@@ -123,6 +123,22 @@ impl NativeClient {
         self.link.begin_checked(&env, id, pending, Answer::Guard);
     }
 
+    /// Reports a worker's parked jobs for listings.
+    #[napi]
+    pub fn report_parked(
+        &self,
+        env: Env,
+        id: i64,
+        lock: Either<String, NativeLock>,
+        worker: f64,
+        jobs: f64,
+    ) {
+        let pending = self.prepare(lock, None);
+        let pending = pending.map(|(lock, _)| lock.start_report_parked(worker as u32, jobs as u32));
+        self.link
+            .begin_checked(&env, id, pending, |()| Answer::Nothing);
+    }
+
     #[napi]
     pub fn try_acquire(
         &self,

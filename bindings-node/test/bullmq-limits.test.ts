@@ -559,3 +559,16 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
     }
   })
 })
+
+test('a listing shows the jobs that all workers have parked', async (t) => {
+  const fleet = new Fleet(t)
+  const guard = await fleet.client.mutex('customer:a').acquire()
+  fleet.start(fleet.processor(resourceOf))
+  fleet.start(fleet.processor(resourceOf))
+  const jobs = await fleet.add('a', 20)
+  const backlog = async (): Promise<number> => (await fleet.client.locks()).locks[0]?.backlog ?? 0
+  await waitUntil('the backlog is listed', async () => (await backlog()) === 20)
+  await guard.release()
+  for (const job of jobs) await fleet.finished(job)
+  assert.equal(await backlog(), 0)
+})

@@ -1,6 +1,7 @@
 /** Defines `Lock`, the base class with `acquire`, `tryAcquire` and `using` for every lock type. */
 
 import type { NativeClient, NativeGuard, NativeLock } from '../native/index.js'
+import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { Result } from './deferred-results.js'
 import { invalid } from './errors.js'
@@ -156,6 +157,13 @@ export abstract class Lock<Options extends AcquireOptions> {
   async acquireInBackground(options: Options): Promise<Guard> {
     const guard = await this.#acquire('acquire', options, 'acquireInBackground')
     return guardOf(guard, this.#client, this.#resource)
+  }
+
+  /** @internal Adds `jobs` to the lock's backlog in listings for 6 s, replacing the last count of `worker`. */
+  async reportParked(worker: number, jobs: number): Promise<void> {
+    await call((id) => {
+      this.#native.reportParked(id, this.#lock, worker, jobs)
+    })
   }
 
   /** @internal */

@@ -6,6 +6,7 @@
  * queue always owns the job, so losing the state in this file only delays the job until its fallback time.
  */
 
+import { randomInt } from 'node:crypto'
 import { setTimeout as later } from 'node:timers/promises'
 
 import { DelayedError, Job, Queue, type Worker } from 'bullmq'
@@ -28,6 +29,8 @@ const KEYS_MAX = 1_000
 const JOBS_MAX = 100_000
 /** How often a waiter forgets the jobs whose fallback time has passed. */
 const PRUNE_INTERVAL_MS = 300_000
+/** The time between reports of a backlog's size, which `quorlock ls` shows. */
+const REPORT_INTERVAL_MS = 2_000
 const RETRY_MS = 500
 const PROMOTE_MAX_MS = 10_000
 /** How long a job that must not be requeued waits before it checks whether its worker is closing. */
@@ -196,6 +199,7 @@ class Backlog {
   /** Sorted by priority, and then by age. */
   #parked: Parked[] = []
   #prunedAt = Date.now()
+  #reportId: number | undefined
   /** The recently promoted jobs, oldest first. */
   readonly #promoted: { readonly id: string; readonly at: number }[] = []
 
@@ -228,6 +232,7 @@ class Backlog {
   /** Wakes jobs until none is parked. The backlog is registered in `all` during that time. */
   async run(all: Map<string, Backlog>): Promise<void> {
     all.set(this.#key.id, this)
+    const reports = setInterval(() => void this.#report(), REPORT_INTERVAL_MS).unref()
     while (this.size > 0) {
       try {
         await this.#wakeNext()
@@ -246,6 +251,19 @@ class Backlog {
     }
     all.delete(this.#key.id)
     this.close()
+    clearInterval(reports)
+    if (this.#reportId !== undefined) await this.#report()
+  }
+
+  /** Publishes the backlog's size. A failure affects only listings. */
+  async #report(): Promise<void> {
+    const { lock } = this.#key
+    // A job that returned at its fallback time may have been parked again.
+    const now = Date.now()
+    const jobs = this.#parked.filter(({ fallbackAt }) => fallbackAt > now).length
+    this.#reportId ??= randomInt(2 ** 32)
+    // The client may come from an older copy of this package.
+    if ('reportParked' in lock) await lock.reportParked(this.#reportId, jobs).catch(() => undefined)
   }
 
   async #wakeNext(): Promise<void> {

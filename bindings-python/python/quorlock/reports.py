@@ -616,8 +616,8 @@ class ListedLock:
     unknown.
     """
     backlog: int = 0
-    """The estimated number of jobs that a Python queue adapter has requeued because this lock was
-    held. Jobs that were deleted from their queue can be counted for five more minutes.
+    """The estimated number of jobs that a job queue adapter has requeued because this lock was held.
+    Jobs that were deleted from their queue can be counted for five more minutes.
     """
 
     @classmethod

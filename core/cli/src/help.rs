@@ -101,7 +101,7 @@ version of Quorlock acquired has no \"held for\" time. These marks can precede a
   [unconfirmed]     the holder is stored on fewer than a majority of the nodes
   [nodes disagree]  the nodes store different holders
 
-[backlog: N] after a holder estimates how many jobs of Python queues were requeued for this key.
+[backlog: N] after a holder estimates how many jobs were requeued for this key.
 
 Each listing scans all keys of every node. The Redis user needs the ACL rules +scan +getrange.
 Exits with 69 if fewer than a majority of the nodes can be scanned.";

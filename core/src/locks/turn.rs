@@ -10,7 +10,7 @@ use crate::error::{ErrorKind, Result};
 use crate::guard::Guard;
 use crate::locks::lock::Lock;
 use crate::protocol::TurnAction;
-use crate::quorum::{ask_for_turn, report_turn};
+use crate::quorum::{ask_for_turn, report_parked, report_turn};
 use crate::runtime::Pending;
 use crate::types::{InjectedBug, Keys};
 
@@ -82,6 +82,21 @@ impl<K> Lock<K> {
                 let calls = Arc::clone(&engine.calls);
                 calls.run(acquire_in_turn(engine, request, options, turn.unwrap_or(0)))
             })
+    }
+
+    /// Adds `jobs` to this lock's backlog in listings for six seconds, replacing the last count of `worker`, which is
+    /// a number that is unique in this client. Only job queue adapters need this method.
+    #[doc(hidden)]
+    pub fn start_report_parked(&self, worker: u32, jobs: u32) -> Pending<()> {
+        let call = ("acquire", Some(self.name()));
+        let ready = self.request(AcquireOptions::new());
+        self.client.start_call(call, ready, |engine, (request, _)| {
+            Arc::clone(&engine.calls).run(async move {
+                let worker = format!("{}:{worker}", engine.id().0);
+                report_parked(&engine.membership.current(), &request.keys, worker, jobs);
+                Ok(())
+            })
+        })
     }
 }
 

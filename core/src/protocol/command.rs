@@ -177,6 +177,20 @@ pub enum Command {
         /// The lock.
         keys: Keys,
     },
+    /// Records how many jobs a worker has parked until a lock is free.
+    ReportParked {
+        /// The lock.
+        keys: Keys,
+        /// The worker's unique name, without spaces.
+        worker: String,
+        /// The number of jobs. 0 removes the record.
+        jobs: u32,
+    },
+    /// Reads the total number of parked jobs for a lock.
+    ReadParked {
+        /// The lock.
+        keys: Keys,
+    },
     /// Changes and reads the run history of a schedule.
     Runs {
         /// The schedule's mutex.
@@ -519,6 +533,8 @@ impl Command {
             | Command::CheckQueue { keys }
             | Command::Turn { keys, .. }
             | Command::ReadBacklog { keys }
+            | Command::ReportParked { keys, .. }
+            | Command::ReadParked { keys }
             | Command::Runs { keys, .. }
             | Command::Break { keys, .. }
             | Command::StoreTicketNote { keys, .. }

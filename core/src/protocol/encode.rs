@@ -195,6 +195,12 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.number(*ms);
         }
         Command::ReadBacklog { keys } => out.command(&["GET", &keys.turns()]),
+        Command::ReportParked { keys, worker, jobs } => {
+            out.call_script(&script::PARKED, [keys.parked()].iter());
+            out.arg(worker.as_bytes());
+            out.number((*jobs).into());
+        }
+        Command::ReadParked { keys } => out.command(&["ZRANGE", &keys.parked(), "0", "-1"]),
         Command::Runs { keys, change } => runs(out, keys, change),
         Command::Turn { keys, action } => {
             let (word, number) = match *action {
@@ -294,6 +300,8 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
         ),
         Command::Poll(..)
         | Command::Heartbeat { .. }
+        | Command::ReportParked { .. }
+        | Command::ReadParked { .. }
         | Command::Leave { .. }
         | Command::NotifyNext { .. }
         | Command::CheckQueue { .. }

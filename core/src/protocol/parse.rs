@@ -133,6 +133,10 @@ fn parse_main(
         (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
         (Command::ReadBacklog { .. }, RespValue::Nil) => Ok(Reply::Backlog(0)),
         (Command::ReadBacklog { .. }, RespValue::Bytes(line)) => Ok(parse_backlog(&line)),
+        (Command::ReportParked { .. }, RespValue::List(_)) => Ok(Reply::Stored),
+        (Command::ReadParked { .. }, RespValue::List(list)) => {
+            Ok(Reply::Backlog(list.iter().filter_map(parse_parked).sum()))
+        }
         (Command::Runs { .. }, RespValue::List(list)) => {
             let entries = list.iter().filter_map(|member| match member {
                 RespValue::Bytes(stored) => RunEntry::parse(stored),
@@ -269,6 +273,15 @@ fn parse_backlog(line: &[u8]) -> Reply {
     let mut numbers = line.split(' ').map_while(|word| word.parse::<u64>().ok());
     let backlog = numbers.next().zip(numbers.next());
     Reply::Backlog(backlog.map_or(0, |(issued, started)| issued.saturating_sub(started)))
+}
+
+/// Returns the number of jobs in an entry of `parked.lua`, or `None` for an unknown format.
+fn parse_parked(entry: &RespValue) -> Option<u64> {
+    let RespValue::Bytes(entry) = entry else {
+        return None;
+    };
+    let jobs = std::str::from_utf8(entry).ok()?.split(' ').nth(1)?;
+    jobs.parse::<u32>().ok().map(u64::from)
 }
 
 fn parse_fence_status(bytes: &[u8]) -> Result<FenceStatus, Fault> {

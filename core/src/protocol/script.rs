@@ -82,6 +82,8 @@ scripts! {
     LONGEST_WAIT = "scripts/longest_wait.lua" alone;
     /// Maintains the line of requeued jobs for a lock.
     TURN = "scripts/turn.lua" alone;
+    /// Records the number of jobs that a worker has parked.
+    PARKED = "scripts/parked.lua" alone;
     /// Changes and reads the run history of a schedule.
     RUNS = "scripts/runs.lua" alone;
     /// Reads and updates the restart marker.

@@ -79,4 +79,4 @@ pub use reservation::Reservation;
 pub use restart_guard::{VotingChange, monitor_restarts};
 pub use round::{Round, Sent};
 pub use runs::{exchange_history, send_history_change};
-pub use turn::{ask_for_turn, read_backlog, report_turn};
+pub use turn::{ask_for_turn, read_backlog, report_parked, report_turn};

@@ -82,10 +82,26 @@ pub fn report_turn(nodes: &NodeSet, keys: &Keys, action: TurnAction) {
     }
 }
 
-/// Returns the number of jobs in the line of `keys`. Asks all nodes, because the line moves if its node fails.
+/// Records that `worker` has parked `jobs` until the lock `keys` is free, without waiting for a reply.
+pub fn report_parked(nodes: &NodeSet, keys: &Keys, worker: String, jobs: u32) {
+    let keys = keys.queue_at(0).clone();
+    if let Some(node) = nodes.queue_node(&keys, |_| false) {
+        nodes.send_and_forget(node, &Command::ReportParked { keys, worker, jobs }.into());
+    }
+}
+
+/// Returns the number of jobs that are in the line of `keys`, or are parked.
 pub async fn read_backlog(nodes: &NodeSet, keys: &Keys) -> u64 {
+    let (in_line, parked) = tokio::join!(
+        read_longest(nodes, Command::ReadBacklog { keys: keys.clone() }),
+        read_longest(nodes, Command::ReadParked { keys: keys.clone() }),
+    );
+    in_line.saturating_add(parked)
+}
+
+/// Asks all nodes for a number of jobs, because the count moves if its node fails.
+async fn read_longest(nodes: &NodeSet, command: Command) -> u64 {
     let settings = &nodes.env.settings;
-    let command = Command::ReadBacklog { keys: keys.clone() };
     let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
     let mut longest = 0;
     while let Some(response) = round.next().await {

@@ -59,7 +59,7 @@ report! {
         pub longest_wait: Option<Duration>,
         /// True if a holder was missing on some of the voting nodes in two consecutive reads.
         pub nodes_disagree: bool,
-        /// The estimated number of jobs that a Python queue adapter has requeued because this lock was held. Jobs that
+        /// The estimated number of jobs that a job queue adapter has requeued because this lock was held. Jobs that
         /// were deleted from their queue can be counted for five more minutes.
         pub backlog: u64,
     }

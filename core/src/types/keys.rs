@@ -191,6 +191,11 @@ impl Keys {
         self.companion("turns")
     }
 
+    /// Returns the key that stores each worker's number of parked jobs.
+    pub fn parked(&self) -> String {
+        self.companion("parked")
+    }
+
     /// Returns the key of a schedule's run history.
     pub fn runs(&self) -> String {
         self.companion("runs")

@@ -64,9 +64,9 @@ impl<'a> StoredKey<'a> {
             _ => return None,
         };
         let (storage, slot) = match (is_semaphore, suffix) {
-            (true, "queue" | "turns") => (Storage::Semaphore, 0),
+            (true, "queue" | "turns" | "parked") => (Storage::Semaphore, 0),
             (true, number) => (Storage::Semaphore, number.parse().ok()?),
-            (false, "queue" | "turns") => (Storage::Mutex, 0),
+            (false, "queue" | "turns" | "parked") => (Storage::Mutex, 0),
             (false, "seat" | "readers" | "readqueue" | "writequeue") => (Storage::RwLock, 0),
             (false, _) => return None,
         };

@@ -283,6 +283,16 @@ fn stored(row: &Row) -> Value {
                 }
             }
         }
+        "parked jobs" => {
+            for keys in [door, slots("pool", 1, &[])] {
+                let worker = "client:1".to_owned();
+                server.run(Command::ReportParked {
+                    keys,
+                    worker,
+                    jobs: 12,
+                });
+            }
+        }
         "several names" => {
             let names = Keys::multi("app:", &["{a}:1", "{a}:2"]).expect("valid");
             server.acquire(&names, 1);

@@ -274,3 +274,29 @@ async fn listing_shows_the_backlog_even_while_the_lock_is_free() {
     let _guard = acquired(&lock, Some(first)).await;
     assert_eq!(backlogs().await, [1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn listing_forgets_the_parked_jobs_of_a_dead_worker() {
+    let servers = Servers::start();
+    let (client, dead, alive) = (
+        servers.healthy_client(),
+        worker(&servers, 1),
+        worker(&servers, 1),
+    );
+    dead.start_report_parked(1, 30).await.expect("open");
+    for expected in [34, 34, 4] {
+        alive.start_report_parked(1, 4).await.expect("open");
+        sleep(Duration::from_secs(4)).await;
+        let listing = client.locks("", ()).await.expect("responds");
+        assert_eq!(listing.locks[0].backlog, expected);
+    }
+    sleep(Duration::from_secs(4)).await;
+    assert!(
+        client
+            .locks("", ())
+            .await
+            .expect("responds")
+            .locks
+            .is_empty()
+    );
+}

@@ -128,7 +128,11 @@ impl User {
             .await
         {
             Some(Ok(Turn::Acquired(guard))) => self.run_job(job, Arc::new(guard)).await,
-            Some(Ok(Turn::Later { turn, delay })) => Delivery::Requeued { turn, delay },
+            Some(Ok(Turn::Later { turn, delay })) => {
+                // No oracle may depend on this count, which only listings read.
+                let _ = permits.start_report_parked(0, 1).await;
+                Delivery::Requeued { turn, delay }
+            }
             _ => Delivery::Failed,
         }
     }

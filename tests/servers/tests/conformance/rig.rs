@@ -245,6 +245,8 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::CheckDone { keys, .. }
         | Command::Turn { keys, .. }
         | Command::ReadBacklog { keys }
+        | Command::ReportParked { keys, .. }
+        | Command::ReadParked { keys }
         | Command::Runs { keys, .. }
         | Command::Break { keys, .. }
         | Command::StoreTicketNote { keys, .. }

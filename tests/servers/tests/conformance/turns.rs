@@ -91,3 +91,19 @@ fn backlog_of_requeued_jobs() {
     rig.run([Step::SetHash(keys(POOL).turns())]);
     assert_eq!(rig.step(&read), None);
 }
+
+#[test]
+fn parked_jobs_are_summed_over_workers() {
+    let rig = &mut Rig::new("parked", ABLE);
+    let read = Step::Run(Command::ReadParked { keys: keys(POOL) });
+    for (worker, jobs, total) in [
+        ("a:1", 5, 5),
+        ("a:12", 7, 12),
+        ("a:1", 2, 9),
+        ("a:12", 0, 2),
+    ] {
+        let (keys, worker) = (keys(POOL), worker.to_owned());
+        rig.run([Step::Run(Command::ReportParked { keys, worker, jobs })]);
+        assert_eq!(rig.step(&read), Some(Reply::Backlog(total)));
+    }
+}

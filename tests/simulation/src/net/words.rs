@@ -28,6 +28,8 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::MarkDone { .. } => "remember",
         Command::Turn { .. } => "turn",
         Command::ReadBacklog { .. } => "read-backlog",
+        Command::ReportParked { .. } => "report-parked",
+        Command::ReadParked { .. } => "read-parked",
         Command::Runs { .. } => "runs",
         Command::Break { .. } => "break",
         Command::StoreTicketNote { .. } => "store-note",
