@@ -90,7 +90,8 @@ impl Waiter {
         let ahead = waiters_ahead.filter(|ahead| *ahead > 0 || keeps_idling)?;
         let departed = ahead_before.saturating_sub(ahead);
         let is_affected = ahead < departed.saturating_mul(POLLS_PER_DEPARTURE)
-            || !self.gets_notifications(queue_node);
+            || !self.gets_notifications(queue_node)
+            || !self.can_defer_polls;
         if self.is_reader() && departed > 0 && is_affected {
             // Readers are admitted together, so this one may have missed its notification, or the key is stale.
             self.recheck = StaleKeyCheck::immediate();

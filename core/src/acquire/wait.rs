@@ -16,6 +16,8 @@ use crate::quorum::{Acquired, ClaimFailure, FailReason, Strategy};
 
 /// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
 const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
+/// The shortest wait for which a waiter defers polls. With less time, it could time out on a free lock.
+const LONG_WAIT: Duration = Duration::from_secs(3);
 
 impl Acquisition {
     /// Retries until the lock is acquired or the deadline passes. Waits on the queue node, or with jittered backoff if
@@ -27,6 +29,7 @@ impl Acquisition {
         mut last: Option<ClaimFailure>,
     ) -> Result<Acquired> {
         let (mut tries, mut releases_seen) = (0, local_waiter.releases());
+        waiter.can_defer_polls = Instant::now() + LONG_WAIT <= self.deadline;
         loop {
             let mut is_notified = false;
             if let Some(failure) = &last {

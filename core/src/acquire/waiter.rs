@@ -101,6 +101,8 @@ pub(crate) struct Waiter {
     queued_on: BTreeSet<usize>,
     /// For each node, the time until which the waiter does not use it as the queue node.
     avoided_until: Vec<Option<Instant>>,
+    /// Whether the caller waits long enough to accept a short delay that saves requests.
+    pub(super) can_defer_polls: bool,
     /// Set if a semaphore's waiter joins a queue without naming the slots. It then polls for slots only if fewer than this
     /// many waiters are ahead.
     pub(super) needs_slots_below: Option<u64>,
@@ -154,6 +156,7 @@ impl Waiter {
             score: upgrades.then_some(0),
             queued_on: BTreeSet::new(),
             avoided_until: vec![None; nodes.size()],
+            can_defer_polls: false,
             needs_slots_below: None,
             minority_grants: 0,
             lacks_majority: false,
@@ -241,6 +244,7 @@ impl Waiter {
         let position = QueuePosition {
             followers,
             omits_slots: self.keys.is_semaphore()
+                && self.can_defer_polls
                 && trigger == Trigger::Timer
                 && self.confirmed_by != Some(queue_node)
                 && self.needs_slots_below.is_some(),

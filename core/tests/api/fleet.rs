@@ -340,3 +340,20 @@ async fn readers_do_not_poll_each_time_that_a_reader_ahead_times_out() {
     guard.release().await.expect("held");
     assert_eq!(results(readers).await.len(), 200);
 }
+
+#[tokio::test(start_paused = true)]
+async fn burst_with_a_short_wait_gets_the_free_permits_of_a_large_semaphore() {
+    let servers = Servers::start();
+    let semaphore = servers.healthy_client().semaphore("a", 600);
+    let _guards = join_all((0..450).map(|_| semaphore.acquire(()))).await;
+    let distant = |_| {
+        servers
+            .client(|_, _| Delivery::LateReply(ms(40)))
+            .semaphore("a", 600)
+    };
+    let callers: Vec<_> = (0..120).map(distant).collect();
+    let options = || AcquireOptions::new().wait(ms(50));
+    for result in join_all(callers.iter().map(|caller| caller.acquire(options()))).await {
+        result.expect("a free permit");
+    }
+}
