@@ -278,7 +278,8 @@ test('a firing and a backlog complete while every replica and worker is replaced
         return firings.record(replica, currentDue(), Promise.race([deployed, interrupted]))
       }
     }
-    @Processor('imports', { concurrency: 2 * LIMIT })
+    // BullMQ 5.0 leaves a job active if a closing worker fetched it. Only its stalled check returns that job.
+    @Processor('imports', { concurrency: 2 * LIMIT, lockDuration: 10_000, stalledInterval: 1_000 })
     class Importer extends LockedWorkerHost<object, void> {
       constructor() {
         super(undefined, { key: () => 'customer', limit: LIMIT })
