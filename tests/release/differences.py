@@ -54,10 +54,6 @@ NODE: dict[str, str] = {
     "vectors.test.ts::errors.json: every kind has its class, its code and whether to try again": (
         _NEW_ERROR
     ),
-    (
-        "error-mocks.test.ts::an error constructed without details has the code and isRetryable of "
-        "the engine"
-    ): _NEW_ERROR,
     **{
         f"vectors.test.ts::{name}": _WAITERS_MAX
         for name in (
