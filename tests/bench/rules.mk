@@ -38,6 +38,7 @@ $(PYTHON_PEERS): tests/bench/python/peers.txt | $(PYTHON_TOOLS)
 bench-wheel: $(PYTHON_TOOLS)
 	rm -rf target/bench/wheel
 	$(IN_PYTHON) maturin build --release --locked --quiet --out ../target/bench/wheel
+	.venv/bin/python3 -m pip install --quiet --no-deps --target target/bench/wheel/site target/bench/wheel/*.whl
 
 .PHONY: bench-python
 bench-python: $(PYTHON_TOOLS) $(PYTHON_PEERS) $(call UNLESS_PACKAGES,bench-wheel)
@@ -57,7 +58,6 @@ bench-overhead-node: release-node | $(SERVERS)
 	$(IN_NODE) node scripts/native.mjs
 
 bench-overhead-python: bench-wheel
-	.venv/bin/python3 -m pip install --quiet --no-deps --target target/bench/wheel/site target/bench/wheel/*.whl
 	PYTHONPATH=target/bench/wheel/site .venv/bin/python3 tests/bench/python/overhead.py
 
 # Compares the C binding with the Rust client (ARGS="--seconds 4").
@@ -75,10 +75,11 @@ test-bench-compare: build-python $(PYTHON_TOOLS)
 
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 
-# Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery uneven". The jobs sleep, so debug builds suffice.
+# Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery uneven".
+# Celery's requeues are limited by CPU time, so its workers use the release wheel.
 .PHONY: bench-limits
-bench-limits: build-python build-node $(PYTHON_TOOLS)
-	$(LIMITS_BENCH) $(ARGS)
+bench-limits: build-node bench-wheel
+	PYTHONPATH=$(CURDIR)/target/bench/wheel/site $(LIMITS_BENCH) $(ARGS)
 
 suites: test-bench-limits
 

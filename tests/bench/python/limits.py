@@ -42,6 +42,7 @@ class Case(NamedTuple):
     load: str
     jobs: list[Job]
     slots: int = 4
+    busy_delay: float | None = None
 
     @property
     def title(self) -> str:
@@ -58,6 +59,15 @@ def case_of(queue: str, load: str) -> Case:
     if priority:
         jobs.append(Job(len(jobs), 0, 0, queue, URGENT, after=2.25))
     return Case([queue] * 3, load, jobs)
+
+
+def backlog_cases() -> list[Case]:
+    """Returns a backlog of 1,000 Celery tasks, with the default delays and with a fixed delay."""
+    jobs, workers = [Job(number, 0, 0.05, CELERY) for number in range(1000)], [CELERY] * 3
+    return [
+        Case(workers, "backlog", jobs),
+        Case(workers, "backlog with 1 s delays", jobs, busy_delay=1),
+    ]
 
 
 def short_case() -> Case:
@@ -108,6 +118,9 @@ def row(case: Case, events: list[Event]) -> str:
     throughput = ideal_seconds(case.jobs) / (max(ends[n] for n in backlog) - min(starts.values()))
     deliveries = sum(event.kind == "delivery" and event.job in backlog for event in events)
     requeues = deliveries / len(backlog) - 1
+    if case.load not in LOADS:
+        broken = ", ".join(violations(case, events))
+        return f"| {case.title} | {throughput:.1%} | {requeues:.1f} | | | {broken} |"
     waits = sorted(starts[job.number] - published[job.number] for job in case.jobs if job.customer < 0)
     wait = waits[len(waits) * 9 // 10]
     urgent = [job.number for job in case.jobs if job.priority == URGENT]
@@ -133,7 +146,7 @@ def row(case: Case, events: list[Event]) -> str:
 
 def run(case: Case) -> list[Event]:
     """Runs a case on its own servers and workers."""
-    return limits_fleet.run(case.jobs, case.workers, case.slots)
+    return limits_fleet.run(case.jobs, case.workers, case.slots, case.busy_delay)
 
 
 def check_short_case() -> None:
@@ -155,7 +168,7 @@ def main() -> None:
         check_short_case()
         return
     words = set(" ".join(arguments.words).split())
-    cases = [case_of(queue, load) for queue in (BULLMQ, CELERY) for load in LOADS]
+    cases = [case_of(queue, load) for queue in (BULLMQ, CELERY) for load in LOADS] + backlog_cases()
     cases = [case for case in cases if words <= set(case.title.split())]
     if not cases:
         parser.error("no row contains all these words")

@@ -51,7 +51,7 @@ class Event(NamedTuple):
     time: float
 
 
-def run(jobs: list[Job], queues: list[str], slots: int) -> list[Event]:
+def run(jobs: list[Job], queues: list[str], slots: int, busy_delay: float | None) -> list[Event]:
     """Runs ``jobs`` on new servers, with one worker for each entry of ``queues``.
 
     All workers append to one file, and write a job's start and end while they hold its permit. The
@@ -67,6 +67,7 @@ def run(jobs: list[Job], queues: list[str], slots: int) -> list[Event]:
             "nodes": nodes,
             "limit": LIMIT,
             "slots": slots,
+            "busyDelay": busy_delay,
             "events": str(events),
         }
         output = stack.enter_context(log.open("ab"))

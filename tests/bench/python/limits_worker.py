@@ -49,7 +49,8 @@ def main() -> None:
     client = Client(SETTINGS["nodes"], node_timeout=1, connect_timeout=5)
     app = Celery(broker=f"redis://127.0.0.1:{SETTINGS['brokerPort']}")
     app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
-    base = locked_task(client, key="customer:{customer}", limit=SETTINGS["limit"])
+    fixed = {"busy_delay": SETTINGS["busyDelay"]} if SETTINGS["busyDelay"] else {}
+    base = locked_task(client, key="customer:{customer}", limit=SETTINGS["limit"], **fixed)
     app.task(work, name="job", base=base)
     signals.worker_ready.connect(on_ready)
     signals.task_prerun.connect(on_delivery)
