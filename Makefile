@@ -11,7 +11,7 @@ CARGO ?= cargo
 EVERYTHING := --workspace --lib --bins --tests --examples --all-features --locked
 # What has tests. Always the same packages, whichever test is asked for: cargo chooses features by them, and would else
 # build the engine and all that it needs once more.
-TESTED := --workspace --exclude quorlock-api --exclude quorlock-c-header --exclude quorlock-bench-c --all-features --locked
+TESTED := --workspace --exclude quorlock-api --exclude quorlock-c-header --all-features --locked
 
 # Seeds of `make simulate`; `make test` runs the smaller QUORLOCK_SEEDS.
 SEEDS ?= 100000
@@ -254,10 +254,6 @@ test-docs: docs ## Test the documentation site in a browser; needs Chromium on P
 demo: ## Payments through queues in three languages while things fail (ARGS="...")
 	@$(MAKE) --no-print-directory --jobs=3 BUILT='$(BUILT_AS_RELEASED)' build-payments
 	.venv/bin/python3 examples/payments/demo $(ARGS)
-
-.PHONY: demo-contention
-demo-contention: | $(SERVERS) ## Rust processes contend for one lock while servers fail
-	$(CARGO) run --release --locked -p quorlock-examples --bin contention-demo
 
 .PHONY: bench
 bench: bench-engine bench-python bench-node bench-c bench-overhead bench-limits bench-fleet ## Every benchmark; one alone: bench-engine, -python, -node, -c, -overhead, -limits, -fleet (ARGS="...")

@@ -9,7 +9,6 @@ mod counting;
 mod crowd;
 mod defaults;
 mod driver;
-mod known;
 mod matcher;
 mod player;
 mod run;
@@ -28,7 +27,6 @@ use std::time::Instant;
 
 use arguments::Arguments;
 use cast::Run;
-use known::Known;
 use run::Outcome;
 use troupe::Troupe;
 use world::Pool;
@@ -54,7 +52,6 @@ fn main() -> ExitCode {
 /// Plays what is wanted; true where all of it went well.
 fn supervise(arguments: &Arguments) -> Result<bool, String> {
     let folder = player::root().join("tests/scenarios");
-    let known = Known::read(&folder.join("known-failures.toml"))?;
     let cases = case::read_all(arguments.cases.as_deref().unwrap_or(&folder.join("cases")))?;
     let (players, missing) = player::players(arguments.languages.as_deref());
     if !missing.is_empty() {
@@ -79,12 +76,8 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
     let (mut passed, mut failed) = (0, Vec::new());
     let troupe = Troupe::default();
     let all = play_all(&runs, arguments.jobs, &troupe, |outcome| {
-        let failure = known.judge(&outcome.name, outcome.failure.as_deref());
-        let word = match (&failure, &outcome.failure) {
-            (Some(_), _) => "FAIL",
-            (None, Some(_)) => "known",
-            (None, None) => "ok",
-        };
+        let failure = outcome.failure;
+        let word = if failure.is_some() { "FAIL" } else { "ok" };
         println!(
             "{word:5} {:6.2} s  {}",
             outcome.took.as_secs_f64(),
