@@ -237,7 +237,7 @@ fn the_commands_in_crontabs_units_and_dockerfiles_run() {
 #[test]
 fn the_documented_nodes_files_are_accepted() {
     let servers = Servers::start(3, ServerKind::Valkey);
-    let mut files = CodeBlock::of_page("docs/guides/shell-configuration.md");
+    let mut files = CodeBlock::of_page("docs/guides/shell-operations.md");
     files.retain(|block| block.language != "sh");
     assert_eq!(files.len(), 2);
     check_each(&files, |block| {
