@@ -49,8 +49,8 @@ bench-c: $(call UNLESS_PACKAGES,package-c) | $(SERVERS)
 	$(call COMPARE,c,$(C_BUILT)/prefix)
 
 # The cost of each binding itself, and of metrics and spans.
-.PHONY: bench-overhead bench-overhead-node bench-overhead-python bench-overhead-c
-bench-overhead: bench-overhead-node bench-overhead-python bench-overhead-c
+.PHONY: bench-overhead bench-overhead-node bench-overhead-python
+bench-overhead: bench-overhead-node bench-overhead-python
 
 bench-overhead-node: release-node | $(SERVERS)
 	$(IN_NODE) node scripts/native.mjs release
@@ -59,13 +59,6 @@ bench-overhead-node: release-node | $(SERVERS)
 
 bench-overhead-python: bench-wheel
 	PYTHONPATH=target/bench/wheel/site .venv/bin/python3 tests/bench/python/overhead.py
-
-# Compares the C binding with the Rust client (ARGS="--seconds 4").
-bench-overhead-c: release-c | $(SERVERS)
-	@mkdir -p $(C_BUILT)
-	$(CC) -std=gnu11 -O2 -Wall -Wextra -Wpedantic -Ibindings-c/include tests/bench/c/bench.c -o $(C_BUILT)/bench \
-		target/release/libquorlock.a -lgcc_s -lutil -lrt -lpthread -lm -ldl
-	$(CARGO) run --release --locked -p quorlock-bench-c -- $(C_BUILT)/bench $(ARGS)
 
 suites: test-bench-compare
 

@@ -118,5 +118,5 @@ fn help() {
     println!(
         "  --keys N     the number of other keys in `listing`, with one lock per 100 keys (1000000)"
     );
-    println!("  --json FILE  all figures as JSON, for tests/bench/plot.py");
+    println!("  --json FILE  all figures as JSON, for tests/bench/tables.py");
 }
