@@ -20,7 +20,7 @@ import { after, before, test } from 'node:test'
 import { Redis } from 'ioredis'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { blocksOf, pages, ROOT, type Block } from './markdown.js'
+import { blocksOf, declaredName, pages, ROOT, type Block } from './markdown.js'
 import { repeatIfPaused } from './pauses.js'
 
 /** The ports of the three lock nodes and of the queue's broker, as the pages write them. */
@@ -36,10 +36,6 @@ const blocks = pages()
 const directory = mkdtempSync(join(ROOT, 'bindings-node/build/documents-'))
 let servers: Server[] = []
 let compilerOutput = ''
-
-function declaredName(block: Block): string | undefined {
-  return /^\/\/ ([\w.-]+\.[cm]?[jt]s)\n/.exec(block.code)?.[1]
-}
 
 function sourceOf(block: Block): string {
   const isCommonJs = /(?<![\w.])require\(/.test(block.code) && !/^import /m.test(block.code)

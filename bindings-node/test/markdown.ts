@@ -50,10 +50,23 @@ export function blocksOf(page: string): Block[] {
   })
 }
 
-/** Imports JavaScript source code as an ES module that can use the repository's packages. */
-export async function importExample<Exports>(code: string): Promise<Exports> {
+/** Returns the file name in a first line such as `// locks.ts`. */
+export function declaredName(block: Block): string | undefined {
+  return /^\/\/ ([\w.-]+\.[cm]?[jt]s)\n/.exec(block.code)?.[1]
+}
+
+/**
+ * Imports JavaScript source code as an ES module that can use the repository's packages.
+ * `files` has the source code of other modules that it can import, by file name.
+ */
+export async function importExample<Exports>(
+  code: string,
+  files: Readonly<Record<string, string>> = {},
+): Promise<Exports> {
   const directory = mkdtempSync(join(ROOT, 'bindings-node/build/example-'))
   try {
+    writeFileSync(join(directory, 'package.json'), '{ "type": "module" }')
+    for (const [name, source] of Object.entries(files)) writeFileSync(join(directory, name), source)
     const file = join(directory, 'example.mjs')
     writeFileSync(file, code)
     return (await import(pathToFileURL(file).href)) as Exports
