@@ -37,10 +37,7 @@ async function rotate(password: string): Promise<void> {
 /** Resolves once locks of `client` were renewed twice more. */
 async function renewed(client: Client): Promise<void> {
   const enough = client.stats().renewed + 2
-  for (let tries = 0; client.stats().renewed < enough; tries++) {
-    assert.ok(tries < 1000, 'renewed in time')
-    await later(10)
-  }
+  await waitUntil('the locks are renewed', () => client.stats().renewed >= enough, 10_000)
 }
 
 test('a password that is rotated in its file costs no lock', async () => {
@@ -110,10 +107,7 @@ test('a function without an answer is named by calls, and warned of once, withou
       assert.doesNotMatch(message, /hunter2/)
       return true
     })
-    for (let tries = 0; asked < 3; tries++) {
-      assert.ok(tries < 1000, 'asked again in time')
-      await later(10)
-    }
+    await waitUntil('the provider is called again', () => asked >= 3, 10_000)
     await client.close()
     // That the node is lost by that may be told as well.
     const unanswered = warned.filter((text) => text.startsWith('cannot get credentials for redis:'))

@@ -21,9 +21,13 @@ export function gc(): void {
   globalThis.gc()
 }
 
-/** Polls until `condition` is truthy. Fails after 30 s with a message that ends with `description`. */
-export async function waitUntil(description: string, condition: () => unknown): Promise<void> {
-  const deadline = performance.now() + 30_000
+/** Polls until `condition` is truthy. Fails after `limitMs` with a message that ends with `description`. */
+export async function waitUntil(
+  description: string,
+  condition: () => unknown,
+  limitMs = 30_000,
+): Promise<void> {
+  const deadline = performance.now() + limitMs
   for (let delayMs = 1; !(await condition()); delayMs = Math.min(delayMs + 1, 20)) {
     assert.ok(performance.now() < deadline, `timed out waiting until ${description}`)
     await later(delayMs)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
-import { createWriteStream, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { createWriteStream, mkdtempSync, rmSync } from 'node:fs'
 import { IncomingMessage, ServerResponse } from 'node:http'
 import { connect, createServer, Socket, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -22,6 +22,7 @@ import {
 import { NEVER, of, Subject } from 'rxjs'
 import { createLogger, transports, type Logger } from 'winston'
 
+import { blocksOf } from './markdown.js'
 import { later, memory, waitUntil } from './nodes.js'
 
 const BINDING = resolve(__dirname, '../..')
@@ -497,8 +498,9 @@ test('waiting for a loss keeps the process alive, and a renewed lock does not', 
 })
 
 test('the examples in docs/guides/return-values.md run', () => {
-  const page = readFileSync(resolve(BINDING, '../docs/guides/return-values.md'), 'utf8')
-  const blocks = [...page.matchAll(/^```js\n(.*?)^```/gms)].map(([, block = '']) => block)
+  const blocks = blocksOf('docs/guides/return-values.md').filter(
+    ({ language }) => language === 'js',
+  )
   assert.ok(blocks.length > 0)
-  for (const block of blocks) run(block)
+  for (const block of blocks) run(block.code)
 })

@@ -1,13 +1,13 @@
 // Runs the tests in docs/guides/testing.md, and checks the failure handling in docs/guides/tickets.md.
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { test } from 'node:test'
 import { compileFunction } from 'node:vm'
 
 import { Client, NotHeldError } from 'quorlock'
 
+import { blocksOf } from './markdown.js'
 import { memory } from './nodes.js'
 
 const BINDING = resolve(__dirname, '../..')
@@ -20,10 +20,9 @@ interface TicketExample {
 
 /** Returns the JavaScript example of a guide. */
 function example(page: string): string {
-  const text = readFileSync(resolve(BINDING, '../docs/guides', page), 'utf8')
-  const [, block] = /^```js\n(.*?)^```/ms.exec(text) ?? []
+  const block = blocksOf(`docs/guides/${page}`).find(({ language }) => language === 'js')
   assert.ok(block)
-  return block
+  return block.code
 }
 
 test('the tests in the testing guide pass', () => {

@@ -1,4 +1,4 @@
-"""Finds the `python` blocks of the Markdown pages, and runs them against servers of the test.
+"""Finds the code blocks of the Markdown pages, and runs `python` blocks against servers of the test.
 
 Each block runs as a program in a separate process. The processes are forked from `fork_server.py`,
 so that large libraries are imported only once.
@@ -30,7 +30,7 @@ PORTS = ("7001", "7002", "7003", "6379")
 _GENERATED_DIRECTORIES = {"build", "dist", "node_modules", "site", "target"}
 _BLOCK = re.compile(
     r"(?:<!-- test: (?P<test>\S+) -->\s*?\n)?"
-    r"^(?P<indent> *)```python\b[^\n]*\n(?P<code>.*?)^(?P=indent)```",
+    r"^(?P<indent> *)```(?P<language>\w*)[^\n]*\n(?P<code>.*?)^(?P=indent)```",
     re.DOTALL | re.MULTILINE,
 )
 # The engine's connections are invisible to the audit hook of `fork_server.py`, so check the source.
@@ -42,7 +42,7 @@ _ADDRESS = re.compile(
 
 @dataclass(frozen=True)
 class Block:
-    """A fenced block of Python code."""
+    """A fenced block of code."""
 
     page: str
     line: int
@@ -65,8 +65,8 @@ def pages() -> Iterator[str]:
                 yield Path(directory, name).relative_to(ROOT).as_posix()
 
 
-def blocks(page: str) -> list[Block]:
-    """Returns the `python` blocks of a page."""
+def blocks(page: str, language: str = "python") -> list[Block]:
+    """Returns the blocks of a page that are in `language`."""
     text = (ROOT / page).read_text()
     return [
         Block(
@@ -76,6 +76,7 @@ def blocks(page: str) -> list[Block]:
             found["test"],
         )
         for found in _BLOCK.finditer(text)
+        if found["language"] == language
     ]
 
 

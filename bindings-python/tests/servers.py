@@ -58,7 +58,7 @@ class Server:
         """Starts it, on the same port where it ran before."""
         port = self.port
         for _ in range(10):
-            self.port = port or _free_port()
+            self.port = port or free_port()
             arguments = ["--port", str(self.port), "--bind", "127.0.0.1", "--save", ""]
             self._process = subprocess.Popen(
                 [binary(self._kind), *self._arguments, *arguments, "--dir", self._folder.name],
@@ -163,7 +163,8 @@ async def soon(condition: Any, within: float = 10.0) -> None:
         await asyncio.sleep(0.01)
 
 
-def _free_port() -> int:
+def free_port() -> int:
+    """Returns an unused loopback port."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         port: int = taken.getsockname()[1]

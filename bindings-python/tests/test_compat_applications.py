@@ -4,25 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import subprocess
 import sys
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import fakeredis
 import pytest
 import redis
+from pages import blocks
 from quorlock.compat import _engines
 from quorlock.compat.redis import AsyncLock, Lock
 from servers import Server, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
-PAGE = Path(__file__).parents[2] / "docs" / "guides" / "migrating-from-redis-py.md"
-FIRST, CLIENT_CLASS, SETTINGS, DEFAULT_CLASS, FAKE = re.findall(
-    r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL
+FIRST, CLIENT_CLASS, SETTINGS, DEFAULT_CLASS, FAKE = (
+    block.code for block in blocks("docs/guides/migrating-from-redis-py.md")
 )
 
 

@@ -19,7 +19,7 @@ from quorlock import ConfigError
 from quorlock.compat import _arguments, _engines
 from quorlock.compat._settings import settings_of
 from quorlock.compat.redis import AsyncLock, Lock
-from servers import VALKEY, Server, _free_port, eventually
+from servers import VALKEY, Server, eventually, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -53,7 +53,7 @@ def cluster() -> Iterator[list[Server]]:
     with contextlib.ExitStack() as stack:
         members: list[Server] = []
         for slots in (("0", "8191"), ("8192", "16383")):
-            bus = str(_free_port())
+            bus = str(free_port())
             member = Server(VALKEY, "--cluster-enabled", "yes", "--cluster-port", bus)
             stack.callback(member.close)
             member.command("CLUSTER", "ADDSLOTSRANGE", *slots)

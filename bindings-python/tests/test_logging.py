@@ -110,9 +110,7 @@ def test_events_nobody_hears_are_bounded(memory: list[str]) -> None:
         for _ in range(5_200):
             client.mutex("a").acquire().release()
         free.set()
-        by = time.monotonic() + 30
-        while len(heard) <= 9_000 and time.monotonic() < by:
-            time.sleep(0.01)
+        eventually(lambda: len(heard) > 9_000, 30)
     assert inbox().threads
     assert 9_000 < len(heard) <= 10_100
 

@@ -29,9 +29,10 @@ from quorlock import (
     prometheus,
 )
 from scripts import run
+from servers import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
 ROOT = Path(__file__).parents[2]
 
@@ -72,13 +73,6 @@ def backend(request: pytest.FixtureRequest) -> Iterator[Backend]:
         backend.provider.shutdown()
 
 
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 def test_the_names_match_the_engine_and_the_page() -> None:
     ours = {each.name for each in (*_metrics.COUNTERS, *_metrics.HISTOGRAMS, *_metrics.GAUGES)}
     engine = "".join(path.read_text() for path in (ROOT / "core/src/report").glob("*.rs"))
@@ -100,7 +94,7 @@ def test_each_lock_event_is_counted(backend: Backend, client: Client) -> None:
     client.adopt(lock.acquire().detach()).release()
     guard = lock.acquire()
     client.simulate_loss("secret-name")
-    until(lambda: backend.value("lost_total", reason="majority") == 1)
+    eventually(lambda: backend.value("lost_total", reason="majority") == 1, 30)
 
     assert backend.value("acquire_total", outcome="acquired") == 3
     assert backend.value("acquire_total", outcome="contended") == 1
@@ -136,7 +130,7 @@ def test_gauges_add_up_blocking_and_asyncio_clients(
     async def main() -> None:
         async with async_client.mutex("b"):
             waiter = asyncio.ensure_future(async_client.mutex("a").acquire(wait=30))
-            await asyncio.to_thread(until, lambda: backend.value("waiters") == 1)
+            await asyncio.to_thread(eventually, lambda: backend.value("waiters") == 1, 30)
             assert backend.value("locks_held") == 2
             await asyncio.to_thread(guard.release)
             await (await waiter).release()
@@ -161,8 +155,9 @@ def test_failed_skipped_and_overdue_firings_are_counted_once(backend: Backend, c
         def job(*_: object) -> None:
             for minutes in (2, 1):
                 pool.submit(schedule.run, lambda *_: None, now - timedelta(minutes=minutes))
-            until(
-                lambda: backend.value("firings_skipped_total") == backend.value("firings_overdue") == 1
+            eventually(
+                lambda: backend.value("firings_skipped_total") == backend.value("firings_overdue") == 1,
+                30,
             )
 
         schedule.run(job, now - timedelta(minutes=3))
@@ -408,7 +403,7 @@ def test_a_failing_metrics_library_does_not_affect_locks_or_callbacks(
     monkeypatch.setattr(_metrics.Recorder, "prepare", fail)
     _events.dispatch([("dropped", 0, 1)])
     client.mutex("a").acquire().release()
-    until(lambda: "released" in kinds)
+    eventually(lambda: "released" in kinds, 30)
     assert client.close()
     assert caplog.text.count("could not record a metric") == 1
 

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from pages import blocks
+
 BINDING = Path(__file__).parents[1]
 
 # pytest imports this file before the examples, and runs its tests in order.
@@ -63,7 +65,7 @@ def run_pytest(directory: Path) -> str:
 
 def test_fixtures_and_the_examples_in_the_guide(tmp_path: Path) -> None:
     page = (BINDING.parent / "docs/guides/testing.md").read_text()
-    examples = re.findall(r"^```python\n(.*?)^```", page, re.DOTALL | re.M)
+    examples = [block.code for block in blocks("docs/guides/testing.md")]
     for number, source in enumerate([FIXTURE_TESTS, *examples]):
         (tmp_path / f"test_{number}.py").write_text(source)
     assert f"{5 + page.count('def test_')} passed" in run_pytest(tmp_path)

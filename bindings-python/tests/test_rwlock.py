@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from quorlock import (
@@ -19,16 +18,7 @@ from quorlock import (
     LockTimeoutError,
     NotHeldError,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-
-def until(is_so: Callable[[], bool]) -> None:
-    by = time.monotonic() + 20
-    while not is_so():
-        assert time.monotonic() < by
-        time.sleep(0.002)
+from servers import eventually
 
 
 def waiting(client: Client, name: str) -> int:
@@ -110,7 +100,7 @@ def test_an_upgrade_waits_for_readers_and_lets_other_threads_run(client: Client)
     upgrading = threading.Thread(target=guard.upgrade)
     upgrading.start()
     # This thread runs meanwhile: the one that waits has let go of the interpreter.
-    until(lambda: waiting(client, "page") == 1)
+    eventually(lambda: waiting(client, "page") == 1, 20)
     assert page.read().try_acquire() is None
     reader.release()
     upgrading.join(10)
@@ -126,7 +116,7 @@ def test_a_lost_writer_learns_of_it(client: Client) -> None:
         lock.using(ttl=0.05, hold_max=0.05, on_lost=heard.append) as guard,
     ):
         assert guard.lost.wait(10)
-    until(lambda: bool(heard))
+    eventually(lambda: heard, 20)
     assert heard == [guard]
     with pytest.raises(LeaseLostError):
         guard.upgrade()

@@ -8,14 +8,11 @@ import statistics
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING
 
 from pauses import in_time
 from quorlock import Client, Event, Guard
 from scripts import begin, ended
-
-if TYPE_CHECKING:
-    from servers import Servers
+from servers import Servers, eventually
 
 WAITER = """
 import signal, sys
@@ -44,12 +41,12 @@ def test_ctrl_c_ends_a_wait_and_cleans_up(five: Servers, name: str) -> None:
     def interrupt() -> float:
         stdin.write("wait\n")
         stdin.flush()
-        until(lambda: waiters(client, name) == 1)
+        eventually(lambda: waiters(client, name) == 1)
         begun = time.monotonic()
         process.send_signal(signal.SIGINT)
         assert stdout.readline() == "interrupted\n"
         took = time.monotonic() - begun
-        until(lambda: waiters(client, name) == 0)
+        eventually(lambda: waiters(client, name) == 0)
         return took
 
     in_time(0.1, "median interrupt", lambda: statistics.median(interrupt() for _ in range(19)))
@@ -61,14 +58,6 @@ def test_ctrl_c_ends_a_wait_and_cleans_up(five: Servers, name: str) -> None:
 
 def waiters(client: Client, name: str) -> int:
     return max(node.waiters or 0 for node in client.inspect(name).nodes)
-
-
-def until(condition: object, within: float = 10) -> None:
-    by = time.monotonic() + within
-    assert callable(condition)
-    while not condition():
-        assert time.monotonic() < by
-        time.sleep(0.01)
 
 
 def test_an_exception_from_another_thread_ends_a_wait(client: Client) -> None:
@@ -86,13 +75,13 @@ def test_an_exception_from_another_thread_ends_a_wait(client: Client) -> None:
     with client.mutex("a"):
         thread = threading.Thread(target=wait)
         thread.start()
-        until(lambda: waiters(client, "a") == 1)
+        eventually(lambda: waiters(client, "a") == 1)
         assert thread.ident is not None
         ctypes.pythonapi.PyThreadState_SetAsyncExc(
             ctypes.c_ulong(thread.ident), ctypes.py_object(TimeLimitError)
         )
         assert raised.wait(10)
-        until(lambda: waiters(client, "a") == 0)
+        eventually(lambda: waiters(client, "a") == 0)
         thread.join()
 
 
@@ -152,7 +141,7 @@ def test_many_threads_at_once_never_hang(memory: list[str]) -> None:
         assert not thread.is_alive()
     assert not lost
     assert client.close()
-    until(lambda: sum(event.kind == "acquired" for event in events) == 480)
+    eventually(lambda: sum(event.kind == "acquired" for event in events) == 480)
 
 
 def test_renewal_goes_on_while_the_gil_is_held(client: Client) -> None:

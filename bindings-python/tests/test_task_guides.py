@@ -5,24 +5,18 @@ from __future__ import annotations
 import re
 import sqlite3
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from pages import blocks
 from quorlock import LeaseLostError
-
-GUIDES = Path(__file__).parents[2] / "docs" / "guides"
-
-
-def blocks(page: str, language: str) -> list[str]:
-    return re.findall(rf"^```{language}\n(.*?)^```", (GUIDES / page).read_text(), re.DOTALL | re.M)
 
 
 def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(memory: list[str]) -> None:
-    example, *_ = blocks("webhooks.md", "python")
+    example, *_ = blocks("docs/guides/webhooks.md")
     names: dict[str, Any] = {}
-    exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example), names)
+    exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example.code), names)
     webhook, event = names["webhook"], {"id": "resent", "amount": 7}
 
     with names["client"] as client, closing(names["db"]) as db:
@@ -49,9 +43,9 @@ def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(mem
 
 
 def test_ticket_example_loses_no_job_if_the_queue_or_the_work_fails(memory: list[str]) -> None:
-    (example,) = blocks("tickets.md", "python")
+    (example,) = blocks("docs/guides/tickets.md")
     names: dict[str, Any] = {}
-    exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example), names)
+    exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example.code), names)
     publish, handle = names["publish"], names["handle"]
     jobs: list[dict[str, object]] = []
 

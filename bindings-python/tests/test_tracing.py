@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from concurrent.futures import Future
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
@@ -36,6 +35,7 @@ from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
 from quorlock.opentelemetry import Instrumentation, instrument
 from rq import Queue
 from scripts import run
+from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -183,10 +183,7 @@ def test_a_loss_ends_the_span_before_the_block_ends(traces: Traces, client: Clie
         client.mutex("a"),
     ):
         client.simulate_loss("a")
-        deadline = time.monotonic() + 30
-        while len(traces.spans) < 2:
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        eventually(lambda: len(traces.spans) >= 2, 30)
     assert traces.spans[1].attributes["quorlock.loss"] == "majority"
     assert traces.spans[1].status.status_code is StatusCode.ERROR
 

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any
 import psycopg
 import pymysql
 import pytest
-from processes import ROOT, TIMEOUT, free_port, program
-from servers import eventually
+from processes import ROOT, TIMEOUT, program
+from servers import eventually, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Generator

@@ -14,6 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import pytest
+from pages import blocks
 from processes import HERE, ROOT, TIMEOUT
 from servers import eventually
 
@@ -29,9 +30,8 @@ ROW_LOCK = r" *lock: \{ mode: 'pessimistic_write' \},\n"
 
 def block(page: str, language: str, text: str) -> str:
     """Returns the page's only block in `language` that contains `text`."""
-    blocks = re.findall(rf"^```{language}\n(.*?)^```", (GUIDES / page).read_text(), re.DOTALL | re.M)
-    (found,) = (code for code in blocks if text in code)
-    return str(found)
+    (found,) = (one.code for one in blocks(f"docs/guides/{page}", language) if text in one.code)
+    return found
 
 
 def build(directory: Path) -> Path:

@@ -33,13 +33,6 @@ def program(name: str, debian: str, debian_directory: str = "/usr/sbin") -> str:
     return found
 
 
-def free_port() -> int:
-    """Returns an unused loopback port."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
 def _is_listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0

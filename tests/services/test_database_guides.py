@@ -17,6 +17,7 @@ import uuid
 from typing import TYPE_CHECKING
 
 import pytest
+from pages import blocks
 from processes import HERE, ROOT, TIMEOUT
 
 if TYPE_CHECKING:
@@ -111,8 +112,8 @@ def test_node_webhook_stores_an_event_once(
     shop.query(
         "ALTER TABLE payments ADD FOREIGN KEY (amount) REFERENCES accounts (balance) INITIALLY DEFERRED"
     )
-    (code,) = re.findall(r"```js\n(.*?)```", (ROOT / "docs/guides/webhooks.md").read_text(), re.DOTALL)
-    code = re.sub(r"\['redis://.*?\]", repr([server.url]), code)
+    (example,) = blocks("docs/guides/webhooks.md", "js")
+    code = re.sub(r"\['redis://.*?\]", repr([server.url]), example.code)
     if not is_fenced:
         code = re.sub(r"await guard\.fence.*", "", code)
     (tmp_path / "webhook.mjs").write_text(code + NODE_DELIVERIES)

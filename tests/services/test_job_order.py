@@ -11,6 +11,7 @@ import shutil
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from pages import PORTS, blocks
 from processes import HERE, ROOT, TIMEOUT, running
 from servers import Servers, eventually
 
@@ -19,8 +20,7 @@ if TYPE_CHECKING:
 
     from databases import Database
 
-GUIDES = ROOT / "docs/guides"
-PORTS = ("7001", "7002", "7003", "6379")
+PAGE = "docs/guides/job-order.md"
 PACKAGES = {
     "bullmq": ROOT / "node_modules/bullmq",
     "pg": HERE / "node/node_modules/pg",
@@ -41,17 +41,26 @@ CREATE TABLE accounts AS SELECT 7 AS id, 100 AS balance;
 """
 
 
+def examples(page: str) -> dict[str, str]:
+    """Returns the blocks that `page` assigns to this test, by the file name in their first line."""
+    return {
+        block.code.split()[1]: block.code
+        for block in blocks(page, "js")
+        if block.test == "tests/services/test_job_order.py"
+    }
+
+
 def write_application(directory: Path, servers: Servers) -> None:
     """Writes the examples of both pages and the test's own modules, and links their packages."""
-    text = (GUIDES / "job-order.md").read_text()
+    files = examples(PAGE)
     for long, short in SHORTER.items():
-        assert long in text
-        text = text.replace(long, short)
-    text += (GUIDES / "bullmq.md").read_text()
+        assert any(long in code for code in files.values())
+        files = {name: code.replace(long, short) for name, code in files.items()}
+    files |= examples("docs/guides/bullmq.md")
     ports = {port: str(server.port) for port, server in zip(PORTS, servers.servers, strict=True)}
-    text = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], text)
-    for code, name in re.findall(r"test_job_order.py -->\n```js\n(// (\S+)\n.*?)```", text, re.DOTALL):
-        (directory / name).write_text(code)
+    for name, code in files.items():
+        source = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code)
+        (directory / name).write_text(source)
 
     shutil.copy(HERE / "job_order_shop.mjs", directory)
     (directory / "payments.js").write_text("export { handle } from './job_order_shop.mjs'")
@@ -66,8 +75,8 @@ def write_application(directory: Path, servers: Servers) -> None:
 def outcomes(postgresql: Database, tmp_path_factory: pytest.TempPathFactory) -> Any:
     directory = tmp_path_factory.mktemp("shop")
     database = postgresql.create("job_order")
-    (tables,) = re.findall(r"```sql\n(.*?)```", (GUIDES / "job-order.md").read_text(), re.DOTALL)
-    database.query(tables + TABLES)
+    (tables,) = blocks(PAGE, "sql")
+    database.query(tables.code + TABLES)
 
     result = directory / "outcomes.json"
     with Servers(len(PORTS)) as servers:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import redis
-from processes import ROOT, TIMEOUT, free_port, program, running
+from processes import ROOT, TIMEOUT, program, running
 from quorlock import Client
-from servers import Server, eventually
+from servers import Server, eventually, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

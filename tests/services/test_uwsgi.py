@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from processes import ROOT, TIMEOUT, free_port, program, running
+from processes import ROOT, TIMEOUT, program, running
 from prometheus_client.multiprocess import MultiProcessCollector
-from servers import eventually
+from servers import eventually, free_port
 
 if TYPE_CHECKING:
     from servers import Server
