@@ -15,7 +15,7 @@ $(info server: $(shell '$(QUORLOCK_SERVER_UNDER_TEST)' --version))
 endif
 
 .PHONY: bench-engine
-bench-engine: | $(SERVERS)
+bench-engine: | $(SERVERS) ## Benchmark the Rust engine (ARGS=--help)
 	$(CARGO) run --release --locked -p quorlock-bench -- $(ARGS)
 
 # Compares the packages of a language with earlier releases and peers: $(call COMPARE,LANGUAGE,PACKAGES).
@@ -24,7 +24,7 @@ COMPARE = .venv/bin/python3 tests/bench/compare/main.py $(1) --packages '$(or $(
 UNLESS_PACKAGES = $(if $(BENCH_PACKAGES),,$(1))
 
 .PHONY: bench-node
-bench-node: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS)
+bench-node: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS) ## Compare the Node.js package with other libraries and the previous release
 	$(call COMPARE,node,target/npm)
 
 # The peers need an older redis-py than the tests, so they are not installed in .venv.
@@ -41,16 +41,16 @@ bench-wheel: $(PYTHON_TOOLS)
 	.venv/bin/python3 -m pip install --quiet --no-deps --target target/bench/wheel/site target/bench/wheel/*.whl
 
 .PHONY: bench-python
-bench-python: $(PYTHON_TOOLS) $(PYTHON_PEERS) $(call UNLESS_PACKAGES,bench-wheel)
+bench-python: $(PYTHON_TOOLS) $(PYTHON_PEERS) $(call UNLESS_PACKAGES,bench-wheel) ## Compare the Python package with other libraries and the previous release
 	$(call COMPARE,python,target/bench/wheel)
 
 .PHONY: bench-c
-bench-c: $(call UNLESS_PACKAGES,package-c) | $(SERVERS)
+bench-c: $(call UNLESS_PACKAGES,package-c) | $(SERVERS) ## Compare the C library with the previous release
 	$(call COMPARE,c,$(C_BUILT)/prefix)
 
 # The cost of each binding itself, and of metrics and spans.
 .PHONY: bench-overhead bench-overhead-node bench-overhead-python
-bench-overhead: bench-overhead-node bench-overhead-python
+bench-overhead: bench-overhead-node bench-overhead-python ## Measure the cost of the bindings, metrics and spans
 
 bench-overhead-node: release-node | $(SERVERS)
 	$(IN_NODE) node scripts/native.mjs release
@@ -71,7 +71,7 @@ LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 # Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery uneven".
 # Celery's requeues are limited by CPU time, so its workers use the release wheel.
 .PHONY: bench-limits
-bench-limits: build-node bench-wheel
+bench-limits: build-node bench-wheel ## Benchmark limits per key in BullMQ and Celery
 	PYTHONPATH=$(CURDIR)/target/bench/wheel/site $(LIMITS_BENCH) $(ARGS)
 
 suites: test-bench-limits
@@ -85,7 +85,7 @@ FLEET_BENCH := .venv/bin/python3 tests/bench/compare/fleet.py
 
 # Up to 1,000 waiters for each lock type, e.g. make bench-fleet ARGS="--row 'idle, 100'".
 .PHONY: bench-fleet
-bench-fleet: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS)
+bench-fleet: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS) ## Benchmark up to 1,000 waiters
 	$(FLEET_BENCH) --packages '$(or $(BENCH_PACKAGES),target/npm)' $(ARGS)
 
 suites: test-bench-fleet
