@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use engine::{Error, ErrorKind, NodeOutcome, NodeStatus};
 
-use crate::convert::to_c_string;
+use crate::c_string::to_c_string;
 use crate::status::Status;
 
 thread_local! {

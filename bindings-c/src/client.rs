@@ -1,24 +1,19 @@
-//! The C functions that create, reconfigure, close and free a client, and the client's event callback.
+//! The C functions that create, reconfigure, close and free a client, and respond to its watchdog.
 
-use std::ffi::{c_char, c_void};
+use std::ffi::c_char;
 use std::sync::Arc;
 
-use engine::{Event, span_from_ms};
+use engine::span_from_ms;
 
 use crate::boundary::boundary;
 use crate::call_error::CallError;
-use crate::callback::CallbackGate;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::convert::read_str_array;
-use crate::credentials::CredentialsProvider;
 use crate::handle::{Live, Table};
-use crate::options::{ClientOptions, optional_span};
+use crate::options::{Callbacks, ClientOptions, optional_span};
 use crate::out_params::Out;
 use crate::panic_hook::install_panic_hook;
 use crate::prometheus::before_creating_client;
-use crate::pulse::Watchdog;
-use crate::report_fields::OwnedReport;
-use crate::report_structs::CEvent;
 use crate::status::Status;
 use crate::wait::{wait, wait_or_cancel};
 
@@ -39,63 +34,11 @@ pub(crate) struct ClientEntry {
     pub(crate) callbacks: Callbacks,
 }
 
-/// The callbacks from the client's options. `quorlock_client_free` disables them.
-#[derive(Default)]
-pub(crate) struct Callbacks {
-    pub(crate) events: Option<Arc<EventSink>>,
-    pub(crate) watchdog: Option<Watchdog>,
-    pub(crate) credentials: Option<Arc<CredentialsProvider>>,
-}
-
 /// Looks up a client. Returns an error if the handle is NULL or invalid.
 pub(crate) fn client_of(
     handle: *const ClientHandle,
 ) -> Result<Arc<Live<ClientEntry>>, Box<CallError>> {
     CLIENTS.get("client", handle)
-}
-
-/// The type of `on_event`, which the library calls for each event of a client's locks and nodes.
-/// `event` and its strings are valid until the callback returns.
-///
-/// It runs on the library's thread or inside a Quorlock call, possibly on several threads concurrently.
-/// It must return quickly, and must not block, throw or `longjmp`. It may call Quorlock functions that
-/// do not block. Blocking functions return `QUORLOCK_INVALID_ARGUMENT`.
-pub type EventCallback = Option<unsafe extern "C" fn(event: *const CEvent, user_data: *mut c_void)>;
-
-/// The program's `on_event` callback.
-pub(crate) struct EventSink {
-    function: unsafe extern "C" fn(*const CEvent, *mut c_void),
-    user_data: *mut c_void,
-    gate: CallbackGate,
-}
-
-// SAFETY: `quorlock.h` states that the callback and its user data are used on other threads, possibly
-// concurrently.
-unsafe impl Send for EventSink {}
-// SAFETY: as above.
-unsafe impl Sync for EventSink {}
-
-impl EventSink {
-    pub(crate) fn new(
-        function: unsafe extern "C" fn(*const CEvent, *mut c_void),
-        user_data: *mut c_void,
-    ) -> Self {
-        EventSink {
-            function,
-            user_data,
-            gate: CallbackGate::new(),
-        }
-    }
-
-    pub(crate) fn emit(&self, event: &Event) {
-        let owner = OwnedReport::<CEvent>::new(event);
-        let event = owner.get();
-        self.gate.run(|| {
-            // SAFETY: the function and its data are valid until the client is freed. Freeing the client closes the
-            // gate, which waits for this call.
-            unsafe { (self.function)(&raw const event, self.user_data) };
-        });
-    }
 }
 
 /// Creates a client. Returns immediately and connects in the background, so an unreachable server does
@@ -130,7 +73,7 @@ pub unsafe extern "C" fn quorlock_client_connect(
         let (builder, callbacks) = unsafe { ClientOptions::read(options) }?;
         install_panic_hook();
         before_creating_client();
-        // C programs may close the library's descriptors. See `docs/guides/c-threads-and-fork.md`.
+        // C programs may close the library's descriptors. See `docs/guides/c-integration.md`.
         engine::enable_fd_guard();
         let client = builder.connect(urls)?;
         out.set(CLIENTS.insert(ClientEntry { client, callbacks })?);
@@ -199,6 +142,24 @@ pub unsafe extern "C" fn quorlock_client_change_nodes(
         let client = client_of(client)?.client.clone();
         let canceller = Canceller::of(canceller)?;
         wait_or_cancel(canceller, move || client.start_change_nodes(urls, wait_max))?;
+        Ok(())
+    })
+}
+
+/// Reports that your event loop is still running. Does no I/O, and has no effect unless the client
+/// option `silence_max_ms` is set.
+///
+/// Call it from the event loop after each `on_pulse` callback. Without `on_pulse`, call it at an
+/// interval shorter than `silence_max_ms`. If the loop does not respond for longer than that, for
+/// example because of a deadlock, the client's locks are lost with `QUORLOCK_LOSS_HOST_SILENT`.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_client_beat(client: *const ClientHandle) -> Status {
+    boundary((), |()| {
+        if let Some(watchdog) = &client_of(client)?.callbacks.watchdog {
+            watchdog.pulse().beat();
+        }
         Ok(())
     })
 }

@@ -9,10 +9,11 @@ use std::ffi::{c_char, c_void};
 use engine::{Credentials, CredentialsRequest, span_from_ms};
 
 use crate::boundary::boundary;
+use crate::c_string::to_c_string;
 use crate::call_error::CallError;
 use crate::callback::CallbackGate;
-use crate::convert::{read_optional_str, to_c_string};
-use crate::options::UNSET;
+use crate::convert::read_optional_str;
+use crate::option_value::UNSET;
 use crate::status::Status;
 
 /// A request for the credentials of one connection. Pass it to `quorlock_credentials_give`. It is valid

@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use engine::{FencingToken, Process};
 
 use crate::boundary::{boundary, boundary_or};
+use crate::c_string::to_c_string;
 use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
-use crate::convert::{read_str, to_c_string};
+use crate::convert::read_str;
 use crate::guard::{GuardHandle, guard_handle};
 use crate::handle::{Live, Table};
 use crate::last_error::COutcome;

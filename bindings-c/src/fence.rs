@@ -5,8 +5,9 @@ use std::ffi::{CStr, c_char, c_void};
 use engine::{Dialect, ErrorKind};
 
 use crate::boundary::boundary;
+use crate::c_string::to_c_string;
 use crate::call_error::CallError;
-use crate::convert::{read_optional_str, to_c_string};
+use crate::convert::read_optional_str;
 use crate::guard::{GuardHandle, guard_of};
 use crate::status::Status;
 

@@ -9,9 +9,10 @@ use std::sync::{Arc, OnceLock};
 use engine::{ErrorKind, FencingToken, Process, span_from_ms};
 
 use crate::boundary::{boundary, boundary_or};
+use crate::c_string::{CStringArray, to_c_string};
 use crate::call_error::CallError;
 use crate::callback::ensure_may_block;
-use crate::convert::{CStringArray, millis, to_c_string};
+use crate::convert::millis;
 use crate::handle::{Live, Table};
 use crate::last_error::COutcome;
 use crate::loss::{End, Loss, LossCallback, LossWatch};

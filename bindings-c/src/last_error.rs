@@ -8,10 +8,12 @@ use std::ffi::c_char;
 use std::mem::offset_of;
 
 use crate::boundary::boundary_or;
+use crate::c_string::ptr_or_null;
 use crate::call_error::{CallError, OwnedOutcome};
-use crate::convert::{micros, ptr_or_null};
+use crate::convert::micros;
 use crate::out_params::{OutParams, OutStruct};
-use crate::status::{Status, quorlock_status_is_retryable, quorlock_status_name};
+use crate::status::Status;
+use crate::status_info::{quorlock_status_is_retryable, quorlock_status_name};
 use crate::versioned::Versioned;
 
 /// The details of a failed call, from `quorlock_last_error`. Initialize it with `QUORLOCK_ERROR_INIT`.

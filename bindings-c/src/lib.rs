@@ -16,6 +16,7 @@
 
 mod boundary;
 mod breaking;
+mod c_string;
 mod call_error;
 mod callback;
 mod canceller;
@@ -23,6 +24,7 @@ mod client;
 mod convert;
 mod credentials;
 mod election;
+mod events;
 mod fence;
 mod guard;
 mod handle;
@@ -32,11 +34,13 @@ mod last_error;
 mod listing;
 mod lock;
 mod loss;
+mod mode;
 mod mutex;
 mod nonblocking;
 mod once;
 #[rustfmt::skip]
 mod option_structs;
+mod option_value;
 mod options;
 mod out_params;
 mod panic_hook;
@@ -51,6 +55,7 @@ mod schedule;
 mod semaphore;
 mod stats;
 mod status;
+mod status_info;
 mod ticket;
 #[cfg(unix)]
 mod tokio_features;

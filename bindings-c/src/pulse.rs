@@ -9,10 +9,7 @@ use std::sync::Arc;
 
 use engine::Pulse;
 
-use crate::boundary::boundary;
 use crate::callback::CallbackGate;
-use crate::client::{ClientHandle, client_of};
-use crate::status::Status;
 
 /// The type of `on_pulse`, which the library calls to check that your event loop is still running.
 ///
@@ -75,22 +72,4 @@ impl PulseSender {
             unsafe { function(self.user_data) };
         });
     }
-}
-
-/// Reports that your event loop is still running. Does no I/O, and has no effect unless the client
-/// option `silence_max_ms` is set.
-///
-/// Call it from the event loop after each `on_pulse` callback. Without `on_pulse`, call it at an
-/// interval shorter than `silence_max_ms`. If the loop does not respond for longer than that, for
-/// example because of a deadlock, the client's locks are lost with `QUORLOCK_LOSS_HOST_SILENT`.
-///
-/// Threads: you can call this function from any thread.
-#[unsafe(no_mangle)]
-pub extern "C" fn quorlock_client_beat(client: *const ClientHandle) -> Status {
-    boundary((), |()| {
-        if let Some(watchdog) = &client_of(client)?.callbacks.watchdog {
-            watchdog.pulse.beat();
-        }
-        Ok(())
-    })
 }

@@ -8,10 +8,11 @@ use std::ptr;
 
 use engine::report_schema::{self, Fields, Value};
 
+use crate::c_string::to_c_string;
 use crate::call_error::{CallError, to_c_message};
-use crate::convert::{micros, millis, to_c_string};
-use crate::options::UNSET;
-use crate::rwlock::Mode;
+use crate::convert::{micros, millis};
+use crate::mode::Mode;
+use crate::option_value::UNSET;
 
 /// A C struct that represents one of the engine's reports.
 pub(crate) trait ReportStruct: Copy {

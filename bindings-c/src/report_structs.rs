@@ -5,8 +5,8 @@
 use std::ffi::c_char;
 use std::mem::offset_of;
 
+use crate::mode::Mode;
 use crate::report_fields::{FieldReader, ReportStruct};
-use crate::rwlock::Mode;
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.

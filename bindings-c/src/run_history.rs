@@ -7,10 +7,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use engine::{Firing, ScheduleRun, span_from_ms};
 
 use crate::boundary::boundary;
+use crate::c_string::to_c_string;
 use crate::call_error::CallError;
-use crate::convert::{millis, to_c_string};
+use crate::convert::millis;
 use crate::handle::Table;
-use crate::options::{AcquireOptionsGiven, UNSET};
+use crate::option_value::UNSET;
+use crate::options::AcquireOptionsGiven;
 use crate::out_params::{Out, OutStruct};
 use crate::schedule::{ScheduleHandle, schedule_of};
 use crate::status::Status;

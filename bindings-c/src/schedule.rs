@@ -14,9 +14,8 @@ use crate::client::{ClientHandle, client_of};
 use crate::convert::{millis, read_str};
 use crate::guard::{GuardHandle, guard_handle, guard_of};
 use crate::handle::{Live, Table};
-use crate::options::{
-    AcquireOptionsGiven, UNSET, UNSET_FLAG, optional_flag, optional_span, reject_zeroed,
-};
+use crate::option_value::{UNSET, UNSET_FLAG, reject_zeroed};
+use crate::options::{AcquireOptionsGiven, optional_flag, optional_span};
 use crate::out_params::Out;
 use crate::status::Status;
 use crate::versioned::{Versioned, initialize, read_options};

@@ -10,9 +10,10 @@ use std::time::Duration;
 use engine::{FencingToken, Guard, Pending, Ticket};
 
 use crate::boundary::boundary;
+use crate::c_string::to_c_string;
 use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
-use crate::convert::{millis, read_str, to_c_string};
+use crate::convert::{millis, read_str};
 use crate::guard::{GuardHandle, guard_handle, guard_of};
 use crate::handle::{Live, Table};
 use crate::options::AcquireOptionsGiven;

@@ -14,8 +14,8 @@ use std::sync::OnceLock;
 use engine::ErrorKind;
 
 use crate::boundary::boundary;
+use crate::c_string::to_c_string;
 use crate::call_error::CallError;
-use crate::convert::to_c_string;
 use crate::out_params::Out;
 use crate::status::Status;
 use registry::{ProcessRecorder, Registry};

@@ -254,9 +254,9 @@ use std::ptr;
 use engine::Error;
 
 use crate::canceller::CancellerHandle;
-use crate::client::EventCallback;
 use crate::credentials::CredentialsCallback;
-use crate::options::{CValue, UNSET, UNSET_FLAG, reject_zeroed};
+use crate::events::EventCallback;
+use crate::option_value::{CValue, UNSET, UNSET_FLAG, reject_zeroed};
 use crate::pulse::PulseCallback;
 ";
 

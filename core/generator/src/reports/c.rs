@@ -153,8 +153,8 @@ pub(super) fn structs() -> String {
          use std::ffi::c_char;\n\
          use std::mem::offset_of;\n\
          \n\
+         use crate::mode::Mode;\n\
          use crate::report_fields::{{FieldReader, ReportStruct}};\n\
-         use crate::rwlock::Mode;\n\
          use crate::versioned::Versioned;\n\
          \n\
          /// The value of `QUORLOCK_ABI_VERSION`.\n\
