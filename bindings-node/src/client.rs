@@ -20,7 +20,8 @@ use crate::election::NativeElection;
 use crate::failure::Failure;
 use crate::link::Link;
 use crate::lock::NativeLock;
-use crate::options::{NativeClientOptions, NativeTerms, acquire_options, client_builder, count};
+use crate::option_value::count;
+use crate::options::{NativeClientOptions, NativeTerms, acquire_options, client_builder};
 use crate::report::ReportObject;
 use crate::schedule::NativeSchedule;
 

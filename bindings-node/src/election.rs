@@ -7,7 +7,7 @@ use quorlock::{Election, span_from_ms};
 use crate::answer::Answer;
 use crate::bridge::Bridge;
 use crate::failure::Failure;
-use crate::guard::number_of;
+use crate::report::number_of;
 
 /// A candidate in a leader election. It resigns when it is garbage-collected.
 #[napi]

@@ -4,12 +4,13 @@
 
 use napi::{Either, Env};
 use napi_derive::napi;
-use quorlock::{FencingToken, Guard, span_from_ms};
+use quorlock::{Guard, span_from_ms};
 
 use crate::answer::{Answer, Delivery};
 use crate::bridge::Bridge;
 use crate::failure::Failure;
 use crate::options::{NativeTerms, acquire_options};
+use crate::report::number_of;
 
 /// A held lock. It is released in the background when it is garbage-collected.
 #[napi]
@@ -218,9 +219,4 @@ impl NativeGuard {
 /// Returns true if the release of `guard` needs no result. WebAssembly may run on another thread, and always delivers one.
 fn is_release_complete(guard: &Guard) -> bool {
     cfg!(not(target_family = "wasm")) && guard.was_handed_over()
-}
-
-/// Converts a fencing token to a JavaScript number. Tokens are below 2^53, so the conversion is exact.
-pub(crate) fn number_of(token: FencingToken) -> f64 {
-    token.get() as f64
 }

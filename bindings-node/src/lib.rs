@@ -13,6 +13,7 @@ extern crate quorlock_wasm_derive as napi_derive;
 extern crate quorlock_wasm_napi as napi;
 
 mod answer;
+mod answer_conversion;
 #[cfg_attr(target_family = "wasm", path = "wasm/bridge.rs")]
 mod bridge;
 mod client;
@@ -30,6 +31,7 @@ mod link;
 mod lock;
 #[rustfmt::skip]
 mod option_structs;
+mod option_value;
 mod options;
 mod report;
 mod schedule;

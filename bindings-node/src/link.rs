@@ -144,7 +144,7 @@ impl Link {
         let before = state.pending.len();
         let finished: Vec<_> = ready
             .iter()
-            .map(|delivery| state.pending.remove(&delivery.id()))
+            .map(|delivery| state.pending.remove(&delivery.id))
             .collect();
         if before > 0 && state.pending.is_empty() {
             state.keep_alive(env, false);

@@ -4,7 +4,7 @@ use napi::Either;
 use napi_derive::napi;
 use quorlock::{Client, Lock, Mode, Result};
 
-use crate::options::count;
+use crate::option_value::count;
 
 /// A description of a lock. Several names select a multi-resource lock, `permits` a semaphore with that limit, and
 /// `mode` a read/write lock. The default is a mutex.

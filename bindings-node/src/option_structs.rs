@@ -2,7 +2,7 @@
 
 use napi_derive::napi;
 
-use crate::options::JsValue;
+use crate::option_value::JsValue;
 
 /// The options of a client.
 #[napi(object, object_to_js = false)]

@@ -9,7 +9,7 @@ use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
 use napi_derive::napi;
 use quorlock::report_schema::{Field, Fields, Kind, Report, Value};
-use quorlock::{Event, Health, Inspection, Released, ScheduleRun, Stats};
+use quorlock::{Event, FencingToken, Health, Inspection, Released, ScheduleRun, Stats};
 
 use crate::failure::{OutcomeReport, in_javascript};
 
@@ -220,4 +220,9 @@ pub(crate) fn unix_ms(time: SystemTime) -> f64 {
     time.duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .as_millis() as f64
+}
+
+/// Converts a fencing token to a JavaScript number. Tokens are below 2^53, so the conversion is exact.
+pub(crate) fn number_of(token: FencingToken) -> f64 {
+    token.get() as f64
 }

@@ -5,7 +5,7 @@ use napi_derive::napi;
 use quorlock::Ticket;
 
 use crate::failure::Failure;
-use crate::guard::number_of;
+use crate::report::number_of;
 
 /// The fields of a ticket. `text` is its encoded form, which is a secret.
 #[napi(object, use_nullable = true)]

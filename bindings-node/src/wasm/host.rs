@@ -1,14 +1,8 @@
-//! Wraps the functions that the WebAssembly module imports from JavaScript, and implements the engine's `Host` with
-//! them.
+//! Wraps the functions that the WebAssembly module imports from JavaScript.
 //!
 //! The JavaScript side is `ts/wasm/engine.ts` for `reply`, and `ts/wasm/sockets.ts` for the sockets.
 
-use std::io;
-
-use quorlock::host::{Connecting, Host, Place, TlsObjection, TlsTerms};
-use tokio::runtime::Handle;
-
-use super::socket;
+use quorlock::host::{Place, TlsObjection, TlsTerms};
 
 #[link(wasm_import_module = "host")]
 unsafe extern "C" {
@@ -54,6 +48,19 @@ pub(super) fn end(id: u32) {
     close(id);
 }
 
+/// Returns why the host cannot use the certificates or the key in `terms`, or `None` if it can.
+pub(super) fn check_tls(terms: &TlsTerms) -> Option<TlsObjection> {
+    let terms = json(terms);
+    // SAFETY: the host reads the text before it returns.
+    match unsafe { objection(terms.as_ptr(), terms.len()) } {
+        1 => Some(TlsObjection::Authority),
+        2 => Some(TlsObjection::Certificate),
+        3 => Some(TlsObjection::Key),
+        4 => Some(TlsObjection::AnotherKey),
+        _ => None,
+    }
+}
+
 fn json(terms: &TlsTerms) -> String {
     let serialize = || {
         let mut object = napi::Object::new(napi::Env);
@@ -66,54 +73,4 @@ fn json(terms: &TlsTerms) -> String {
         Ok::<_, napi::Error>(object.end())
     };
     serialize().unwrap_or_default()
-}
-
-/// The JavaScript runtime that instantiated this module.
-pub(super) struct JsHost {
-    machine: String,
-    process: u32,
-    runtime: Handle,
-}
-
-impl JsHost {
-    pub(super) fn new(machine: String, process: u32, runtime: Handle) -> Self {
-        JsHost {
-            machine,
-            process,
-            runtime,
-        }
-    }
-}
-
-impl Host for JsHost {
-    fn runtime(&self) -> Handle {
-        self.runtime.clone()
-    }
-
-    fn machine_name(&self) -> Option<String> {
-        (!self.machine.is_empty()).then(|| self.machine.clone())
-    }
-
-    fn process_number(&self) -> u32 {
-        self.process
-    }
-
-    fn connect(&self, to: Place) -> Connecting {
-        Box::pin(async move {
-            let socket = socket::connect(&to).await?;
-            Ok::<quorlock::host::Socket, io::Error>(Box::new(socket))
-        })
-    }
-
-    fn objection(&self, terms: &TlsTerms) -> Option<TlsObjection> {
-        let terms = json(terms);
-        // SAFETY: the host reads the text before it returns.
-        match unsafe { objection(terms.as_ptr(), terms.len()) } {
-            1 => Some(TlsObjection::Authority),
-            2 => Some(TlsObjection::Certificate),
-            3 => Some(TlsObjection::Key),
-            4 => Some(TlsObjection::AnotherKey),
-            _ => None,
-        }
-    }
 }

@@ -2,10 +2,11 @@
 //!
 //! The module has no threads and cannot block. Its Tokio runtime makes progress only while JavaScript calls [`turn`].
 //!
-//! To pass a string or bytes, JavaScript calls [`reserve`], writes into that input buffer, and passes the length.
-//! Results go back through the `reply` import.
+//! Strings and bytes arrive in the [`input`] buffer. Results go back through the `reply` import.
 
 mod host;
+mod input;
+mod js_host;
 mod socket;
 
 use std::cell::RefCell;
@@ -17,6 +18,8 @@ use std::time::Duration;
 use napi::{Arguments, Class, Env, Value};
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use self::input::{text, with_input};
+use self::js_host::JsHost;
 use crate::bridge::Bridge;
 use crate::client::NativeClient;
 use crate::credentials::NativeAsked;
@@ -30,7 +33,6 @@ static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 static TURN: Mutex<Option<Waker>> = Mutex::new(None);
 
 thread_local! {
-    static INPUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     static LINK: RefCell<Link> = RefCell::default();
 }
 
@@ -62,15 +64,6 @@ fn handle() -> Handle {
     runtime().handle().clone()
 }
 
-/// Calls `read` with the first `length` bytes of the input buffer.
-fn with_input<T>(length: usize, read: impl FnOnce(&[u8]) -> T) -> T {
-    INPUT.with_borrow(|input| read(&input[..length.min(input.len())]))
-}
-
-fn text(length: usize) -> String {
-    with_input(length, |bytes| String::from_utf8_lossy(bytes).into_owned())
-}
-
 unsafe extern "C" {
     /// Runs the C library's constructors. Unless the module calls it, the linker inserts it before every export.
     fn __wasm_call_ctors();
@@ -83,22 +76,11 @@ pub extern "C" fn _initialize() {
     unsafe { __wasm_call_ctors() }
 }
 
-/// Grows the input buffer to at least `length` bytes, and returns its address.
-#[unsafe(no_mangle)]
-pub extern "C" fn reserve(length: usize) -> *mut u8 {
-    INPUT.with_borrow_mut(|input| {
-        if input.len() < length {
-            input.resize(length, 0);
-        }
-        input.as_mut_ptr()
-    })
-}
-
 /// Installs the host, with the process id `process` and the host name from the input buffer. Replies with the handle of
 /// the bridge.
 #[unsafe(no_mangle)]
 pub extern "C" fn begin(process: u32, length: usize) {
-    quorlock::host::install(host::JsHost::new(text(length), process, handle()));
+    quorlock::host::install(JsHost::new(text(length), process, handle()));
     let bridge = Bridge::new();
     LINK.set(bridge.link.clone());
     host::send_reply(&napi::keep("Bridge", bridge));

@@ -14,7 +14,8 @@ use std::task::{Context, Poll, Waker};
 use quorlock::host::{Connecting, HostStream, Place, TlsFailure, TlsTerms};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{host, text, with_input};
+use super::host;
+use super::input::{text, with_input};
 
 #[derive(Default)]
 struct Sockets {

@@ -105,7 +105,7 @@ fn specs(group: &str, rows: &[&OptionSpec]) -> String {
 pub(super) fn structs() -> String {
     let mut text = format!(
         "//! The options as they arrive from TypeScript. {NOTICE}\n\nuse napi_derive::napi;\n\n\
-         use crate::options::JsValue;\n"
+         use crate::option_value::JsValue;\n"
     );
     text += &native_struct("NativeClientOptions", "a client", CLIENT_OPTIONS);
     text + &native_struct(
