@@ -1,8 +1,8 @@
 //! Checks the structure of `core/src`: the order of its modules, the absence of import cycles, and that certain system
-//! APIs are used only in designated files.
+//! APIs are used only in designated files. Also checks the Rust code of the three bindings for import cycles.
 //!
 //! The checks read the source as text and follow re-exports to the file that defines an item. They see imports and
-//! paths, but not method calls. Unit tests are exempt.
+//! paths, but not method calls or the use of a trait implementation. Unit tests are exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,8 +14,11 @@ const LAYERS: [&str; 17] = [
     "report", "lease", "engine", "acquire", "guard", "client", "locks", "blocking",
 ];
 
-/// The only imports that may close a cycle, as the importing and the imported module.
-const CYCLE_EXCEPTIONS: &[(&str, &str)] = &[
+/// An import between two files, as the importing and the imported module.
+type Edge<'a> = (&'a str, &'a str);
+
+/// The only imports that may close a cycle in the engine.
+const CYCLE_EXCEPTIONS: &[Edge<'_>] = &[
     // `Lease` contains the state of its parts, and their files add methods to it.
     ("lease", "lease::context"),
     ("lease", "lease::extend"),
@@ -31,6 +34,14 @@ const CYCLE_EXCEPTIONS: &[(&str, &str)] = &[
     ("error", "error::message"),
     // The path is in a macro, which expands in `config::options`.
     ("config::schema", "config::naming"),
+];
+
+/// The only imports that may close a cycle in the Python binding. The other bindings have no exceptions.
+const PYTHON_CYCLE_EXCEPTIONS: &[Edge<'_>] = &[
+    // The result of a call can be a guard, and a guard's methods start calls.
+    ("reports", "guard"),
+    // A host queues a watchdog ping in an outbox, and the ping contains the host that receives the response.
+    ("outbox", "host"),
 ];
 
 /// Restricted APIs, each with a file that may use it. An API has one entry for each such file.
@@ -50,6 +61,11 @@ const RESTRICTED_APIS: [(&str, &str); 10] = [
 
 /// Returns the path below `core/src` and the text of each source file, without tests.
 fn sources() -> Vec<(String, String)> {
+    sources_in("src")
+}
+
+/// Works like [`sources`] for `directory`, which is relative to `core`.
+fn sources_in(directory: &str) -> Vec<(String, String)> {
     fn walk(directory: &Path, found: &mut Vec<PathBuf>) {
         for entry in fs::read_dir(directory).expect("the source directory exists") {
             let path = entry.expect("readable").path();
@@ -60,7 +76,7 @@ fn sources() -> Vec<(String, String)> {
             }
         }
     }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
     let mut found = Vec::new();
     walk(&root, &mut found);
     let read = |path: PathBuf| {
@@ -198,10 +214,10 @@ impl Modules {
         )
     }
 
-    /// Returns the other modules that `source` imports from, except those that [`CYCLE_EXCEPTIONS`] exempts.
-    fn dependencies(&self, source: &Source) -> BTreeSet<String> {
+    /// Returns the other modules that `source` imports from, except those that `exceptions` exempts.
+    fn dependencies(&self, source: &Source, exceptions: &[Edge<'_>]) -> BTreeSet<String> {
         let module = &source.module;
-        let is_exempt = |other: &str| CYCLE_EXCEPTIONS.contains(&(module, other));
+        let is_exempt = |other: &str| exceptions.contains(&(module, other));
         let paths = source.paths().into_iter();
         let paths = paths.filter_map(|path| self.absolute(module, &path));
         let origins = paths.map(|path| self.origin(&path));
@@ -211,11 +227,11 @@ impl Modules {
     }
 
     /// Returns the imports that are part of a cycle, as `importer -> imported`.
-    fn cyclic_imports(&self) -> Vec<String> {
+    fn cyclic_imports(&self, exceptions: &[Edge<'_>]) -> Vec<String> {
         let graph: BTreeMap<_, _> = self
             .0
             .iter()
-            .map(|source| (&source.module, self.dependencies(source)))
+            .map(|source| (&source.module, self.dependencies(source, exceptions)))
             .collect();
         let reaches = |from: &String, to: &String| {
             let (mut seen, mut stack) = (BTreeSet::new(), vec![from]);
@@ -372,7 +388,57 @@ fn import_from_a_higher_layer_is_detected_in_every_form() {
 
 #[test]
 fn files_have_no_import_cycles() {
-    assert_eq!(Modules::parse(&sources()).cyclic_imports(), [""; 0]);
+    assert_eq!(
+        Modules::parse(&sources()).cyclic_imports(CYCLE_EXCEPTIONS),
+        [""; 0]
+    );
+}
+
+/// Asserts that the crate in the directory `binding` has no import cycles apart from `exceptions`, and that it needs
+/// each exception.
+///
+/// `platform_files` has each file that a `path` attribute replaces on another platform, and its replacement. The crate
+/// is checked with and without the replacements.
+fn assert_no_cycles(binding: &str, platform_files: &[(&str, &str)], exceptions: &[Edge<'_>]) {
+    let mut files = sources_in(&format!("../{binding}/src"));
+    let modules = Modules::parse(&files);
+    assert_eq!(modules.cyclic_imports(exceptions), [""; 0]);
+
+    for exception in exceptions {
+        let mut others = exceptions.to_vec();
+        others.retain(|other| other != exception);
+        let is_needed = !modules.cyclic_imports(&others).is_empty();
+        assert!(is_needed, "remove the unused exception {exception:?}");
+    }
+
+    for (default, replacement) in platform_files {
+        files.retain(|(name, _)| name != default);
+        let file = files.iter_mut().find(|(name, _)| name == replacement);
+        file.expect("the replacement exists").0 = (*default).to_owned();
+    }
+    let cyclic = Modules::parse(&files).cyclic_imports(exceptions);
+    assert_eq!(cyclic, [""; 0], "with {platform_files:?}");
+}
+
+#[test]
+fn c_binding_has_no_import_cycles() {
+    let windows = [("nonblocking/descriptor.rs", "nonblocking/no_descriptor.rs")];
+    assert_no_cycles("bindings-c", &windows, &[]);
+}
+
+#[test]
+fn node_addon_has_no_import_cycles() {
+    let webassembly = [
+        ("bridge.rs", "wasm/bridge.rs"),
+        ("event_loop.rs", "wasm/event_loop.rs"),
+    ];
+    assert_no_cycles("bindings-node", &webassembly, &[]);
+}
+
+#[test]
+fn python_binding_has_only_the_listed_import_cycles() {
+    let windows = [("wake.rs", "wake_windows.rs")];
+    assert_no_cycles("bindings-python", &windows, PYTHON_CYCLE_EXCEPTIONS);
 }
 
 #[test]
@@ -402,7 +468,11 @@ fn import_cycle_is_detected_unless_it_is_exempt() {
             ),
             (file, text),
         ]);
-        assert_eq!(modules.cyclic_imports().len(), expected, "{file}: {text}");
+        assert_eq!(
+            modules.cyclic_imports(CYCLE_EXCEPTIONS).len(),
+            expected,
+            "{file}: {text}"
+        );
     }
 }
 
