@@ -1,14 +1,27 @@
 #!/usr/bin/env bash
-# Installs from this repository's git URL as people do it, each in an empty folder, and takes a lock:
-# test-from-git.sh [npm|pip|cargo-add|cargo-install]… What is committed is installed.
+# Runs the installation commands of docs/install.md as written, each in an empty directory, and uses the result:
+# test-from-git.sh [npm|pip|cargo-add|cargo-install|make]… The commands install a fresh clone of the last commit.
+# tests/quick-start checks that the READMEs and the quick starts show the same commands.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-url=git+file://$root
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # What they have in common is built once, and quickly: only the way is tried here.
 export CARGO_TARGET_DIR=$root/target/from-git CARGO_INCREMENTAL=0
 export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
+
+export CLONE=$work/clone
+git clone --quiet "$root" "$CLONE"
+mkdir -p "$CARGO_TARGET_DIR"
+ln -s "$CARGO_TARGET_DIR" "$CLONE/target"
+
+# Runs the documented command that starts with $1.
+documented() {
+    local command
+    command=$(grep "^$1 .*CLONE" "$root/docs/install.md")
+    echo "+ $command"
+    bash -euc "$command"
+}
 
 in_folder() {
     mkdir -p "$work/$1"
@@ -23,12 +36,12 @@ from_npm() {
     for folder in ${PATH//:/ }; do
         [[ -e $folder/cargo ]] || path+=$folder:
     done
-    if PATH=${path%:} npm install "$url" >without 2>&1 || ! grep -q 'requires Rust' without; then
+    if PATH=${path%:} documented 'npm install' >without 2>&1 || ! grep -q 'requires Rust' without; then
         cat without >&2
         return 1
     fi
-    npm install "$url"
-    npx quorlock --version
+    documented 'npm install'
+    node_modules/.bin/quorlock --version
     node --eval "
         const { Client } = require('quorlock')
         const client = new Client(['memory://git'])
@@ -38,8 +51,8 @@ from_npm() {
 from_pip() {
     in_folder pip
     python3 -m venv env
-    # An older pip takes no URL without a host.
-    env/bin/python3 -m pip install --quiet "quorlock @ git+file://localhost$root#subdirectory=bindings-python"
+    PATH=$PWD/env/bin:$PATH documented 'pip install'
+    ls env/lib/*/site-packages/quorlock-*.dist-info/licenses/LICENSE-{APACHE,MIT}
     env/bin/quorlock --version
     env/bin/python3 -c "
 from quorlock import Client
@@ -50,7 +63,7 @@ with Client(['memory://git']) as client, client.mutex('a').using() as guard:
 from_cargo-add() {
     in_folder cargo-add
     cargo init --quiet --name user
-    cargo add --quiet quorlock --git "file://$root"
+    documented 'cargo add'
     cat >src/main.rs <<'END'
 fn main() -> quorlock::Result<()> {
     let client = quorlock::blocking::Client::connect(["memory://git"])?;
@@ -59,17 +72,25 @@ fn main() -> quorlock::Result<()> {
     guard.release().map(drop)
 }
 END
-    cargo run --quiet
+    cargo run --quiet --release
 }
 
 from_cargo-install() {
     in_folder cargo-install
-    cargo install --quiet --locked --git "file://$root" --root . quorlock-cli
+    CARGO_INSTALL_ROOT=$PWD documented 'cargo install'
     bin/quorlock --version
 }
 
+from_make() {
+    in_folder make
+    # The command installs into $HOME, but Rust must still find its toolchain.
+    export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
+    HOME=$PWD documented make
+    bash "$CLONE/bindings-c/install/use.sh" "$PWD/.local"
+}
+
 wanted=("$@")
-[[ $# -gt 0 ]] || wanted=(npm pip cargo-add cargo-install)
+[[ $# -gt 0 ]] || wanted=(npm pip cargo-add cargo-install make)
 for way in "${wanted[@]}"; do
     "from_$way"
 done

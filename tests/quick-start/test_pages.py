@@ -41,6 +41,9 @@ PROGRAMS = {
     RUST_PAGE: "src/main.rs",
     SHELL_PAGE: "work.sh",
 }
+READMES = [
+    f"{path}/README.md" for path in (".", "core", "core/cli", "bindings-node", "bindings-python")
+]
 TIMEOUT = 60
 TOKEN = re.compile(r"(?<=fencing token )\d+")
 
@@ -269,8 +272,10 @@ def test_the_compose_file_matches_the_page_and_the_tested_settings() -> None:
     assert re.findall(r'"127\.0\.0\.1:(\d+):6379"', compose) == ["7001", "7002", "7003"]
 
 
-@pytest.mark.parametrize("page", PROGRAMS)
+@pytest.mark.parametrize("page", [*PROGRAMS, *READMES])
 def test_the_installation_command_matches_the_installation_page(page: str) -> None:
-    (block,) = blocks(page, "2.")
-    (command,) = [line for line in block.splitlines() if "github.com" in line]
-    assert command.removeprefix(".venv/bin/") in (ROOT / "docs/install.md").read_text()
+    block = blocks(page, "2." if page in PROGRAMS else "Install")[0]
+    lines = [line.split("#")[0].strip().removeprefix(".venv/bin/") for line in block.splitlines()]
+    commands = {line for line in lines if "$CLONE" in line or "quorlock" in line}
+    assert commands
+    assert commands <= set((ROOT / "docs/install.md").read_text().splitlines())

@@ -1,7 +1,7 @@
 //! Checks the installation and `make` commands of the Markdown pages without running them.
 //!
 //! These commands need the network or take minutes. The checks confirm that their targets, packages and paths exist in
-//! this repository.
+//! this repository. `$CLONE` is empty here, so a path in the clone starts with `/`.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ impl Project {
     /// Checks one command. `words` starts with the tool's name.
     pub(crate) fn check(&self, words: &[&str]) -> Result<(), String> {
         match words {
-            ["make", "-C", "quorlock", rest @ ..] | ["make", rest @ ..] => rest
+            ["make", "-C", "" | "quorlock", rest @ ..] | ["make", rest @ ..] => rest
                 .iter()
                 .try_for_each(|word| self.check_make_argument(word)),
             ["git", "clone", url] => require(*url == env!("CARGO_PKG_REPOSITORY"), url),
@@ -85,6 +85,7 @@ impl Project {
 }
 
 fn check_path(path: &str) -> Result<(), String> {
+    let path = path.trim_start_matches('/');
     require(repository().join(path).exists(), path)
 }
 
@@ -98,7 +99,8 @@ fn check_packages(arguments: &[&str], known: &BTreeSet<String>) -> Result<(), St
         if part.contains("://") {
             let url = part.trim_start_matches("git+");
             let url = url.split_once('@').map_or(url, |(url, _commit)| url);
-            require(url == env!("CARGO_PKG_REPOSITORY"), url)?;
+            let own = ["file://", "file://localhost", env!("CARGO_PKG_REPOSITORY")];
+            require(own.contains(&url), url)?;
         } else if let Some(path) = part.strip_prefix("subdirectory=") {
             check_path(path)?;
         } else if part.contains('/') && !part.starts_with('@') {
@@ -123,6 +125,8 @@ fn misspelled_targets_and_packages_are_rejected() {
         "cargo install --path core/command",
         "cargo run -p quorlock-simulation --bin simulator",
         "git clone https://github.com/quorlock/quorlok",
+        "pip install /bindings-pyton",
+        "npm install git+file:///elsewhere",
         "npm publish",
     ] {
         let words: Vec<&str> = command.split(' ').collect();
