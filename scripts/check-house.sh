@@ -99,6 +99,24 @@ package-lock.json "bindings-node": \{
 CHANGELOG.md ^## \[
 PLACES
 
+# Cargo.toml also defines the repository's address.
+repository=$(sed -n 's/^repository = "\(.*\)"$/\1/p' Cargo.toml)
+for file in bindings-node/package.json bindings-python/pyproject.toml zensical.toml; do
+    if ! grep -qF "$repository" "$file"; then
+        finding "$file:1" "does not link to $repository: change the address with scripts/release/set_version.py"
+    fi
+done
+
+# A package can include only files in its directory, and Git on Windows does not check out symbolic links.
+for file in {core,core/cli,bindings-python}/LICENSE-{APACHE,MIT}; do
+    if ! cmp -s "$file" "${file##*/}"; then
+        finding "$file:1" "must be a copy of ${file##*/} in the repository's root"
+    fi
+done
+
+lines '\]\([^):#][^):]*\)' 'registries display this page, so its links must be absolute' \
+    core/README.md core/cli/README.md bindings-{c,node,python}/README.md
+
 if ((found > 0)); then
     printf '%d finding(s) against the house rules\n' "$found" >&2
     exit 1

@@ -1,6 +1,5 @@
-# Makes the packages of a tag with `make release`, tries them on systems that the machine which makes them cannot run, and
-# publishes them with the registries' own proof of where they come from. Started by hand, it publishes nothing.
-# CONTRIBUTING.md says what has to be set up first.
+# Runs CI for a tag, builds the packages, tests them on each operating system, and publishes them.
+# A manual run publishes nothing. `docs/internals/releasing.md` lists the required setup.
 name: Release
 
 on:
@@ -15,6 +14,13 @@ concurrency:
   cancel-in-progress: false
 
 jobs:
+  ci:
+    name: CI
+    # actionlint rejects the `$/` form that zizmor prefers.
+    uses: ./.github/workflows/ci.yml # zizmor: ignore[self-repository]
+    permissions:
+      contents: read
+
   dependencies:
     name: Known vulnerabilities
     runs-on: ubuntu-24.04
@@ -104,12 +110,12 @@ jobs:
       - name: Fetch a server
         if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install --yes redis-server
-      - run: python tests/release/installed.py packages $SERVER
+      - run: python tests/release/installed.py packages ${SERVER:+"$SERVER"}
         env:
           SERVER: ${{ matrix.server }}
 
   tools:
-    name: Locks with bundlers and other runtimes
+    name: Bundlers, other runtimes and a publishing rehearsal
     needs: packages
     runs-on: ubuntu-24.04
     permissions:
@@ -124,11 +130,12 @@ jobs:
           path: packages
       - run: make setup
       - run: node tests/release/bundlers.mjs packages
+      - run: make test-publishing PACKAGES=packages
 
   attest:
     name: Attest the packages
     if: github.event_name == 'push'
-    needs: [dependencies, try, tools]
+    needs: [ci, dependencies, try, tools]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -159,8 +166,7 @@ jobs:
           persist-credentials: false
       - uses: rust-lang/crates-io-auth-action@c6f97d42243bad5fab37ca0427f495c86d5b1a18 # v1.0.5
         id: crates
-      # It would build them once more, with others' build scripts beside the token.
-      - run: cargo publish --locked --no-verify --package quorlock --package quorlock-cli
+      - run: bash scripts/release/publish.sh crates "${GITHUB_REF_NAME#v}" https://index.crates.io
         env:
           CARGO_REGISTRY_TOKEN: ${{ steps.crates.outputs.token }}
 
@@ -170,16 +176,20 @@ jobs:
     runs-on: ubuntu-24.04
     environment: release
     permissions:
+      contents: read
       id-token: write # trusted publishing, and the attestations that come with it
     steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: packages-0
           path: packages
-      - run: mkdir dist && mv packages/*.whl packages/quorlock-[0-9]*.tar.gz dist
-      - uses: pypa/gh-action-pypi-publish@dc37677b2e1c63e2034f94d8a5b11f265b73ba33 # v1.14.2
-        with:
-          skip-existing: true
+      - run: python3 -m venv tools && tools/bin/pip install --requirement scripts/release/requirements-publish.txt
+      - run: PATH="$PWD/tools/bin:$PATH" bash scripts/release/publish.sh pypi packages https://upload.pypi.org/legacy/ https://pypi.org/simple/
+        env:
+          UV_PREVIEW_FEATURES: pypi-attestations # Signs each file.
 
   npm:
     name: Publish on npm
@@ -187,8 +197,12 @@ jobs:
     runs-on: ubuntu-24.04
     environment: release
     permissions:
+      contents: read
       id-token: write # trusted publishing, and the provenance that comes with it
     steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: packages-0
@@ -197,14 +211,7 @@ jobs:
         with:
           node-version: '24' # the first whose npm does this without a token
           package-manager-cache: false
-      # The native packages first, because the main one needs them. What a run before this one has published is left out.
-      - run: |
-          for package in packages/quorlock-native-*.tgz packages/quorlock-[0-9]*.tgz; do
-            name=$(tar -xzOf "$package" package/package.json | jq --raw-output '"\(.name)@\(.version)"')
-            if [[ -z $(npm view "$name" version 2>/dev/null) ]]; then
-              npm publish --access public "./$package"
-            fi
-          done
+      - run: bash scripts/release/publish.sh npm packages https://registry.npmjs.org
 
   github:
     name: Publish on GitHub
@@ -214,12 +221,14 @@ jobs:
     permissions:
       contents: write # the release
     steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: packages-0
           path: packages
-      - run: gh release create "$GITHUB_REF_NAME" packages/* --verify-tag --notes "What is new is in $CHANGES"
+      - run: bash scripts/release/publish.sh github packages "$GITHUB_REF_NAME"
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
-          CHANGES: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/CHANGELOG.md

@@ -13,8 +13,10 @@ from urllib.parse import unquote, urlsplit
 import tomllib
 
 ROOT = Path(__file__).resolve().parents[2]
+REPOSITORY = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["repository"]
+SLUG = re.escape(REPOSITORY.removeprefix("https://github.com/"))
 REPOSITORY_LINK = re.compile(
-    r"https://(?:github\.com/quorlock/quorlock/(?:blob|tree|raw)|raw\.githubusercontent\.com/quorlock/quorlock)"
+    rf"https://(?:github\.com/{SLUG}/(?:blob|tree|raw)|raw\.githubusercontent\.com/{SLUG})"
     r"/main/([\w./#%@-]*[\w/])"
 )
 PAGE_MENTION = re.compile(r"`(docs/[\w/-]+\.md)`")

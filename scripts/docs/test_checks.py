@@ -6,8 +6,7 @@ from pathlib import Path
 
 import checks
 
-# Split, so that the check of the repository does not find the broken links of these tests.
-GITHUB = "https://github.com/quorlock/quorlock" + "/blob/main"
+GITHUB = f"{checks.REPOSITORY}/blob/main"
 
 
 class ChecksTest(unittest.TestCase):

@@ -24,3 +24,19 @@ test-oldest-rust:
 .PHONY: test-upgrade-packages
 test-upgrade-packages: build-packages
 	$(PACKAGE_SUITES) previous-python previous-node
+
+PUBLISHING_TOOLS := target/publishing/.ready
+$(PUBLISHING_TOOLS): scripts/release/requirements-publish.txt
+	python3 -m venv --clear $(@D)
+	$(@D)/bin/python3 -m pip install --quiet --no-compile --requirement $< pypiserver==2.4.3
+	$(NPM) install --prefix $(@D) --ignore-scripts --no-audit --no-fund --loglevel=error verdaccio@6.1.6
+	@touch $@
+
+.PHONY: test-publishing
+test-publishing: build-packages $(PYTHON_TOOLS) $(PUBLISHING_TOOLS) ## Rehearse a release with registries on loopback (PACKAGES=DIRECTORY skips the build)
+	PACKAGES=$(TESTED_PACKAGES) PYTHONPATH=tests/release .venv/bin/python3 -m pytest tests/release/publishing $(ARGS)
+
+checks: check-publishing
+.PHONY: check-publishing
+check-publishing: $(PYTHON_TOOLS)
+	$(IN_PYTHON) MYPYPATH=../tests/release mypy --cache-dir ../target/mypy-publishing ../tests/release/publishing ../scripts/release/set_version.py
