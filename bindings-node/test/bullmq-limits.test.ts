@@ -572,3 +572,22 @@ test('a listing shows the jobs that all workers have parked', async (t) => {
   for (const job of jobs) await fleet.finished(job)
   assert.equal(await backlog(), 0)
 })
+
+test('a closing worker promotes the jobs of all keys without its own connection', async (t) => {
+  const fleet = new Fleet(t)
+  const worker = fleet.start()
+  const processor = fleet.processor(resourceOf)
+  const held = await fleet.client.multi(['customer:a', 'customer:b', 'customer:c']).acquire()
+  for (const customer of 'abc') {
+    await fleet.add(customer)
+    const job = (await worker.getNextJob('token')) as Job<Data>
+    await assert.rejects(processor(job), DelayedError)
+  }
+  const fromId = Job.fromId.bind(Job)
+  t.mock.method(Job, 'fromId', (queue: Queue | Worker, id: string) =>
+    queue === worker ? Promise.reject(new Error('ECONNRESET')) : fromId(queue, id),
+  )
+  await worker.close()
+  await waitUntil('the jobs are promoted', async () => (await fleet.queue.getWaitingCount()) === 3)
+  await held.release()
+})

@@ -55,31 +55,37 @@ interface Parked {
 }
 
 /** Loads a parked job, unless it has since been removed, replaced, delivered or given another delay. */
-async function load(worker: Worker, parked: Parked): Promise<Job | undefined> {
-  const job = parked.fallbackAt > Date.now() ? await Job.fromId(worker, parked.id) : undefined
+async function load(queue: Queue | Worker, parked: Parked): Promise<Job | undefined> {
+  const job = parked.fallbackAt > Date.now() ? await Job.fromId(queue, parked.id) : undefined
   if (job?.attemptsStarted !== parked.attemptsStarted) return undefined
   return parked.delays.some((delay) => Math.abs(delay - (job.delay || 0)) < 1_000) ? job : undefined
 }
 
-/** Promotes the jobs that are still parked. Uses a temporary connection if the worker closes its own first. */
+/** The jobs that each worker's running `promoteAll` has yet to promote. */
+const unpromoted = new WeakMap<Worker, (readonly Parked[])[]>()
+
+/**
+ * Promotes the jobs that are still parked, with one temporary connection for all keys. The worker may be closing its
+ * own connection. A command after its `QUIT` would reset that connection, and discard unread replies.
+ */
 async function promoteAll(worker: Worker, parked: readonly Parked[]): Promise<void> {
-  let queue: Queue | undefined
-  const promote = async (entry: Parked): Promise<void> => {
-    const job = await load(worker, entry)
-    await job?.promote().catch(() => {
-      const { connection, prefix = 'bull' } = worker.opts
-      queue ??= new Queue(worker.name, { connection, prefix, skipMetasUpdate: true }).on(
-        'error',
-        () => undefined,
-      )
-      return new Job(queue, '', {}, {}, entry.id).promote()
-    })
+  if (unpromoted.get(worker)?.push(parked) !== undefined) return
+  const { connection, prefix = 'bull' } = worker.opts
+  const options = { connection, prefix, skipMetasUpdate: true, skipVersionCheck: true }
+  // From BullMQ 6 on, a worker can have a custom backend.
+  const { backendFactory } = worker as unknown as { backendFactory?: never }
+  const queue = new Queue(worker.name, options, backendFactory).on('error', () => undefined)
+  const batches = [parked]
+  unpromoted.set(worker, batches)
+  const promote = async (entry: Parked): Promise<void> => (await load(queue, entry))?.promote()
+  while (batches.length > 0) {
+    await Promise.race([
+      Promise.allSettled(batches.splice(0).flat().map(promote)),
+      later(PROMOTE_MAX_MS, undefined, { ref: false }),
+    ])
   }
-  await Promise.race([
-    Promise.allSettled(parked.map(promote)),
-    later(PROMOTE_MAX_MS, undefined, { ref: false }),
-  ])
-  await queue?.close().catch(() => undefined)
+  unpromoted.delete(worker)
+  await queue.close().catch(() => undefined)
 }
 
 /** The backlogs of each worker, by lock id. */
