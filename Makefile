@@ -172,32 +172,36 @@ test-oldest: test-oldest-frameworks test-oldest-rust ## Test the adapters on the
 .PHONY: test-upgrade
 test-upgrade: test-upgrade-rolling test-upgrade-packages ## A rolling upgrade from the previous release (ARGS="--rounds 100"), then that release's tests on the current packages
 
-# Today's version has to work beside the release before, and a difference that is planted has to be noticed.
+# $(call DETECTS,ARGUMENTS,MESSAGE) runs a campaign with an injected bug, which must report a matching violation.
+CAMPAIGN := target/debug/campaign
+BUILD_CAMPAIGN := $(CARGO) build $(TESTED) --bin campaign --test layering
+DETECTS = { ! $(CAMPAIGN) $(1); } | grep -E '^VIOLATION.*($(2))'
+PREVIOUS_WORKER := bash scripts/release-before.sh quorlock-server-tests worker
+UPGRADE := upgrade --previous "$$($(PREVIOUS_WORKER))"
+
 .PHONY: test-upgrade-rolling
 test-upgrade-rolling: | $(SERVERS)
-	@echo 'building the release before (some minutes the first time)'
-	bash scripts/release-before.sh quorlock-server-tests worker
-	$(CARGO) build --locked -p quorlock-server-tests --bin upgrade
-	before=$$(bash scripts/release-before.sh quorlock-server-tests worker); \
-	target/debug/upgrade "$$before" $(ARGS); \
-	for plant in keys homes; do \
-		echo "planted: other $$plant"; \
-		if target/debug/upgrade "$$before" --rounds 5 --plant $$plant; then echo 'nobody noticed' >&2; exit 1; fi; \
-	done
+	@echo 'building the previous release (some minutes the first time)'
+	$(PREVIOUS_WORKER)
+	$(BUILD_CAMPAIGN)
+	$(CAMPAIGN) $(UPGRADE) $(ARGS)
+	@echo 'injected bugs: other keys, and other queue nodes'
+	$(call DETECTS,$(UPGRADE) --rounds 5 --plant keys,violation|increments|different queues|timed out)
+	$(call DETECTS,$(UPGRADE) --rounds 5 --plant homes,different queues|timed out)
 
 # RELEASES adds holders of earlier releases. docs/internals/testing.md shows how to install them.
 .PHONY: test-breaks
 test-breaks: | $(SERVERS) ## Break 5,000 locks under faults, and show that DEL causes overlaps (RELEASES="NAME=DIRECTORY ...")
-	$(CARGO) build $(TESTED) --bin breaks --test layering
-	target/debug/breaks $(RELEASES:%=--release %) $(ARGS)
+	$(BUILD_CAMPAIGN)
+	$(CAMPAIGN) break $(RELEASES:%=--release %) $(ARGS)
 	@echo 'injected bug: DEL instead of break_lock'
-	{ target/debug/breaks $(RELEASES:%=--release %) --breaks 500 --plant delete || true; } | grep -E ' [1-9][0-9]* overlaps'
+	$(call DETECTS,break $(RELEASES:%=--release %) --breaks 500 --plant delete,two holders)
 
-BREAK_WRAPPERS := tests/servers/src/bin/breaks/wrappers
+BREAK_WRAPPERS := tests/campaign/holders/wrappers
 .PHONY: test-breaks-wrappers
 test-breaks-wrappers: build-python build-node ## Break 1,000 locks that decorators, elections, adapters and the command hold
-	$(CARGO) build $(TESTED) --bin breaks --test layering
-	target/debug/breaks --names 1 --breaks 1000 --wrappers 'node --no-warnings $(BREAK_WRAPPERS).mjs' \
+	$(BUILD_CAMPAIGN)
+	$(CAMPAIGN) break --names 1 --breaks 1000 --wrappers 'node --no-warnings $(BREAK_WRAPPERS).mjs' \
 		--wrappers '.venv/bin/python3 $(BREAK_WRAPPERS).py target/debug/quorlock' $(ARGS)
 
 # What a change in the core needs, or one of its tests: make quick ARGS="--test api mutex"
@@ -264,7 +268,7 @@ simulate: ## Simulate the engine in virtual time, plus a tenth as many seeds in 
 	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --mode sockets --seeds $$(($(SEEDS) / 10))
 
 .PHONY: chaos
-chaos: | $(SERVERS) ## Long fault campaign against real servers, beside the release before (ARGS="--seconds 3600")
-	@echo 'building the release before (some minutes the first time)'
-	before=$$(bash scripts/release-before.sh quorlock-server-tests worker); \
-	$(CARGO) run --release --locked -p quorlock-server-tests --bin chaos -- --before "$$before" $(ARGS)
+chaos: | $(SERVERS) ## Long fault campaign against real servers, beside the previous release (ARGS="--seconds 3600")
+	@echo 'building the previous release (some minutes the first time)'
+	$(PREVIOUS_WORKER)
+	$(CARGO) run --release --locked -p quorlock-campaign -- --previous "$$($(PREVIOUS_WORKER))" $(ARGS)

@@ -6,7 +6,7 @@ ready: $(PYTHON_TOOLS)
 IN_PYTHON := cd bindings-python && VIRTUAL_ENV=$(CURDIR)/.venv PATH=$(CURDIR)/.venv/bin:$$PATH
 
 # All Python that is kept by the binding's rules, as seen from bindings-python.
-PYTHON_SOURCES := . ../tests/scenarios/drivers/python ../examples/python ../tests/bench/python ../tests/bench/compare ../tests/release ../tests/servers/src ../tests/services ../scripts
+PYTHON_SOURCES := . ../tests/scenarios/drivers/python ../examples/python ../tests/bench/python ../tests/bench/compare ../tests/release ../tests/campaign/holders ../tests/services ../scripts
 
 checks: check-python
 suites: test-python

@@ -119,7 +119,7 @@ run_suites() {
             settings=("QUORLOCK_SERVER_UNDER_TEST=$binary" ${role:+"QUORLOCK_${role}_SERVER=$binary"})
         fi
         if env "${settings[@]}" "${MAKE:-make}" --no-print-directory -C "$root" test-rust \
-            ARGS="${SUITES:---test conformance --test faults}"; then
+            ARGS="${SUITES:---test conformance --test faults --test campaign}"; then
             results+=("passed: $version ($binary)")
         else
             results+=("FAILED: $version ($binary)")

@@ -89,19 +89,19 @@ impl Worker {
         self.child.id()
     }
 
-    /// [`Brake::pause`]
+    /// [`PauseHandle::pause`]
     pub fn pause(&self) {
-        self.brake().pause();
+        self.pause_handle().pause();
     }
 
-    /// [`Brake::resume`]
+    /// [`PauseHandle::resume`]
     pub fn resume(&self) {
-        self.brake().resume();
+        self.pause_handle().resume();
     }
 
-    /// By which another thread than the one that talks to it may stop it.
-    pub fn brake(&self) -> Brake {
-        Brake(Pid::from_raw(
+    /// Returns a handle with which another thread can pause the process.
+    pub fn pause_handle(&self) -> PauseHandle {
+        PauseHandle(Pid::from_raw(
             i32::try_from(self.child.id()).expect("a pid"),
         ))
     }
@@ -137,9 +137,9 @@ impl Worker {
 
 /// Stops and continues a [`Worker`]. It must not be used after the worker's end.
 #[derive(Debug, Clone, Copy)]
-pub struct Brake(Pid);
+pub struct PauseHandle(Pid);
 
-impl Brake {
+impl PauseHandle {
     /// SIGSTOP; returns when it has stopped, as it may run on for a moment on a busy machine.
     pub fn pause(self) {
         self.signal(Signal::SIGSTOP);

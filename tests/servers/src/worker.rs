@@ -1,8 +1,8 @@
 //! The worker: a client in a process of its own, driven by lines on standard input.
 //!
 //! `worker <nodes, by comma> <ttl ms> <renew> [password file]`, then one command per line; see [`Session::obey`].
-//! Each is answered by one line, which progress lines may precede. It ends when its standard input closes. `upgrade`
-//! gives the same commands to the worker of the previous release, so they must not change.
+//! Each is answered by one line, which progress lines may precede. It ends when its standard input closes. The campaign
+//! sends the same commands to the worker of the previous release, so they must not change.
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use quorlock::blocking::{Client, Election, Guard};
 use quorlock::{AcquireOptions, Error, Ticket};
+use quorlock_test_support::Rng;
 
-use crate::{Dice, FencedStore, Occupancy, PlainStore, roles};
+use crate::{FencedStore, Occupancy, PlainStore, roles};
 
 /// What it says if a promise is broken.
 pub const VIOLATION: &str = "violation";
@@ -101,13 +102,13 @@ impl Session {
             // permits <name> <limit> <folder> <threads> <times> -> permitted
             ["permits", name, limit, folder, threads, times] => {
                 let limit = limit.parse().expect("a limit");
-                let work = |dice: &mut Dice| {
+                let work = |rng: &mut Rng| {
                     permit(
                         &self.client,
                         name,
                         limit,
                         &Occupancy::of(Path::new(folder)),
-                        dice,
+                        rng,
                     )
                 };
                 in_threads(number(threads), number(times), &work);
@@ -116,28 +117,28 @@ impl Session {
             // bundles <folder> <threads> <times> -> bundled; in the words that the worker of the release before knows
             ["bundles", folder, threads, times] => {
                 let work =
-                    |dice: &mut Dice| multi(&self.client, &Occupancy::of(Path::new(folder)), dice);
+                    |rng: &mut Rng| multi(&self.client, &Occupancy::of(Path::new(folder)), rng);
                 in_threads(number(threads), number(times), &work);
                 say("bundled");
             }
             // share <file> <threads> <times> -> shared
             ["share", file, threads, times] => {
                 let store = PlainStore::open(Path::new(file)).expect("a file");
-                let work = |dice: &mut Dice| roles::share(&self.client, &store, dice);
+                let work = |rng: &mut Rng| roles::share(&self.client, &store, rng);
                 in_threads(number(threads), number(times), &work);
                 say("shared");
             }
             // lead <file> <steps> <times> -> led
             ["lead", file, steps, times] => {
                 let store = PlainStore::open(Path::new(file)).expect("a file");
-                let work = |_: &mut Dice| roles::lead(&self.client, &store, number(steps));
+                let work = |_: &mut Rng| roles::lead(&self.client, &store, number(steps));
                 in_threads(1, number(times), &work);
                 say("led");
             }
             // jobs <folder> <count> <threads> -> done
             ["jobs", folder, count, threads] => {
-                let work = |dice: &mut Dice| {
-                    roles::jobs(&self.client, Path::new(folder), number(count), dice)
+                let work = |rng: &mut Rng| {
+                    roles::jobs(&self.client, Path::new(folder), number(count), rng)
                 };
                 in_threads(number(threads), 1, &work);
                 say("done");
@@ -201,13 +202,13 @@ impl Session {
 }
 
 /// Does `work` so many times in each of so many threads; tells what goes wrong.
-fn in_threads(threads: u64, times: u64, work: &(dyn Fn(&mut Dice) -> Result<(), String> + Sync)) {
+fn in_threads(threads: u64, times: u64, work: &(dyn Fn(&mut Rng) -> Result<(), String> + Sync)) {
     std::thread::scope(|scope| {
         for thread in 0..threads {
             scope.spawn(move || {
-                let mut dice = Dice::new(u64::from(std::process::id()) * 100 + thread);
+                let mut rng = Rng::new(u64::from(std::process::id()) * 100 + thread);
                 for _ in 0..times {
-                    if let Err(broken) = work(&mut dice) {
+                    if let Err(broken) = work(&mut rng) {
                         return say(&format!("{VIOLATION} {broken}"));
                     }
                 }
@@ -222,9 +223,9 @@ fn permit(
     name: &str,
     limit: u32,
     occupancy: &Occupancy,
-    dice: &mut Dice,
+    rng: &mut Rng,
 ) -> Result<(), String> {
-    let wanted = 1 + u32::try_from(dice.below(3)).unwrap_or(0).min(limit - 1);
+    let wanted = 1 + u32::try_from(rng.below(3)).unwrap_or(0).min(limit - 1);
     let options = AcquireOptions::new()
         .wait(Duration::from_secs(120))
         .permits(wanted);
@@ -236,7 +237,7 @@ fn permit(
     if sum > limit as usize {
         return Err(format!("{sum} permits of {limit} are out"));
     }
-    std::thread::sleep(Duration::from_micros(dice.below(2000)));
+    std::thread::sleep(Duration::from_micros(rng.below(2000)));
     guard
         .check()
         .map_err(|error| format!("lost in the middle: {error}"))?;
@@ -246,12 +247,12 @@ fn permit(
 }
 
 /// Takes some of four resources, in any order, and sees that it has each of them alone.
-fn multi(client: &Client, occupancy: &Occupancy, dice: &mut Dice) -> Result<(), String> {
+fn multi(client: &Client, occupancy: &Occupancy, rng: &mut Rng) -> Result<(), String> {
     let mut names = vec!["a", "b", "c", "d"];
-    for _ in 0..dice.below(3) {
-        names.remove(dice.index(&names));
+    for _ in 0..rng.below(3) {
+        names.remove(rng.index(&names));
     }
-    let turn = dice.index(&names);
+    let turn = rng.index(&names);
     names.rotate_left(turn);
     let options = AcquireOptions::new().wait(Duration::from_secs(120));
     let guard = client.multi(names.iter().copied()).acquire(options);
@@ -261,7 +262,7 @@ fn multi(client: &Client, occupancy: &Occupancy, dice: &mut Dice) -> Result<(), 
         let alone = occupancy.alone(name);
         inside.push(alone.map_err(|error| format!("{name} is another's as well: {error}"))?);
     }
-    std::thread::sleep(Duration::from_micros(dice.below(1000)));
+    std::thread::sleep(Duration::from_micros(rng.below(1000)));
     guard
         .check()
         .map_err(|error| format!("lost in the middle: {error}"))?;

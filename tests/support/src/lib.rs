@@ -26,6 +26,7 @@ mod proxy;
 mod reaper;
 mod repeat;
 mod reply;
+mod rng;
 mod server;
 mod server_options;
 mod server_process;
@@ -47,6 +48,7 @@ pub use repeat::{
     in_measured_time, in_time, in_time_async, repeat_if_paused, try_repeat_if_paused,
 };
 pub use reply::Reply;
+pub use rng::Rng;
 pub use server::Server;
 pub use server_options::{ServerOptions, TlsFiles};
 pub use servers::Servers;

@@ -42,6 +42,14 @@ impl Servers {
     }
 }
 
+impl FromIterator<Server> for Servers {
+    fn from_iter<I: IntoIterator<Item = Server>>(servers: I) -> Self {
+        Servers {
+            servers: Vec::from_iter(servers),
+        }
+    }
+}
+
 impl Deref for Servers {
     type Target = [Server];
 

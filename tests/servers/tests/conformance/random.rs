@@ -4,6 +4,7 @@ use quorlock::testing::protocol::{
     Claim, Command, QueuePosition, Release, Renewal, SpentTicket, Wake,
 };
 use quorlock::testing::types::{FencingToken, Mode};
+use quorlock_test_support::Rng;
 
 use crate::step::*;
 
@@ -21,11 +22,11 @@ const TOKEN_MAX: u64 = 3000;
 const TICKETS: u64 = 3;
 
 /// A source of steps.
-pub(crate) struct Random(u64);
+pub(crate) struct Random(Rng);
 
 impl Random {
     pub(crate) fn new(seed: u64) -> Self {
-        Random(seed)
+        Random(Rng::new(seed))
     }
 
     /// A few steps that belong together.
@@ -234,20 +235,11 @@ impl Random {
 
     /// From 1 to `max`.
     fn number(&mut self, max: u64) -> u64 {
-        1 + self.next() % max
+        1 + self.0.below(max)
     }
 
     fn below(&mut self, count: usize) -> usize {
-        (self.next() % count as u64) as usize
-    }
-
-    /// SplitMix64.
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = self.0;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
+        self.0.below(count as u64) as usize
     }
 }
 

@@ -5,9 +5,9 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use quorlock::{AcquireOptions, Client, ErrorKind, Released};
-use quorlock_server_tests::{Dice, locks};
+use quorlock_server_tests::locks;
 use quorlock_test_support::{
-    Flow, Proxy, Server, ServerKind, ServerOptions, Servers, eventually, eventually_async,
+    Flow, Proxy, Rng, Server, ServerKind, ServerOptions, Servers, eventually, eventually_async,
 };
 
 use crate::rig::{
@@ -65,7 +65,7 @@ fn failed_and_timed_out_attempts_leave_nothing() {
 async fn calls_cancelled_at_random_leave_nothing() {
     let servers = five();
     let (ours, theirs) = (client(&servers.urls()), client(&servers.urls()));
-    let mut dice = Dice::new(0x71);
+    let mut rng = Rng::new(0x71);
     let (mut won, mut cancelled) = (0, 0);
     // Every moment of a call, however fast this machine is.
     let mut cycles = Vec::new();
@@ -82,7 +82,7 @@ async fn calls_cancelled_at_random_leave_nothing() {
             break;
         }
         let name = ["a", "b", "c"][round % 3];
-        let span = Duration::from_micros(dice.below(cycle_us));
+        let span = Duration::from_micros(rng.below(cycle_us));
         let client = if round % 2 == 0 { &ours } else { &theirs };
         match cut_off(span, client.mutex(name).acquire(())).await {
             Some(guard) => {
@@ -114,9 +114,9 @@ async fn waiters_cancelled_at_random_leave_the_queue() {
     let servers = five();
     let (holder, waiter) = (client(&servers.urls()), client(&servers.urls()));
     let guard = holder.mutex("a").acquire(()).await.expect("free");
-    let mut dice = Dice::new(0x72);
+    let mut rng = Rng::new(0x72);
     for _ in 0..150 {
-        let span = Duration::from_micros(dice.below(15_000));
+        let span = Duration::from_micros(rng.below(15_000));
         assert!(
             cut_off(span, waiter.mutex("a").acquire(())).await.is_none(),
             "held"

@@ -7,7 +7,6 @@ mod abandoned;
 mod awaiting;
 mod breaks;
 mod calling;
-mod campaign;
 mod closing;
 mod cluster;
 mod counting;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Flow;
 use super::acceptor::reset;
-use super::flow::Dice;
 use super::switchboard::{Direction, Link, Switchboard};
+use crate::Rng;
 
 /// What came, and when it may go on. No bytes: the end of the stream.
 struct Piece {
@@ -110,7 +110,7 @@ impl Lane<'_> {
         waiting: &Waiting<'_>,
     ) {
         let flow = self.link.watch(self.direction);
-        let mut dice = Dice::new(
+        let mut rng = Rng::new(
             self.board.seed ^ (self.link.id << 1) ^ u64::from(self.direction == Direction::Replies),
         );
         let mut buffer = vec![0; 64 * 1024];
@@ -124,7 +124,7 @@ impl Lane<'_> {
             if count > 0 {
                 waiting.add(count);
             }
-            let delay = flow.borrow().delay_of_chunk(&mut dice);
+            let delay = flow.borrow().delay_of_chunk(&mut rng);
             // Never before the one ahead.
             due = due.max(Instant::now() + delay);
             let sent = put.send(Piece {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::Rng;
+
 /// What happens to the bytes of one direction of a connection. Order is always kept within a direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
@@ -55,32 +57,11 @@ impl Flow {
     }
 
     /// How long a chunk that is read now is to be delayed.
-    pub(crate) fn delay_of_chunk(self, dice: &mut Dice) -> Duration {
+    pub(crate) fn delay_of_chunk(self, rng: &mut Rng) -> Duration {
         match self {
-            Flow::Delay { min, max } => min + max.saturating_sub(min).mul_f64(dice.fraction()),
+            Flow::Delay { min, max } => min + max.saturating_sub(min).mul_f64(rng.fraction()),
             _ => Duration::ZERO,
         }
-    }
-}
-
-/// SplitMix64: a few lines, and the same numbers for a seed for ever.
-#[derive(Debug)]
-pub(crate) struct Dice(u64);
-
-impl Dice {
-    pub(crate) fn new(seed: u64) -> Dice {
-        Dice(seed)
-    }
-
-    /// At least 0 and below 1.
-    fn fraction(&mut self) -> f64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^= mixed >> 31;
-        // The upper 53 bits are what an f64 holds.
-        (mixed >> 11) as f64 / (1_u64 << 53) as f64
     }
 }
 
@@ -92,9 +73,9 @@ mod tests {
     fn delays_stay_in_their_range_and_follow_the_seed() {
         let flow = Flow::delay_between(Duration::from_millis(2), Duration::from_millis(5));
         let draw = |seed| {
-            let mut dice = Dice::new(seed);
+            let mut rng = Rng::new(seed);
             (0..100)
-                .map(|_| flow.delay_of_chunk(&mut dice))
+                .map(|_| flow.delay_of_chunk(&mut rng))
                 .collect::<Vec<_>>()
         };
         assert_eq!(draw(7), draw(7));
@@ -106,9 +87,9 @@ mod tests {
             "spread over the range"
         );
         assert_eq!(
-            Flow::delay(Duration::from_secs(1)).delay_of_chunk(&mut Dice::new(0)),
+            Flow::delay(Duration::from_secs(1)).delay_of_chunk(&mut Rng::new(0)),
             Duration::from_secs(1)
         );
-        assert_eq!(Flow::Hold.delay_of_chunk(&mut Dice::new(0)), Duration::ZERO);
+        assert_eq!(Flow::Hold.delay_of_chunk(&mut Rng::new(0)), Duration::ZERO);
     }
 }

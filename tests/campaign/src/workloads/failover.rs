@@ -9,34 +9,34 @@ use std::time::Duration;
 
 use quorlock::blocking::Client;
 use quorlock::{AcquireOptions, RestartGuard};
-use quorlock_server_tests::Dice;
-use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, holds_within};
+use quorlock_test_support::{Rng, Server, ServerKind, ServerOptions, Servers, holds_within};
 
-use crate::check::{Control, Report};
-use crate::holders::Holders;
+use crate::checks::Checked;
+use crate::checks::overlap::Holders;
+use crate::options::{Bug, Options};
+use crate::report::Report;
 
 /// Longer than any step takes on a busy machine.
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The TTL of the clients with the restart guard. A new primary has no vote for this long.
 const GUARDED_TTL: Duration = Duration::from_secs(2);
 /// How many new clients must get the lock from the new primary before a failover counts as checked.
 const NEW_HOLDERS: u64 = 3;
 
-/// Runs failovers until `control` stops them. With `bypasses_sentinels`, the injected bug, the long-lived clients
-/// connect directly to the first primary.
-pub fn run(seed: u64, bypasses_sentinels: bool, control: &Control, report: &mut Report) {
+pub fn run(options: &Options, report: &Report) {
     let group = Group::start();
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(options.seed);
     let fleets = [("default options", false), ("restart guard", true)].map(|(case, is_guarded)| {
         report.require(case);
         Fleet::new(case, is_guarded)
     });
-    let old_url = match bypasses_sentinels {
+    let old_url = match options.plants(Bug::StalePrimary) {
         true => group.servers[0].url(),
         false => group.url(),
     };
     let old = fleets.each_ref().map(|fleet| fleet.connect(&old_url));
-    while control.continues(report) {
+    let end = options.end_from_now();
+    while report.continues(end) {
         let (stops, url) = (AtomicBool::new(false), group.url());
         let outcome = scope(|scope| {
             let (stops, url) = (&stops, &url);
@@ -45,7 +45,7 @@ pub fn run(seed: u64, bypasses_sentinels: bool, control: &Control, report: &mut 
                 scope.spawn(move || fleet.hold(old, stops));
                 scope.spawn(move || fleet.reconnect(url, stops));
             }
-            let outcome = fail_over(&group, &fleets, &mut dice);
+            let outcome = fail_over(&group, &fleets, &mut rng);
             stops.store(true, Ordering::Relaxed);
             outcome
         });
@@ -53,19 +53,19 @@ pub fn run(seed: u64, bypasses_sentinels: bool, control: &Control, report: &mut 
             match fleet.overlaps.load(Ordering::Relaxed) {
                 0 if outcome.is_ok() => report.count(fleet.case),
                 0 => {}
-                times => report.violations.push(format!(
+                times => report.violation(&format!(
                     "a planned Sentinel failover gave a lock two holders {times} time(s), with {}",
                     fleet.case
                 )),
             }
         }
-        report.violations.extend(outcome.err());
+        report.check(outcome);
     }
 }
 
 /// Performs one failover while the fleets work. Returns an error if a step does not finish.
-fn fail_over(group: &Group, fleets: &[Fleet; 2], dice: &mut Dice) -> Result<(), String> {
-    let wait = |what: &str, condition: &dyn Fn() -> bool| match holds_within(LONG, || {
+fn fail_over(group: &Group, fleets: &[Fleet; 2], rng: &mut Rng) -> Checked {
+    let wait = |what: &str, condition: &dyn Fn() -> bool| match holds_within(TIMEOUT, || {
         sleep(Duration::from_millis(50));
         condition()
     }) {
@@ -90,7 +90,7 @@ fn fail_over(group: &Group, fleets: &[Fleet; 2], dice: &mut Dice) -> Result<(), 
         &progress(|fleet| &fleet.old_holds, 1),
     )?;
     let old = group.primary();
-    let leader = &group.sentinels[dice.index(&group.sentinels)];
+    let leader = rng.choose(&group.sentinels);
     wait("the failover", &|| {
         // The command is repeated because a sentinel rejects or aborts it while its view of the replica is outdated.
         if old.is_some() && group.settled_primary() == old {
@@ -206,7 +206,10 @@ impl Group {
         let primary = options.start().expect("starts");
         let replica = options.replica_of(&primary).start().expect("starts");
         let is_synced = || reports(&replica, "master_link_status:up");
-        assert!(holds_within(LONG, is_synced), "the replica does not sync");
+        assert!(
+            holds_within(TIMEOUT, is_synced),
+            "the replica does not sync"
+        );
         // A busy machine must not cause an unplanned failover, which may lose locks.
         let sentinel = ServerOptions::new(ServerKind::Valkey)
             .sentinel("main", &primary, 2)

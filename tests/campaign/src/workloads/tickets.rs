@@ -8,15 +8,19 @@ use std::time::{Duration, Instant};
 
 use quorlock::blocking::Client;
 use quorlock::{AcquireOptions, Ticket};
-use quorlock_server_tests::Dice;
-use quorlock_test_support::holds_within;
+use quorlock_server_tests::worker::drain;
+use quorlock_test_support::{Rng, holds_within};
 
-use crate::check::{Control, Report};
-use crate::holders::Holders;
+use crate::checks::leftovers;
+use crate::checks::overlap::Holders;
+use crate::cluster::Cluster;
+use crate::faults::{Injector, Plan, RECOVERY};
 use crate::lock_type::{LockType, READ, UPGRADEABLE, WRITE};
+use crate::options::{Bug, Options};
+use crate::report::{Report, has_failed};
 
 /// The TTL of the clients, and the lifetime of a ticket that is delivered in time.
-pub const TTL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(2);
 /// The lifetime of a ticket that is meant to expire.
 const SHORT_LIFE: Duration = Duration::from_millis(300);
 /// The work lasts until the other deliveries have returned, but not longer than this.
@@ -29,14 +33,14 @@ const SEMAPHORE: LockType = LockType::Semaphore {
     permits: 1,
 };
 
-/// The title of each report, and the lock type that it covers.
-pub const TYPES: [(&str, LockType); 6] = [
-    ("mutex tickets", LockType::Mutex),
-    ("multi tickets", LockType::Multi),
-    ("semaphore tickets", SEMAPHORE),
-    ("read tickets", READ),
-    ("write tickets", WRITE),
-    ("upgradeable tickets", UPGRADEABLE),
+/// The name and type of each lock.
+const TYPES: [(&str, LockType); 6] = [
+    ("mutex", LockType::Mutex),
+    ("multi", LockType::Multi),
+    ("semaphore", SEMAPHORE),
+    ("read", READ),
+    ("write", WRITE),
+    ("upgradeable", UPGRADEABLE),
 ];
 
 /// When a ticket is delivered.
@@ -54,44 +58,77 @@ const DELIVERIES: [(&str, Delivery); 3] = [
     ("expiring", Delivery::Expiring),
 ];
 
+pub fn run(options: &Options, report: &Report) {
+    let cluster = Cluster::durable(options);
+    let clients = &[(); 3].map(|()| cluster.log_in(TTL));
+    let (end, mut seeds) = (options.end_from_now(), Rng::new(options.seed));
+    scope(|scope| {
+        for (name, lock) in TYPES {
+            let tickets = Tickets {
+                clients,
+                name,
+                lock,
+                rng: seeds.fork(),
+                ignores_tickets: options.plants(Bug::Ticketless),
+            };
+            scope.spawn(move || report.catch_panic(|| tickets.run(end + RECOVERY, report)));
+        }
+        let mut injector = Injector::new(&cluster, Plan::durable(), options.seed, report);
+        report.catch_panic(|| {
+            while !has_failed() && Instant::now() < end {
+                injector.inject(&[]);
+            }
+        });
+        // The last fault can outlast the deliveries.
+        sleep(RECOVERY);
+    });
+    for client in clients {
+        if !drain(client, Duration::from_secs(30)) {
+            report.violation("a client did not drain");
+        }
+    }
+    if !has_failed() {
+        report.check(leftovers::none_remain(&cluster.servers, |_| true));
+    }
+}
+
 /// The check for one lock type.
-pub struct Tickets<'a> {
-    pub clients: &'a [Client; 3],
-    pub title: &'static str,
-    pub lock: LockType,
-    pub dice: Dice,
+struct Tickets<'a> {
+    clients: &'a [Client; 3],
+    name: &'static str,
+    lock: LockType,
+    rng: Rng,
     /// The injected bug: deliveries ignore the ticket and acquire the lock.
-    pub ignores_tickets: bool,
+    ignores_tickets: bool,
 }
 
 impl Tickets<'_> {
-    pub fn run(mut self, control: &Control, report: &mut Report) {
-        DELIVERIES.iter().for_each(|(case, _)| report.require(case));
-        for (case, delivery) in DELIVERIES.into_iter().cycle() {
-            if !control.continues(report) {
+    fn run(mut self, end: Instant, report: &Report) {
+        let cases = DELIVERIES.map(|(case, delivery)| (format!("{case} {}", self.name), delivery));
+        cases.iter().for_each(|(case, _)| report.require(case));
+        for (case, delivery) in cases.into_iter().cycle() {
+            if !report.continues(end) {
                 return;
             }
-            match self.publish(delivery).and_then(|ticket| self.deliver(&ticket)) {
+            match self
+                .publish(delivery)
+                .and_then(|ticket| self.deliver(&ticket))
+            {
                 Some(0) => report.count(case),
-                Some(overlaps) => report.violations.push(format!(
-                    "{}: {overlaps} more worker(s) ran the work of one {case} ticket at the same time",
-                    self.title
+                Some(overlaps) => report.violation(&format!(
+                    "{overlaps} more worker(s) ran the work of one {case} ticket at the same time"
                 )),
-                None => report.inconclusive += 1,
+                None => report.count("inconclusive"),
             }
-            sleep(Duration::from_millis(self.dice.below(600)));
+            sleep(self.rng.millis(0..600));
         }
-    }
-
-    fn name(&self) -> String {
-        self.title.replace(' ', "-")
     }
 
     /// Returns a ticket when it is due for delivery, or `None` if a fault prevented the hand-over.
     fn publish(&mut self, delivery: Delivery) -> Option<Ticket> {
-        let publisher = &self.clients[self.dice.index(self.clients)];
-        let guard = self.lock.acquire(publisher, &self.name(), TTL).ok()?;
-        let jitter = Duration::from_millis(self.dice.below(60));
+        let publisher = self.rng.choose(self.clients);
+        let guard = self.lock.acquire(publisher, self.name, TTL).ok()?;
+        let jitter = self.rng.millis(0..60);
         let (life, delay) = match delivery {
             Delivery::Live => (TTL, Duration::ZERO),
             Delivery::Expired => (SHORT_LIFE, SHORT_LIFE + Duration::from_millis(200)),
@@ -109,7 +146,7 @@ impl Tickets<'_> {
             let returned = AtomicUsize::new(0);
             let receive = |client: &Client| {
                 let guard = match self.ignores_tickets {
-                    true => self.lock.acquire(client, &self.name(), TTL),
+                    true => self.lock.acquire(client, self.name, TTL),
                     false => {
                         client.adopt_with(ticket, AcquireOptions::new().relock(true).wait(TTL))
                     }

@@ -1,4 +1,4 @@
-//! A holder of the current version. `holder.py` does the same with an earlier release.
+//! A holder of the current version. `holders/release.py` does the same with an earlier release.
 //!
 //! The start of a lock's name selects what its holders do. A holder relies on the last deadline that it saw, so it may
 //! continue to work after it has noticed the loss.
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use quorlock::blocking::{Client, Guard};
 use quorlock::{AcquireOptions, Mode, Result};
-use quorlock_server_tests::Dice;
+use quorlock_test_support::Rng;
 
-use crate::holdings::{Holding, now};
-use crate::{CURRENT, TTL};
+use super::{CURRENT, TTL};
+use crate::checks::overlap::{Holding, now};
 
-/// The workloads.
+/// The ways in which holders use a lock.
 pub const KINDS: [&str; 6] = [
     "mutex",
     "handover",
@@ -29,19 +29,19 @@ pub const LIMIT: u32 = 2;
 const STEP: Duration = Duration::from_millis(40);
 
 /// Acquires the lock `name` once, works, and releases it. Passes each period to `record`.
-pub fn hold(client: &Client, name: &str, dice: &mut Dice, record: &dyn Fn(Holding)) -> Result<()> {
-    let mut guard = acquire(client, name, dice)?;
-    let is_stuck = dice.below(100) < if name.starts_with("handover") { 5 } else { 80 };
+pub fn hold(client: &Client, name: &str, rng: &mut Rng, record: &dyn Fn(Holding)) -> Result<()> {
+    let mut guard = acquire(client, name, rng)?;
+    let is_stuck = rng.below(100) < if name.starts_with("handover") { 5 } else { 80 };
     let until = now() + if is_stuck { TTL * 3 } else { Duration::ZERO };
     loop {
         let changes = name.starts_with("ticket") || guard.mode().is_some();
-        let pause = STEP * (1 + dice.below(8) as u32);
+        let pause = STEP * (1 + rng.below(8) as u32);
         let stop = if changes {
             until.min(now() + pause)
         } else {
             until
         };
-        work(&guard, stop, dice, record);
+        work(&guard, stop, rng, record);
         if !guard.is_held() || now() >= until {
             return guard.release().map(drop);
         }
@@ -59,18 +59,18 @@ pub fn hold(client: &Client, name: &str, dice: &mut Dice, record: &dyn Fn(Holdin
     }
 }
 
-fn acquire(client: &Client, name: &str, dice: &mut Dice) -> Result<Guard> {
+fn acquire(client: &Client, name: &str, rng: &mut Rng) -> Result<Guard> {
     let options = AcquireOptions::new().wait(TTL * 2);
     match name.split(':').next() {
         Some("rwlock") => {
             let modes = [Mode::Read, Mode::Upgradeable, Mode::Write];
-            let mode = modes[dice.index(&modes)];
+            let mode = modes[rng.index(&modes)];
             client.rwlock(name).in_mode(mode).acquire(options)
         }
         Some("semaphore") => client.semaphore(name, LIMIT).acquire(options),
         Some("multi") => {
             let both = [name.to_owned(), format!("{name}:second")];
-            match dice.below(3) {
+            match rng.below(3) {
                 0 => client.mutex(&both[1]).acquire(options),
                 _ => client.multi(both).acquire(options),
             }
@@ -80,13 +80,13 @@ fn acquire(client: &Client, name: &str, dice: &mut Dice) -> Result<Guard> {
 }
 
 /// Works until `stop`, or until the lock is lost. Half of the holders that lose the lock continue until their deadline.
-fn work(guard: &Guard, stop: Duration, dice: &mut Dice, record: &dyn Fn(Holding)) {
+fn work(guard: &Guard, stop: Duration, rng: &mut Rng, record: &dyn Fn(Holding)) {
     let start = now();
     let mut deadline = start;
     loop {
         let (checked, remaining) = (now(), guard.remaining());
         if remaining.is_zero() {
-            if dice.below(2) == 0 {
+            if rng.below(2) == 0 {
                 sleep(deadline.saturating_sub(checked));
             }
             break;

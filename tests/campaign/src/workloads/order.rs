@@ -13,16 +13,17 @@ use std::time::{Duration, Instant};
 use quorlock::blocking::{Client, Guard};
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::Keys;
-use quorlock_server_tests::Dice;
-use quorlock_test_support::{Flow, NewConnections, Proxy, ServerKind, Servers, holds_within};
+use quorlock_test_support::{Rng, ServerKind, Servers, holds_within};
 
-use crate::check::{Control, Report};
+use crate::checks::{Checked, order};
+use crate::cluster::{Cluster, TIMEOUT, wait_until_connected};
+use crate::faults::LinkFault;
 use crate::lock_type::{LockType, READ, UPGRADEABLE, WRITE};
+use crate::options::{Bug, Options};
+use crate::report::Report;
 
 const NODES: usize = 3;
 const WAITERS: usize = 3;
-/// Longer than any step takes on a busy machine.
-const LONG: Duration = Duration::from_secs(60);
 /// A request to a healthy node that takes this long counts as a pause. A waiter loses its position after 400 ms.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -79,15 +80,11 @@ const CASES: [Case; 10] = [
     },
 ];
 
-/// The state of the network while the queue is served. Only a node that keeps no queue is stalled or disconnected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Network {
-    Healthy,
-    /// The node is 10 ms away.
-    Distant(usize),
-    Stalled(usize),
-    Disconnected(usize),
-}
+/// The fault that is active while the queue is served, and its node.
+type Network = Option<(LinkFault, usize)>;
+
+/// Adds 10 ms to a round trip.
+const LATENCY: LinkFault = LinkFault::Delay(Duration::from_millis(5), Duration::from_millis(5));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Turn {
@@ -98,84 +95,87 @@ enum Turn {
     Late,
 }
 
-/// Runs trials until `control` stops them. With `requeues`, the injected bug, the first waiter leaves the queue and joins
-/// it again.
-pub fn run(seed: u64, requeues: bool, control: &Control, report: &mut Report) {
-    let (rig, mut dice) = (Rig::start(requeues), Dice::new(seed));
+pub fn run(options: &Options, report: &Report) {
+    let (fixture, mut rng) = (Fixture::start(options), Rng::new(options.seed));
     CASES.iter().for_each(|case| report.require(case.name));
     let mut trials = 0;
-    while control.continues(report) {
+    let end = options.end_from_now();
+    while report.continues(end) {
         for case in CASES {
             trials += 1;
             let name = format!("order-{trials}");
-            let network = rig.choose_network(&case, &name, &mut dice);
-            let (problem, pause) = rig.trial(&case, &name, network);
+            let network = fixture.choose_network(&case, &name, &mut rng);
+            let (problem, pause) = fixture.trial(&case, &name, network);
             let what = |problem| format!("waiter order, {}, {network:?}: {problem}", case.name);
             match problem {
                 None => report.count(case.name),
                 Some(problem) if pause >= PAUSE => {
                     println!("excused by a pause of {pause:.0?}: {}", what(problem));
-                    report.inconclusive += 1;
+                    report.count("inconclusive");
                 }
-                Some(problem) => report.violations.push(what(problem)),
+                Some(problem) => report.violation(&what(problem)),
             }
-            sleep(Duration::from_millis(dice.below(100)));
+            sleep(rng.millis(0..100));
         }
     }
 }
 
-struct Rig {
+struct Fixture {
     /// The waiters, the holder and the two newcomers.
     clients: [Client; WAITERS + 3],
     /// One client per node. It shares the engine thread and the proxy with the other clients, so it sees their pauses.
     canaries: Vec<Client>,
-    proxies: Vec<Proxy>,
-    servers: Servers,
+    cluster: Cluster,
+    /// The injected bug: the first waiter leaves the queue and joins it again.
     requeues: bool,
 }
 
-impl Rig {
-    fn start(requeues: bool) -> Rig {
+impl Fixture {
+    fn start(options: &Options) -> Fixture {
         let servers = Servers::start(NODES, ServerKind::Valkey);
-        let proxies: Vec<Proxy> = servers.iter().map(|one| Proxy::start(one.addr())).collect();
-        let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
+        let cluster = Cluster::new(servers, 1, options.seed);
+        let urls = cluster.urls(0);
         // A queue node that misses this timeout has also caused a measured pause.
         let connect = |urls: &[String]| -> Client {
             let builder = Client::builder().node_timeout(PAUSE * 2);
             builder.connect(urls).expect("valid URLs").into()
         };
-        Rig {
+        Fixture {
             clients: std::array::from_fn(|_| connect(&urls)),
             canaries: urls.chunks(1).map(connect).collect(),
-            proxies,
-            servers,
-            requeues,
+            cluster,
+            requeues: options.plants(Bug::Requeue),
         }
     }
 
-    fn choose_network(&self, case: &Case, name: &str, dice: &mut Dice) -> Network {
+    /// Only a node that keeps no queue may be stalled or disconnected.
+    fn choose_network(&self, case: &Case, name: &str, rng: &mut Rng) -> Network {
         let keys = case.holder.queued_keys(name);
         let keeps_queue = |node| keys.iter().any(|keys| self.queue_node(keys) == node);
         let others: Vec<usize> = (0..NODES).filter(|node| !keeps_queue(*node)).collect();
-        let other = others[dice.index(&others)];
+        let other = others[rng.index(&others)];
         let queue_node = (0..NODES).find(|node| keeps_queue(*node));
-        match dice.below(6) {
-            0 => Network::Healthy,
-            1 | 2 => Network::Distant(queue_node.expect("one node keeps the queue")),
-            3 => Network::Distant(other),
-            4 => Network::Stalled(other),
-            _ => Network::Disconnected(other),
+        match rng.below(6) {
+            0 => None,
+            1 | 2 => Some((LATENCY, queue_node.expect("one node keeps the queue"))),
+            3 => Some((LATENCY, other)),
+            4 => Some((LinkFault::Stall, other)),
+            _ => Some((LinkFault::Disconnect, other)),
         }
     }
 
     /// Returns what was wrong, if anything, and the longest pause that was measured.
     fn trial(&self, case: &Case, name: &str, network: Network) -> (Option<String>, Duration) {
-        self.heal();
+        self.cluster.heal();
+        let clients = self.clients.iter().chain(&self.canaries);
+        clients.for_each(wait_until_connected);
         let is_over = AtomicBool::new(false);
         scope(|scope| {
-            let is_broken =
-                |node| [Network::Stalled(node), Network::Disconnected(node)].contains(&network);
-            let healthy = (0..NODES).filter(|node| !is_broken(*node));
+            let broken = match network {
+                Some((LinkFault::Stall | LinkFault::Disconnect, node)) => Some(node),
+                _ => None,
+            };
+            let healthy = (0..NODES).filter(|node| Some(*node) != broken);
             let watch = |node| {
                 let (is_over, started) = (&is_over, Instant::now());
                 scope.spawn(move || self.longest_pause(node, started, is_over))
@@ -188,9 +188,9 @@ impl Rig {
         })
     }
 
-    fn serve_queue(&self, case: &Case, name: &str, network: Network) -> Result<(), String> {
+    fn serve_queue(&self, case: &Case, name: &str, network: Network) -> Checked {
         let [waiters @ .., holder, trying, late] = &self.clients;
-        let held = case.holder.acquire(holder, name, LONG);
+        let held = case.holder.acquire(holder, name, TIMEOUT);
         let held = held.map_err(|error| format!("the free lock was not acquired: {error}"))?;
         let (turns, is_served) = (Mutex::new(Vec::new()), AtomicBool::new(false));
         let record = |turn: Turn, guard: Guard| {
@@ -200,26 +200,28 @@ impl Rig {
         let wait = |turn: Turn, client: &Client, lock: LockType| -> quorlock::Result<()> {
             if case.elects {
                 let election = client.elect(name, ())?;
-                let _term = election.wait_until_leader_within(LONG)?;
+                let _term = election.wait_until_leader_within(TIMEOUT)?;
                 turns.lock().expect("no panic").push(turn);
                 return election.resign().map(drop);
             }
             if self.requeues && turn == Turn::Waiter(0) {
                 let _ = lock.acquire(client, name, Duration::from_millis(150));
             }
-            lock.acquire(client, name, LONG)
+            lock.acquire(client, name, TIMEOUT)
                 .map(|guard| record(turn, guard))
         };
         scope(|scope| {
             let (mut threads, mut all_queued) = (Vec::new(), true);
             for (place, (client, lock)) in waiters.iter().zip(case.waiters).enumerate() {
                 threads.push(scope.spawn(move || wait(Turn::Waiter(place), client, lock)));
-                all_queued &= holds_within(LONG / 6, || self.queued(case, name) > place);
+                all_queued &= holds_within(TIMEOUT / 6, || self.queued(case, name) > place);
             }
             if self.requeues {
                 sleep(Duration::from_millis(300));
             }
-            self.disturb(network);
+            if let Some((fault, node)) = network {
+                fault.start(&self.cluster.routes[0][node]);
+            }
             scope.spawn(|| {
                 let attempts = case.newcomers.into_iter().cycle();
                 for lock in attempts.take_while(|_| !is_served.load(Ordering::Relaxed)) {
@@ -241,10 +243,7 @@ impl Rig {
             queued.ok_or("a waiter did not appear in the queue".to_owned())
         })?;
         let turns = turns.into_inner().expect("no panic");
-        match turns.starts_with(&[0, 1, 2].map(Turn::Waiter)) {
-            true => Ok(()),
-            false => Err(format!("served {:?}", &turns[..turns.len().min(8)])),
-        }
+        order::first_in_first_out(&[0, 1, 2].map(Turn::Waiter), &turns)
     }
 
     /// Returns the number of waiters on the queue nodes. A writer's intent can reach the other nodes before it is queued.
@@ -255,49 +254,19 @@ impl Rig {
                 true => vec![keys.reader_queue(), keys.writer_queue()],
                 false => vec![keys.queue()],
             };
-            let server = &self.servers[self.queue_node(&keys)];
-            let length = |queue: &String| server.try_command(&["ZCARD", queue]).ok()?.int();
-            waiters += queues.iter().filter_map(length).sum::<i64>();
+            let server = &self.cluster.servers[self.queue_node(&keys)];
+            let length = |queue: &String| order::queue_length(server, queue);
+            waiters += queues.iter().map(length).sum::<usize>();
         }
-        usize::try_from(waiters).unwrap_or(0)
+        waiters
     }
 
     fn queue_node(&self, keys: &Keys) -> usize {
-        let urls: Vec<String> = self.proxies.iter().map(Proxy::url).collect();
-        let homes = NodeRanking::new(urls.iter().map(String::as_str));
-        homes.first(keys.hash(), |_| true).expect("there are nodes")
-    }
-
-    fn disturb(&self, network: Network) {
-        match network {
-            Network::Healthy => {}
-            Network::Distant(node) => {
-                self.proxies[node].both(Flow::delay(Duration::from_millis(5)))
-            }
-            Network::Stalled(node) => self.proxies[node].both(Flow::Hold),
-            Network::Disconnected(node) => {
-                self.proxies[node].on_connect(NewConnections::Reset);
-                self.proxies[node].cut();
-            }
-        }
-    }
-
-    /// Restores the network and waits until every client can use every node.
-    fn heal(&self) {
-        for proxy in &self.proxies {
-            proxy.on_connect(NewConnections::Accept);
-            proxy.pass();
-        }
-        for client in self.clients.iter().chain(&self.canaries) {
-            let is_connected = || {
-                let health = client.health();
-                health.is_ok_and(|health| health.nodes.iter().all(|node| node.votes()))
-            };
-            assert!(
-                holds_within(LONG, is_connected),
-                "a client does not reconnect"
-            );
-        }
+        let urls = self.cluster.urls(0);
+        let ranking = NodeRanking::new(urls.iter().map(String::as_str));
+        ranking
+            .first(keys.hash(), |_| true)
+            .expect("there are nodes")
     }
 
     /// Returns the longest time between two replies from `node`, from `started` until `is_over` is set.

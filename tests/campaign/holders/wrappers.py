@@ -1,10 +1,9 @@
-"""Holds locks through the Python package's wrappers and `quorlock run`, for `breaks --wrappers`.
+"""Holds locks through the Python package's wrappers and `quorlock run`, for the break workload.
 
 Arguments: the `quorlock` program, the nodes, the TTL in seconds, and the number of locks of each kind.
 Prints the kinds, and then one line for each period of work. Exits when its standard input closes.
 """
 
-import logging
 import os
 import random
 import subprocess
@@ -15,13 +14,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 
+import holding
 import quorlock
 from celery import Celery
 from quorlock import Guard
 from quorlock.integrations.celery import locked_task
 
 PROGRAM, NODES, TTL_TEXT, COUNT = sys.argv[1:]
-TTL, STEP = float(TTL_TEXT), 0.04
+TTL = float(TTL_TEXT)
 client = quorlock.Client(NODES.split(","), ttl=TTL, node_timeout=TTL / 3, owner="current")
 pool = ThreadPoolExecutor(int(COUNT))
 app = Celery(broker="memory://")
@@ -36,21 +36,15 @@ for _ in range(100):
 """
 
 
-def record(name: str, start: float, end: float) -> None:
-    """Prints one period of work."""
-    os.write(1, f"held {name} write {start * 1e9:.0f} {end * 1e9:.0f} {name.split(':')[0]}\n".encode())
+def kind_of(name: str) -> str:
+    """Returns the wrapper that holds the lock `name`."""
+    return name.split(":")[0]
 
 
 def work(name: str, remaining: Callable[[], float]) -> None:
     """Works until the lock is lost, and then finishes a step that fits before the last deadline."""
-    start = deadline = time.monotonic()
-    while (checked := time.monotonic()) < start + TTL * 3:
-        if (left := remaining()) <= 0:
-            time.sleep(max(0, deadline - checked) * random.choice([0.5, 1]))
-            break
-        deadline = checked + left
-        time.sleep(STEP)
-    record(name, start, min(deadline, time.monotonic()))
+    period = holding.work(remaining, time.monotonic() + TTL * 3, overruns=[0.5, 1])
+    holding.record(name, "write", period, kind_of(name))
 
 
 def start_thread(name: str) -> threading.Thread:
@@ -85,7 +79,7 @@ def election(name: str) -> None:
         def remaining() -> float:
             if not candidate.is_leader:
                 return 0
-            with candidate.wait_until_leader(STEP) as guard:
+            with candidate.wait_until_leader(holding.STEP) as guard:
                 return guard.remaining if guard.fencing_token == term else 0
 
         work(name, remaining)
@@ -102,7 +96,7 @@ def command(name: str) -> None:
         check=False,
     ).stdout.split()
     if times:
-        record(name, float(times[0]), float(times[-1]))
+        holding.record(name, "write", (float(times[0]), float(times[-1])), kind_of(name))
 
 
 KINDS: dict[str, Callable[[str], object]] = {
@@ -114,29 +108,6 @@ KINDS: dict[str, Callable[[str], object]] = {
     "command": command,
 }
 
-
-def repeat(kind: str, name: str) -> None:
-    """Holds the lock repeatedly. Faults make many calls fail, and any other error ends the process."""
-    while True:
-        try:
-            KINDS[kind](name)
-        except (quorlock.InvalidArgumentError, quorlock.ConfigError):
-            raise
-        except quorlock.QuorlockError:
-            time.sleep(STEP)
-
-
-def fail(arguments: threading.ExceptHookArgs) -> None:
-    """Ends the process after an exception in a thread."""
-    threading.__excepthook__(arguments)
-    os._exit(1)
-
-
-logging.disable()
-threading.excepthook = fail
 os.write(1, f"kinds {' '.join(KINDS)}\n".encode())
-for each in KINDS:
-    for number in range(int(COUNT)):
-        threading.Thread(target=repeat, args=(each, f"{each}:{number}"), daemon=True).start()
-sys.stdin.read()
-os._exit(0)
+names = [f"{kind}:{number}" for kind in KINDS for number in range(int(COUNT))]
+holding.run(lambda name: KINDS[kind_of(name)](name), names)
