@@ -64,6 +64,16 @@ fn cut(line: &str, columns: usize) -> String {
     kept.chain(['>']).collect()
 }
 
+/// Shortens `name` to at most `columns` columns. Keeps both ends, because names often differ only in a final ID.
+pub(crate) fn cut_middle(name: &str, columns: usize) -> String {
+    if name.chars().map(character_width).sum::<usize>() <= columns {
+        return name.to_owned();
+    }
+    let end = cut(&name.chars().rev().collect::<String>(), columns / 2);
+    let start = cut(name, columns - columns / 2);
+    start.chars().chain(end.chars().rev()).collect()
+}
+
 /// Breaks ASCII `text` at spaces into lines of at most `width` characters.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
@@ -82,6 +92,13 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_names_keep_both_ends() {
+        assert_eq!(cut_middle("invoice:42", 10), "invoice:42");
+        assert_eq!(cut_middle("invoice:42", 8), "inv>>:42");
+        assert_eq!(cut_middle("請求書請求書", 8), "請>>書");
+    }
 
     #[test]
     fn long_lines_are_cut_by_their_width_on_the_screen() {

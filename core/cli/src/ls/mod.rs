@@ -69,7 +69,7 @@ fn print_table(listing: &Listing, arguments: &Ls, limit: usize) -> Result<(), Fa
     footer.extend(table::warnings(listing));
     footer.extend(table::tip(listing, arguments));
     let separator = if shown.is_empty() { "" } else { "\n" };
-    let (rows, footer) = (table::rows(shown), footer.join("\n"));
+    let (rows, footer) = (table::rows(shown, usize::MAX), footer.join("\n"));
     output::write(&format!("{rows}{separator}{footer}\n"))
 }
 

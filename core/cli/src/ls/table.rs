@@ -9,6 +9,7 @@ use crate::arguments::Ls;
 use crate::duration::format_short;
 use crate::escape;
 use crate::failure::with_flags;
+use crate::frame::cut_middle;
 use crate::output::{row, table_with_max_width};
 
 /// The maximum number of holders that are shown for one lock. A semaphore can have 1,000.
@@ -17,8 +18,9 @@ const HOLDERS_MAX: usize = 5;
 /// The maximum width of a column. A longer name shifts only its own row.
 const COLUMN_WIDTH_MAX: usize = 48;
 
-/// Formats `locks` as a table with a heading. Returns an empty string if there are no locks.
-pub(super) fn rows(locks: &[ListedLock]) -> String {
+/// Formats `locks` as a table with a heading. Returns an empty string if there are no locks. Names that are wider
+/// than `name_width` are shortened.
+pub(super) fn rows(locks: &[ListedLock], name_width: usize) -> String {
     if locks.is_empty() {
         return String::new();
     }
@@ -32,6 +34,9 @@ pub(super) fn rows(locks: &[ListedLock]) -> String {
         "holder",
     ])];
     rows.extend(locks.iter().flat_map(rows_of));
+    for row in &mut rows {
+        row[0] = cut_middle(&row[0], name_width);
+    }
     table_with_max_width(&rows, COLUMN_WIDTH_MAX)
 }
 

@@ -21,6 +21,10 @@ use crate::os::screen::{EXIT_KEYS, Screen};
 use crate::os::signals::reraise;
 use crate::{escape, exit, output, password_command};
 
+/// The width that a name leaves for the other columns, and the width that it gets even in a narrow window.
+const OTHER_COLUMNS_WIDTH: usize = 72;
+const NAME_WIDTH_MIN: usize = 24;
+
 /// Scans until `--count` is reached or the process is interrupted. Exits with 69 if the last scan had no quorum.
 pub(super) async fn run(client: &Client, arguments: &Ls) -> Result<u8, Failure> {
     if output::can_redraw(&io::stdout()) && !arguments.json {
@@ -110,7 +114,7 @@ async fn redraw(client: &Client, arguments: &Ls) -> Result<u8, Failure> {
     let size = screen.size();
     drop(screen);
     // Keep the last table visible, so that a name can be copied into the next command. The terminal may be closed.
-    for line in view.body(arguments, size) {
+    for line in view.body(arguments, size, usize::MAX) {
         let _ = output::try_write(&format!("{line}\n"));
     }
     if let Some(signal) = signal {
@@ -153,11 +157,15 @@ impl View {
             let interval = humantime::format_duration(arguments.interval);
             format!("quorlock ls, every {interval}. Press {EXIT_KEYS} to exit")
         });
-        [vec![status], self.body(arguments, size)].concat()
+        let name_width = size
+            .columns
+            .saturating_sub(OTHER_COLUMNS_WIDTH)
+            .max(NAME_WIDTH_MIN);
+        [vec![status], self.body(arguments, size, name_width)].concat()
     }
 
     /// Returns the lines below the status line. Rows of the table are omitted until the rest fits into `size`.
-    fn body(&self, arguments: &Ls, size: Size) -> Vec<String> {
+    fn body(&self, arguments: &Ls, size: Size, name_width: usize) -> Vec<String> {
         let height = size.rows.saturating_sub(1);
         let errors = self.outage.iter().flat_map(|message| message.lines());
         let mut lines: Vec<String> = errors
@@ -180,7 +188,7 @@ impl View {
         footer.extend(table::legend(locks));
         // In a small window, the table is more important than the footer.
         footer.truncate(height / 3);
-        let rows = table::rows(locks);
+        let rows = table::rows(locks, name_width);
         let space = height.saturating_sub(lines.len() + footer.len());
         if rows.lines().count() > space || count < listing.locks.len() {
             lines.extend(
