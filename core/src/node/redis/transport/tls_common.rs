@@ -53,7 +53,10 @@ pub enum TlsFailure {
 impl TlsFailure {
     pub(in crate::node::redis) const fn message(self) -> &'static str {
         match self {
-            TlsFailure::Ended => "the connection closed during the TLS handshake",
+            TlsFailure::Ended => {
+                "the connection closed during the TLS handshake. Check that the port uses TLS, and that the server's \
+                 certificate does not have a P-521 key, which the native engine does not support"
+            }
             TlsFailure::Expired => "the server's certificate has expired",
             TlsFailure::NotValidYet => "the server's certificate is not valid yet",
             TlsFailure::Unknown => {
