@@ -7,12 +7,12 @@ C_LINK := -L$(C_LIB) -lquorlock -lpthread -Wl,-rpath,'$$ORIGIN/lib'
 C_LINK_BESIDE := -L$(C_LIB) -lquorlock -lpthread -Wl,-rpath,'$$ORIGIN/../lib'
 
 .PHONY: header-c
-header-c: # Write quorlock.h anew after a change of the sources
+header-c: ## Regenerate quorlock.h
 	$(CARGO) run -q --locked -p quorlock-c-header
 
 checks: check-c
 .PHONY: check-c
-check-c:
+check-c: ## Check only the C header
 	$(CARGO) run -q --locked -p quorlock-c-header -- --check
 	python3 tests/release/compare.py c
 
@@ -24,7 +24,7 @@ library-c: languages
 	@ln -sf libquorlock.so.0 $(C_LIB)/libquorlock.so
 
 .PHONY: build-c
-build-c: library-c # The library and the driver of the scenarios
+build-c: library-c ## Build the C library into target/c
 	$(CC) $(C_FLAGS) tests/scenarios/drivers/c/*.c -o $(C_BUILT)/scenario-driver $(C_LINK) -lm
 
 # hiredis in source, for the examples that work on a queue: no system library and no root is needed.
@@ -42,7 +42,7 @@ $(HIREDIS_READY): examples/c/hiredis.txt examples/c/fetch-hiredis.sh | $(SERVERS
 ready test-rust: | $(HIREDIS_READY)
 
 .PHONY: examples-c
-examples-c: library-c $(HIREDIS_READY) # The examples, and the worker of a queue
+examples-c: library-c $(HIREDIS_READY) ## Build the C examples
 	@mkdir -p $(C_BUILT)/examples
 	for example in examples/c/[01]*.c; do \
 		$(CC) $(C_FLAGS) $$example -o $(C_BUILT)/examples/$$(basename $$example .c) $(C_LINK_BESIDE); \
@@ -58,12 +58,12 @@ release-c:
 	$(CARGO) build --release --locked -p quorlock-c
 
 .PHONY: install
-install: release-c # Header, libraries, pkg-config and CMake files (PREFIX=/usr/local)
+install: release-c ## Install the C header, libraries, and pkg-config and CMake files (PREFIX=/usr/local)
 	PREFIX='$(PREFIX)' bash bindings-c/install/install.sh target/release/libquorlock.so target/release/libquorlock.a
 
 package: package-c
 .PHONY: package-c
-package-c: release-c
+package-c: release-c ## Build and test the C library
 	rm -rf $(C_BUILT)/prefix
 	PREFIX='$(CURDIR)/$(C_BUILT)/prefix' bash bindings-c/install/install.sh \
 		target/release/libquorlock.so target/release/libquorlock.a
@@ -78,7 +78,7 @@ C_INSTRUMENTED = RUSTC_BOOTSTRAP=1 RUSTFLAGS='-Zsanitizer=$(1)' $(CARGO) build -
 C_INSTRUMENTED_LIB = $(CURDIR)/target/c-$(1)/$(C_HOST)/debug/examples/libquorlock_tested.so
 
 .PHONY: sanitize-c
-sanitize-c: address-c thread-c valgrind-c # The C tests under ASan with LSan, TSan and valgrind
+sanitize-c: address-c thread-c valgrind-c ## Test the C library under sanitizers and Valgrind
 
 .PHONY: address-c
 address-c: | $(SERVERS)

@@ -15,12 +15,12 @@ $(NODE_MODULES): package-lock.json
 
 # The native module and dist/, for tests, examples and whatever else uses the package here.
 .PHONY: build-node
-build-node: languages $(NODE_MODULES)
+build-node: languages $(NODE_MODULES) ## Build the Node.js package for use in this clone
 	$(IN_NODE) node scripts/native.mjs
 	$(IN_NODE) $(NPM) run --silent build
 
 .PHONY: check-node
-check-node: build-node
+check-node: build-node ## Check only Node.js
 	$(IN_NODE) $(NPM) run --silent check
 	node tests/release/node.mjs
 
@@ -29,14 +29,14 @@ fix-node: build-node
 	$(IN_NODE) $(NPM) run --silent fix
 
 .PHONY: test-node
-test-node: build-node | $(SERVERS)
+test-node: build-node | $(SERVERS) ## Test the Node.js package
 	$(IN_NODE) $(NPM) run --silent test
 
 # Hundreds of terminated workers and ended processes.
 .PHONY: stress-node
 stress-node: export QUORLOCK_TERMINATIONS ?= 480
 stress-node: export QUORLOCK_EXITS ?= 50
-stress-node: build-node | $(SERVERS)
+stress-node: build-node | $(SERVERS) ## Terminate hundreds of Node.js worker threads and processes
 	$(IN_NODE) $(NPM) run --silent test
 
 # The long form of the schedule tests. The other bindings add their prerequisites.
@@ -62,7 +62,7 @@ $(RUNTIMES): tests/support/runtimes/package-lock.json
 # The package's tests on it, and the scenarios beside clients in Rust.
 .PHONY: test-wasm
 test-wasm: export QUORLOCK_ENGINE := webassembly
-test-wasm: build-node build-python build-c wasm $(RUNTIMES) | $(SERVERS) ## The tests of the Node.js package, on WebAssembly
+test-wasm: build-node build-python build-c wasm $(RUNTIMES) | $(SERVERS) ## Test the WebAssembly engine in Node.js, workerd, Deno and Bun; downloads about 400 MB
 	$(IN_NODE) $(NPM) run --silent test-wasm
 	target/debug/scenarios --languages rust,node
 
@@ -77,7 +77,7 @@ release-node: build-node
 
 # The npm packages in target/npm, tried in a clean folder.
 .PHONY: package-node
-package-node: release-node wasm
+package-node: release-node wasm ## Build and test the npm packages
 	$(IN_NODE) node scripts/package.mjs
 	$(IN_NODE) node scripts/native.mjs
 

@@ -19,13 +19,13 @@ $(PYTHON_TOOLS): bindings-python/requirements-dev.txt | $(SERVERS)
 
 # The package is used where it stands, with the compiled module beside its sources.
 .PHONY: build-python
-build-python: languages | $(SERVERS)
+build-python: languages | $(SERVERS) ## Build the Python package for use in .venv
 	@echo '$(CURDIR)/bindings-python/python' >"$$(.venv/bin/python3 -c 'import site; print(site.getsitepackages()[0])')/quorlock.pth"
 	@# With PYTHONDONTWRITEBYTECODE, every test process would otherwise compile the package again.
 	@.venv/bin/python3 -m compileall -q --invalidation-mode checked-hash bindings-python/python/quorlock
 
 .PHONY: check-python
-check-python: build-python $(PYTHON_TOOLS)
+check-python: build-python $(PYTHON_TOOLS) ## Check only Python
 	$(IN_PYTHON) ruff format --config pyproject.toml --check $(PYTHON_SOURCES)
 	$(IN_PYTHON) python3 ../tests/release/compare.py python
 	$(IN_PYTHON) ruff check --config pyproject.toml $(PYTHON_SOURCES)
@@ -46,12 +46,12 @@ fix-python: $(PYTHON_TOOLS)
 	$(IN_PYTHON) ruff format --config pyproject.toml $(PYTHON_SOURCES)
 
 .PHONY: test-python
-test-python: build-python $(PYTHON_TOOLS)
+test-python: build-python $(PYTHON_TOOLS) ## Test the Python package
 	$(IN_PYTHON) python3 tests/each_file.py
 
 # The artefacts, into target/python-dist, and each of them used from a clean folder.
 .PHONY: package-python
-package-python: $(PYTHON_TOOLS)
+package-python: $(PYTHON_TOOLS) ## Build and test the wheel
 	$(IN_PYTHON) bash package.sh
 
 # Four replicas each of APScheduler and Celery beat, with 100 firings and random kills.

@@ -14,13 +14,13 @@ needs-prometheus = @command -v $(1) >/dev/null || \
 	{ echo '$(1) is not on PATH. Install Prometheus, for example with `apt-get install prometheus`.' >&2; exit 1; }
 
 .PHONY: test-alerts
-test-alerts: build-python
+test-alerts: build-python ## Test the alert rules; needs promtool
 	$(call needs-prometheus,promtool)
 	promtool check rules $(MONITORING)/alerts.yml
 	promtool test rules $(MONITORING)/alerts.test.yml
 	PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest -q $(MONITORING)/scraped_alerts.py
 
 .PHONY: test-dashboard
-test-dashboard: build-payments
+test-dashboard: build-payments ## Test the dashboard against the demo; needs prometheus
 	$(call needs-prometheus,prometheus)
 	.venv/bin/python3 $(MONITORING)/check_queries.py

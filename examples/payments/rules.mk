@@ -34,5 +34,5 @@ check-payments: $(PYTHON_TOOLS) $(NODE_MODULES)
 	$(IN_NODE) npx --no-install prettier --check ../$(PAYMENTS)/nestjs/src
 
 .PHONY: test-payments
-test-payments: build-payments
+test-payments: build-payments ## Test the payments demo
 	.venv/bin/python3 -m pytest -q -p no:valkey -p no:anyio -p no:cacheprovider $(PAYMENTS)/tests

@@ -11,7 +11,7 @@ checks: check-dependencies check-packing check-targets
 # Licences, registries and duplicates; with CHECKS=advisories known vulnerabilities, whose list is fetched for it.
 CHECKS ?= bans licenses sources
 .PHONY: check-dependencies
-check-dependencies: $(TRUST_TOOLS)
+check-dependencies: $(TRUST_TOOLS) ## Check licences and duplicate crates (CHECKS=advisories lists known vulnerabilities)
 	.venv/bin/cargo-deny check --hide-inclusion-graph $(CHECKS)
 
 .PHONY: check-packing
@@ -20,12 +20,12 @@ check-packing: $(TRUST_TOOLS)
 
 # For every platform that has packages.
 .PHONY: check-targets
-check-targets:
+check-targets: ## Compile for every packaged platform
 	bash scripts/release/check-targets.sh
 
 # After a change of a workflow. Needs Go, which fetches one of the two.
 .PHONY: check-workflows
-check-workflows: | $(SERVERS)
+check-workflows: | $(SERVERS) ## Lint the GitHub workflows; needs Go
 	.venv/bin/python3 -m pip install --quiet zizmor==1.30.1
 	.venv/bin/zizmor --offline --persona=pedantic .github
 	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12

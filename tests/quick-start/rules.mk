@@ -4,7 +4,7 @@ suites: test-quick-start
 checks: check-quick-start
 
 .PHONY: test-quick-start
-test-quick-start: build-python build-node build-c $(PYTHON_TOOLS)
+test-quick-start: build-python build-node build-c $(PYTHON_TOOLS) ## Run the quick starts
 	.venv/bin/python3 -m pytest -q -p no:valkey -p no:anyio -p no:cacheprovider tests/quick-start
 
 .PHONY: check-quick-start

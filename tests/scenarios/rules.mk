@@ -7,10 +7,10 @@ suites: test-scenarios
 
 # Every language plays, so every binding is built first.
 .PHONY: test-scenarios
-test-scenarios: build-python build-node build-c $(PYTHON_TOOLS)
+test-scenarios: build-python build-node build-c $(PYTHON_TOOLS) ## Run the scenarios that all languages share (SCENARIOS="--languages rust,python wait")
 	target/debug/scenarios $(SCENARIOS)
 
 # As many hands as can be on the slots of a semaphore, over a network that jitters; a short form is among the scenarios.
 .PHONY: test-limits
-test-limits: build-python build-node build-c | $(SERVERS)
+test-limits: build-python build-node build-c | $(SERVERS) ## Test semaphores from four languages over a network with jitter
 	target/debug/scenarios --cases tests/scenarios/long

@@ -17,7 +17,7 @@ check-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
 	$(IN_PYTHON) mypy ../tests/services
 
 .PHONY: install-services
-install-services: $(SERVICES)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready)
+install-services: $(SERVICES)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready) ## Install the programs that test-services needs; needs micromamba
 
 $(SERVICES)/.ready: tests/services/packages.txt
 	@command -v micromamba >/dev/null || \
