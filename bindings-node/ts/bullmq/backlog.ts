@@ -303,7 +303,7 @@ class Backlog {
   }
 
   /**
-   * Returns true if a promoted job is still waiting for a worker after its reservation expired, as in a long or paused
+   * Returns true if a promoted job is still waiting for a worker after `RESERVATION_MS`, as in a long or paused
    * queue. The lock must then stay free. Otherwise each job would find the lock reserved for a job behind it.
    */
   async #isQueueSlow(): Promise<boolean> {

@@ -14,7 +14,7 @@ import type { Guard } from '../guard.js'
 import type { AcquireOptions } from '../options.js'
 import { workerOf } from './retry.js'
 
-/** How long a lock stays reserved for a promoted job. */
+/** How long a lock stays reserved for a promoted job, unless the lock's TTL is longer. */
 export const RESERVATION_MS = 3_000
 
 /** How many of the newest log lines are searched. A wrapper of the processor may log each delivery. */
