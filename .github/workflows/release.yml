@@ -52,6 +52,9 @@ jobs:
       - name: The tag is the version
         if: github.event_name == 'push'
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: set_version.py has prepared the release
+        if: github.event_name == 'push' && !contains(github.ref_name, '-')
+        run: grep --fixed-strings "[${GITHUB_REF_NAME#v}] - 20" CHANGELOG.md
       - run: >-
           rustup target add
           x86_64-unknown-linux-musl aarch64-unknown-linux-gnu aarch64-unknown-linux-musl
