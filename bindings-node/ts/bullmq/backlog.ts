@@ -68,13 +68,17 @@ const unpromoted = new WeakMap<Worker, (readonly Parked[])[]>()
  * Promotes the jobs that are still parked, with one temporary connection for all keys. The worker may be closing its
  * own connection. A command after its `QUIT` would reset that connection, and discard unread replies.
  */
-async function promoteAll(worker: Worker, parked: readonly Parked[]): Promise<void> {
+async function promoteAll(
+  worker: Worker,
+  parked: readonly Parked[],
+  onError: (error: unknown) => void,
+): Promise<void> {
   if (unpromoted.get(worker)?.push(parked) !== undefined) return
   const { connection, prefix = 'bull' } = worker.opts
   const options = { connection, prefix, skipMetasUpdate: true, skipVersionCheck: true }
   // From BullMQ 6 on, a worker can have a custom backend.
   const { backendFactory } = worker as unknown as { backendFactory?: never }
-  const queue = new Queue(worker.name, options, backendFactory).on('error', () => undefined)
+  const queue = new Queue(worker.name, options, backendFactory).on('error', onError)
   const batches = [parked]
   unpromoted.set(worker, batches)
   const promote = async (entry: Parked): Promise<void> => (await load(queue, entry))?.promote()
@@ -232,7 +236,13 @@ class Backlog {
   /** Stops the waiter, and promotes the parked jobs so that other workers take them over. */
   close(): void {
     this.#closed.abort()
-    if (this.size > 0) track(this.#worker, promoteAll(this.#worker, this.#parked.splice(0)))
+    if (this.size === 0) return
+    const promotions = promoteAll(this.#worker, this.#parked.splice(0), this.#warn)
+    track(this.#worker, promotions.catch(this.#warn))
+  }
+
+  readonly #warn = (error: unknown): void => {
+    warn(this.#key.client, 'QUORLOCK_JOBS_PUT_OFF', `cannot wake delayed jobs: ${String(error)}`)
   }
 
   /** Wakes jobs until none is parked. The backlog is registered in `all` during that time. */
@@ -244,11 +254,7 @@ class Backlog {
         await this.#wakeNext()
       } catch (error) {
         if (error instanceof ClientClosedError || this.#closed.signal.aborted) break
-        warn(
-          this.#key.client,
-          'QUORLOCK_JOBS_PUT_OFF',
-          `cannot wake delayed jobs: ${String(error)}`,
-        )
+        this.#warn(error)
         await later(RETRY_MS)
         // After other errors, the jobs return and acquire the lock themselves.
         if (!(error instanceof QuorumUnavailableError)) break
