@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the installation commands of docs/install.md as written, each in an empty directory, and uses the result:
 # test-from-git.sh [npm|pip|cargo-add|cargo-install|make]… The commands install a fresh clone of the last commit.
-# tests/quick-start checks that the READMEs and the quick starts show the same commands.
+# tests/docs checks that the READMEs and the quick starts show the same commands.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 work=$(mktemp -d)

@@ -48,6 +48,6 @@ $(OLD_CELERY): | $(PYTHON_TOOLS)
 .PHONY: run-services
 run-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS) $(OLD_CELERY)
 	CAMPAIGN_PAYMENTS=$(CAMPAIGN_PAYMENTS) CAMPAIGN_ROUNDS=$(CAMPAIGN_ROUNDS) \
-		PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest tests/services $(ARGS)
+		.venv/bin/python3 -m pytest tests/services $(ARGS)
 
 include tests/services/node/rules.mk

@@ -41,7 +41,7 @@ FOR_EACH_LANGUAGE = [
 def campaign(database: Database, directory: Path, *arguments: str) -> dict[str, int]:
     """Runs the campaign, and prints and returns its audit."""
     demo = ROOT / "examples/payments"
-    path = [str(demo), str(demo / "demo"), str(demo / "python"), os.environ.get("PYTHONPATH", "")]
+    path = [str(demo), str(demo / "demo"), str(demo / "python")]
     result = subprocess.run(
         [sys.executable, str(HERE / "campaign/run.py"), database.url, str(directory), *arguments],
         env={**os.environ, "PYTHONPATH": os.pathsep.join(path)},

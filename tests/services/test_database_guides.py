@@ -54,7 +54,8 @@ def run(
     """Returns each scenario's committed and stored amounts, and its interrupted request's status."""
     shop = create_shop(database)
     command = [sys.executable, "guide_faults.py", recipe, shop.dialect, str(shop.port), shop.name]
-    environment = {**os.environ, "NODE": server.url, "PYTHONPATH": str(ROOT / "bindings-python/tests")}
+    path = os.pathsep.join([str(ROOT / "tests/support/python"), str(ROOT / "tests/docs")])
+    environment = {**os.environ, "NODE": server.url, "PYTHONPATH": path}
     with subprocess.Popen(
         [*command, *scenarios],
         cwd=HERE,

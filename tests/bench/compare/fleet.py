@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-sys.path.append(str(Path(__file__).resolve().parents[3] / "bindings-python/tests"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/support/python"))
 
 from network import Network
 from packages import ROOT, install

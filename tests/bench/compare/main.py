@@ -18,7 +18,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-sys.path.append(str(Path(__file__).resolve().parents[3] / "bindings-python/tests"))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/support/python"))
 
 from contenders import CURRENT, contenders_of
 from network import Network

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from celery import Celery
 
 HERE = Path(__file__).parent
-sys.path.insert(0, str(HERE.parents[2] / "bindings-python" / "tests"))
+sys.path.insert(0, str(HERE.parents[2] / "tests/support/python"))
 
 from servers import Servers  # noqa: E402
 

@@ -32,7 +32,7 @@ def binary(kind: str = VALKEY) -> str:
     named = os.environ.get(variable)
     if named:
         return named
-    found = Path(__file__).resolve().parents[2] / ".venv/servers" / name
+    found = Path(__file__).resolve().parents[3] / ".venv/servers" / name
     if not found.exists():
         raise RuntimeError(f"no {kind} in .venv: run `make setup`")
     return str(found)
