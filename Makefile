@@ -230,9 +230,10 @@ endif
 include bindings-python/rules.mk
 include bindings-node/rules.mk
 include bindings-c/rules.mk
+include scripts/rules.mk
 include tests/scenarios/rules.mk
 include tests/bench/rules.mk
-include tests/quick-start/rules.mk
+include tests/docs/rules.mk
 include tests/release/rules.mk
 include tests/services/rules.mk
 include examples/payments/rules.mk

@@ -6,7 +6,6 @@ IN_NODE := cd bindings-node &&
 
 checks: check-node
 suites: test-node
-fix: fix-node
 
 # Everything npm needs, from the lock file.
 $(NODE_MODULES): package-lock.json
@@ -20,13 +19,9 @@ build-node: languages $(NODE_MODULES) ## Build the Node.js package for use in th
 	$(IN_NODE) $(NPM) run --silent build
 
 .PHONY: check-node
-check-node: build-node ## Check only Node.js
+check-node: lint-node build-node ## Check only Node.js
 	$(IN_NODE) $(NPM) run --silent check
 	node tests/release/node.mjs
-
-.PHONY: fix-node
-fix-node: build-node
-	$(IN_NODE) $(NPM) run --silent fix
 
 .PHONY: test-node
 test-node: build-node | $(SERVERS) ## Test the Node.js package

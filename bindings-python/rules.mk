@@ -5,12 +5,8 @@ PYTHON_TOOLS := .venv/.python-tools-ready
 ready: $(PYTHON_TOOLS)
 IN_PYTHON := cd bindings-python && VIRTUAL_ENV=$(CURDIR)/.venv PATH=$(CURDIR)/.venv/bin:$$PATH
 
-# All Python that is kept by the binding's rules, as seen from bindings-python.
-PYTHON_SOURCES := . ../tests/scenarios/drivers/python ../examples/python ../tests/bench/python ../tests/bench/compare ../tests/release ../tests/campaign/holders ../tests/services ../scripts
-
 checks: check-python
 suites: test-python
-fix: fix-python
 package: package-python
 
 $(PYTHON_TOOLS): bindings-python/requirements-dev.txt | $(SERVERS)
@@ -25,25 +21,16 @@ build-python: languages | $(SERVERS) ## Build the Python package for use in .ven
 	@.venv/bin/python3 -m compileall -q --invalidation-mode checked-hash bindings-python/python/quorlock
 
 .PHONY: check-python
-check-python: build-python $(PYTHON_TOOLS) ## Check only Python
-	$(IN_PYTHON) ruff format --config pyproject.toml --check $(PYTHON_SOURCES)
+check-python: lint-python build-python $(PYTHON_TOOLS) ## Check only Python
 	$(IN_PYTHON) python3 ../tests/release/compare.py python
-	$(IN_PYTHON) ruff check --config pyproject.toml $(PYTHON_SOURCES)
-	$(IN_PYTHON) mypy python
+	bash scripts/check-python-types.sh
 	$(IN_PYTHON) mypy tests/*.py
 	$(IN_PYTHON) mypy tests/integrations
 	$(IN_PYTHON) mypy ../tests/scenarios/drivers/python
-	$(IN_PYTHON) mypy --scripts-are-modules ../examples/python/nodes.py ../examples/python/[01]*.py
 	$(IN_PYTHON) mypy ../tests/bench/python
 	$(IN_PYTHON) MYPYPATH=../tests/bench/compare mypy ../tests/bench/compare
-	$(IN_PYTHON) mypy ../scripts/messages.py
 	$(IN_PYTHON) basedpyright --level error
 	cd bindings-python/python && $(CURDIR)/.venv/bin/python3 -m mypy.stubtest quorlock --allowlist ../stubtest-allowlist.txt --mypy-config-file ../pyproject.toml
-
-.PHONY: fix-python
-fix-python: $(PYTHON_TOOLS)
-	$(IN_PYTHON) ruff check --config pyproject.toml --fix $(PYTHON_SOURCES)
-	$(IN_PYTHON) ruff format --config pyproject.toml $(PYTHON_SOURCES)
 
 .PHONY: test-python
 test-python: build-python $(PYTHON_TOOLS) ## Test the Python package

@@ -21,6 +21,7 @@ npm_packages() {
     node scripts/build.mjs
     strip --strip-unneeded native/quorlock.node
     local platform
+    # shellcheck disable=SC2016 # Node.js expands the template.
     platform=$(node -p '`linux-${process.arch}-${process.report.getReport().header.glibcVersionRuntime ? "gnu" : "musl"}`')
     node scripts/pack.mjs "$packages" native "$platform" native/quorlock.node
     node scripts/pack.mjs "$packages" main "$platform"

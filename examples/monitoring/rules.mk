@@ -1,13 +1,6 @@
-# Rules for the alert rules and the dashboard, included by the root Makefile after the payments example.
+# Rules for the alert rules and the dashboard, included by the root Makefile.
 
 MONITORING := examples/monitoring
-
-checks: check-monitoring
-
-.PHONY: check-monitoring
-check-monitoring: $(PYTHON_TOOLS)
-	.venv/bin/ruff check --config $(PAYMENTS)/ruff.toml $(MONITORING)
-	.venv/bin/ruff format --check --config $(PAYMENTS)/ruff.toml $(MONITORING)
 
 # Fails with an installation hint unless the program $(1) is on PATH.
 needs-prometheus = @command -v $(1) >/dev/null || \
@@ -18,7 +11,7 @@ test-alerts: build-python ## Test the alert rules; needs promtool
 	$(call needs-prometheus,promtool)
 	promtool check rules $(MONITORING)/alerts.yml
 	promtool test rules $(MONITORING)/alerts.test.yml
-	PYTHONPATH=bindings-python/tests .venv/bin/python3 -m pytest -q $(MONITORING)/scraped_alerts.py
+	.venv/bin/python3 -m pytest -q $(MONITORING)/scraped_alerts.py
 
 .PHONY: test-dashboard
 test-dashboard: build-payments ## Test the dashboard against the demo; needs prometheus

@@ -6,7 +6,6 @@ PAYMENTS_C := target/payments
 PAYMENTS_C_FLAGS := -std=gnu11 -O2 -Wall -Wextra -Ibindings-c/include -I$(HIREDIS)
 
 suites: test-payments
-checks: check-payments
 
 # Dependencies of the Python worker.
 $(PAYMENTS_TOOLS): $(PAYMENTS)/python/requirements.txt | $(SERVERS)
@@ -26,12 +25,6 @@ build-payments: build-python build-node library-c $(PAYMENTS_TOOLS) $(PAYMENTS_C
 	$(CC) $(PAYMENTS_C_FLAGS) $(PAYMENTS)/c/*.c $(PAYMENTS_C)/libhiredis.a -o $(PAYMENTS_C)/c-worker \
 		-L$(C_LIB) -lquorlock -lpthread -Wl,-rpath,'$$ORIGIN/../c/lib'
 	$(NPM) run --silent build --workspace quorlock-example-payments
-
-.PHONY: check-payments
-check-payments: $(PYTHON_TOOLS) $(NODE_MODULES)
-	.venv/bin/ruff check --config $(PAYMENTS)/ruff.toml $(PAYMENTS)
-	.venv/bin/ruff format --check --config $(PAYMENTS)/ruff.toml $(PAYMENTS)
-	$(IN_NODE) npx --no-install prettier --check ../$(PAYMENTS)/nestjs/src
 
 .PHONY: test-payments
 test-payments: build-payments ## Test the payments demo

@@ -24,9 +24,3 @@ build-docs: build-node $(DOCS_PYTHON_TOOLS) $(DOCS_NODE_TOOLS)
 	$(DOCS_VENV)/bin/python3 scripts/docs/build.py '$(DOCS_URL)'
 	$(DOCS_VENV)/bin/python3 scripts/docs/test_checks.py
 	$(DOCS_VENV)/bin/python3 scripts/docs/checks.py
-
-checks: check-docs-scripts
-.PHONY: check-docs-scripts
-check-docs-scripts: $(PYTHON_TOOLS) $(NODE_MODULES)
-	$(IN_PYTHON) mypy --python-version 3.11 ../scripts/docs/*.py
-	npx prettier --check scripts/docs/*.mjs scripts/docs/theme/assets/*.css

@@ -39,4 +39,4 @@ test-publishing: build-packages $(PYTHON_TOOLS) $(PUBLISHING_TOOLS) ## Rehearse 
 checks: check-publishing
 .PHONY: check-publishing
 check-publishing: $(PYTHON_TOOLS)
-	$(IN_PYTHON) MYPYPATH=../tests/release mypy --cache-dir ../target/mypy-publishing ../tests/release/publishing ../scripts/release/set_version.py
+	$(IN_PYTHON) MYPYPATH=../tests/release mypy --cache-dir ../target/mypy-publishing ../tests/release/publishing

@@ -4,6 +4,8 @@
  * The arguments are the URLs of PostgreSQL with and without Quorlock's tables, and then the same for MariaDB.
  */
 
+/* eslint @typescript-eslint/no-unused-vars: ["error", { "argsIgnorePattern": "^tx$" }] -- The functions from the guide use `tx`. */
+
 import assert from 'node:assert/strict'
 
 import { PrismaPg } from '@prisma/adapter-pg'

@@ -1,13 +1,16 @@
+import { join } from 'node:path'
+import { includeIgnoreFile } from 'eslint/config'
 import tseslint from 'typescript-eslint'
 
 export default tseslint.config(
-  { ignores: ['dist/', 'build/', 'native/', 'api/'] },
+  includeIgnoreFile(join(import.meta.dirname, '.gitignore')),
+  { ignores: ['bindings-node/api/'] },
   tseslint.configs.strictTypeChecked,
   tseslint.configs.stylisticTypeChecked,
   {
     languageOptions: {
       parserOptions: {
-        project: ['./tsconfig.json', './tsconfig.test.json'],
+        project: ['bindings-node/tsconfig.json', 'bindings-node/tsconfig.test.json'],
         tsconfigRootDir: import.meta.dirname,
       },
     },
@@ -30,10 +33,19 @@ export default tseslint.config(
       '@typescript-eslint/restrict-template-expressions': ['error', { allowNumber: true }],
     },
   },
+  // Rules that need type information apply only to the binding's TypeScript projects.
   {
-    files: ['**/*.mjs', 'loader/*.js'],
+    ignores: ['bindings-node/{ts,test}/**/*.{ts,cts,mts}'],
     extends: [tseslint.configs.disableTypeChecked],
+  },
+  {
+    files: ['**/*.{js,cjs,mjs}'],
     rules: { '@typescript-eslint/explicit-module-boundary-types': 'off' },
   },
-  { files: ['loader/*.js'], rules: { '@typescript-eslint/no-require-imports': 'off' } },
+  { files: ['**/*.{js,cjs}'], rules: { '@typescript-eslint/no-require-imports': 'off' } },
+  // Exceptions for files that predate this check. Do not add files.
+  {
+    files: ['examples/node/deno.mjs', 'tests/bench/node/telemetry.mjs'],
+    rules: { '@typescript-eslint/no-empty-function': 'off' },
+  },
 )
