@@ -59,7 +59,7 @@ while IFS= read -r -d '' file; do
     if ((count > lines_max)); then
         finding "$file:$((lines_max + 1))" "$count lines without tests, at most $lines_max"
     fi
-done < <(files 'core/src/*' 'bindings-*/src/*')
+done < <(files 'core/src/*' 'core/cli/src/*' 'bindings-*/src/*' 'bindings-python/python/*' 'bindings-node/ts/*')
 
 while IFS= read -r -d '' file; do
     bytes=$(wc -c <"$file")
