@@ -7,18 +7,17 @@ use std::time::Duration;
 
 use quorlock::AcquireOptions;
 use quorlock::blocking::Client;
-use quorlock_test_support::{ServerKind, Servers, TempDir};
+use quorlock_test_support::{CodeBlock, ServerKind, Servers, TempDir};
 
 use crate::rig::{Running, run};
 
-/// Returns the first shell block of the section "Rolling restart".
-fn documented_script() -> &'static str {
-    let page = include_str!("../../../../docs/operations/restarts-and-upgrades.md");
-    let (_, section) = page
-        .split_once("\n## Rolling restart\n")
-        .expect("the section");
-    let (_, block) = section.split_once("```sh\n").expect("a shell block");
-    block.split_once("```").expect("the end of the block").0
+/// Returns the block that names this file as its test.
+fn documented_script() -> String {
+    CodeBlock::of_page("docs/operations/restarts-and-upgrades.md")
+        .into_iter()
+        .find(|block| block.test.as_deref() == Some("core/cli/tests/command/rolling_restart.rs"))
+        .expect("the rolling restart script")
+        .code
 }
 
 #[test]
@@ -41,7 +40,7 @@ fn the_documented_procedure_keeps_a_held_lock() {
     );
     let mut shell = Command::new("sh");
     shell
-        .args(["-c", documented_script()])
+        .args(["-c", documented_script().as_str()])
         .env_clear()
         .env("PATH", path)
         .env("QUORLOCK_NODES", servers.urls().join(","))
