@@ -75,23 +75,16 @@ class Line {
   }
 
   async until(id: string | undefined, ...states: string[]): Promise<Job<Locked<Order>>> {
-    for (let tries = 0; tries < 1_000; tries++) {
-      const isThere = states.includes(await this.queue.getJobState(id ?? ''))
-      const job = isThere ? await this.queue.getJob(id ?? '') : undefined
-      if (job !== undefined) return job
-      await later(5)
-    }
-    throw new Error(`job ${id} was not ${states.join(' or ')} in time`)
+    return waitUntil(`job ${id} is ${states.join(' or ')}`, async () => {
+      const state = await this.queue.getJobState(id ?? '')
+      return states.includes(state) ? this.queue.getJob(id ?? '') : undefined
+    })
   }
 
-  async isFree(withinMs = 0): Promise<boolean> {
-    const until = Date.now() + withinMs
-    for (;;) {
-      const guard = await this.mutex.tryAcquire()
-      await guard?.release()
-      if (guard !== null || Date.now() >= until) return guard !== null
-      await later(5)
-    }
+  async isFree(): Promise<boolean> {
+    const guard = await this.mutex.tryAcquire()
+    await guard?.release()
+    return guard !== null
   }
 }
 
@@ -218,7 +211,7 @@ test('the lock of a job that is taken out of its queue is given back', async (t)
       await events.waitUntilReady()
       const other = new Queue(line.queue.name, { connection: line.connection })
       await other.remove(job.id ?? '')
-      assert.ok(await line.isFree(2_000))
+      await waitUntil('the lock is free', () => line.isFree(), 2_000)
       await Promise.all([other.close(), events.close()])
     },
     'giveBack() before the queue is emptied': async (line) => {
@@ -241,7 +234,7 @@ test('the lock of a job that is taken out of its queue is given back', async (t)
     const job = await line.publish({ delay: 60_000 })
     assert.equal(await line.isFree(), false)
     await away(line, job)
-    assert.ok(await line.isFree(1_000), how)
+    await waitUntil(`the lock is free (${how})`, () => line.isFree(), 1_000)
   }
   const line = new Line(t)
   // Its second try has another ticket than it was published with.
@@ -250,7 +243,7 @@ test('the lock of a job that is taken out of its queue is given back', async (t)
   const job = await line.until(id, 'delayed')
   assert.equal(await line.isFree(), false)
   await job.remove()
-  assert.ok(await line.isFree(1_000))
+  await waitUntil('the lock is free', () => line.isFree(), 1_000)
 })
 
 test('giving back does not disturb who is at work, and a job that runs after all locks afresh', async (t) => {

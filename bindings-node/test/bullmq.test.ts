@@ -97,13 +97,10 @@ class Line {
 
   /** The job once it is in one of `states`. */
   async until(id: string | undefined, ...states: string[]): Promise<Job<Locked<Order>>> {
-    for (let tries = 0; tries < 1_000; tries++) {
+    return waitUntil(`job ${id} is ${states.join(' or ')}`, async () => {
       const state = await this.queue.getJobState(id ?? '')
-      const job = states.includes(state) ? await this.queue.getJob(id ?? '') : undefined
-      if (job !== undefined) return job
-      await later(10)
-    }
-    throw new Error(`job ${id} was not ${states.join(' or ')} within 10 s`)
+      return states.includes(state) ? this.queue.getJob(id ?? '') : undefined
+    })
   }
 
   /** The finished job once it was delivered again, as by a queue that delivers twice. */
@@ -245,10 +242,7 @@ async function expire(ticket: string): Promise<void> {
   for (const node of nodes) {
     const redis = new Redis(node.port)
     // The lock was won by a majority: the last node may hear of it later.
-    let deleted = 0
-    for (let tries = 0; tries < 1_000 && deleted === 0; tries++) deleted = await redis.del(resource)
-    await redis.quit()
-    assert.equal(deleted, 1)
+    await waitUntil('the key is deleted', () => redis.del(resource)).finally(() => redis.quit())
   }
 }
 
@@ -454,16 +448,14 @@ test('a job that is locked afresh is done once, wherever its first worker dies',
       if (dies === `after ${step}`) await die()
     }
     await Promise.race([process(first), once(deaths, 'death')])
-    let isDone = false
-    for (let tries = 0; tries < 200 && !isDone; tries++) {
-      // Refused while the dead worker's lock lasts.
-      isDone = await process(await line.until(id, 'waiting')).then(
+    // Refused while the dead worker's lock lasts.
+    await waitUntil(`the job is done (the worker died ${dies})`, async () =>
+      process(await line.until(id, 'waiting')).then(
         () => true,
         () => false,
-      )
-      if (!isDone) await later(50)
-    }
-    assert.deepEqual({ dies, isDone, works }, { dies, isDone: true, works: 1 })
+      ),
+    )
+    assert.deepEqual({ dies, works }, { dies, works: 1 })
   }
 })
 

@@ -59,11 +59,12 @@ async function valueOf(library: Library, series: string): Promise<number> {
 
 /** Waits until each series has its value. An event can arrive after the result of the call that caused it. */
 async function expectValues(library: Library, expected: Record<string, number>): Promise<void> {
-  const deadline = performance.now() + 20_000
   for (const [series, value] of Object.entries(expected)) {
-    while ((await valueOf(library, series)) !== value && performance.now() < deadline)
-      await later(5)
-    assert.equal(await valueOf(library, series), value, series)
+    const hasValue = async () => (await valueOf(library, series)) === value
+    // The assertion also runs after a timeout, to show the actual value.
+    await waitUntil(`${series} is ${value}`, hasValue, 20_000).finally(async () => {
+      assert.equal(await valueOf(library, series), value, series)
+    })
   }
 }
 

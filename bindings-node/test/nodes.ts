@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 
+export { waitUntil } from 'quorlock-test-servers'
+
 /** For a client of real servers whose calls are tried once: a busy machine is no broken node. */
 export const PATIENT = { nodeTimeoutMs: 1_000, connectTimeoutMs: 5_000 } as const
 
@@ -19,17 +21,4 @@ export function later(ms: number): Promise<void> {
 export function gc(): void {
   assert.ok(globalThis.gc)
   globalThis.gc()
-}
-
-/** Polls until `condition` is truthy. Fails after `limitMs` with a message that ends with `description`. */
-export async function waitUntil(
-  description: string,
-  condition: () => unknown,
-  limitMs = 30_000,
-): Promise<void> {
-  const deadline = performance.now() + limitMs
-  for (let delayMs = 1; !(await condition()); delayMs = Math.min(delayMs + 1, 20)) {
-    assert.ok(performance.now() < deadline, `timed out waiting until ${description}`)
-    await later(delayMs)
-  }
 }

@@ -243,7 +243,7 @@ test('a client goes on to another list of nodes', async () => {
 test('a candidate tells its trouble', async () => {
   const client = new Client(['redis://127.0.0.1:9'], { waitMs: 0 })
   const election = client.elect('crown')
-  for (let tries = 0; election.trouble === null && tries < 2_000; tries++) await later(10)
+  await waitUntil('the election reports an error', () => election.trouble)
   assert.ok(election.trouble instanceof QuorumUnavailableError)
   await assert.rejects(election.leader(), QuorumUnavailableError)
   await client.close()

@@ -15,7 +15,7 @@ import { Locked, QuorlockModule } from 'quorlock/nestjs'
 import { instrument } from 'quorlock/opentelemetry'
 import { startServers } from 'quorlock-test-servers'
 
-import { gc, later, memory } from './nodes.js'
+import { gc, later, memory, waitUntil } from './nodes.js'
 
 context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
 
@@ -122,7 +122,7 @@ test('the hold span ends with the last guard, or when the lock is detached', asy
 test('a loss ends the hold span with an error, before the guard is released', async (t) => {
   const { client, spans } = traced(t)
   const guard = await client.mutex('a').acquire({ ttlMs: 200, renew: false })
-  for (let polls = 0; polls < 4_000 && spans.length < 2; polls++) await later(5)
+  await waitUntil('two spans are exported', () => spans.length >= 2)
   assert.equal(spans[1]?.attributes['quorlock.loss'], 'expired')
   assert.equal(spans[1].attributes['quorlock.outcome'], 'lost')
   assert.equal(spans[1].status.code, SpanStatusCode.ERROR)

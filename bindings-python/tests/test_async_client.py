@@ -15,6 +15,7 @@ from weakref import WeakSet
 
 import pytest
 import uvloop
+from polling import wait_until, wait_until_async
 from quorlock import (
     AsyncClient,
     AsyncGuard,
@@ -29,7 +30,6 @@ from quorlock import (
 )
 from quorlock._loop import _bridges, running_bridge
 from quorlock._quorlock import NativeBridge
-from servers import eventually, soon
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
@@ -380,7 +380,7 @@ def test_a_lock_is_won_for_no_task_of_a_closed_loop(
         end_a_loop()
     if is_won:
         held.release()
-        eventually(lambda: other.mutex("a").locked())
+        wait_until("the lock is held", lambda: other.mutex("a").locked())
         asyncio.run(go_on())
     else:
         asyncio.run(go_on())
@@ -480,7 +480,7 @@ def test_events_come_on_the_loop(run: Run, memory: list[str]) -> None:
         async with AsyncClient(memory, on_event=events.append) as client:
             async with client.mutex("a"):
                 pass
-            await soon(lambda: len(events) == 2)
+            await wait_until_async("both events arrive", lambda: len(events) == 2)
 
     run(main())
     assert [event.kind for event in events] == ["acquired", "released"]

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from pauses import PAUSE, repeat_if_paused
+from polling import wait_until
 from quorlock import (
     AsyncClient,
     Client,
@@ -28,7 +29,6 @@ from quorlock import (
     QuorumUnavailableError,
     Ticket,
 )
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -301,7 +301,7 @@ def test_a_loss_is_told_in_the_context_of_the_caller(client: Client) -> None:
     guard = client.mutex("a").acquire(
         ttl=0.1, hold_max=0.1, on_lost=lambda _: heard.append(request.get(None))
     )
-    eventually(lambda: heard == [42])
+    wait_until("the callback runs", lambda: heard == [42])
     assert not guard.is_held
 
 
@@ -458,7 +458,10 @@ def test_what_weakens_a_lock_is_told_and_logged(
         weak = {
             warning.message for warning in client.health().warnings if warning.name == "no_channels"
         }
-        eventually(lambda: {event.cause for event in told if event.kind == "warned"} == weak)
+        wait_until(
+            "all warnings arrive",
+            lambda: {event.cause for event in told if event.kind == "warned"} == weak,
+        )
     assert len(weak) == (5 if user == "deaf" else 0)
     logged = [one for one in caplog.records if getattr(one, "quorlock_event", None) == "warned"]
     assert {one.getMessage() for one in logged if one.levelno == logging.WARNING} == weak

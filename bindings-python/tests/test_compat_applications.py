@@ -12,9 +12,10 @@ import fakeredis
 import pytest
 import redis
 from pages import blocks
+from polling import wait_until
 from quorlock.compat import _engines
 from quorlock.compat.redis import AsyncLock, Lock
-from servers import Server, eventually
+from servers import Server
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -94,12 +95,16 @@ app.conf.beat_schedule = {{"tick": {{"task": "tick", "schedule": 0.25}}}}
     command = ["-m", "celery", "-A", "celery_app", "beat", "-S", "redbeat.RedBeatScheduler"]
     with subprocess.Popen([sys.executable, *command, "--max-interval", "1"], cwd=tmp_path) as beat:
         try:
-            eventually(lambda: r.exists("redbeat::lock"), within=90)
+            wait_until("beat holds its lock", lambda: r.exists("redbeat::lock"), within=90)
             token = r.get("redbeat::lock")
             assert isinstance(token, bytes)
             assert token.startswith(b"q1.")
             # Sixteen tasks take longer than the lock's timeout.
-            eventually(lambda: r.llen("celery") >= 16 or beat.poll() is not None, within=90)
+            wait_until(
+                "beat sends 16 tasks or exits",
+                lambda: r.llen("celery") >= 16 or beat.poll() is not None,
+                within=90,
+            )
             assert r.get("redbeat::lock") == token
             # RedBeat replaces the extend script with one that resets the TTL instead of adding to it.
             assert 0 < r.pttl("redbeat::lock") <= 3000

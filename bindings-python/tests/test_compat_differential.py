@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import redis
 import redis.lock
+from polling import wait_until
 from quorlock.compat import _acquire
 from quorlock.compat.redis import AsyncLock, Lock
-from servers import Server, eventually
+from servers import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -213,7 +214,9 @@ def waiting(client: redis.Redis, kind: Any, name: str) -> object:
     with ThreadPoolExecutor() as pool:
         with kind(client, name, 60):
             waiter = pool.submit(kind(client, name, 60, sleep=100).acquire, blocking_timeout=50)
-            eventually(lambda: waiter.done() or client.keys(f"*{name}*queue*"))
+            wait_until(
+                "the waiter is queued or done", lambda: waiter.done() or client.keys(f"*{name}*queue*")
+            )
         return waiter.result()
 
 
@@ -296,7 +299,7 @@ def test_waiters_keep_their_order_across_server_checks(
     with contextlib.closing(redis.Redis(port=server.port)) as client, Lock(client, "ordered", 60):
         for count, thread in enumerate(threads, 1):
             thread.start()
-            eventually(lambda count=count: queued() == count)
+            wait_until("all waiters are queued", lambda count=count: queued() == count)
     for thread in threads:
         thread.join()
     assert order == [0, 1, 2]

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import redis
 import redis.asyncio
+from polling import wait_until, wait_until_async
 from quorlock.compat import _engines
 from quorlock.compat.redis import AsyncLock, Lock
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from servers import Server, eventually, soon
+from servers import Server
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -65,7 +66,10 @@ def test_extended_locks_outlive_their_first_timeout(
             other = r.lock("passed on", 1)
             other.local.token = passed_on.local.token
             assert other.extend(60)
-            await soon(lambda: not any(guard.is_held for guard in guards() if guard.resource in keys))
+            await wait_until_async(
+                "no guard is held",
+                lambda: not any(guard.is_held for guard in guards() if guard.resource in keys),
+            )
 
             # Clearing out expired guards must not release these locks.
             monkeypatch.setattr(_engines, "_GUARDS_UNCHECKED", 0)
@@ -95,7 +99,7 @@ def test_guards_of_expired_locks_do_not_pile_up(
 
     for number in range(6):
         assert Lock(r, f"forgotten {number}", 0.5).acquire()
-    eventually(lambda: not r.keys("forgotten*"))
+    wait_until("the lock keys are gone", lambda: not r.keys("forgotten*"))
     monkeypatch.setattr(_engines, "_GUARDS_UNCHECKED", 0)
     for _ in range(6):
         with Lock(r, "another", 60):
@@ -138,7 +142,10 @@ def test_waiters_fail_when_the_server_fails(fault: str, r: redis.Redis, server: 
             pool.submit(Lock(r, "busy").acquire, None, True, 60),
             pool.submit(asyncio.run, wait_on_loop()),
         ]
-        eventually(lambda: sum(r.zcard(key) for key in r.keys("quorlock:*queue*")) == 2)
+        wait_until(
+            "two waiters are queued",
+            lambda: sum(r.zcard(key) for key in r.keys("quorlock:*queue*")) == 2,
+        )
         server.command(*command)
         assert [type(waiter.exception(timeout=30)) for waiter in waiters] == [error, error]
     with pytest.raises(error):
@@ -186,9 +193,9 @@ def test_a_cancelled_waiter_leaves_the_queue(r: redis.Redis, server: Server) -> 
         async with redis.asyncio.Redis(port=server.port) as client:
             with Lock(r, "busy", 60):
                 waiter = asyncio.create_task(AsyncLock(client, "busy", 60).acquire())
-                await soon(lambda: has_waiter(r))
+                await wait_until_async("a waiter is queued", lambda: has_waiter(r))
                 waiter.cancel()
-                await soon(lambda: not has_waiter(r))
+                await wait_until_async("the queue is empty", lambda: not has_waiter(r))
             assert r.get("busy") is None
 
     asyncio.run(main())
@@ -210,7 +217,7 @@ def test_a_dead_waiter_does_not_make_a_free_lock_look_held(r: redis.Redis) -> No
     with ThreadPoolExecutor() as pool:
         with Lock(r, "a", 60):
             waiter = pool.submit(wait_and_release)
-            eventually(found_queue)
+            wait_until("a waiter is queued", found_queue)
         waiter.result()
     (queue,) = queues
     assert isinstance(queue, bytes)
@@ -223,7 +230,9 @@ def test_a_release_wakes_the_waiter(r: redis.Redis, server: Server) -> None:
     with redis.Redis(port=server.port, socket_timeout=20) as other, ThreadPoolExecutor() as pool:
         with Lock(r, "a", 60):
             waiter = pool.submit(Lock(other, "a", 60).acquire)
-            eventually(lambda: has_waiter(r) and r.pubsub_channels())
+            wait_until("the waiter has subscribed", lambda: has_waiter(r) and r.pubsub_channels())
             server.command("CONFIG", "RESETSTAT")
         assert waiter.result(timeout=30)
-    eventually(lambda: b"cmdstat_publish" in server.command("INFO", "commandstats"))
+    wait_until(
+        "the release is published", lambda: b"cmdstat_publish" in server.command("INFO", "commandstats")
+    )

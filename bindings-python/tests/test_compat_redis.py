@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import redis
 import redis.asyncio
+from polling import wait_until
 from quorlock import Client
 from quorlock.compat.redis import AsyncLock, Lock
 from redis.exceptions import LockError, LockNotOwnedError
-from servers import Server, eventually
+from servers import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -77,7 +78,7 @@ def test_without_a_timeout_it_is_held_until_it_is_released(
     assert mine.acquire()
     # As if its ttl were nearly over: it is renewed, for as long as it takes.
     r.pexpire(name, 15_000)
-    eventually(lambda: r.pttl(name) > 25_000, within=15)
+    wait_until("the lock is renewed", lambda: r.pttl(name) > 25_000, within=15)
     assert mine.owned()
     with pytest.raises(LockError, match="no timeout"):
         mine.extend(10)

@@ -15,11 +15,12 @@ import pytest
 import redis
 import redis.asyncio
 import valkey
+from polling import wait_until
 from quorlock import ConfigError
 from quorlock.compat import _arguments, _engines
 from quorlock.compat._settings import settings_of
 from quorlock.compat.redis import AsyncLock, Lock
-from servers import VALKEY, Server, eventually, free_port
+from servers import VALKEY, Server, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -60,7 +61,11 @@ def cluster() -> Iterator[list[Server]]:
             for other in members:
                 other.command("CLUSTER", "MEET", "127.0.0.1", str(member.port), bus)
             members.append(member)
-        eventually(lambda: all(b"state:ok" in one.command("CLUSTER", "INFO") for one in members), 60)
+        wait_until(
+            "the cluster is ready",
+            lambda: all(b"state:ok" in one.command("CLUSTER", "INFO") for one in members),
+            60,
+        )
         yield members
 
 
@@ -243,7 +248,7 @@ def test_a_client_that_uses_other_keys_never_gets_the_lock(server: Server) -> No
     for client in (selected, Prefixed(port=server.port)):
         with client, pytest.raises(ConfigError, match=r"^db: .*select\(\).*prefix"):
             Lock(client, "elsewhere", 60).acquire()
-    eventually(lambda: server.command("EXISTS", "elsewhere") == b":0")
+    wait_until("the lock key is gone", lambda: server.command("EXISTS", "elsewhere") == b":0")
 
 
 def test_the_wrong_lock_class_is_named() -> None:

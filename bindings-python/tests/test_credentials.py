@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 import redis
+from polling import wait_until
 from quorlock import (
     AsyncClient,
     Client,
@@ -20,7 +21,7 @@ from quorlock import (
     QuorumUnavailableError,
 )
 from quorlock.compat.redis import Lock
-from servers import Server, eventually
+from servers import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -50,7 +51,7 @@ def test_a_rotated_file_costs_no_lock(server: Server, tmp_path: Path) -> None:
         rotate(server, "second")
         file.write_text("second\n")
         renewed = client.stats().renewed
-        eventually(lambda: client.stats().renewed > renewed + 1)
+        wait_until("the lock is renewed twice", lambda: client.stats().renewed > renewed + 1)
         assert guard.is_held
 
 
@@ -72,7 +73,7 @@ def test_a_function_is_asked_again_where_its_password_was_refused(server: Server
         vault[0] = "second"
         rotate(server, "second")
         renewed = client.stats().renewed
-        eventually(lambda: client.stats().renewed > renewed + 1)
+        wait_until("the lock is renewed twice", lambda: client.stats().renewed > renewed + 1)
         assert guard.is_held
     assert {request.node for request, _ in asked} == {server.url}
     assert {thread for _, thread in asked} == {"quorlock-credentials"}
@@ -156,7 +157,7 @@ def test_what_is_no_answer_is_named_and_logged_once(
     with Client([server.url], timeout=1, node_timeout=1, credentials=counted) as client:
         with pytest.raises(QuorumUnavailableError, match=f"credentials: .*{re.escape(why)}"):
             client.mutex("a").acquire()
-        eventually(lambda: len(asked) > 2)
+        wait_until("the provider is called three times", lambda: len(asked) > 2)
     logged = [text for text in caplog.messages if "cannot get credentials for" in text]
     has_failed = credentials is not gives_no_password
     assert len(logged) == has_failed

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from pages import blocks
-from servers import Servers, eventually
+from polling import wait_until
+from servers import Servers
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -70,7 +71,9 @@ def test_sighup_reloads_the_node_list(
             with client, client.mutex("a") as guard:
                 nodes_file.write_text("\n".join(servers.urls[:3]))
                 signal.raise_signal(signal.SIGHUP)
-                eventually(lambda: "now using the new list" in caplog.text)
+                wait_until(
+                    "the client uses the new list", lambda: "now using the new list" in caplog.text
+                )
                 assert len(client.health().nodes) == 3
                 assert guard.is_held
         finally:

@@ -13,11 +13,12 @@ import dramatiq
 import pytest
 import redis
 from dramatiq.brokers.stub import StubBroker
+from polling import wait_until
 from quorlock import Client, Guard, LeaseLostError, LockTimeoutError, NotHeldError, Ticket
 from quorlock.compat.redis import Lock
 from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.dramatiq import QuorlockMiddleware
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -189,7 +190,7 @@ def test_a_thread_that_ends_after_a_loss_does_not_consume_its_ticket(
     with client.adopt(ticket) as guard:
         guard.keep_until(thread)
     break_lock(guard)
-    eventually(lambda: guard._is_releasing)
+    wait_until("the release starts", lambda: guard._is_releasing)
     finish.set()
     assert not is_consumed(client, ticket)
 
@@ -218,7 +219,7 @@ def test_a_failed_extension_does_not_free_a_broken_drop_in_lock() -> None:
             lock = Lock(connection, "a", timeout=TTL)
             assert lock.acquire()
             breaking = pool.submit(operator.break_lock, "a", reason="test", wait=TTL * 2)
-            eventually(lambda: not lock.owned())
+            wait_until("the lock is lost", lambda: not lock.owned())
             with pytest.raises(redis.exceptions.LockNotOwnedError):
                 lock.extend(1)
             assert_occupied(operator)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from polling import wait_until
 from quorlock import Client, QuorumUnavailableError
-from servers import Servers, eventually
+from servers import Servers
 
 
 def test_state_covers_every_kind_of_lock(client: Client) -> None:
@@ -23,7 +24,7 @@ def test_state_is_unknown_if_it_depends_on_an_unreachable_node() -> None:
         first, second, third = servers.servers
         for server in (first, third):
             server.command("SET", "taken", "another-library")
-        eventually(lambda: client.inspect("taken").state == "held")
+        wait_until("the lock is held", lambda: client.inspect("taken").state == "held")
         third.kill()
         assert client.inspect("a").state == "free"
         assert client.inspect("taken").state == "unknown"

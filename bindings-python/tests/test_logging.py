@@ -12,9 +12,10 @@ import time
 from typing import TYPE_CHECKING
 
 import pytest
+from polling import wait_until, wait_until_async
 from quorlock import AsyncClient, Client, LockTimeoutError
 from quorlock._process import inbox
-from servers import Server, eventually, soon
+from servers import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -44,7 +45,7 @@ def test_levels_are_followed_though_set_late(client: Client, caplog: pytest.LogC
     logger.setLevel(logging.DEBUG)
     with client.mutex("loud"), pytest.raises(LockTimeoutError):
         client.mutex("loud").acquire(timeout=0.01)
-    eventually(lambda: len(caplog.records) >= 3)
+    wait_until("three records are logged", lambda: len(caplog.records) >= 3)
     told = [(record.levelname, record.getMessage().split(" after ")[0]) for record in caplog.records]
     assert told == [
         ("DEBUG", 'acquired "loud"'),
@@ -63,7 +64,10 @@ def test_a_lead_that_was_resigned_is_no_warning(
     caplog.set_level(logging.INFO, "quorlock")
     with client.elect("crown") as election:
         election.won(10)
-    eventually(lambda: ("quorlock", logging.INFO, 'lost "crown" (resigned)') in headlines(caplog))
+    wait_until(
+        "the loss is logged",
+        lambda: ("quorlock", logging.INFO, 'lost "crown" (resigned)') in headlines(caplog),
+    )
 
 
 def test_a_loss_is_a_warning(client: Client, caplog: pytest.LogCaptureFixture) -> None:
@@ -71,7 +75,7 @@ def test_a_loss_is_a_warning(client: Client, caplog: pytest.LogCaptureFixture) -
     guard.lost.wait(10)
     guard.release()
     lost = ("quorlock", logging.WARNING, 'lost "short" (hold_limit)')
-    eventually(lambda: lost in headlines(caplog))
+    wait_until("the loss is logged", lambda: lost in headlines(caplog))
 
 
 def test_a_loop_logs_on_its_own_thread(
@@ -80,7 +84,7 @@ def test_a_loop_logs_on_its_own_thread(
     async def main() -> None:
         guard = await async_client.mutex("on a loop").acquire(ttl=1, hold_max=1)
         await guard.lost.wait(10)
-        await soon(told)
+        await wait_until_async("the record is logged", told)
 
     def told() -> list[tuple[int, str, str | None]]:
         return [
@@ -110,7 +114,7 @@ def test_events_nobody_hears_are_bounded(memory: list[str]) -> None:
         for _ in range(5_200):
             client.mutex("a").acquire().release()
         free.set()
-        eventually(lambda: len(heard) > 9_000, 30)
+        wait_until("over 9,000 events arrive", lambda: len(heard) > 9_000, 30)
     assert inbox().threads
     assert 9_000 < len(heard) <= 10_100
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from opentelemetry.exporter.prometheus import PrometheusMetricReader
 from opentelemetry.sdk.metrics import MeterProvider
+from polling import wait_until
 from prometheus_client import CollectorRegistry, generate_latest
 from quorlock import (
     AsyncClient,
@@ -29,7 +30,6 @@ from quorlock import (
     prometheus,
 )
 from scripts import run
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -94,7 +94,7 @@ def test_each_lock_event_is_counted(backend: Backend, client: Client) -> None:
     client.adopt(lock.acquire().detach()).release()
     guard = lock.acquire()
     client.simulate_loss("secret-name")
-    eventually(lambda: backend.value("lost_total", reason="majority") == 1, 30)
+    wait_until("the loss is counted", lambda: backend.value("lost_total", reason="majority") == 1, 30)
 
     assert backend.value("acquire_total", outcome="acquired") == 3
     assert backend.value("acquire_total", outcome="contended") == 1
@@ -130,7 +130,9 @@ def test_gauges_add_up_blocking_and_asyncio_clients(
     async def main() -> None:
         async with async_client.mutex("b"):
             waiter = asyncio.ensure_future(async_client.mutex("a").acquire(wait=30))
-            await asyncio.to_thread(eventually, lambda: backend.value("waiters") == 1, 30)
+            await asyncio.to_thread(
+                wait_until, "a waiter is counted", lambda: backend.value("waiters") == 1, 30
+            )
             assert backend.value("locks_held") == 2
             await asyncio.to_thread(guard.release)
             await (await waiter).release()
@@ -155,7 +157,8 @@ def test_failed_skipped_and_overdue_firings_are_counted_once(backend: Backend, c
         def job(*_: object) -> None:
             for minutes in (2, 1):
                 pool.submit(schedule.run, lambda *_: None, now - timedelta(minutes=minutes))
-            eventually(
+            wait_until(
+                "the skipped and overdue firings are counted",
                 lambda: backend.value("firings_skipped_total") == backend.value("firings_overdue") == 1,
                 30,
             )
@@ -403,7 +406,7 @@ def test_a_failing_metrics_library_does_not_affect_locks_or_callbacks(
     monkeypatch.setattr(_metrics.Recorder, "prepare", fail)
     _events.dispatch([("dropped", 0, 1)])
     client.mutex("a").acquire().release()
-    eventually(lambda: "released" in kinds, 30)
+    wait_until("the release event arrives", lambda: "released" in kinds, 30)
     assert client.close()
     assert caplog.text.count("could not record a metric") == 1
 

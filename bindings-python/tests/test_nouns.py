@@ -10,6 +10,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from polling import wait_until
 from quorlock import (
     AsyncClient,
     Client,
@@ -22,7 +23,7 @@ from quorlock import (
     NotHeldError,
     QuorumUnavailableError,
 )
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -194,9 +195,13 @@ def test_a_node_that_forgot_is_let_in_by_hand() -> None:
         back = three.servers[0]
         back.kill()
         back.start()
-        eventually(lambda: client.inspect("a").nodes[0].guarded is not None, 30)
+        wait_until(
+            "the restart guard starts", lambda: client.inspect("a").nodes[0].guarded is not None, 30
+        )
         client.admit(back.url)
-        eventually(lambda: client.inspect("a").nodes[0].guarded is None, 30)
+        wait_until(
+            "the restart guard expires", lambda: client.inspect("a").nodes[0].guarded is None, 30
+        )
 
 
 def test_a_client_goes_on_to_another_list_of_nodes() -> None:
@@ -240,9 +245,7 @@ def test_a_leader_leads_until_it_resigns(client: Client) -> None:
     assert other.leader() is None
     with pytest.raises(NotHeldError):
         election.won()
-    by = time.monotonic() + 10
-    while not heard and time.monotonic() < by:
-        time.sleep(0.005)
+    wait_until("the callback runs", lambda: heard)
     assert heard == ["resigned"]
     wrong: Any
     for wrong, field in ((0, "acquire.ttl_ms"), ("5", "acquire.ttl_ms")):
@@ -267,9 +270,7 @@ def test_a_forgotten_election_hands_over(client: Client) -> None:
 
 def test_a_candidate_tells_its_trouble() -> None:
     with Client(["redis://127.0.0.1:9"], timeout=0) as client, client.elect("crown") as election:
-        by = time.monotonic() + 20
-        while election.trouble is None and time.monotonic() < by:
-            time.sleep(0.01)
+        wait_until("the election reports an error", lambda: election.trouble is not None, 20)
         assert isinstance(election.trouble, QuorumUnavailableError)
         with pytest.raises(QuorumUnavailableError):
             election.leader()

@@ -7,6 +7,7 @@ import threading
 from typing import Any
 
 import pytest
+from polling import wait_until
 from quorlock import (
     AsyncClient,
     AsyncGuard,
@@ -18,7 +19,6 @@ from quorlock import (
     LockTimeoutError,
     NotHeldError,
 )
-from servers import eventually
 
 
 def waiting(client: Client, name: str) -> int:
@@ -100,7 +100,7 @@ def test_an_upgrade_waits_for_readers_and_lets_other_threads_run(client: Client)
     upgrading = threading.Thread(target=guard.upgrade)
     upgrading.start()
     # This thread runs meanwhile: the one that waits has let go of the interpreter.
-    eventually(lambda: waiting(client, "page") == 1, 20)
+    wait_until("a waiter is queued", lambda: waiting(client, "page") == 1, 20)
     assert page.read().try_acquire() is None
     reader.release()
     upgrading.join(10)
@@ -116,7 +116,7 @@ def test_a_lost_writer_learns_of_it(client: Client) -> None:
         lock.using(ttl=0.05, hold_max=0.05, on_lost=heard.append) as guard,
     ):
         assert guard.lost.wait(10)
-    eventually(lambda: heard, 20)
+    wait_until("the callback runs", lambda: heard, 20)
     assert heard == [guard]
     with pytest.raises(LeaseLostError):
         guard.upgrade()

@@ -18,6 +18,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery import Celery
+from polling import wait_until
 from quorlock import (
     AsyncClient,
     AsyncGuard,
@@ -28,7 +29,6 @@ from quorlock import (
     LockContendedError,
     QuorlockError,
 )
-from servers import eventually
 
 MONTH = timedelta(days=31)
 
@@ -148,7 +148,7 @@ def test_returned_future_keeps_the_lock(client: Client, due: datetime) -> None:
     with pytest.raises(LockContendedError):
         schedule.run(nothing, due, wait=0)
     future.set_result(None)
-    eventually(lambda: schedule.is_done(due))
+    wait_until("the firing is done", lambda: schedule.is_done(due))
 
 
 @pytest.mark.parametrize(

@@ -17,8 +17,8 @@ from unittest import mock
 import pytest
 from apscheduler.util import obj_to_ref, ref_to_obj
 from freezegun import freeze_time
+from polling import wait_until
 from quorlock import AsyncClient, AsyncGuard, Client, Guard, InvalidArgumentError, Schedule
-from servers import eventually
 
 NOW = datetime.now(timezone.utc).replace(microsecond=0)
 FIRST, SECOND, THIRD = (NOW - timedelta(minutes=minutes) for minutes in (30, 20, 10))
@@ -46,7 +46,7 @@ def outcome(schedule: Schedule) -> str | None:
 
 
 def final_outcome(schedule: Schedule) -> str | None:
-    eventually(lambda: outcome(schedule) != "running", 30)
+    wait_until("the run finishes", lambda: outcome(schedule) != "running", 30)
     return outcome(schedule)
 
 
@@ -135,7 +135,11 @@ def test_overlap_latest(client: Client) -> None:
     schedule.run(lambda guard, due: running, FIRST)
     with ThreadPoolExecutor() as pool:
         calls = [pool.submit(schedule.run, nothing, due, wait=30) for due in (SECOND, THIRD)]
-        eventually(lambda: calls[0].done() or client.stats().firings_overdue == 2, 30)
+        wait_until(
+            "two firings are overdue or the call returns",
+            lambda: calls[0].done() or client.stats().firings_overdue == 2,
+            30,
+        )
         running.set_result(None)
     assert [call.result() for call in calls] == [False, True]
 

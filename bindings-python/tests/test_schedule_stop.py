@@ -8,9 +8,9 @@ from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from polling import wait_until
 from quorlock import AsyncClient, AsyncGuard, Client, ClientClosedError, Guard
 from scripts import run
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -144,7 +144,7 @@ def test_standby_that_gets_the_lock_after_the_stop_does_not_run(client: Client) 
     schedule = client.schedule("report")
     with ThreadPoolExecutor() as pool, client.mutex("report"):
         standby = pool.submit(schedule.run, lambda guard, due: None, NOW)
-        eventually(lambda: client.inspect("report").nodes[0].waiters)
+        wait_until("a waiter is queued", lambda: client.inspect("report").nodes[0].waiters)
         client.stop_schedules()
     assert standby.result() is False
     assert not schedule.is_done(NOW)
@@ -176,7 +176,7 @@ class SlowResult:
         if not self.polls:
             return self.call.wait()
         self.polls -= 1
-        eventually(lambda: self.client.schedule("report").is_done(NOW))
+        wait_until("the firing is done", lambda: self.client.schedule("report").is_done(NOW))
         self.client.stop_schedules()
         return ...
 
@@ -219,7 +219,9 @@ def test_stop_without_takeover_runs_or_reports_the_recorded_firing_of_a_task(
         await asyncio.sleep(0)
         # Block the loop, so that it handles the stop before the call's result.
         with ThreadPoolExecutor() as pool:
-            pool.submit(eventually, lambda: client.schedule("report").is_done(NOW)).result()
+            pool.submit(
+                wait_until, "the firing is done", lambda: client.schedule("report").is_done(NOW)
+            ).result()
         async_client.stop_schedules()
         return await call
 
@@ -239,7 +241,7 @@ def test_stop_without_takeover_cancels_a_standby(
     guards = [client.mutex("other").acquire()] if holds_other_lock else []
     with ThreadPoolExecutor() as pool, Client(memory) as peer, peer.mutex("report"):
         standby = pool.submit(schedule.run, lambda guard, due: None, NOW)
-        eventually(lambda: client.inspect("report").nodes[0].waiters)
+        wait_until("a waiter is queued", lambda: client.inspect("report").nodes[0].waiters)
         client.stop_schedules()
         assert standby.result(30) is False
     assert not schedule.is_done(NOW)

@@ -8,11 +8,15 @@ import statistics
 import sys
 import threading
 import time
+from typing import TYPE_CHECKING
 
 from pauses import in_time
+from polling import wait_until
 from quorlock import Client, Event, Guard
 from scripts import begin, ended
-from servers import Servers, eventually
+
+if TYPE_CHECKING:
+    from servers import Servers
 
 WAITER = """
 import signal, sys
@@ -41,12 +45,12 @@ def test_ctrl_c_ends_a_wait_and_cleans_up(five: Servers, name: str) -> None:
     def interrupt() -> float:
         stdin.write("wait\n")
         stdin.flush()
-        eventually(lambda: waiters(client, name) == 1)
+        wait_until("a waiter is queued", lambda: waiters(client, name) == 1)
         begun = time.monotonic()
         process.send_signal(signal.SIGINT)
         assert stdout.readline() == "interrupted\n"
         took = time.monotonic() - begun
-        eventually(lambda: waiters(client, name) == 0)
+        wait_until("the queue is empty", lambda: waiters(client, name) == 0)
         return took
 
     in_time(0.1, "median interrupt", lambda: statistics.median(interrupt() for _ in range(19)))
@@ -75,13 +79,13 @@ def test_an_exception_from_another_thread_ends_a_wait(client: Client) -> None:
     with client.mutex("a"):
         thread = threading.Thread(target=wait)
         thread.start()
-        eventually(lambda: waiters(client, "a") == 1)
+        wait_until("a waiter is queued", lambda: waiters(client, "a") == 1)
         assert thread.ident is not None
         ctypes.pythonapi.PyThreadState_SetAsyncExc(
             ctypes.c_ulong(thread.ident), ctypes.py_object(TimeLimitError)
         )
         assert raised.wait(10)
-        eventually(lambda: waiters(client, "a") == 0)
+        wait_until("the queue is empty", lambda: waiters(client, "a") == 0)
         thread.join()
 
 
@@ -141,7 +145,7 @@ def test_many_threads_at_once_never_hang(memory: list[str]) -> None:
         assert not thread.is_alive()
     assert not lost
     assert client.close()
-    eventually(lambda: sum(event.kind == "acquired" for event in events) == 480)
+    wait_until("all events arrive", lambda: sum(event.kind == "acquired" for event in events) == 480)
 
 
 def test_renewal_goes_on_while_the_gil_is_held(client: Client) -> None:

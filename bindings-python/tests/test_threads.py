@@ -10,9 +10,10 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
+from polling import wait_until
 from quorlock import AsyncClient, Client, Guard
 from scripts import run
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -66,7 +67,7 @@ def test_a_shared_mutex_protects_a_counter(memory: list[str]) -> None:
                     count = before + 1
 
         in_threads(work)
-        eventually(lambda: Counter(events)["acquired"] == THREADS * ROUNDS)
+        wait_until("all events arrive", lambda: Counter(events)["acquired"] == THREADS * ROUNDS)
     assert count == client.stats().acquired == THREADS * ROUNDS
 
 

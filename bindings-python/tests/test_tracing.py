@@ -19,6 +19,7 @@ from opentelemetry.sdk.trace import Span, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
+from polling import wait_until
 from quorlock import (
     AsyncClient,
     Client,
@@ -35,7 +36,6 @@ from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
 from quorlock.opentelemetry import Instrumentation, instrument
 from rq import Queue
 from scripts import run
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -183,7 +183,7 @@ def test_a_loss_ends_the_span_before_the_block_ends(traces: Traces, client: Clie
         client.mutex("a"),
     ):
         client.simulate_loss("a")
-        eventually(lambda: len(traces.spans) >= 2, 30)
+        wait_until("two spans are exported", lambda: len(traces.spans) >= 2, 30)
     assert traces.spans[1].attributes["quorlock.loss"] == "majority"
     assert traces.spans[1].status.status_code is StatusCode.ERROR
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import math
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -21,6 +20,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support/python"))
+
+from polling import wait_until
+from servers import free_port
 
 HERE = Path(__file__).resolve().parent
 DEMO = HERE.parent / "payments/demo"
@@ -66,9 +70,7 @@ def running_prometheus(directory: Path, targets: Path) -> Iterator[Prometheus]:
         "scrape_configs": [{"job_name": "payments", "file_sd_configs": [{"files": [str(targets)]}]}],
     }
     (directory / "prometheus.yml").write_text(json.dumps(config))
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{reserved.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     command = [
         "prometheus",
         f"--config.file={directory / 'prometheus.yml'}",
@@ -79,11 +81,11 @@ def running_prometheus(directory: Path, targets: Path) -> Iterator[Prometheus]:
     with subprocess.Popen(command) as process:
         try:
             prometheus = Prometheus(address)
-            deadline = time.monotonic() + START_SECONDS
-            while not is_ready(prometheus):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    sys.exit("Prometheus failed to start")
-                time.sleep(0.1)
+            wait_until(
+                "Prometheus starts", lambda: process.poll() is not None or is_ready(prometheus), START_SECONDS
+            )
+            if process.poll() is not None:
+                sys.exit("Prometheus failed to start")
             yield prometheus
         finally:
             process.terminate()

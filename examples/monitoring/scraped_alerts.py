@@ -11,11 +11,11 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
+from polling import wait_until
 from prometheus_client import CollectorRegistry
 from quorlock import Client
 from quorlock.prometheus import instrument
-
-from servers import Servers, eventually
+from servers import Servers
 
 MINUTES = 130
 Scrape = dict[str, float]
@@ -32,7 +32,10 @@ class Service:
         self.wait_for_voters(3)
 
     def wait_for_voters(self, count: int) -> None:
-        eventually(lambda: self.registry.get_sample_value("quorlock_nodes_voting") == count)
+        wait_until(
+            "the expected nodes vote",
+            lambda: self.registry.get_sample_value("quorlock_nodes_voting") == count,
+        )
 
     def scrape(self) -> Scrape:
         values = {}
@@ -86,7 +89,7 @@ def test_a_stuck_lock_fires_an_alert(service: Service) -> None:
     lock = service.client.mutex("stuck")
     with ThreadPoolExecutor() as pool, lock.acquire():
         pool.submit(lambda: lock.acquire(wait=60).release())
-        eventually(lambda: service.client.stats().waiting)
+        wait_until("a waiter is queued", lambda: service.client.stats().waiting)
         service.assert_alerts("QuorlockWaitersStalled")
 
 
@@ -95,7 +98,7 @@ def test_a_standby_fires_no_alert(service: Service) -> None:
 
         def job(*_: object) -> None:
             pool.submit(service.client.schedule("backup", window=86400).run, lambda *_: None)
-            eventually(lambda: any(lock.waiters for lock in runner.locks().locks))
+            wait_until("a waiter is queued", lambda: any(lock.waiters for lock in runner.locks().locks))
             service.assert_alerts()
 
         runner.schedule("backup", window=86400).run(job)
@@ -120,7 +123,7 @@ def test_a_hung_job_fires_an_alert_15_minutes_after_the_next_firing(service: Ser
 
         def job(*_: object) -> None:
             pool.submit(service.client.schedule("backup").run, lambda *_: None, minutes_ago(1))
-            eventually(lambda: any(lock.waiters for lock in runner.locks().locks))
+            wait_until("a waiter is queued", lambda: any(lock.waiters for lock in runner.locks().locks))
             service.assert_alerts_after(healthy + [service.scrape()] * 14)
             service.assert_alerts_after(healthy + [service.scrape()] * 17, "QuorlockScheduleOverdue")
 
@@ -144,15 +147,18 @@ def test_overlap_latest_fires_an_alert_only_if_no_run_ends(service: Service, is_
             for firing in range(20):
                 if firing % 4 == 0 and firing > 0 and not is_hung:
                     may_end.release()
-                    eventually(lambda firing=firing: len(started) == firing // 4 + 1)
+                    wait_until("the run starts", lambda firing=firing: len(started) == firing // 4 + 1)
                 pool.submit(schedule.run, job, minutes_ago(100 - 5 * firing))
                 # Each call has started or was skipped, except that the newest call waits.
                 expected = (max(0, firing - len(started)), min(1, firing))
                 stats = service.client.stats
-                eventually(
-                    lambda e=expected, s=stats: started and (s().firings_skipped, s().firings_overdue) == e
+                wait_until(
+                    "the skipped and overdue firings are counted",
+                    lambda e=expected, s=stats: (
+                        started and (s().firings_skipped, s().firings_overdue) == e
+                    ),
                 )
-                # The test's runs take milliseconds, so stretch their duration like the time between scrapes.
+                # The runs take milliseconds, so stretch their duration like the time between scrapes.
                 held = {'quorlock_hold_seconds_sum{job="shop"}': (len(started) - 1) * 20 * 60.0}
                 minutes += [service.scrape() | held] * 5
         finally:

@@ -80,6 +80,13 @@ def blocks(page: str, language: str = "python") -> list[Block]:
     ]
 
 
+def section_code(page: str, heading: str) -> list[str]:
+    """Returns the code of all blocks in the `##` section whose heading starts with `heading`."""
+    sections = (ROOT / page).read_text().split("\n## ")
+    (section,) = [section for section in sections if section.startswith(heading)]
+    return [textwrap.dedent(found["code"]) for found in _BLOCK.finditer(section)]
+
+
 class Runner:
     """Runs programs after replacing the ports of the pages with the ports of its servers."""
 

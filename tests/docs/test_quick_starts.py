@@ -18,16 +18,17 @@ import socket
 import subprocess
 import sys
 import termios
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from pages import ROOT, section_code
+from polling import wait_until
+from servers import binary, is_listening
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
-ROOT = Path(__file__).resolve().parents[2]
 COMMAND = ROOT / "target/debug/quorlock"
 SERVERS_PAGE = "docs/quick-start/servers.md"
 SHELL_PAGE = "docs/quick-start/shell.md"
@@ -46,25 +47,6 @@ READMES = [
 ]
 TIMEOUT = 60
 TOKEN = re.compile(r"(?<=fencing token )\d+")
-
-
-def blocks(page: str, heading: str) -> list[str]:
-    """Returns the code blocks of the section whose heading starts with `heading`."""
-    sections = (ROOT / page).read_text().split("\n## ")
-    (section,) = [section for section in sections if section.startswith(heading)]
-    return re.findall(r"^```\w+\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
-
-
-def wait_until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.02)
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as connection:
-        return connection.connect_ex(("127.0.0.1", port)) == 0
 
 
 def write_script(path: Path, body: str) -> None:
@@ -88,11 +70,8 @@ class Workspace:
             self.ports: list[int] = [bound.getsockname()[1] for bound in sockets]
         self.env = {key: value for key, value in os.environ.items() if not key.startswith("QUORLOCK_")}
         self.env |= {"HOME": str(directory), "PATH": f"{directory}/bin:{os.environ['PATH']}"}
-        choose = ["bash", str(ROOT / "scripts/servers.sh"), "choose", "VALKEY"]
-        server = subprocess.check_output(choose, text=True).strip()
-        assert server, "no Valkey server found: run `make setup`"
         node = subprocess.check_output(["node", "--print", "process.execPath"], text=True).strip()
-        link(directory / "bin/valkey-server", Path(server))
+        link(directory / "bin/valkey-server", Path(binary()))
         link(directory / "bin/quorlock", COMMAND)
         link(directory / "bin/node", Path(node))
         link(directory / "node_modules", ROOT / "node_modules")
@@ -124,7 +103,7 @@ class Workspace:
 
     def prepare(self, page: str) -> None:
         """Saves the page's program and compiles it if the page has a command for that."""
-        program, *build = blocks(page, "3.")
+        program, *build = section_code(page, "3.")
         assert f"`{PROGRAMS[page]}`" in (ROOT / page).read_text()
         path = self.directory / PROGRAMS[page]
         path.parent.mkdir(exist_ok=True)
@@ -164,8 +143,9 @@ class Terminal:
         """Checks that the terminal shows exactly `output`, with any fencing token."""
         expected = TOKEN.sub("N", output).splitlines()
         wait_until(
-            lambda: len(self.lines()) >= len(expected) or self._process.poll() is not None,
             f"the terminal shows {expected}",
+            lambda: len(self.lines()) >= len(expected) or self._process.poll() is not None,
+            TIMEOUT,
         )
         assert [TOKEN.sub("N", line) for line in self.lines()] == expected
 
@@ -189,13 +169,15 @@ class Terminal:
 def running_servers(directory: Path) -> Iterator[Workspace]:
     """Starts and stops three servers with the commands of the servers page."""
     workspace = Workspace(directory)
-    (start,) = blocks(SERVERS_PAGE, "Without Docker")
-    (stop,) = blocks(SERVERS_PAGE, "Stop the servers")
+    (start,) = section_code(SERVERS_PAGE, "Without Docker")
+    (stop,) = section_code(SERVERS_PAGE, "Stop the servers")
     command = ["bash", "-ec", workspace.localize(start) + "wait"]
     shell = subprocess.Popen(command, cwd=directory, env=workspace.env, start_new_session=True)
     try:
-        wait_until(lambda: all(map(is_listening, workspace.ports)), "the servers listen")
-        wait_until(lambda: workspace.quorlock("health", "--all").returncode == 0, "all nodes vote")
+        wait_until("the servers listen", lambda: all(map(is_listening, workspace.ports)), TIMEOUT)
+        wait_until(
+            "all nodes vote", lambda: workspace.quorlock("health", "--all").returncode == 0, TIMEOUT
+        )
         yield workspace
         workspace.run(stop)
         shell.wait(TIMEOUT)
@@ -215,13 +197,15 @@ def compete(workspace: Workspace, first_page: str, second_page: str) -> None:
     """Runs the last step of the quick starts, and checks the terminals against the pages."""
     for page in {first_page, second_page}:
         workspace.prepare(page)
-    first_command, holding, _, _ = blocks(first_page, "4.")
-    second_command, _, waiting, acquired = blocks(second_page, "4.")
+    first_command, holding, _, _ = section_code(first_page, "4.")
+    second_command, _, waiting, acquired = section_code(second_page, "4.")
     with contextlib.closing(Terminal(workspace, first_command)) as first:
         first.expect(holding)
         with contextlib.closing(Terminal(workspace, second_command)) as second:
             second.expect(waiting)
-            wait_until(lambda: workspace.inspect()["waiters"] == 1, "the second process is queued")
+            wait_until(
+                "the second process is queued", lambda: workspace.inspect()["waiters"] == 1, TIMEOUT
+            )
             assert workspace.inspect()["state"] == "held"
             second.expect(waiting)
 
@@ -248,33 +232,37 @@ def test_the_servers_have_no_health_warnings(workspace: Workspace) -> None:
 
 
 def test_locking_survives_one_stopped_server_but_not_two(tmp_path: Path) -> None:
-    (stop_one,) = blocks(SERVERS_PAGE, "Try a server failure")
+    (stop_one,) = section_code(SERVERS_PAGE, "Try a server failure")
     with running_servers(tmp_path) as workspace:
         compete(workspace, SHELL_PAGE, SHELL_PAGE)
         workspace.run(stop_one)
-        wait_until(lambda: not is_listening(workspace.ports[2]), "the third server has stopped")
+        wait_until(
+            "the third server has stopped", lambda: not is_listening(workspace.ports[2]), TIMEOUT
+        )
         compete(workspace, RUST_PAGE, RUST_PAGE)
         workspace.run(stop_one.replace("7003", "7002"))
         pid_file = tmp_path / workspace.localize("servers/7002/pid")
-        wait_until(lambda: not pid_file.exists(), "the second server has stopped")
+        wait_until("the second server has stopped", lambda: not pid_file.exists(), TIMEOUT)
         assert workspace.quorlock("run", "invoice:42", "--wait", "0", "--", "true").returncode == 69
 
 
 def test_the_rust_page_shows_the_compiled_program() -> None:
-    assert blocks(RUST_PAGE, "3.") == [(ROOT / "examples/rust/src/bin/quick-start.rs").read_text()]
+    assert section_code(RUST_PAGE, "3.") == [
+        (ROOT / "examples/rust/src/bin/quick-start.rs").read_text()
+    ]
 
 
 def test_the_compose_file_matches_the_page_and_the_tested_settings() -> None:
     compose = (ROOT / "docs/quick-start/compose.yaml").read_text()
-    assert blocks(SERVERS_PAGE, "With Docker Compose")[0] == compose
+    assert section_code(SERVERS_PAGE, "With Docker Compose")[0] == compose
     (settings,) = re.findall(r"command: valkey-server (.+)", compose)
-    assert f" {settings} &" in blocks(SERVERS_PAGE, "Without Docker")[0]
+    assert f" {settings} &" in section_code(SERVERS_PAGE, "Without Docker")[0]
     assert re.findall(r'"127\.0\.0\.1:(\d+):6379"', compose) == ["7001", "7002", "7003"]
 
 
 @pytest.mark.parametrize("page", [*PROGRAMS, *READMES])
 def test_the_installation_command_matches_the_installation_page(page: str) -> None:
-    block = blocks(page, "2." if page in PROGRAMS else "Install")[0]
+    block = section_code(page, "2." if page in PROGRAMS else "Install")[0]
     lines = [line.split("#")[0].strip().removeprefix(".venv/bin/") for line in block.splitlines()]
     commands = {line for line in lines if "$CLONE" in line or "quorlock" in line}
     assert commands

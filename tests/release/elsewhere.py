@@ -116,16 +116,11 @@ def try_out(platform: str, packages: Path, url: str, work: Path) -> None:
 def main(packages: Path, server: Path, platforms: list[str]) -> None:
     """All of them, one after the other."""
     KEPT.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as folder:
-        process, url = serve(str(server), Path(folder))
-        try:
-            for platform in platforms or list(SYSTEMS):
-                work = Path(folder) / platform
-                work.mkdir()
-                try_out(platform, packages, url, work)
-        finally:
-            process.terminate()
-            process.wait()
+    with tempfile.TemporaryDirectory() as folder, serve(str(server)) as url:
+        for platform in platforms or list(SYSTEMS):
+            work = Path(folder) / platform
+            work.mkdir()
+            try_out(platform, packages, url, work)
 
 
 if __name__ == "__main__":

@@ -9,12 +9,20 @@ from __future__ import annotations
 import os
 import platform
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
 import time
+from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support/python"))
+
+from servers import Server
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 SMOKE = Path(__file__).resolve().parents[2] / "bindings-python/tests/smoke.py"
 WINDOWS = os.name == "nt"
@@ -77,21 +85,11 @@ def native(packages: Path) -> Path:
     return next(packages.glob(f"quorlock-native-{sys.platform}-{arch}{abi}-*.tgz"))
 
 
-def serve(server: str, work: Path) -> tuple[subprocess.Popen[bytes], str]:
-    """A server that keeps nothing, and its address."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = str(free.getsockname()[1])
-    options = ["--bind", "127.0.0.1", "--port", port, "--save", "", "--maxmemory-policy", "noeviction"]
-    process = subprocess.Popen([server, *options], cwd=work, stdout=subprocess.DEVNULL)
-    for _ in range(100):
-        try:
-            socket.create_connection(("127.0.0.1", int(port))).close()
-        except OSError:
-            time.sleep(0.1)
-        else:
-            return process, f"redis://127.0.0.1:{port}"
-    process.kill()
-    raise SystemExit(f"{server} does not answer")
+@contextmanager
+def serve(program: str) -> Iterator[str]:
+    """Runs the server binary `program` during the block, and yields its URL."""
+    with closing(Server(program=program)) as server:
+        yield server.url
 
 
 def main(packages: Path, server: str | None, work: Path) -> None:
@@ -135,15 +133,11 @@ def main(packages: Path, server: str | None, work: Path) -> None:
     print(run(command, "--version", cwd=work))
 
     if server is not None:
-        process, url = serve(server, work)
-        try:
+        with serve(server) as url:
             ticket = run(python, "-c", DETACH, url, cwd=work)
             print("with a ticket of Python's:", run("node", "adopt.cjs", url, ticket, cwd=work))
             under: list[str | Path] = [command, "run", "--nodes", url, "--wait", "0", "handed", "--"]
             print(run(*under, python, "-c", "print('a command ran under the lock')", cwd=work))
-        finally:
-            process.terminate()
-            process.wait()
 
 
 if __name__ == "__main__":

@@ -55,8 +55,7 @@ def main(packages: Path, server: Path, wine: str, work: Path) -> None:
     else:
         print("win32-x64, C: not tried, as there is no CMake here")
     (work / "adopt.cjs").write_text(ADOPT, "utf-8")
-    process, url = serve(str(server), work)
-    try:
+    with serve(str(server)) as url:
         command: list[str | Path] = [wine, work / "command/quorlock.exe"]
         ticket = run(*command, "ticket", "--nodes", url, "--ttl", "10m", "handed", cwd=work)
         said = run("sh", "-c", INTO_FILE, "sh", wine, program, "adopt.cjs", url, ticket, cwd=work)
@@ -67,9 +66,6 @@ def main(packages: Path, server: Path, wine: str, work: Path) -> None:
             print(f"win32-x64, a ticket of Linux: {from_linux(packages, wine, url, work)}")
         else:
             print("win32-x64, wheel: not tried, as there is no Maven here")
-    finally:
-        process.terminate()
-        process.wait()
 
 
 def from_linux(packages: Path, wine: str, url: str, work: Path) -> str:

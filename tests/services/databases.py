@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING, Any
 import psycopg
 import pymysql
 import pytest
+from polling import wait_until
 from processes import ROOT, TIMEOUT, program
-from servers import eventually, free_port
+from servers import free_port
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -190,7 +191,7 @@ def _serving(
         ) as process,
     ):
         try:
-            eventually(accepts_queries, TIMEOUT)
+            wait_until("the database accepts queries", accepts_queries, TIMEOUT)
             yield
         finally:
             process.send_signal(stop)

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Any
 import redis
 from databases import Database
 from guide_apps import APPS
+from polling import wait_until
 from processes import TIMEOUT
 from quorlock import AsyncGuard, Guard, LeaseLostError, NotHeldError
-from servers import eventually
 
 if TYPE_CHECKING:
     from guide_apps import Send
@@ -124,7 +124,7 @@ def wait_until_finished_or_blocked(database: Database, requests: list[Request]) 
         blocked = str(database.blocked_statements())
         return all(each.has_exited() or f"process {each.pid} " in blocked for each in requests)
 
-    eventually(settled, TIMEOUT)
+    wait_until("each request is finished or blocked", settled, TIMEOUT)
 
 
 def main(recipe: str, dialect: str, port: str, name: str, *names: str) -> None:
@@ -151,7 +151,7 @@ def main(recipe: str, dialect: str, port: str, name: str, *names: str) -> None:
         request.wait_for_fault()
     locks = [f"event:a{account}" if is_webhook else f"account:{account}" for account in scenarios]
     with redis.Redis.from_url(os.environ["NODE"]) as node:
-        eventually(lambda: not node.exists(*locks), TIMEOUT)
+        wait_until("the lock keys are gone", lambda: not node.exists(*locks), TIMEOUT)
 
     # A webhook's second request is a duplicate delivery of the same event.
     second = [start(n, 10, f"a{n}") if is_webhook else start(n, 1, f"b{n}") for n in scenarios]

@@ -6,16 +6,17 @@
  */
 import { fork } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
 
 import { Queue, Worker } from 'bullmq'
 import pg from 'pg'
 import { Client } from 'quorlock'
 import { addLocked, lockedProcessor } from 'quorlock/bullmq'
+import { waitUntil } from 'quorlock-test-servers'
 
 import { addItem, startWorkers, transaction, wake } from './inbox.js'
 import { requestReindex, startWorker } from './search.js'
 
+const WAIT_MS = 40_000
 const STEPS = [null, 'fail', null, 'kill', null].map((fault, n) => ({ n, fault }))
 /** The fault of each run during which the product changes. Later runs change nothing. */
 const RUNS = { plain: [null], fail: ['fail', null], kill: ['kill', null] }
@@ -71,18 +72,14 @@ async function serve() {
   new Worker('copies', lockedProcessor(client, copy), options)
 }
 
-async function until(condition) {
-  const deadline = Date.now() + 40_000
-  while (!(await condition())) {
-    if (Date.now() > deadline) throw new Error(`timed out waiting for ${condition}`)
-    await sleep(30)
-  }
-}
-
 /** Waits for `count` different effects of `key`, and returns all effects in the order in which they were written. */
 async function effects(key, count) {
   const read = () => query('SELECT n FROM effects WHERE key = $1 ORDER BY id', key)
-  await until(async () => new Set((await read()).map(({ n }) => n)).size >= count)
+  await waitUntil(
+    `${key} has ${count} effects`,
+    async () => new Set((await read()).map(({ n }) => n)).size >= count,
+    WAIT_MS,
+  )
   return (await read()).map(({ n }) => n)
 }
 
@@ -105,8 +102,10 @@ async function overlap(key, add) {
   await transaction(async (tx) => {
     await add(tx, key, { n: 0, fault: null })
     second = transaction((other) => add(other, key, { n: 1, fault: null })).then(() => wake(key))
-    await until(
+    await waitUntil(
+      'the second item runs or is blocked',
       async () => (await effects(key, 0)).length > 0 || (await query(isWaiting)).length > 0,
+      WAIT_MS,
     )
   })
   await second
@@ -132,7 +131,11 @@ async function sweep() {
     await addItem(tx, 'unpublished', { n: 0, fault: null })
   })
   const inbox = new Queue('inbox', { connection })
-  await until(async () => (await inbox.getFailed()).some((job) => job.data.key === 'blocked'))
+  await waitUntil(
+    'the blocked job fails',
+    async () => (await inbox.getFailed()).some((job) => job.data.key === 'blocked'),
+    WAIT_MS,
+  )
   const [blocked, unpublished] = [await effects('blocked', 0), await effects('unpublished', 1)]
   await query("DELETE FROM items WHERE data ->> 'fault' = 'always'")
   return { blocked, unpublished, unblocked: await effects('blocked', 1) }
@@ -144,7 +147,11 @@ async function reindex(way, queue, faults) {
     await query('INSERT INTO products (name) VALUES ($1)', `${way}:${fault}`)
     await change(`${way}:${fault}`)
   }
-  await until(async () => (await queue.getJobCountByTypes('wait', 'active', 'delayed')) === 0)
+  await waitUntil(
+    'the queue is idle',
+    async () => (await queue.getJobCountByTypes('wait', 'active', 'delayed')) === 0,
+    WAIT_MS,
+  )
   const outdated = 'SELECT 1 FROM products WHERE name LIKE $1 AND copy IS DISTINCT FROM source'
   return (await query(outdated, `${way}:%`)).length
 }
@@ -153,7 +160,11 @@ async function debits() {
   const queue = new Queue('debits', { connection })
   const job = { name: 'debit', data: { payment: 'p1', account: 7, amount: 30 } }
   await queue.addBulk([job, job])
-  await until(async () => (await queue.getJobCountByTypes('completed', 'failed')) === 2)
+  await waitUntil(
+    'both debits finish',
+    async () => (await queue.getJobCountByTypes('completed', 'failed')) === 2,
+    WAIT_MS,
+  )
   const [{ balance }] = await query('SELECT balance FROM accounts')
   return { completed: await queue.getCompletedCount(), balance }
 }

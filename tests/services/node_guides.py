@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 from pages import blocks
+from polling import wait_until
 from processes import HERE, ROOT, TIMEOUT
-from servers import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -151,7 +151,11 @@ class WebServer:
         """Sends a payment, and returns when the payment is suspended at `step`."""
         headers = {"Idempotency-Key": key, "Test-Name": str(invoice), "Test-Wait": step}
         status = self._post(f"{invoice}/{action}", amount, headers)
-        eventually(lambda: f"{invoice} {step}" in self._lines or status.done(), TIMEOUT)
+        wait_until(
+            "the request reaches the step or finishes",
+            lambda: f"{invoice} {step}" in self._lines or status.done(),
+            TIMEOUT,
+        )
         assert not status.done(), f"status {status.result()} before the step {step}"
         return status
 
@@ -178,7 +182,7 @@ class WebServer:
         return next((line.split()[1] for line in self._lines if line.startswith("port ")), None)
 
     def _post(self, path: str, amount: int, headers: dict[str, str]) -> Future[int]:
-        eventually(self._port, TIMEOUT)
+        wait_until("the server prints its port", self._port, TIMEOUT)
         request = urllib.request.Request(
             f"http://127.0.0.1:{self._port()}/invoices/{path}",
             json.dumps({"amount": amount}).encode(),

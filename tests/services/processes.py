@@ -6,13 +6,13 @@ import contextlib
 import os
 import shutil
 import signal
-import socket
 import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from servers import eventually
+from polling import wait_until
+from servers import is_listening
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -33,11 +33,6 @@ def program(name: str, debian: str, debian_directory: str = "/usr/sbin") -> str:
     return found
 
 
-def _is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 @contextlib.contextmanager
 def running(
     command: list[str], environment: dict[str, str], port: int | None = None
@@ -49,7 +44,11 @@ def running(
     ) as process:
         try:
             if port is not None:
-                eventually(lambda: process.poll() is not None or _is_listening(port), TIMEOUT)
+                wait_until(
+                    "the program listens or exits",
+                    lambda: process.poll() is not None or is_listening(port),
+                    TIMEOUT,
+                )
             assert process.poll() is None, f"{command[0]} exited with status {process.returncode}"
             yield
         finally:

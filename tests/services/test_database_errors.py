@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import psycopg
 import pymysql
 import pytest
+from polling import wait_until
 from processes import TIMEOUT
 from quorlock import (
     AlreadyDoneError,
@@ -20,7 +21,6 @@ from quorlock import (
     InvalidArgumentError,
     LeaseLostError,
 )
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -238,7 +238,11 @@ def test_blocked_fence_reads_the_previous_holders_commit(
         fence(older, db, previous, done="order:1")
         previous.cursor().execute("UPDATE accounts SET balance = 90")
         fenced = pool.submit(fence, newer, db, waiting, done="order:2")
-        eventually(lambda: str(newer.fencing_token) in str(db.blocked_statements()), TIMEOUT)
+        wait_until(
+            "the newer holder's statement is blocked",
+            lambda: str(newer.fencing_token) in str(db.blocked_statements()),
+            TIMEOUT,
+        )
         previous.commit()
         fenced.result(TIMEOUT)
         assert read_balance(waiting) == 90

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from pages import PORTS, blocks
+from polling import wait_until
 from processes import HERE, ROOT, TIMEOUT, running
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,6 +26,7 @@ PACKAGES = {
     "bullmq": ROOT / "node_modules/bullmq",
     "pg": HERE / "node/node_modules/pg",
     "quorlock": ROOT / "bindings-node",
+    "quorlock-test-servers": ROOT / "tests/support/node",
 }
 #: Only these durations differ from the pages.
 SHORTER = {
@@ -87,7 +89,9 @@ def outcomes(postgresql: Database, tmp_path_factory: pytest.TempPathFactory) -> 
             "BROKER_PORT": str(servers.servers[3].port),
         }
         with running(["node", str(directory / "job_order_shop.mjs"), str(result)], environment):
-            eventually(lambda: result.exists() and result.stat().st_size > 0, TIMEOUT)
+            wait_until(
+                "the outcomes are saved", lambda: result.exists() and result.stat().st_size > 0, TIMEOUT
+            )
     seen = json.loads(result.read_text())
     assert "error" not in seen, seen["error"]
     return seen

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from node_guides import WebServer, block, build
+from polling import wait_until
 from processes import TIMEOUT
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -71,7 +72,7 @@ class Deployment:
             finished = sum(request.done() for request in requests)
             return len(requests) - finished - int(self.database.query(sql)[0][-1])
 
-        eventually(lambda: running() == 0, TIMEOUT)
+        wait_until("each request is finished or blocked", lambda: running() == 0, TIMEOUT)
 
     def close(self) -> None:
         """Kills all processes."""

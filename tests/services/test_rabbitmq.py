@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import redis
+from polling import wait_until
 from processes import ROOT, TIMEOUT, program, running
 from quorlock import Client
-from servers import Server, eventually, free_port
+from servers import Server, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -68,10 +69,16 @@ def test_requeued_tasks_run_once_and_block_no_other_key(
     with records, Client([server.url], node_timeout=5) as client:
         permits = client.semaphore("customer:large", 2).acquire(permits=2)
         with running([sys.executable, "rabbitmq_worker.py"], environment):
-            eventually(lambda: records.lrange("done", 0, -1) == ["small 1"], TIMEOUT)
-            eventually(lambda: min(map(int, records.hvals("deliveries"))) >= DELIVERIES, TIMEOUT)
+            wait_until(
+                "the small job finishes", lambda: records.lrange("done", 0, -1) == ["small 1"], TIMEOUT
+            )
+            wait_until(
+                "every job is redelivered enough times",
+                lambda: min(map(int, records.hvals("deliveries"))) >= DELIVERIES,
+                TIMEOUT,
+            )
             permits.release()
-            eventually(lambda: records.llen("done") > BACKLOG, TIMEOUT)
+            wait_until("all jobs finish", lambda: records.llen("done") > BACKLOG, TIMEOUT)
         assert records.get("version") == celery
         assert sorted(records.lrange("done", 1, -1)) == [f"large {n}" for n in range(BACKLOG)]
         assert max(map(int, records.lrange("concurrency", 0, -1))) <= 2

@@ -12,9 +12,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from polling import wait_until
 from processes import ROOT, TIMEOUT, program, running
 from prometheus_client.multiprocess import MultiProcessCollector
-from servers import eventually, free_port
+from servers import free_port
 
 if TYPE_CHECKING:
     from servers import Server
@@ -60,10 +61,14 @@ def test_workers_and_their_replacements_exclude_each_other(
         return {pid for pid, _ in responses}
 
     with ThreadPoolExecutor(6) as pool, running(command, environment, port):
-        eventually(lambda: len(serving()) == WORKERS, TIMEOUT)
+        wait_until("all workers serve requests", lambda: len(serving()) == WORKERS, TIMEOUT)
         for pid in serving():
             os.kill(pid, signal.SIGKILL)
-        eventually(lambda: len(serving()) == 2 * WORKERS, TIMEOUT)
+        wait_until("the new workers serve requests", lambda: len(serving()) == 2 * WORKERS, TIMEOUT)
         exported = acquisitions(tmp_path)
-        eventually(lambda: serving() and acquisitions(tmp_path) > exported, TIMEOUT)
+        wait_until(
+            "more acquisitions are exported",
+            lambda: serving() and acquisitions(tmp_path) > exported,
+            TIMEOUT,
+        )
     assert sorted(count for _, count in responses) == list(range(1, len(responses) + 1))

@@ -6,12 +6,12 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 import redis
+from polling import wait_until
 from quorlock import Client
 from servers import Servers
 
@@ -49,11 +49,15 @@ class Stage:
 
     def heard(self, word: str, times: int = 1, within: float = 60) -> list[str]:
         """Waits until `word` was told so many times; everything told that has it."""
-        by = time.monotonic() + within
-        while len(found := [told for told in self.told() if word in told]) < times:
-            assert time.monotonic() < by, f"{word!r} not told {times} times in {self.told()}"
-            time.sleep(0.05)
-        return found
+
+        def found() -> list[str]:
+            return [told for told in self.told() if word in told]
+
+        try:
+            wait_until(f"{word!r} is recorded {times} times", lambda: len(found()) >= times, within)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.told()}") from None
+        return found()
 
     def run_out(self, key: str) -> str:
         """A ticket whose lock is gone, though nobody did its work."""

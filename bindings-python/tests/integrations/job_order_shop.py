@@ -21,9 +21,9 @@ import redis
 from celery import signals
 from django.conf import settings
 from django.db import connection, transaction
+from polling import wait_until
 from quorlock import NotHeldError, Ticket
 from quorlock.integrations.celery import locked_task
-from servers import eventually
 
 TIMEOUT = 30
 STEPS: list[dict[str, Any]] = [
@@ -105,7 +105,7 @@ reindex_with_ticket = search.app.task(copy_to_index, base=locked_task(search.cli
 def before_task(task: Any, args: list[Any], **_: object) -> None:
     """Stalls the worker that has the first task of a key, until another worker has done an item."""
     if args and args[0] in ("recipe", "control") and task.request.id == notes.get(f"first:{args[0]}"):
-        eventually(lambda: effects(args[0]), TIMEOUT)
+        wait_until("the job has an effect", lambda: effects(args[0]), TIMEOUT)
 
 
 def before_publish(body: Any, headers: dict[str, Any], **_: object) -> None:
@@ -170,25 +170,33 @@ def waits_for_a_crashed_adopter() -> bool:
 def observe() -> dict[str, Any]:
     seen: dict[str, Any] = {}
     for way in ("recipe", "control"):
-        eventually(lambda way=way: len(set(effects(way))) == len(STEPS), TIMEOUT)
+        wait_until("every step has run", lambda way=way: len(set(effects(way))) == len(STEPS), TIMEOUT)
         seen[f"order of {way}"] = effects(way)
 
     products = {way: [f"{way}:{fault}" for fault in RUNS] for way in ("recipe", "control")}
-    eventually(lambda: all(map(is_current, products["recipe"])), TIMEOUT)
-    eventually(lambda: all("SUCCESS" in states(product) for product in products["control"]), TIMEOUT)
+    wait_until("all copies are current", lambda: all(map(is_current, products["recipe"])), TIMEOUT)
+    wait_until(
+        "the control's jobs succeed",
+        lambda: all("SUCCESS" in states(product) for product in products["control"]),
+        TIMEOUT,
+    )
     for way, names in products.items():
         seen[f"outdated in {way}"] = sum(not is_current(product) for product in names)
     seen["tasks for six changes"] = notes.scard("tasks:recipe:plain")
     seen["waits for a crashed adopter"] = waits_for_a_crashed_adopter()
 
-    eventually(lambda: "FAILURE" in states("blocked") and len(states("payment")) >= 2, TIMEOUT)
+    wait_until(
+        "the blocked job fails and both payments finish",
+        lambda: "FAILURE" in states("blocked") and len(states("payment")) >= 2,
+        TIMEOUT,
+    )
     seen["debits"] = [states("payment"), shop.Account.objects.get().balance]
 
     keys = ["blocked", "unpublished", "rolled back"]
     seen["before the sweep"] = [effects(key) for key in keys]
     inbox.Item.objects.filter(key="blocked").earliest("id").delete()
     inbox.sweep.delay()
-    eventually(lambda: not inbox.Item.objects.exists(), TIMEOUT)
+    wait_until("the inbox is empty", lambda: not inbox.Item.objects.exists(), TIMEOUT)
     seen["after the sweep"] = [effects(key) for key in keys]
     return seen
 

@@ -16,8 +16,9 @@ from pathlib import Path
 from typing import Any
 
 import redis
+from polling import wait_until
 from quorlock import Client
-from servers import Servers, eventually
+from servers import Servers
 
 QUEUES = ("celery", "rq", "arq", "dramatiq")
 JOBS = 8
@@ -44,7 +45,7 @@ def deploy(queue: str) -> None:
                 [sys.executable, script, kind, url, str(jobs)], start_new_session=True
             )
             cleanup.callback(kill, worker)
-            eventually(lambda: records.sismember("ready", worker.pid), TIMEOUT)
+            wait_until("the worker is ready", lambda: records.sismember("ready", worker.pid), TIMEOUT)
             return worker
 
         def replace(worker: subprocess.Popen[bytes]) -> None:
@@ -56,7 +57,7 @@ def deploy(queue: str) -> None:
                 return worker.poll() is not None
 
             worker.terminate()
-            eventually(has_exited, TIMEOUT)
+            wait_until("the worker exits", has_exited, TIMEOUT)
             start()
 
         def firings() -> list[list[str]]:
@@ -70,7 +71,7 @@ def deploy(queue: str) -> None:
                 assert replica.poll() is None
                 assert firings() == before
                 kill(replica)
-                eventually(lambda: len(firings()) > len(before), TIMEOUT)
+                wait_until("another firing is recorded", lambda: len(firings()) > len(before), TIMEOUT)
             else:
                 assert replica.wait(TIMEOUT) == 0
             start(kind="apscheduler")
@@ -78,24 +79,30 @@ def deploy(queue: str) -> None:
         replicas = []
         if queue == "celery":
             replicas.append(start(1, "apscheduler"))
-            eventually(firings, TIMEOUT)
+            wait_until("a firing starts", firings, TIMEOUT)
             # The standby is replaced first, so only a replica whose timer never fired can take over.
             replicas.insert(0, start(kind="apscheduler"))
         old = [start(JOBS), start()]
-        eventually(lambda: events() and records.keys("*:turns"), TIMEOUT)
+        wait_until(
+            "a job starts and a line forms", lambda: events() and records.keys("*:turns"), TIMEOUT
+        )
         for worker, replica in itertools.zip_longest(old, replicas):
             replace(worker)
             if replica is not None:
                 replace_replica(replica)
         assert len(events()) < 2 * JOBS
         records.sadd("allowed", *range(JOBS))
-        eventually(lambda: len(events()) >= 2 * JOBS, TIMEOUT)
+        wait_until("all jobs finish", lambda: len(events()) >= 2 * JOBS, TIMEOUT)
         assert [kind for kind, _, _ in events()] == ["start", "end"] * JOBS
         assert sorted(int(number) for _, number, _ in events()[1::2]) == list(range(JOBS))
         if replicas:
             records.set("firing-may-end", 1)
             schedule = cleanup.enter_context(Client([url])).schedule("report")
-            eventually(lambda: (run := schedule.last_run()) and run.outcome == "succeeded", TIMEOUT)
+            wait_until(
+                "the run succeeds",
+                lambda: (run := schedule.last_run()) and run.outcome == "succeeded",
+                TIMEOUT,
+            )
             kinds, pids, due_times = zip(*firings(), strict=True)
             assert kinds == ("start", "start", "end")
             assert pids[0] != pids[1] == pids[2]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from celery import Celery, Task
 from celery.contrib.testing.worker import start_worker
+from polling import wait_until
 from quorlock import (
     Client,
     Guard,
@@ -19,7 +20,6 @@ from quorlock import (
     Ticket,
 )
 from quorlock.integrations.celery import LockedTask, locked_task, purge_locked
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -346,7 +346,7 @@ def test_a_task_that_the_broker_does_not_take_back_waits_in_its_worker(
     with task.quorlock_client.mutex("kept").acquire():
         result = task.delay()
         monkeypatch.setattr(task.__class__, "apply_async", no_broker)
-        eventually(lambda: refused)
+        wait_until("the job is rejected", lambda: refused)
     assert result.get(timeout=10) == "ran"
 
 

@@ -11,10 +11,11 @@ from zoneinfo import ZoneInfo
 import pytest
 from celery import Celery, beat
 from celery.schedules import BaseSchedule, crontab, schedule, solar
+from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError
 from quorlock.integrations._celery_due import aligned, due_of
 from quorlock.integrations.celery import PersistentScheduler, Scheduler
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -108,8 +109,8 @@ def test_failed_send_is_not_a_run(fleet: Fleet, sender: int) -> None:
     fleet.failures = 1
     fleet.advance(HOUR, beats[0])
     assert (fleet.failures, fleet.sent) == (0, [])
-    eventually(lambda: (beats[sender].tick(), fleet.sent)[1])
-    eventually(lambda: min(each.tick() for each in beats) > 60)
+    wait_until("beat sends the task", lambda: (beats[sender].tick(), fleet.sent)[1])
+    wait_until("every beat is idle", lambda: min(each.tick() for each in beats) > 60)
     assert len(fleet.sent) == 1
 
 
@@ -122,7 +123,7 @@ def test_new_beat_sends_a_firing_that_a_stopped_beat_began(fleet: Fleet, when: A
     fleet.advance(MINUTE)
     for _ in range(2):
         started = fleet.beat(when)
-        eventually(lambda started=started: started.tick() > 60)
+        wait_until("beat is idle", lambda started=started: started.tick() > 60)
         assert len(fleet.sent) == 1
 
 
@@ -144,9 +145,9 @@ def test_firing_whose_lock_was_lost_after_the_send_is_not_sent_again(
     fleet.app.send_task = fleet._send
     for guard in guards:
         guard.release()
-    eventually(lambda: scheduler.tick() > 60)
+    wait_until("beat is idle", lambda: scheduler.tick() > 60)
     started = fleet.beat(crontab(minute=0))
-    eventually(lambda: started.tick() > 60)
+    wait_until("beat is idle", lambda: started.tick() > 60)
     assert len(fleet.sent) == 1
 
 
@@ -162,7 +163,7 @@ def test_beat_that_starts_during_an_outage_resumes_afterwards(
         started = fleet.beat(crontab(minute=0))
     assert "could not check for unsent firings of 'report'" in caplog.text
     monkeypatch.setattr(started, "_client", client)
-    eventually(lambda: started.tick() > 60)
+    wait_until("beat is idle", lambda: started.tick() > 60)
     assert len(fleet.sent) == 1
 
 
@@ -181,7 +182,7 @@ def test_held_lock_does_not_block_the_loop(fleet: Fleet, client: Client) -> None
             fleet.advance(HOUR, scheduler)
         assert scheduler.tick() <= 0.25
         assert fleet.sent == []
-    eventually(lambda: scheduler.tick() > 60)
+    wait_until("beat is idle", lambda: scheduler.tick() > 60)
     assert len(fleet.sent) == 2
 
 
@@ -195,7 +196,7 @@ def test_every_firing_is_sent_after_a_long_outage(
         for _ in range(3):
             fleet.advance(HOUR, scheduler)
     fleet.advance(MINUTE)
-    eventually(lambda: scheduler.tick() > 60)
+    wait_until("beat is idle", lambda: scheduler.tick() > 60)
     assert len(fleet.sent) == 3
 
 
@@ -215,7 +216,7 @@ def test_unsent_firings_are_sent_once_after_a_restart(
     assert fleet.sent == []
     for _ in range(2):
         restarted = fleet.beat(when, **options)
-        eventually(lambda restarted=restarted: restarted.tick() > 60)
+        wait_until("beat is idle", lambda restarted=restarted: restarted.tick() > 60)
         restarted.close()
         assert len(fleet.sent) == 2
 

@@ -14,9 +14,9 @@ from celery import Celery, Task, chord, group, shared_task
 from celery.backends.cache import CacheBackend
 from celery.contrib.testing.worker import start_worker
 from holders import held_elsewhere
+from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
 from quorlock.integrations.celery import locked_task
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -174,7 +174,7 @@ IN_WORKER: dict[str, Callable[[Any, str], Any]] = {
 @pytest.mark.parametrize("way", IN_WORKER)
 def test_a_body_in_a_worker_holds_its_lock(way: str, worker: Celery, account: str) -> None:
     IN_WORKER[way](worker.tasks, account)
-    eventually(lambda: locks_of(account), 30)
+    wait_until("the lock is held", lambda: locks_of(account), 30)
     assert locks_of(account) == [f"account:{account}"]
 
 
@@ -202,7 +202,7 @@ def test_a_batch_waits_for_longer_than_the_clients_wait(worker: Celery, locks: C
     delay = mock.patch("quorlock.integrations.celery.requeue_delay", return_value=0.05)
     with locks.mutex("account:busy"), delay as delayed:
         result = worker.tasks["debit"].map(["free", "busy"]).delay()
-        eventually(lambda: delayed.call_count >= 3, 30)
+        wait_until("the job is delayed three times", lambda: delayed.call_count >= 3, 30)
         assert not locks_of("busy")
     assert result_of(result) == ["account:free", "account:busy"]
 
@@ -229,7 +229,7 @@ def test_a_task_without_a_key_is_rejected_as_an_error_callback(worker: Celery, a
 
     with mock.patch.object(type(callback), "__call__", record):
         worker.tasks["fail"].apply_async(link_error=callback.s(account))
-        eventually(lambda: errors, 30)
+        wait_until("an error is reported", lambda: errors, 30)
     assert not locks_of(account)
 
 

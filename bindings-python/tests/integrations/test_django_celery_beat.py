@@ -18,8 +18,9 @@ from celery import Celery
 from django.core.management import call_command
 from django.db import OperationalError, connection
 from pages import blocks
+from polling import wait_until
 from quorlock import Client
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -110,7 +111,7 @@ def test_real_beats_send_each_firing_once_while_leaders_are_replaced(
 
         def wait_for_sends(count: int) -> None:
             target = len(senders()) + count
-            eventually(lambda: len(senders()) >= target, 90)
+            wait_until("beat sends enough tasks", lambda: len(senders()) >= target, 90)
 
         command = [sys.executable, "-m", "celery", "-A", "shop.celery", "--quiet", "beat"]
         environment = {"DJANGO_SETTINGS_MODULE": "shop.settings", "SERVERS": " ".join(servers.urls)}
@@ -121,7 +122,11 @@ def test_real_beats_send_each_firing_once_while_leaders_are_replaced(
         try:
             with Client(servers.urls[1:], node_timeout=5) as client:
                 # The standbys must have read the database before the leader changes it.
-                eventually(lambda: any(lock.waiters == 2 for lock in client.locks().locks), 90)
+                wait_until(
+                    "two waiters are queued",
+                    lambda: any(lock.waiters == 2 for lock in client.locks().locks),
+                    90,
+                )
             wait_for_sends(3)
             assert len(set(senders())) == 1
 
@@ -135,7 +140,9 @@ def test_real_beats_send_each_firing_once_while_leaders_are_replaced(
             frequent = rows.get(name="frequent")
             frequent.args = '["edited"]'
             frequent.save(update_fields=["args"])
-            eventually(lambda: "edited" in sent("frequent")[-1]["argsrepr"], 60)
+            wait_until(
+                "beat sends the edited task", lambda: "edited" in sent("frequent")[-1]["argsrepr"], 60
+            )
 
             stopped = beats.pop(senders()[-1])
             stopped.terminate()
@@ -171,7 +178,7 @@ class Beats:
         return self.schedulers[-1]
 
     def run_until(self, scheduler: Any, task: str) -> None:
-        eventually(lambda: (scheduler.tick(), task in self.sent)[1])
+        wait_until("beat sends the task", lambda: (scheduler.tick(), task in self.sent)[1])
 
 
 @pytest.fixture
@@ -201,11 +208,13 @@ def test_beat_that_loses_leadership_while_it_connects_does_not_send(
 
     def lose_and_connect() -> Any:
         client.simulate_loss(ELECTION)
-        eventually(lambda: not scheduler._term.is_held)
+        wait_until("the leadership term is over", lambda: not scheduler._term.is_held)
         return connect()
 
     scheduler._ensure_connected = lose_and_connect
-    eventually(lambda: (scheduler.tick(), "producer" in vars(scheduler))[1])
+    wait_until(
+        "beat creates its producer", lambda: (scheduler.tick(), "producer" in vars(scheduler))[1]
+    )
     scheduler.sync()
     assert (beats.sent, models.PeriodicTask.objects.get().total_run_count) == ([], 0)
     beats.run_until(scheduler, "report")
@@ -228,7 +237,7 @@ def test_failed_send_is_retried_and_does_not_block_other_entries(
     monkeypatch.setattr("quorlock.integrations.django_celery_beat.time", clock)
     beats.app.send_task = send_or_fail
     scheduler = beats.start()
-    eventually(lambda: (scheduler.tick(), attempts)[1])
+    wait_until("beat makes an attempt", lambda: (scheduler.tick(), attempts)[1])
     add(models, "other")
     beats.run_until(scheduler, "other")
     assert attempts == ["rejected", "other"]
@@ -251,7 +260,10 @@ def test_database_error_neither_stops_beat_nor_repeats_a_task(
         return execute(sql, *args)
 
     with connection.execute_wrapper(fail):
-        eventually(lambda: (scheduler.tick(), "the database is unreachable" in caplog.text)[1])
+        wait_until(
+            "the failure is logged",
+            lambda: (scheduler.tick(), "the database is unreachable" in caplog.text)[1],
+        )
     beats.run_until(scheduler, "report")
     add(models, "other")
     beats.run_until(scheduler, "other")
@@ -268,7 +280,11 @@ def test_beat_without_a_quorum_logs_once_and_sends_nothing(
         servers.servers[0].kill()
         beats = Beats(client)
         scheduler = beats.start()
-        eventually(lambda: (scheduler.tick(), "beat cannot be elected" in caplog.text)[1], 60)
+        wait_until(
+            "the failure is logged",
+            lambda: (scheduler.tick(), "beat cannot be elected" in caplog.text)[1],
+            60,
+        )
         scheduler.tick()
         scheduler.close()
     assert (beats.sent, caplog.text.count("beat cannot be elected")) == ([], 1)

@@ -15,6 +15,7 @@ from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import AgeLimit, Middleware, Retries, SkipMessage, TimeLimit
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
+from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, Ticket, _scopes
 from quorlock.integrations.dramatiq import (
     NotLockedError,
@@ -25,7 +26,6 @@ from quorlock.integrations.dramatiq import (
     give_back,
     send_locked,
 )
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -139,7 +139,7 @@ def test_a_redelivery_to_the_same_process_leaves_no_lock(memory: list[str]) -> N
         assert begun.wait(10)
         # The same message once more, and refused while the first works.
         broker.enqueue(message)
-        eventually(lambda: broker.queues["default"].empty())
+        wait_until("the queue is empty", lambda: broker.queues["default"].empty())
         time.sleep(0.1)
         over.set()
         broker.join("default", fail_fast=False)
@@ -342,9 +342,9 @@ def test_an_ordinary_message_locks_when_it_runs(client: Client) -> None:
             skips.send("monday")
             skips.send(day="friday")
             comes.send("monday")
-            eventually(lambda: told == ["report:friday"])
+            wait_until("the first job runs", lambda: told == ["report:friday"])
             time.sleep(0.1)
-        eventually(lambda: told == ["report:friday", "report:monday"])
+        wait_until("the second job runs", lambda: told == ["report:friday", "report:monday"])
         broker.join("default")
 
 
@@ -371,9 +371,9 @@ def test_a_message_that_the_broker_does_not_take_back_waits_for_its_lock(
         with client.mutex("a").acquire():
             actor(lambda: told.append(Guard.current().resource)).send()
             monkeypatch.setattr(broker, "enqueue", no_broker)
-            eventually(lambda: refused)
+            wait_until("the job is rejected", lambda: refused)
             assert not told
-        eventually(lambda: told == ["a"])
+        wait_until("the job runs", lambda: told == ["a"])
 
 
 @pytest.mark.parametrize(

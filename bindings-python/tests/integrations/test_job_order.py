@@ -31,7 +31,7 @@ def outcomes(tmp_path_factory: pytest.TempPathFactory) -> Any:
     command = [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"]
     with closing(sqlite3.connect(directory / "shop.sqlite3")) as db:
         db.executescript(subprocess.check_output(command, text=True))
-    (directory / "servers.py").symlink_to(ROOT / "tests/support/python/servers.py")
+    (directory / "polling.py").symlink_to(ROOT / "tests/support/python/polling.py")
 
     with start_runner() as runner:
         runner.write(MODELS, directory / "shop/models.py")

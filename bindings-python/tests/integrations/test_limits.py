@@ -12,12 +12,13 @@ import dramatiq
 import pytest
 from dramatiq.brokers.stub import StubBroker
 from limit_workers import LIMIT, WORKERS
+from polling import wait_until
 from quorlock import AsyncClient, Client, InvalidArgumentError
 from quorlock.integrations import _jobs, arq, rq
 from quorlock.integrations._jobs import Delivery
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -76,19 +77,25 @@ def test_a_backlog_stays_within_its_limit_and_delays_no_other_key(queue: str, ur
         try:
             for number, ticket in enumerate(tickets):
                 assert publish(big, number, ticket) is not None
-            eventually(lambda: turns.call_count >= BACKLOG - LIMIT or journal.peak > LIMIT, PATIENCE)
-            eventually(lambda: journal.peak >= LIMIT, PATIENCE)
+            wait_until(
+                "the backlog is in line",
+                lambda: turns.call_count >= BACKLOG - LIMIT or journal.peak > LIMIT,
+                PATIENCE,
+            )
+            wait_until("the limit is reached", lambda: journal.peak >= LIMIT, PATIENCE)
             assert journal.peak == LIMIT
 
             publish(small, 0, None)
-            eventually(lambda: journal.done == [(small, 0, 0, False)], PATIENCE)
+            wait_until(
+                "the small job finishes", lambda: journal.done == [(small, 0, 0, False)], PATIENCE
+            )
             # Other queues and languages share the limit through this semaphore.
             assert client.semaphore(f"customer:{big}", LIMIT).try_acquire() is None
             # A requeued job keeps its ticket, so a duplicate is not published.
             assert publish(big, BACKLOG - 1, tickets[-1]) is None
         finally:
             journal.gate.set()
-        eventually(lambda: len(journal.done) == BACKLOG + 1, PATIENCE)
+        wait_until("all jobs finish", lambda: len(journal.done) == BACKLOG + 1, PATIENCE)
         client.semaphore(f"customer:{big}", LIMIT).acquire(permits=LIMIT, wait=PATIENCE).release()
         for ticket in filter(None, tickets):
             client.mutex(ticket).acquire(wait=PATIENCE).release()

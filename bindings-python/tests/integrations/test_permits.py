@@ -16,12 +16,13 @@ from celery.exceptions import Retry
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import Retries
+from polling import wait_until
 from quorlock import AsyncClient, Client, Guard, LeaseLostError, Ticket
 from quorlock.integrations._jobs import FIELD, Delivery, JobRejected, JobSkipped, Policy, WhenHeld
 from quorlock.integrations._permits import adopt_with_permit, adopt_with_permit_async
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -117,7 +118,7 @@ def test_unfinished_work_keeps_the_permit(client: Client) -> None:
         guard.keep_until(work)
     assert not is_permit_free(client)
     work.set_result(None)
-    eventually(lambda: is_permit_free(client), PATIENCE)
+    wait_until("the permit is free", lambda: is_permit_free(client), PATIENCE)
 
 
 def test_a_skipped_job_releases_its_ticket(client: Client) -> None:
@@ -132,7 +133,11 @@ def test_a_job_holds_no_permit_while_it_waits_for_its_tickets_lock(client: Clien
     newer = ticket_for(client)
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(adopt, client, expired, "wait")
-        eventually(lambda: any(node.waiters for node in client.inspect("invoice").nodes), PATIENCE)
+        wait_until(
+            "a waiter is queued",
+            lambda: any(node.waiters for node in client.inspect("invoice").nodes),
+            PATIENCE,
+        )
         adopt(client, newer).release()
         with waiting.result() as guard:
             assert guard.is_held

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import redis
+from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, Ticket
 from quorlock.integrations._jobs import REQUEUES
 from quorlock.integrations.rq import _requeue, _restore_retry_count, enqueue_locked, give_back
 from rq import Queue, Repeat, Retry, SimpleWorker
 from rq.job import Job
 from rq.scheduler import RQScheduler
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -101,7 +101,7 @@ def test_a_next_try_later_than_the_lock_is_kept(stage: Stage, queue: Queue, jobs
         *(queue, stage.client, kind, jobs.job, kind), ticket_ttl=60, retry=Retry(max=1, interval=2)
     )
     assert job is not None
-    eventually(lambda: job.get_status() == "scheduled", 60)
+    wait_until("the job is scheduled", lambda: job.get_status() == "scheduled", 60)
     for node in stage.nodes.servers:
         node.command("DEL", kind)
     stage.heard(f"done {kind}")
@@ -120,10 +120,10 @@ def test_waiting_for_a_busy_lock_uses_up_no_try(stage: Stage, queue: Queue, jobs
     ticket = stage.client.mutex("patient").acquire().detach(60)
     guard = stage.client.adopt(ticket)
     job = queue.enqueue(jobs.patient, "patient", meta={"quorlock_ticket": ticket.encode()})
-    eventually(lambda: job.get_meta().get(REQUEUES, 0) >= 2, 60)
+    wait_until("the job is requeued twice", lambda: job.get_meta().get(REQUEUES, 0) >= 2, 60)
     guard.abandon()
     stage.heard("begun patient", times=2)
-    eventually(lambda: job.get_status() == "finished")
+    wait_until("the job finishes", lambda: job.get_status() == "finished")
 
 
 @pytest.mark.parametrize("is_scheduled", [True, False])
@@ -188,7 +188,7 @@ def test_a_job_may_call_itself(stage: Stage, queue: Queue, jobs: Any) -> None:
 
 def test_a_job_that_was_published_without_a_lock_fails(stage: Stage, queue: Queue, jobs: Any) -> None:
     job = queue.enqueue(jobs.job, "unlocked")
-    eventually(lambda: job.get_status() == "failed", 60)
+    wait_until("the job fails", lambda: job.get_status() == "failed", 60)
     result = job.latest_result()
     assert result is not None
     assert "publish it with enqueue_locked(), not enqueue()" in str(result.exc_string)

@@ -17,8 +17,9 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
+from polling import wait_until
 from schedule_replica import Replica
-from servers import Servers, eventually
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -65,7 +66,11 @@ class Fleet:
     def wait_until_settled(self, firing: int = 0) -> None:
         """Waits until every replica has reached `firing`, and has an outcome for its firings so far."""
         pids = {replica.pid for replica in self.replicas}
-        eventually(lambda: pids <= {event.pid for event in self.events() if event.firing >= firing}, 60)
+        wait_until(
+            "every replica records the firing",
+            lambda: pids <= {event.pid for event in self.events() if event.firing >= firing},
+            60,
+        )
         calls = {event[1:] for event in self.events() if event.pid in pids}
         # Beat retries after an error, whereas APScheduler's call is over.
         outcomes = {"recorded", "skipped"} | ({"raised"} if self._main.__name__ != "beat" else set())
@@ -77,7 +82,7 @@ class Fleet:
             failed = {event[1:] for event in events if event.kind == "raised"}
             return calls <= ended | (ran & failed)
 
-        eventually(is_settled, 60)
+        wait_until("the fleet has settled", is_settled, 60)
 
     def kill(self, point: str) -> None:
         if point == "anywhere":
@@ -85,7 +90,9 @@ class Fleet:
             random.choice(self.replicas).kill()
         else:
             (self._directory / point).touch()
-        eventually(lambda: not all(replica.is_alive() for replica in self.replicas), 60)
+        wait_until(
+            "a replica exits", lambda: not all(replica.is_alive() for replica in self.replicas), 60
+        )
         for index, replica in enumerate(self.replicas):
             if not replica.is_alive():
                 assert replica.exitcode == -9

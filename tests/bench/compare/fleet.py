@@ -20,8 +20,8 @@ sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/support/python"
 
 from network import Network
 from packages import ROOT, install
+from polling import wait_until
 from processes import BenchmarkError, Process, Program
-from servers import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -102,8 +102,10 @@ class Fleet(ExitStack):
         """Waits until the lock's queue has this length. The peer has no queue."""
         command = ("EVAL", LONGEST_QUEUE, "0", f"*{self._key}*")
         if not kind.startswith(PEER):
-            eventually(
-                lambda: any(int(one.command(*command)[1:]) >= length for one in self._servers), 60
+            wait_until(
+                "all waiters are queued",
+                lambda: any(int(one.command(*command)[1:]) >= length for one in self._servers),
+                60,
             )
 
     def counters(self) -> Counter[str]:

@@ -18,7 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from installed import ADOPT, DETACH, serve
+from installed import ADOPT, DETACH
+from servers import Servers, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -80,8 +81,7 @@ class Sandbox:
 
     def start_registry(self, program: Path, arguments: str) -> str:
         """Starts a server with a free port in place of `{port}`, and returns its URL."""
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        port = free_port()
         command = [str(program), *arguments.format(port=port).split()]
         self.stop_later(subprocess.Popen(command, cwd=self.home, env=self.env))
         url = f"http://127.0.0.1:{port}/"
@@ -140,9 +140,7 @@ def test_published_packages_pass_a_lock_without_rust(sandbox: Sandbox) -> None:
     sandbox.run("npm", "install", "quorlock")
     assert list(sandbox.home.glob("node_modules/@quorlock/native-*/quorlock.node"))
 
-    choose = ["bash", str(ROOT / "scripts/servers.sh"), "choose", "VALKEY"]
-    server, url = serve(subprocess.check_output(choose, text=True).strip(), sandbox.home)
-    sandbox.stop_later(server)
+    (url,) = sandbox.cleanup.enter_context(Servers(1)).urls
     ticket = sandbox.run("env/bin/python", "-c", DETACH, url)
     (sandbox.home / "adopt.cjs").write_text(ADOPT)
     assert "locked and released" in sandbox.run("node", "adopt.cjs", url, ticket)

@@ -17,3 +17,13 @@ export function startServers(
   count: number,
   kind?: 'Valkey 9' | 'Redis 8' | 'Redis 6.2',
 ): Promise<Server[]>
+
+/**
+ * Polls until `condition` is truthy, and returns its value.
+ * Fails after `limitMs` (default: 30,000) with a message that ends with `description`.
+ */
+export function waitUntil<T>(
+  description: string,
+  condition: () => T,
+  limitMs?: number,
+): Promise<NonNullable<Awaited<T>>>

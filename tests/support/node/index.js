@@ -1,6 +1,7 @@
 'use strict'
 // Real servers as children of the test: on loopback, in memory, ended with the process that started
 // them. Where the binaries come from is scripts/fetch-servers.sh's business.
+const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
 const { existsSync } = require('node:fs')
 const { createServer, connect } = require('node:net')
@@ -36,23 +37,28 @@ function freePort() {
   })
 }
 
-async function answers(port) {
-  for (let tries = 0; tries < 500; tries++) {
-    const ready = await new Promise((resolve) => {
-      const socket = connect({ port, host: '127.0.0.1', timeout: 1_000 })
-      const over = (answered) => {
-        socket.destroy()
-        resolve(answered)
-      }
-      socket.on('connect', () => socket.write('PING\r\n'))
-      socket.on('data', () => over(true))
-      socket.on('timeout', () => over(false))
-      socket.on('error', () => over(false))
-    })
-    if (ready) return
-    await new Promise((resolve) => setTimeout(resolve, 20))
+async function waitUntil(description, condition, limitMs = 30_000) {
+  const deadline = performance.now() + limitMs
+  for (let delayMs = 1; ; delayMs = Math.min(delayMs + 1, 20)) {
+    const result = await condition()
+    if (result) return result
+    assert.ok(performance.now() < deadline, `timed out waiting until ${description}`)
+    await new Promise((resolve) => setTimeout(resolve, delayMs))
   }
-  throw new Error(`no answer on port ${port} within 10 s`)
+}
+
+function answers(port) {
+  return new Promise((resolve) => {
+    const socket = connect({ port, host: '127.0.0.1', timeout: 1_000 })
+    const over = (answered) => {
+      socket.destroy()
+      resolve(answered)
+    }
+    socket.on('connect', () => socket.write('PING\r\n'))
+    socket.on('data', () => over(true))
+    socket.on('timeout', () => over(false))
+    socket.on('error', () => over(false))
+  })
 }
 
 /** One server. */
@@ -93,7 +99,7 @@ async function startServer(kind) {
   const end = () => child.kill('SIGKILL')
   process.once('exit', end)
   child.once('exit', () => process.removeListener('exit', end))
-  await answers(port)
+  await waitUntil(`the server on port ${port} responds`, () => answers(port))
   return new Server(child, port)
 }
 
@@ -102,4 +108,4 @@ async function startServers(count, kind = 'Valkey 9') {
   return Promise.all(Array.from({ length: count }, () => startServer(kind)))
 }
 
-module.exports = { startServers }
+module.exports = { startServers, waitUntil }

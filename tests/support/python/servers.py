@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import signal
@@ -10,9 +9,10 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+from polling import wait_until
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -39,11 +39,11 @@ def binary(kind: str = VALKEY) -> str:
 
 
 class Server:
-    """One server. ``arguments`` precede the others on its command line."""
+    """One server. ``arguments`` come first on its command line. ``program`` overrides ``kind``."""
 
-    def __init__(self, kind: str = VALKEY, *arguments: str) -> None:
+    def __init__(self, kind: str = VALKEY, *arguments: str, program: str | None = None) -> None:
         self._arguments = arguments
-        self._kind = kind
+        self._program = program or binary(kind)
         self._folder = tempfile.TemporaryDirectory(prefix="quorlock-python-")
         self.port = 0
         self._process: subprocess.Popen[bytes] | None = None
@@ -60,23 +60,26 @@ class Server:
             self.port = port or free_port()
             arguments = ["--port", str(self.port), "--bind", "127.0.0.1", "--save", ""]
             self._process = subprocess.Popen(
-                [binary(self._kind), *self._arguments, *arguments, "--dir", self._folder.name],
+                [self._program, *self._arguments, *arguments, "--dir", self._folder.name],
                 stdout=subprocess.DEVNULL,
                 stderr=sys.stderr,
             )
-            if self._answers():
+            try:
+                wait_until("the server responds or exits", self._responds_or_exited, 30)
+            except AssertionError:
+                self.kill()
+            if self._process.poll() is None:
                 return
-        raise RuntimeError("the server does not start")
+        raise RuntimeError(f"{self._program} failed to start")
 
-    def _answers(self) -> bool:
+    def _responds_or_exited(self) -> bool:
         assert self._process is not None
-        by = time.monotonic() + 30
-        while time.monotonic() < by and self._process.poll() is None:
-            with contextlib.suppress(OSError):
-                if self.command("PING").startswith((b"+PONG", b"-NOAUTH")):
-                    return True
-            time.sleep(0.02)
-        return False
+        try:
+            return self._process.poll() is not None or self.command("PING").startswith(
+                (b"+PONG", b"-NOAUTH")
+            )
+        except OSError:
+            return False
 
     def command(self, *words: str) -> bytes:
         """Sends one command and returns the first line of the reply, or the bulk string in it."""
@@ -131,7 +134,7 @@ class Servers:
 
     def wait_gone(self, name: str, within: float = 5.0) -> None:
         """Waits until the lock key is on none of them."""
-        eventually(lambda: self.keys_of(name) == 0, within)
+        wait_until("the lock key is gone", lambda: self.keys_of(name) == 0, within)
 
     def __enter__(self) -> Servers:
         return self
@@ -146,20 +149,10 @@ class Servers:
             server.close()
 
 
-def eventually(condition: Any, within: float = 10.0) -> None:
-    """Waits until `condition` holds; an assertion fails if it never does."""
-    by = time.monotonic() + within
-    while not condition():
-        assert time.monotonic() < by, f"not within {within} s"
-        time.sleep(0.01)
-
-
-async def soon(condition: Any, within: float = 10.0) -> None:
-    """As `eventually`, while the event loop goes on."""
-    by = time.monotonic() + within
-    while not condition():
-        assert time.monotonic() < by, f"not within {within} s"
-        await asyncio.sleep(0.01)
+def is_listening(port: int) -> bool:
+    """Returns whether a loopback port accepts connections."""
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def free_port() -> int:
