@@ -147,4 +147,5 @@ if __name__ == "__main__":
         found = shutil.which(sys.argv[2]) if len(sys.argv) == 3 else None
         if len(sys.argv) == 3 and found is None:
             sys.exit(f"there is no {sys.argv[2]}")
-        main(Path(sys.argv[1]).resolve(), found and str(Path(found).resolve()), Path(folder))
+        # Keep links: Redis selects its mode by its file name, and Debian links to redis-check-rdb.
+        main(Path(sys.argv[1]).resolve(), found and os.path.abspath(found), Path(folder))
