@@ -1,93 +1,45 @@
-//! What the command line asks for.
+//! Command-line arguments.
 
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::listing;
+use clap::Parser;
+use clap::builder::{PossibleValue, RangedU64ValueParser};
+
+use crate::BENCHES;
 use crate::relay::Leg;
 
-/// The most seconds per contender; a typing error shall not run for a day.
-const SECONDS_MAX: f64 = 600.0;
-
-/// The valid values of `--keys`.
-const KEYS: RangeInclusive<usize> = 1_000..=10_000_000;
-
-/// A run of benchmarks.
+/// Benchmarks the Rust engine on local servers.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 pub(crate) struct Arguments {
+    /// Benchmarks to run. Default: all
+    #[arg(value_parser = BENCHES.map(|(name, about, _)| PossibleValue::new(name).help(about)))]
     names: Vec<String>,
-    /// How long each contender is measured in each case.
+    /// Measurement time for each contender in each case
+    #[arg(long = "seconds", value_name = "SECONDS", default_value = "2", value_parser = parse_seconds)]
     pub(crate) span: Duration,
-    /// The contenders that are measured, as tables name them; all where there is none.
+    /// Measure only this contender of `uncontended`, as named in its table. Can be repeated
+    #[arg(long, value_name = "NAME")]
     who: Vec<String>,
-    /// What the titles of the cases that are measured contain.
+    /// Measure only the cases of `uncontended` whose title contains this string
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) case: String,
-    /// The number of other keys in the listing benchmark.
+    /// Number of other keys in `listing`, with one lock per 100 keys
+    #[arg(long, default_value_t = 1_000_000, value_parser = RangedU64ValueParser::<usize>::from(1_000..=10_000_000))]
     pub(crate) keys: usize,
-    /// Where the figures go besides the terminal.
+    /// Also write the results to this file, for tests/bench/tables.py
+    #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-}
-
-/// What this process is to do.
-pub(crate) enum Request {
-    /// Measure.
-    Run(Arguments),
-    /// Be one of several processes that contend: how a run starts its helpers.
-    Relay(Leg),
-    /// List the locks of one server, as a child process of the listing benchmark.
-    List { url: String, key_prefix: String },
-    /// Explain.
-    Help,
+    /// Run as a child process that contends for a lock
+    #[arg(long, hide = true, value_parser = |json: &str| serde_json::from_str::<Leg>(json))]
+    pub(crate) leg: Option<Leg>,
+    /// Run as a child process that lists the locks of one server
+    #[arg(long, hide = true, value_names = ["URL", "KEY_PREFIX"])]
+    pub(crate) list: Vec<String>,
 }
 
 impl Arguments {
-    /// The request in `words`; a complaint where they make no sense.
-    pub(crate) fn parse(
-        mut words: impl Iterator<Item = String>,
-        known: &[&str],
-    ) -> Result<Request, String> {
-        let mut arguments = Arguments {
-            names: Vec::new(),
-            span: Duration::from_secs(2),
-            who: Vec::new(),
-            case: String::new(),
-            keys: 1_000_000,
-            json: None,
-        };
-        while let Some(word) = words.next() {
-            let mut value = || words.next().ok_or_else(|| format!("{word} needs a value"));
-            match word.as_str() {
-                "--help" | "-h" => return Ok(Request::Help),
-                Leg::FLAG => return Leg::decode(&value()?).map(Request::Relay),
-                listing::FLAG => {
-                    let (url, key_prefix) = (value()?, value()?);
-                    return Ok(Request::List { url, key_prefix });
-                }
-                "--keys" => {
-                    let keys = value()?.parse().ok().filter(|keys| KEYS.contains(keys));
-                    let (min, max) = KEYS.into_inner();
-                    arguments.keys = keys.ok_or(format!("--keys: must be from {min} to {max}"))?;
-                }
-                "--who" => arguments.who.push(value()?),
-                "--case" => arguments.case = value()?,
-                "--json" => arguments.json = Some(value()?.into()),
-                "--seconds" => {
-                    let value = value()?;
-                    let seconds = value
-                        .parse::<f64>()
-                        .ok()
-                        .filter(|s| (0.1..=SECONDS_MAX).contains(s));
-                    let complaint =
-                        || format!("--seconds {value}: must be from 0.1 to {SECONDS_MAX}");
-                    arguments.span = Duration::from_secs_f64(seconds.ok_or_else(complaint)?);
-                }
-                name if known.contains(&name) => arguments.names.push(name.to_owned()),
-                other => return Err(format!("{other}: no such benchmark or option")),
-            }
-        }
-        Ok(Request::Run(arguments))
-    }
-
     /// True where benchmark `name` shall run; without any name all do.
     pub(crate) fn wants(&self, name: &str) -> bool {
         self.names.is_empty() || self.names.iter().any(|wanted| wanted == name)
@@ -96,5 +48,12 @@ impl Arguments {
     /// True where the contender `who` shall be measured.
     pub(crate) fn measures(&self, who: &str) -> bool {
         self.who.is_empty() || self.who.iter().any(|wanted| wanted == who)
+    }
+}
+
+fn parse_seconds(value: &str) -> Result<Duration, &'static str> {
+    match value.parse() {
+        Ok(seconds @ 0.1..=600.0) => Ok(Duration::from_secs_f64(seconds)),
+        _ => Err("must be from 0.1 to 600"),
     }
 }

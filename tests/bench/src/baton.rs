@@ -10,14 +10,13 @@ use redis::{AsyncConnectionConfig, Client};
 use crate::floor::Floor;
 use crate::relay::{Leg, Turn};
 use crate::usage::monotonic_ns;
-use crate::wire::Dialect;
 
 /// How long a caller waits at the list before it looks at the time, in seconds.
 const LOOK_EVERY: f64 = 0.1;
 
 /// Runs a leg with the bare client library.
 pub(crate) async fn contend(leg: &Leg) -> Vec<Turn> {
-    let floor = Floor::connect(&leg.urls, Dialect::Plain).await;
+    let floor = Floor::connect(&leg.urls).await;
     let mut lists = Vec::new();
     for _ in 0..leg.waiters {
         lists.push(connect(&leg.urls[0]).await);

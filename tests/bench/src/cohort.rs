@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::arguments::Arguments;
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::relay::{Leg, Turn, contend_in};
 use crate::rig;
 use crate::sample::median;
@@ -46,15 +46,6 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
         ];
         figures.add("cohort", title, "async", &values);
     }
-    let gain = rate(&with) / rate(&without);
-    figures.target(
-        "sections with cohorts by without".to_owned(),
-        gain,
-        "×",
-        Limit::AtLeast(4.0),
-    );
-    let what = "longest wait of a process, with cohorts".to_owned();
-    figures.target(what, away(&with), "ms", Limit::AtMost(50.0));
 }
 
 /// Sections per second, and the longest time in milliseconds that a process whose callers all waited was

@@ -1,31 +1,24 @@
-//! Who is measured: the floors, and the engine as each kind of caller uses it.
+//! Who is measured: the floor, `rslock`, and the engine as each kind of caller uses it.
 
 use std::rc::Rc;
-use std::sync::{Barrier, Mutex, mpsc};
+use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
 use quorlock::{Client, Fencing, blocking};
 use rslock::LockManager;
+use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-use crate::floor::{Floor, LANES_MAX};
-use crate::plain::Plain;
+use crate::floor::{Floor, TTL_MS};
 use crate::sample::Sample;
 use crate::usage;
-use crate::wire::{Dialect, TTL_MS};
 
 /// A way to take a lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Way {
     /// The bare client library.
     Floor,
-    /// The same with the engine's words.
-    FencedFloor,
-    /// The bare client library with its connections on a thread of their own.
-    FloorAcross,
-    /// The bare client library's blocking connections.
-    FloorBlocking,
     /// `rslock`, the lock that Rust programs have beside ours.
     Rslock,
     /// `quorlock::Client`; the engine has a thread of its own.
@@ -39,12 +32,9 @@ pub(crate) enum Way {
 }
 
 impl Way {
-    /// All, floors first.
-    pub(crate) const ALL: [Way; 9] = [
+    /// All contenders, in the order of the table.
+    pub(crate) const ALL: [Way; 6] = [
         Way::Floor,
-        Way::FencedFloor,
-        Way::FloorAcross,
-        Way::FloorBlocking,
         Way::Rslock,
         Way::Async,
         Way::AsyncOnCaller,
@@ -56,9 +46,6 @@ impl Way {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Way::Floor => "floor",
-            Way::FencedFloor => "floor, fenced",
-            Way::FloorAcross => "floor, own thread",
-            Way::FloorBlocking => "floor, blocking",
             Way::Rslock => "rslock",
             Way::Async => "async",
             Way::AsyncOnCaller => "async, caller's runtime",
@@ -87,8 +74,6 @@ pub(crate) struct Contender {
 
 enum Connected {
     Floor(Rc<Floor>),
-    /// One for each caller.
-    Plain(Vec<Mutex<Plain>>),
     Rslock(LockManager),
     Engine(Client),
     Blocking(blocking::Client),
@@ -101,8 +86,6 @@ impl Contender {
             .enable_all()
             .build()
             .expect("a runtime starts");
-        let floor =
-            |dialect| Connected::Floor(Rc::new(runtime.block_on(Floor::connect(urls, dialect))));
         let engine = |fencing, own: bool| {
             let mut builder = Client::builder().fencing(fencing);
             if own {
@@ -111,13 +94,7 @@ impl Contender {
             builder.connect(urls).expect("URLs of the test support")
         };
         let connected = match way {
-            Way::Floor => floor(Dialect::Plain),
-            Way::FencedFloor => floor(Dialect::Fenced),
-            Way::FloorAcross => Connected::Floor(Rc::new(connect_across(urls))),
-            Way::FloorBlocking => {
-                let callers = (0..LANES_MAX).map(|_| Mutex::new(Plain::connect(urls)));
-                Connected::Plain(callers.collect())
-            }
+            Way::Floor => Connected::Floor(Rc::new(runtime.block_on(Floor::connect(urls)))),
             Way::Rslock => Connected::Rslock(LockManager::new(urls.to_vec())),
             Way::Async => Connected::Engine(engine(Fencing::Auto, false)),
             Way::AsyncOnCaller => Connected::Engine(engine(Fencing::Auto, true)),
@@ -183,11 +160,7 @@ impl Contender {
                     cycles
                 }
             }),
-            Connected::Plain(callers) => threads(lanes, until, name, |lane, name| {
-                let mut caller = callers[lane].lock().expect("one thread each");
-                caller.cycle(&name);
-            }),
-            Connected::Blocking(client) => threads(lanes, until, name, |_, name| {
+            Connected::Blocking(client) => threads(lanes, until, name, |name| {
                 let guard = client.mutex(name).acquire(()).expect("free");
                 guard.release().expect("ours");
             }),
@@ -224,26 +197,12 @@ impl Contender {
     }
 }
 
-/// The floor's connections on a thread of their own, which lives as long as this process.
-fn connect_across(urls: &[String]) -> Floor {
-    let (urls, (said, heard)) = (urls.to_vec(), mpsc::channel());
-    std::thread::spawn(move || {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime starts").block_on(async {
-            let floor = Floor::connect(&urls, Dialect::Plain).await;
-            said.send(floor).expect("somebody waits");
-            std::future::pending::<()>().await;
-        });
-    });
-    heard.recv().expect("connected")
-}
-
 /// Runs one thread per lane, which cycles until then.
 fn threads(
     lanes: usize,
     until: Instant,
     name: impl Fn(usize, usize) -> String + Sync,
-    cycle: impl Fn(usize, String) + Sync,
+    cycle: impl Fn(String) + Sync,
 ) -> Vec<Vec<u64>> {
     let start = Barrier::new(lanes);
     let caller = |lane| {
@@ -252,7 +211,7 @@ fn threads(
         while Instant::now() < until {
             let name = name(lane, cycles.len());
             let begun = Instant::now();
-            cycle(lane, name);
+            cycle(name);
             cycles.push(nanos(begun.elapsed()));
         }
         cycles

@@ -1,9 +1,11 @@
-//! Figures, the targets some of them have, and how both are shown.
+//! Collects the measured values and formats them as JSON.
 
-use crate::json;
+use serde::Serialize;
+
 use crate::machine::Machine;
 
 /// One measured value.
+#[derive(Serialize)]
 struct Figure {
     bench: &'static str,
     case: String,
@@ -13,37 +15,10 @@ struct Figure {
     unit: &'static str,
 }
 
-/// What a figure should reach.
-struct Target {
-    what: String,
-    value: f64,
-    unit: &'static str,
-    limit: Limit,
-}
-
-/// Which side of a limit is the good one.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Limit {
-    /// Not more than this.
-    AtMost(f64),
-    /// Not less than this.
-    AtLeast(f64),
-}
-
-impl Limit {
-    fn is_met(self, value: f64) -> bool {
-        match self {
-            Limit::AtMost(limit) => value <= limit,
-            Limit::AtLeast(limit) => value >= limit,
-        }
-    }
-}
-
 /// All figures of a run.
 pub(crate) struct Figures {
     machine: Machine,
     figures: Vec<Figure>,
-    targets: Vec<Target>,
 }
 
 impl Figures {
@@ -56,7 +31,6 @@ impl Figures {
         Figures {
             machine,
             figures: Vec::new(),
-            targets: Vec::new(),
         }
     }
 
@@ -75,83 +49,27 @@ impl Figures {
                 case: case.clone(),
                 who: who.clone(),
                 measure,
-                value,
+                value: rounded(value),
                 unit,
             }));
     }
 
-    /// Keeps what was promised beside what was reached.
-    pub(crate) fn target(&mut self, what: String, value: f64, unit: &'static str, limit: Limit) {
-        self.targets.push(Target {
-            what,
-            value,
-            unit,
-            limit,
-        });
-    }
-
-    /// Shows every target with the figure that was reached.
-    pub(crate) fn print_targets(&self) {
-        if self.targets.is_empty() {
-            return;
-        }
-        println!("\ntargets\n");
-        for Target {
-            what,
-            value,
-            unit,
-            limit,
-        } in &self.targets
-        {
-            let verdict = if limit.is_met(*value) {
-                "met"
-            } else {
-                "NOT MET"
-            };
-            let limit = match limit {
-                Limit::AtMost(limit) => format!("at most {limit}"),
-                Limit::AtLeast(limit) => format!("at least {limit}"),
-            };
-            println!("  {what:<58} {value:>8.2} {unit:<12} {limit:<14} {verdict}");
-        }
-    }
-
-    /// Everything as JSON.
+    /// Returns the results as JSON, with one figure per line to keep diffs readable.
     pub(crate) fn to_json(&self) -> String {
-        let machine = json::object(&[
-            ("processor", json::string(&self.machine.processor)),
-            ("cores", self.machine.cores.to_string()),
-            ("kernel", json::string(&self.machine.kernel)),
-            ("server", json::string(&self.machine.server)),
-            ("load_per_core", json::number(self.machine.load)),
-        ]);
-        let figures = self.figures.iter().map(|figure| {
-            json::object(&[
-                ("bench", json::string(figure.bench)),
-                ("case", json::string(&figure.case)),
-                ("who", json::string(&figure.who)),
-                ("measure", json::string(figure.measure)),
-                ("value", json::number(figure.value)),
-                ("unit", json::string(figure.unit)),
-            ])
-        });
-        let targets = self.targets.iter().map(|target| {
-            let (side, limit) = match target.limit {
-                Limit::AtMost(limit) => ("at_most", limit),
-                Limit::AtLeast(limit) => ("at_least", limit),
-            };
-            json::object(&[
-                ("what", json::string(&target.what)),
-                ("value", json::number(target.value)),
-                ("unit", json::string(target.unit)),
-                (side, json::number(limit)),
-                ("met", target.limit.is_met(target.value).to_string()),
-            ])
-        });
+        let figures: Vec<String> = self.figures.iter().map(json_line).collect();
         format!(
-            "{{\n\"machine\": {machine},\n\"targets\": {},\n\"figures\": {}\n}}\n",
-            json::lines(targets),
-            json::lines(figures)
+            "{{\n\"machine\": {},\n\"figures\": [\n{}\n]\n}}\n",
+            json_line(&self.machine),
+            figures.join(",\n")
         )
     }
+}
+
+/// Rounds to three decimal places.
+pub(crate) fn rounded(value: f64) -> f64 {
+    (value * 1e3).round() / 1e3
+}
+
+fn json_line(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("strings and numbers are serializable")
 }

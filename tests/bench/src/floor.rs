@@ -4,23 +4,31 @@
 //! clean-up, no waiting, no renewal, no time limit per node.
 
 use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
 use redis::{
-    AsyncConnectionConfig, Client, IntoConnectionInfo, ProtocolVersion, RedisResult, Value,
+    AsyncConnectionConfig, Client, Cmd, IntoConnectionInfo, ProtocolVersion, RedisResult, Value,
 };
 
-use crate::wire::{Ask, Dialect, PATIENCE, Words, scripts};
+/// The TTL of the floor's locks, which equals the engine's default.
+pub(crate) const TTL_MS: u64 = 10_000;
+
+/// The usual compare-and-delete script.
+const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
+
+/// Maximum wait for outstanding replies at the end of a round.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// No benchmark has more callers.
-pub(crate) const LANES_MAX: usize = 100;
+const LANES_MAX: usize = 100;
 
 /// Connections to all nodes.
 pub(crate) struct Floor {
-    dialect: Dialect,
     nodes: Vec<MultiplexedConnection>,
     release_digest: String,
     last: Cell<u64>,
@@ -30,24 +38,24 @@ pub(crate) struct Floor {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Step(u64);
 
-async fn put(mut node: MultiplexedConnection, ask: Ask, step: Step) -> (Step, RedisResult<Value>) {
-    let answer = match ask {
-        Ask::One(command) => node.send_packed_command(&command).await,
-        Ask::Many(commands) => {
-            let answers = node
-                .send_packed_commands(&commands, 0, commands.len())
-                .await;
-            answers.map(Value::Array)
-        }
-    };
-    (step, answer)
+/// A lock that the floor has acquired.
+pub(crate) struct Lock {
+    key: String,
+    token: String,
+}
+
+async fn put(
+    mut node: MultiplexedConnection,
+    command: Rc<Cmd>,
+    step: Step,
+) -> (Step, RedisResult<Value>) {
+    (step, node.send_packed_command(&command).await)
 }
 
 impl Floor {
-    /// Connects and teaches the scripts; on the runtime that will drive the cycles.
-    pub(crate) async fn connect(urls: &[String], dialect: Dialect) -> Floor {
+    /// Connects and loads the script; on the runtime that will drive the cycles.
+    pub(crate) async fn connect(urls: &[String]) -> Floor {
         let mut floor = Floor {
-            dialect,
             nodes: Vec::new(),
             release_digest: String::new(),
             last: Cell::new(0),
@@ -73,15 +81,12 @@ impl Floor {
                 .get_multiplexed_async_connection_with_config(&config)
                 .await;
             let mut node = connected.expect("the server runs");
-            for script in scripts(dialect) {
-                let mut load = redis::cmd("SCRIPT");
-                load.arg("LOAD").arg(script);
-                let digest: String = load
-                    .query_async(&mut node)
-                    .await
-                    .expect("the script compiles");
-                floor.release_digest = digest;
-            }
+            floor.release_digest = redis::cmd("SCRIPT")
+                .arg("LOAD")
+                .arg(RELEASE)
+                .query_async(&mut node)
+                .await
+                .expect("the script compiles");
             floor.nodes.push(node);
         }
         floor
@@ -93,12 +98,6 @@ impl Floor {
             floor: self,
             pending: FuturesUnordered::new(),
         }
-    }
-
-    /// Takes and gives back `name` once.
-    fn words(&self, name: &str) -> Words {
-        self.last.set(self.last.get() + 1);
-        Words::new(self.dialect, name, self.last.get(), &self.release_digest)
     }
 }
 
@@ -119,31 +118,46 @@ impl Lane<'_> {
     }
 
     /// One round trip to a majority; what it took is to be given back.
-    pub(crate) async fn acquire(&mut self, name: &str) -> Words {
-        let words = self.floor.words(name);
-        self.round(words.acquire()).await;
-        words
+    pub(crate) async fn acquire(&mut self, name: &str) -> Lock {
+        // The token is as long as the engine's, but is not random.
+        let token = format!("q1.{:040x}.bench-host/12345/rust/", self.floor.last.get());
+        let mut command = redis::cmd("SET");
+        command
+            .arg(name)
+            .arg(&token)
+            .arg("NX")
+            .arg("PX")
+            .arg(TTL_MS);
+        self.round(command).await;
+        Lock {
+            key: name.to_owned(),
+            token,
+        }
     }
 
     /// One round trip to a majority.
-    pub(crate) async fn release(&mut self, taken: Words) {
-        self.round(taken.release()).await;
+    pub(crate) async fn release(&mut self, lock: Lock) {
+        let mut command = redis::cmd("EVALSHA");
+        command.arg(&self.floor.release_digest).arg(1);
+        command.arg(lock.key).arg(lock.token);
+        self.round(command).await;
     }
 
     /// The same to all nodes; ends once a majority said yes.
-    async fn round(&mut self, ask: Ask) {
+    async fn round(&mut self, command: Cmd) {
+        let command = Rc::new(command);
         self.floor.last.set(self.floor.last.get() + 1);
         let step = Step(self.floor.last.get());
         for node in &self.floor.nodes {
             self.pending
-                .push(Box::pin(put(node.clone(), ask.clone(), step)));
+                .push(Box::pin(put(node.clone(), Rc::clone(&command), step)));
         }
         let quorum = self.floor.nodes.len() / 2 + 1;
         let mut yes = 0;
         while yes < quorum {
             let (of, answer) = self.pending.next().await.expect("a majority says yes");
             let answer = answer.expect("the server answers");
-            if of == step && Words::is_yes(&answer) {
+            if of == step && matches!(answer, Value::Okay | Value::Int(1)) {
                 yes += 1;
             }
         }
@@ -152,7 +166,7 @@ impl Lane<'_> {
     /// Waits for what is still under way.
     pub(crate) async fn finish(mut self) {
         let rest = async { while self.pending.next().await.is_some() {} };
-        tokio::time::timeout(PATIENCE, rest)
+        tokio::time::timeout(FINISH_TIMEOUT, rest)
             .await
             .expect("the servers answer");
     }

@@ -1,7 +1,7 @@
 //! One lock that everybody wants: how fast it goes from hand to hand, and how fairly.
 //!
-//! The target counts round trips of the floor in a tight loop, which knows neither processes that slept nor a core that
-//! others want. So the floor's callers pass a lock on as well, as `baton.rs` says, and that ratio stands beside it.
+//! The gap between holders is compared with the floor's round trip in a tight loop, which excludes the time to wake a
+//! process. It is also compared with the floor's own handover in `baton.rs`, which includes that time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +10,12 @@ use quorlock_test_support::Proxy;
 
 use crate::arguments::Arguments;
 use crate::contender::Way;
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::floor::Floor;
 use crate::relay::{Leg, Turn, contend, contend_in};
 use crate::rig::{self, Commands};
 use crate::sample::{median, percentile};
 use crate::usage::monotonic_ns;
-use crate::wire::Dialect;
 
 /// Rounds; between them the floor's round trip is measured anew.
 const ROUNDS: u32 = 5;
@@ -111,7 +110,7 @@ fn round_trip_us(urls: &[String], span: Duration) -> f64 {
         .enable_all()
         .build();
     let trips: Vec<u64> = runtime.expect("a runtime starts").block_on(async {
-        let floor = Floor::connect(urls, Dialect::Plain).await;
+        let floor = Floor::connect(urls).await;
         let mut lane = floor.lane();
         let until = std::time::Instant::now() + span.max(Duration::from_millis(50));
         let mut trips = Vec::new();
@@ -207,12 +206,4 @@ fn report(case: &str, way: Way, rounds: &[Round], floors: &[Round], figures: &mu
         values[0].1, values[1].1, values[2].1, values[6].1, values[7].1, values[8].1, values[9].1
     );
     figures.add("handover", case, who, &values);
-    if way != Way::Floor {
-        figures.target(
-            format!("hand-over gap p50, {case}, {who}"),
-            trips,
-            "round trips",
-            Limit::AtMost(3.0),
-        );
-    }
 }

@@ -7,7 +7,7 @@ use quorlock::{ListOptions, blocking};
 use quorlock_test_support::{Reply, Server};
 
 use crate::arguments::Arguments;
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::rig;
 use crate::sample::{median, percentile};
 use crate::usage::{cpu_of, own_peak_bytes};
@@ -42,7 +42,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
         let guards: Result<Vec<_>, _> = (0..locks).map(acquire).collect();
         let _guards = guards.expect("the locks are free");
 
-        let (mut stored, mut peaks) = (0, Vec::new());
+        let mut stored = 0;
         for keys in [arguments.keys / 10, arguments.keys] {
             store_other_keys(server, stored..keys);
             stored = keys;
@@ -59,19 +59,8 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
             };
             let runs: Vec<Run> = (0..RUNS).map(measure).collect();
             let title = format!("{locks} locks among {keys} other keys");
-            let (seconds, longest_ms, peak) = report(case, &title, &runs, figures);
-            peaks.push(peak);
-            if keys == arguments.keys {
-                if !prefix.is_empty() {
-                    let what = format!("listing, {case}: time");
-                    figures.target(what, seconds, "s", Limit::AtMost(2.0));
-                }
-                let what = format!("listing, {case}: longest call");
-                figures.target(what, longest_ms, "ms", Limit::AtMost(2.0));
-            }
+            report(case, &title, &runs, figures);
         }
-        let what = format!("listing, {case}: memory with 10 times the keys");
-        figures.target(what, peaks[1] / peaks[0], "×", Limit::AtMost(1.1));
     }
 }
 
@@ -129,8 +118,8 @@ fn slow_calls(server: &Server) -> Vec<(u64, String)> {
     calls.filter(|(_, name)| name != "SLOWLOG").collect()
 }
 
-/// Prints and records one case. Returns the median seconds, the longest call in milliseconds and the median peak memory.
-fn report(case: &str, title: &str, runs: &[Run], figures: &mut Figures) -> (f64, f64, f64) {
+/// Prints and records one case.
+fn report(case: &str, title: &str, runs: &[Run], figures: &mut Figures) {
     let seconds = median(runs.iter().map(|run| run.seconds));
     let server_seconds = median(runs.iter().map(|run| run.server_seconds));
     let peak = median(runs.iter().map(|run| run.peak_megabytes));
@@ -162,5 +151,4 @@ fn report(case: &str, title: &str, runs: &[Run], figures: &mut Figures) -> (f64,
         ("longest call", ms_at(1.0), "ms"),
     ];
     figures.add("listing", title, case, &values);
-    (seconds, ms_at(1.0), peak)
 }

@@ -1,8 +1,12 @@
 //! Where the figures come from.
 
+use serde::Serialize;
+
+use crate::figure::rounded;
 use crate::rig;
 
 /// The machine and the server, as far as they matter to a reader of the figures.
+#[derive(Serialize)]
 pub(crate) struct Machine {
     /// Processor's name.
     pub(crate) processor: String,
@@ -13,6 +17,7 @@ pub(crate) struct Machine {
     /// Kinds and versions of the servers.
     pub(crate) server: String,
     /// Runnable processes per core when the run began: above 1, the figures are noisy.
+    #[serde(rename = "load_per_core")]
     pub(crate) load: f64,
 }
 
@@ -34,7 +39,7 @@ impl Machine {
             cores,
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
             server: servers.join(", "),
-            load: load.unwrap_or(0.0) / cores as f64,
+            load: rounded(load.unwrap_or(0.0) / cores as f64),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Benchmarks of Quorlock as ratios to a raw redis-crate floor of the same run.
 //!
 //! Absolute figures of a shared machine say little; so every contender is measured in turn with a
-//! floor that does the same work on the wire with the bare client library, round after round, and
+//! floor that acquires and releases a minimal lock with the bare client library, round after round, and
 //! the medians of the rounds' ratios are what counts.
 
 mod arguments;
@@ -13,11 +13,9 @@ mod figure;
 mod floor;
 mod guard;
 mod handover;
-mod json;
 mod listing;
 mod machine;
 mod multi;
-mod plain;
 mod relay;
 mod renewal;
 mod rig;
@@ -26,11 +24,11 @@ mod sample;
 mod semaphore;
 mod uncontended;
 mod usage;
-mod wire;
 
 use std::process::ExitCode;
 
-use arguments::{Arguments, Request};
+use arguments::Arguments;
+use clap::Parser;
 use figure::Figures;
 
 /// A benchmark: its name, what it is about, how it is run.
@@ -62,26 +60,15 @@ const BENCHES: [Bench; 9] = [
 ];
 
 fn main() -> ExitCode {
-    let arguments =
-        match Arguments::parse(std::env::args().skip(1), &BENCHES.map(|(name, ..)| name)) {
-            Ok(Request::Run(arguments)) => arguments,
-            Ok(Request::Relay(leg)) => {
-                relay::run_leg(&leg);
-                return ExitCode::SUCCESS;
-            }
-            Ok(Request::List { url, key_prefix }) => {
-                listing::run_child(&url, &key_prefix);
-                return ExitCode::SUCCESS;
-            }
-            Ok(Request::Help) => {
-                help();
-                return ExitCode::SUCCESS;
-            }
-            Err(complaint) => {
-                eprintln!("{complaint}; see --help");
-                return ExitCode::from(2);
-            }
-        };
+    let arguments = Arguments::parse();
+    if let Some(leg) = &arguments.leg {
+        relay::run_leg(leg);
+        return ExitCode::SUCCESS;
+    }
+    if let [url, key_prefix] = &arguments.list[..] {
+        listing::run_child(url, key_prefix);
+        return ExitCode::SUCCESS;
+    }
     if let Err(error) = rig::kind() {
         eprintln!("{error}");
         return ExitCode::from(2);
@@ -93,7 +80,6 @@ fn main() -> ExitCode {
             run(&arguments, &mut figures);
         }
     }
-    figures.print_targets();
     if let Some(path) = &arguments.json
         && let Err(error) = std::fs::write(path, figures.to_json())
     {
@@ -101,22 +87,4 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
-}
-
-fn help() {
-    println!(
-        "usage: quorlock-bench [name…] [--seconds S] [--who NAME]… [--case TEXT] [--keys N] [--json FILE]\n"
-    );
-    for (name, about, _) in BENCHES {
-        println!("  {name:<12} {about}");
-    }
-    println!("\n  --seconds S  how long each contender is measured in each case (2)");
-    println!(
-        "  --who NAME   only these contenders of `uncontended`, as its table names them: for a profile"
-    );
-    println!("  --case TEXT  only its cases with this in their titles");
-    println!(
-        "  --keys N     the number of other keys in `listing`, with one lock per 100 keys (1000000)"
-    );
-    println!("  --json FILE  all figures as JSON, for tests/bench/tables.py");
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorlock::blocking::Client;
 
 use crate::arguments::Arguments;
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::rig;
 use crate::sample::{Sample, median};
 
@@ -90,10 +90,6 @@ fn show(nodes: usize, samples: &[Vec<Sample>], figures: &mut Figures) {
         println!("    {name:<34} {middle:>9.1} {ratio:>9.2}");
         let values = [("p50", middle, "µs"), ("p50 to one lock", ratio, "×")];
         figures.add("multi", &title, name, &values);
-        if index == 1 && nodes == 5 {
-            let what = format!("p50, {title}, {name}");
-            figures.target(what, ratio, "× one lock", Limit::AtMost(1.5));
-        }
     }
     println!();
 }

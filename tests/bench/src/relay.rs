@@ -5,13 +5,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorlock::{AcquireOptions, Client};
+use serde::{Deserialize, Serialize};
 
 use crate::baton;
 use crate::contender::Way;
 use crate::usage::monotonic_ns;
 
 /// What one process has to do.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Leg {
     pub(crate) urls: Vec<String>,
     pub(crate) name: String,
@@ -81,31 +82,7 @@ impl Leg {
     }
 
     fn encode(&self) -> String {
-        let (urls, way) = (self.urls.join(","), self.way as usize);
-        format!(
-            "{} {} {} {} {} {way} {urls}",
-            self.name, self.waiters, self.begin_ns, self.end_ns, self.cohort
-        )
-    }
-
-    /// The leg another process was told.
-    pub(crate) fn decode(text: &str) -> Result<Leg, String> {
-        let bad = || format!("{} {text}: not a leg", Leg::FLAG);
-        let words: Vec<&str> = text.split(' ').collect();
-        let [name, waiters, begin, end, cohort, way, urls] = words[..] else {
-            return Err(bad());
-        };
-        Ok(Leg {
-            urls: urls.split(',').map(str::to_owned).collect(),
-            name: name.to_owned(),
-            waiters: waiters.parse().map_err(|_| bad())?,
-            begin_ns: begin.parse().map_err(|_| bad())?,
-            end_ns: end.parse().map_err(|_| bad())?,
-            cohort: cohort.parse().map_err(|_| bad())?,
-            way: *Way::ALL
-                .get(way.parse::<usize>().map_err(|_| bad())?)
-                .ok_or_else(bad)?,
-        })
+        serde_json::to_string(self).expect("a leg is serializable")
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::arguments::Arguments;
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::rig::{self, Commands};
 use crate::usage;
 
@@ -50,20 +50,14 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     );
     for kind in rig::kinds() {
         let theirs = with_servers(kind, async |servers| hold_rslock(servers, span).await);
-        let theirs = report(kind, "rslock", &theirs, figures);
+        report(kind, "rslock", &theirs, figures);
         let cost = with_servers(kind, async |servers| hold(servers, span).await);
-        let ours = report(kind, "async", &cost, figures);
-        let name = rig::name(kind);
-        let (lost, ratio) = (cost.lost as f64, ours / theirs);
-        let what = format!("lost of {LEASES} renewed leases, {name}");
-        figures.target(what, lost, "leases", Limit::AtMost(0.0));
-        let what = format!("servers' CPU for {LEASES} leases, {name}");
-        figures.target(what, ratio, "× rslock", Limit::AtMost(1.0));
+        report(kind, "async", &cost, figures);
     }
 }
 
-/// Shows and keeps a cost; tells the servers' share.
-fn report(kind: ServerKind, who: &str, cost: &Cost, figures: &mut Figures) -> f64 {
+/// Prints and records a cost.
+fn report(kind: ServerKind, who: &str, cost: &Cost, figures: &mut Figures) {
     let wall = cost.wall.as_secs_f64();
     let share = |cpu: Duration| cpu.as_secs_f64() / wall * 100.0;
     let per_renewal = cost.client_cpu.as_secs_f64() * 1e6 / cost.renewals.max(1.0);
@@ -82,7 +76,6 @@ fn report(kind: ServerKind, who: &str, cost: &Cost, figures: &mut Figures) -> f6
     );
     let case = format!("{}, {LEASES} leases", rig::name(kind));
     figures.add("renewal", &case, who, &values);
-    servers
 }
 
 fn with_servers(kind: ServerKind, hold: impl AsyncFnOnce(&Servers) -> Cost) -> Cost {

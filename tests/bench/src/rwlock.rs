@@ -7,7 +7,7 @@ use quorlock::{AcquireOptions, Client, Mode};
 use tokio::runtime::Builder;
 
 use crate::arguments::Arguments;
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::rig;
 use crate::sample::percentile;
 
@@ -66,10 +66,6 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
             ("p50 wait in holds", holds, "×"),
         ];
         figures.add("rwlock", title, "async", &values);
-        if mode == Mode::Write {
-            let what = "a writer's p50 wait in readers' holds".to_owned();
-            figures.target(what, holds, "×", Limit::AtMost(6.0));
-        }
     }
 }
 

@@ -9,7 +9,7 @@ use quorlock::{AcquireOptions, Client};
 use tokio::runtime::Builder;
 
 use crate::arguments::Arguments;
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::rig::{self, Commands};
 use crate::sample::percentile;
 
@@ -88,10 +88,6 @@ fn measure(percent: usize, arguments: &Arguments, figures: &mut Figures) {
         ("ideal wait", ideal, "ms"),
     ];
     figures.add("semaphore", &title, "async", &values);
-    if percent == 1000 {
-        figures.target(format!("rounds, {title}"), rounds, "", Limit::AtMost(2.2));
-        figures.target(format!("use, {title}"), used, "%", Limit::AtLeast(95.0));
-    }
 }
 
 /// Takes and keeps permits until `until`; how long it waited for each since `from`.

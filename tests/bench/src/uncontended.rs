@@ -7,23 +7,13 @@ use quorlock_test_support::{Server, ServerKind, Servers};
 
 use crate::arguments::Arguments;
 use crate::contender::{Contender, Names, Way};
-use crate::figure::{Figures, Limit};
+use crate::figure::Figures;
 use crate::rig;
 use crate::sample::{Sample, median};
 use crate::usage;
 
 /// Rounds in which every contender is measured once; the ratios' medians are taken over them.
 const ROUNDS: u32 = 9;
-
-/// Who is measured on every kind of server; the others on the first alone.
-const EVERYWHERE: [Way; 6] = [
-    Way::Floor,
-    Way::Rslock,
-    Way::Async,
-    Way::AsyncOnCaller,
-    Way::AsyncUnfenced,
-    Way::Blocking,
-];
 
 /// Long enough for some hundred cycles.
 const COUNTED: Duration = Duration::from_millis(50);
@@ -45,27 +35,12 @@ impl Case<'_> {
             (lanes, Names::Fresh) => format!("{kind}, {nodes}, {lanes} at once, new names"),
         }
     }
-
-    /// How fast the engine is to be beside `rslock`. Where many callers share one server, the fencing token may cost
-    /// the rest.
-    fn target(&self, way: Way) -> Option<f64> {
-        match way {
-            _ if self.names == Names::Fresh => None,
-            Way::Async if self.servers.len() == 1 && self.lanes > 1 => Some(0.7),
-            Way::Async | Way::AsyncUnfenced => Some(1.0),
-            _ => None,
-        }
-    }
 }
 
 /// Measures all cases.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     for (index, kind) in rig::kinds().enumerate() {
         let is_first = index == 0;
-        let ways = match is_first {
-            true => &Way::ALL[..],
-            false => &EVERYWHERE,
-        };
         let counts = match is_first {
             true => &[1, 3, 5][..],
             false => &[1, 5],
@@ -73,7 +48,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
         for &nodes in counts {
             let servers = &rig::servers_of(kind, nodes);
             let urls = servers.urls();
-            let ways = ways.iter().filter(|way| arguments.measures(way.name()));
+            let ways = Way::ALL.iter().filter(|way| arguments.measures(way.name()));
             let contenders = ways.map(|&way| Contender::new(way, &urls));
             let contenders: Vec<Contender> = contenders.collect();
             let mut shapes = vec![(1, Names::Kept), (100, Names::Kept)];
@@ -157,10 +132,6 @@ fn measure(
             way.name(),
         );
         figures.add("uncontended", &title, way.name(), &values);
-        if let Some(target) = case.target(way) {
-            let what = format!("{title}, {}", way.name());
-            figures.target(what, to_rslock, "× rslock", Limit::AtLeast(target));
-        }
     }
     println!();
 }

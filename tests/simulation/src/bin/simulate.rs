@@ -4,6 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Instant;
 
+use clap::Parser;
 use quorlock::testing::types::InjectedBug;
 use quorlock_simulation::campaign::{Campaign, Scenarios, Summary, cores};
 use quorlock_simulation::counts::Count;
@@ -11,24 +12,44 @@ use quorlock_simulation::plan::{Breakage, Order};
 use quorlock_simulation::scenario::Scenario;
 use quorlock_simulation::{Outcome, bugs, run};
 
-const USAGE: &str = "\
-simulate: runs the engine in a simulated world, each seed a run of its own
-
-  --seeds N        how many seeds (2000)
-  --from S         the first seed (0)
-  --jobs N         threads (number of cores)
-  --mode MODE      messages (default): replaces the nodes, fast;
-                   sockets: runs the real connection layer
-  --scenario NAME  what every seed draws from (the seed chooses)
-  --bug NAME       injects a bug into every client
-  --break WHAT     breaks an assumption: data-loss, clock-step, drift,
-                   nameless-runs, forgotten-jobs or forgotten-tickets
-  --keep-going     prints every violation instead of stopping at the first
-  --seed S         runs one seed
-  --trace          prints every event of it
-  --list           lists scenarios and bugs
-
-Exit code 1 where an oracle objected.";
+/// Runs the engine in a simulated world, once for each seed. Exits with 1 if an oracle reports a violation.
+#[derive(Parser)]
+#[command(name = "simulate", args_override_self = true)]
+struct Arguments {
+    /// Number of seeds
+    #[arg(long, default_value_t = 2000)]
+    seeds: u64,
+    /// First seed
+    #[arg(long, default_value_t = 0)]
+    from: u64,
+    /// Number of threads
+    #[arg(long, default_value_t = cores())]
+    jobs: usize,
+    /// `messages` (default) replaces the nodes and is fast. `sockets` runs the real connection layer
+    #[arg(long, value_parser = ["messages", "sockets"])]
+    mode: Option<String>,
+    /// Use this scenario and its mode for every seed
+    #[arg(long)]
+    scenario: Option<String>,
+    /// Inject this bug into every client
+    #[arg(long)]
+    bug: Option<String>,
+    /// Break this assumption
+    #[arg(long = "break", conflicts_with = "scenario", value_parser = Breakage::ALL.iter().map(|one| one.name()).collect::<Vec<_>>())]
+    breakage: Option<String>,
+    /// Print every violation instead of stopping at the first
+    #[arg(long)]
+    keep_going: bool,
+    /// Run only this seed
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Print every event of --seed
+    #[arg(long)]
+    trace: bool,
+    /// List the scenarios and bugs
+    #[arg(long)]
+    list: bool,
+}
 
 struct Request {
     campaign: Campaign,
@@ -40,12 +61,8 @@ struct Request {
 }
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if arguments.iter().any(|one| one == "--help" || one == "-h") {
-        println!("{USAGE}");
-        return ExitCode::SUCCESS;
-    }
-    if arguments.iter().any(|one| one == "--list") {
+    let arguments = Arguments::parse();
+    if arguments.list {
         list();
         return ExitCode::SUCCESS;
     }
@@ -55,84 +72,52 @@ fn main() -> ExitCode {
             None => many(&request),
         },
         Err(error) => {
-            eprintln!("{error}\n\n{USAGE}");
+            eprintln!("{error}. --list shows the valid names.");
             ExitCode::from(2)
         }
     }
 }
 
-fn read(arguments: &[String]) -> Result<Request, String> {
-    let mut request = Request {
-        campaign: Campaign {
-            from: 0,
-            seeds: 2000,
-            jobs: cores(),
-            scenarios: Scenarios::Messages,
-            bug: None,
-        },
-        one: None,
-        trace: false,
-        keeps_going: false,
-        extra: String::new(),
-    };
-    let mut rest = arguments.iter();
-    while let Some(option) = rest.next() {
-        if option == "--trace" {
-            request.trace = true;
-            continue;
-        }
-        if option == "--keep-going" {
-            request.keeps_going = true;
-            continue;
-        }
-        let value = rest
-            .next()
-            .ok_or_else(|| format!("{option} is unknown or needs a value"))?;
-        let number = || {
-            value
-                .parse::<u64>()
-                .map_err(|_| format!("{option} needs a number, got {value}"))
-        };
-        match option.as_str() {
-            "--seeds" => request.campaign.seeds = number()?,
-            "--from" => request.campaign.from = number()?,
-            "--seed" => request.one = Some(number()?),
-            "--jobs" => request.campaign.jobs = usize::try_from(number()?).unwrap_or(1),
-            "--mode" => {
-                request.campaign.scenarios = match value.as_str() {
-                    "messages" => Scenarios::Messages,
-                    "sockets" => Scenarios::Sockets,
-                    _ => return Err(format!("--mode must be messages or sockets, got {value}")),
-                }
-            }
-            "--scenario" => {
-                let found = presets().find(|(name, _)| name == value);
-                let (_, scenario) = found.ok_or_else(|| format!("no scenario {value}"))?;
-                request.campaign.scenarios = scenario.into();
-            }
-            "--bug" => {
-                let found = InjectedBug::ALL.iter().find(|bug| bug.name() == value);
-                let bug = *found.ok_or_else(|| format!("no bug {value}"))?;
-                request.campaign.bug = Some(bug);
-                if request.extra.is_empty() {
-                    request.campaign.scenarios = bugs::scenario_of(bug).into();
-                }
-            }
-            "--break" => {
-                let found = Breakage::ALL.iter().find(|one| one.name() == value);
-                let breakage = found.ok_or_else(|| format!("cannot break {value}"))?;
-                request.campaign.scenarios = breakage.scenario().into();
-            }
-            _ => return Err(format!("{option} is unknown")),
-        }
-        if matches!(
-            option.as_str(),
-            "--mode" | "--scenario" | "--bug" | "--break"
-        ) {
-            request.extra += &format!(" {option} {value}");
-        }
+fn read(arguments: &Arguments) -> Result<Request, String> {
+    let (mut scenarios, mut bug, mut extra) = (Scenarios::Messages, None, String::new());
+    // Each of these options overrides the scenarios that the previous options selected.
+    if let Some(name) = &arguments.bug {
+        let found = InjectedBug::ALL.iter().find(|bug| bug.name() == name);
+        let found = *found.ok_or_else(|| format!("unknown bug {name}"))?;
+        (scenarios, bug) = (bugs::scenario_of(found).into(), Some(found));
+        extra += &format!(" --bug {name}");
     }
-    Ok(request)
+    if let Some(mode) = &arguments.mode {
+        scenarios = match mode.as_str() {
+            "sockets" => Scenarios::Sockets,
+            _ => Scenarios::Messages,
+        };
+        extra += &format!(" --mode {mode}");
+    }
+    if let Some(name) = &arguments.scenario {
+        let found = presets().find(|(preset, _)| preset == name);
+        let (_, scenario) = found.ok_or_else(|| format!("unknown scenario {name}"))?;
+        scenarios = scenario.into();
+        extra += &format!(" --scenario {name}");
+    }
+    if let Some(name) = &arguments.breakage {
+        let found = Breakage::ALL.iter().find(|one| one.name() == name);
+        scenarios = found.expect("clap validated the name").scenario().into();
+        extra += &format!(" --break {name}");
+    }
+    Ok(Request {
+        campaign: Campaign {
+            from: arguments.from,
+            seeds: arguments.seeds,
+            jobs: arguments.jobs,
+            scenarios,
+            bug,
+        },
+        one: arguments.seed,
+        trace: arguments.trace,
+        keeps_going: arguments.keep_going,
+        extra,
+    })
 }
 
 fn presets() -> impl Iterator<Item = (&'static str, Scenario)> {
