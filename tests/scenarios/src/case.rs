@@ -19,6 +19,8 @@ pub(crate) struct Case {
     /// Options of the client that every actor has from the beginning; none where it connects itself.
     pub(crate) client: Option<Map<String, Value>>,
     pub(crate) casts: Casts,
+    /// Whether the scenario tests only the engine, so that `--short` runs it in one language.
+    pub(crate) engine_only: bool,
     /// Locks may be left on the servers when all drivers have ended.
     pub(crate) leaves_locks: bool,
     /// Whether a failed run is repeated if a pause of the machine was measured during it.
@@ -66,6 +68,8 @@ struct File {
     #[serde(default)]
     casts: Casts,
     #[serde(default)]
+    engine_only: bool,
+    #[serde(default)]
     leaves_locks: bool,
     #[serde(default)]
     repeat_if_paused: bool,
@@ -94,7 +98,8 @@ impl Case {
         Case::parse(name, &text).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    fn parse(name: String, text: &str) -> Result<Case, String> {
+    /// Parses the contents of a scenario file.
+    pub(crate) fn parse(name: String, text: &str) -> Result<Case, String> {
         let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
         let steps = file.steps.into_iter().enumerate().map(|(index, fields)| {
             Step::parse(fields, &file.actors)
@@ -114,6 +119,7 @@ impl Case {
             servers: file.servers.unwrap_or_else(no_lines),
             client: file.connect.then(|| file.client.unwrap_or_default()),
             casts: file.casts,
+            engine_only: file.engine_only,
             leaves_locks: file.leaves_locks,
             repeat_if_paused: file.repeat_if_paused,
             actors: file.actors,
@@ -163,6 +169,7 @@ mod tests {
         let table = readme.split("## All scenarios").last().unwrap_or_default();
         for case in &cases {
             let casts = match case.casts {
+                _ if case.engine_only => "engine only",
                 Casts::Rotation => "",
                 Casts::Pairs => "every pair",
                 Casts::Languages => "every language",

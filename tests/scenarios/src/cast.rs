@@ -33,18 +33,26 @@ pub(crate) enum Casts {
 }
 
 /// Every run there is, the order fixed by scenarios and players alone. `alone` leaves nobody beside
-/// themselves, for who looks at one driver.
-pub(crate) fn runs(cases: Vec<Case>, players: &[Player], alone: bool) -> Vec<Run> {
+/// themselves, for who looks at one driver. With `short`, an `engine_only` scenario uses only the first language.
+pub(crate) fn runs(cases: Vec<Case>, players: &[Player], alone: bool, short: bool) -> Vec<Run> {
     let mut runs = Vec::new();
     // How far apart the first two of a cast are; over all scenarios everybody meets everybody.
     let mut distances = (0..players.len()).cycle();
+    let first_language = players.chunk_by(|a, b| a.language == b.language).next();
     for case in cases.into_iter().map(Arc::new) {
+        let players = match first_language {
+            Some(players) if short && case.engine_only => players,
+            _ => players,
+        };
         let actors = case.actors.len();
         let casts = if alone || actors < 2 {
             casts_at(0, actors, players)
         } else {
             match case.casts {
-                Casts::Rotation => casts_at(distances.next().unwrap_or_default(), actors, players),
+                Casts::Rotation => {
+                    let distance = distances.next().map_or(0, |next| next % players.len());
+                    casts_at(distance, actors, players)
+                }
                 Casts::Pairs => (0..players.len())
                     .flat_map(|distance| casts_at(distance, actors, players))
                     .collect(),
@@ -117,6 +125,7 @@ mod tests {
             servers: toml::from_str("").expect("defaults"),
             client: None,
             casts,
+            engine_only: false,
             leaves_locks: false,
             repeat_if_paused: false,
             steps: Vec::new(),
@@ -129,7 +138,7 @@ mod tests {
         let cases = (0..6)
             .map(|index| case(&index.to_string(), 4, Casts::Rotation))
             .collect();
-        let runs = runs(cases, &players, false);
+        let runs = runs(cases, &players, false, false);
         assert_eq!(runs.len(), 36);
         let met: BTreeSet<_> = runs
             .iter()
@@ -149,6 +158,25 @@ mod tests {
     }
 
     #[test]
+    fn short_runs_engine_only_scenarios_in_the_first_language() {
+        let players = ["a1", "a2", "b"].map(player);
+        let names = |short: bool| -> Vec<String> {
+            let marked = Case {
+                engine_only: true,
+                ..case("y", 2, Casts::Rotation)
+            };
+            let cases = vec![case("x", 2, Casts::Rotation), marked];
+            let runs = runs(cases, &players, false, short).into_iter();
+            runs.map(|run| run.name).collect()
+        };
+        assert_eq!(
+            names(true),
+            ["x × a1", "x × a2", "x × b", "y × a1 + a2", "y × a2 + a1"]
+        );
+        assert_eq!(names(false).len(), 6);
+    }
+
+    #[test]
     fn one_actor_is_one_run_per_player_and_pairs_are_all() {
         let players = ["a1", "a2", "b"].map(player);
         let cases = || {
@@ -159,7 +187,7 @@ mod tests {
             ]
         };
         let names = |alone: bool| -> Vec<String> {
-            let runs = runs(cases(), &players, alone).into_iter();
+            let runs = runs(cases(), &players, alone, false).into_iter();
             runs.map(|run| run.name).collect()
         };
         assert_eq!(names(false).len(), 3 + 9 + 1);

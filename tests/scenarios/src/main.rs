@@ -6,6 +6,7 @@ mod arguments;
 mod case;
 mod cast;
 mod counting;
+mod coverage;
 mod crowd;
 mod defaults;
 mod driver;
@@ -27,19 +28,13 @@ use std::time::Instant;
 
 use arguments::Arguments;
 use cast::Run;
+use clap::Parser;
 use run::Outcome;
 use troupe::Troupe;
 use world::Pool;
 
 fn main() -> ExitCode {
-    let arguments = match Arguments::parse(std::env::args().skip(1)) {
-        Ok(arguments) => arguments,
-        Err(complaint) => {
-            eprintln!("{complaint}");
-            return ExitCode::FAILURE;
-        }
-    };
-    match supervise(&arguments) {
+    match supervise(&Arguments::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(complaint) => {
@@ -53,6 +48,7 @@ fn main() -> ExitCode {
 fn supervise(arguments: &Arguments) -> Result<bool, String> {
     let folder = player::root().join("tests/scenarios");
     let cases = case::read_all(arguments.cases.as_deref().unwrap_or(&folder.join("cases")))?;
+    coverage::check(&cases)?;
     let (players, missing) = player::players(arguments.languages.as_deref());
     if !missing.is_empty() {
         return Err(format!(
@@ -60,7 +56,7 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
             missing.join("\n  ")
         ));
     }
-    let mut runs = cast::runs(cases, &players, arguments.alone);
+    let mut runs = cast::runs(cases, &players, arguments.alone, arguments.short);
     runs.retain(|run| arguments.wants(&run.case.name));
     if runs.is_empty() {
         return Err("no scenario has such a name".to_owned());
@@ -69,6 +65,11 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
         runs.iter()
             .for_each(|run| println!("{}: {}", run.name, run.case.about));
         return Ok(true);
+    }
+    if arguments.short && runs.iter().any(|run| run.case.engine_only) {
+        println!(
+            "engine_only scenarios run in one language. For all languages, run `make test-scenarios ALL_LANGUAGES=1`."
+        );
     }
     // The long ones first, so that the end is not one of them alone.
     runs.sort_by_key(|run| std::cmp::Reverse(run.case.least_ms()));
