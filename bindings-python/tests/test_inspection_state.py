@@ -24,7 +24,11 @@ def test_state_is_unknown_if_it_depends_on_an_unreachable_node() -> None:
         first, second, third = servers.servers
         for server in (first, third):
             server.command("SET", "taken", "another-library")
-        wait_until("the lock is held", lambda: client.inspect("taken").state == "held")
+        wait_until(
+            "every node votes",
+            lambda: all(one.fault is None and one.guarded is None for one in client.inspect("a").nodes),
+        )
+        assert client.inspect("taken").state == "held"
         third.kill()
         assert client.inspect("a").state == "free"
         assert client.inspect("taken").state == "unknown"
