@@ -125,6 +125,11 @@ class Fleet {
     )
   }
 
+  /** Returns the backlog that a listing shows for the only lock. */
+  async backlog(): Promise<number> {
+    return (await this.client.locks()).locks[0]?.backlog ?? 0
+  }
+
   async logs(job: { id?: string } | undefined): Promise<string[]> {
     return (await this.queue.getJobLogs(job?.id ?? '')).logs
   }
@@ -566,11 +571,11 @@ test('a listing shows the jobs that all workers have parked', async (t) => {
   fleet.start(fleet.processor(resourceOf))
   fleet.start(fleet.processor(resourceOf))
   const jobs = await fleet.add('a', 20)
-  const backlog = async (): Promise<number> => (await fleet.client.locks()).locks[0]?.backlog ?? 0
-  await waitUntil('the backlog is listed', async () => (await backlog()) === 20)
+  await waitUntil('the backlog is listed', async () => (await fleet.backlog()) === 20)
   await guard.release()
   for (const job of jobs) await fleet.finished(job)
-  assert.equal(await backlog(), 0)
+  // A worker's last report can follow the end of its last job. Without that report, the count stays for over 4 s.
+  await waitUntil('the backlog is empty', async () => (await fleet.backlog()) === 0, 2_000)
 })
 
 test('a closing worker promotes the jobs of all keys without its own connection', async (t) => {
@@ -589,5 +594,56 @@ test('a closing worker promotes the jobs of all keys without its own connection'
   )
   await worker.close()
   await waitUntil('the jobs are promoted', async () => (await fleet.queue.getWaitingCount()) === 3)
+  await held.release()
+})
+
+test('a closing worker warns if it cannot connect to promote its jobs', async (t) => {
+  const fleet = new Fleet(t)
+  const admin = new Redis(broker.url)
+  t.after(() => admin.quit())
+  const login = { username: 'closing', password: 'canary' }
+  const setUser = (...rules: string[]): Promise<unknown> =>
+    admin.call('ACL', 'SETUSER', login.username, ...rules)
+  await setUser('on', `>${login.password}`, '~*', '+@all')
+  const worker = fleet.start(undefined, { connection: { ...fleet.connection, ...login } })
+  await worker.waitUntilReady()
+  const held = await fleet.client.mutex('customer:a').acquire()
+  await fleet.add('a')
+  await assert.rejects(fleet.deliver(worker, fleet.processor(resourceOf)), DelayedError)
+
+  const { mock } = t.mock.method(process, 'emitWarning', () => undefined)
+  // Disabling a user rejects new connections, and keeps the open connections.
+  await setUser('off')
+  await worker.close()
+  const warning = await waitUntil('the worker warns', () =>
+    mock.calls.find((call) =>
+      /^cannot wake delayed jobs: .*WRONGPASS/.test(String(call.arguments[0])),
+    ),
+  )
+  assert.deepEqual(warning.arguments[1], { type: 'QuorlockWarning', code: 'QUORLOCK_JOBS_PUT_OFF' })
+  assert.equal(await fleet.queue.getDelayedCount(), 1)
+  await setUser('on')
+  await fleet.delayed(0)
+  await held.release()
+})
+
+test('a listing counts a job once if it is parked again after its fallback time', async (t) => {
+  const fleet = new Fleet(t)
+  const [worker, processor] = [fleet.start(), fleet.processor(resourceOf)]
+  // The lock must outlast the jump of the date, which the WebAssembly engine also reads.
+  const held = await fleet.client.mutex('customer:a').acquire({ ttlMs: 600_000 })
+  await fleet.add('a')
+  await assert.rejects(fleet.deliver(worker, processor), DelayedError)
+  const now = Date.now.bind(Date)
+  t.mock.method(Date, 'now', () => now() + 31_000)
+  await assert.rejects(fleet.deliver(worker, processor), DelayedError)
+
+  // The second job distinguishes the next report from earlier reports.
+  await fleet.add('a')
+  await assert.rejects(processor((await worker.getNextJob('token')) as Job<Data>), DelayedError)
+  await waitUntil('the second job is listed', async () => (await fleet.backlog()) > 1)
+  assert.equal(await fleet.backlog(), 2)
+  await worker.close()
+  await fleet.delayed(0)
   await held.release()
 })
