@@ -14,6 +14,7 @@
 //! engine with its own runtime and of the bindings all use the same tools. Nothing leaves the loopback interface.
 
 mod binary;
+mod cluster;
 mod connection;
 mod eventually;
 mod example;
@@ -35,6 +36,7 @@ mod service;
 mod temp_dir;
 
 pub use binary::ServerKind;
+pub use cluster::Cluster;
 pub use connection::RespConnection;
 pub use eventually::{eventually, eventually_async, holds_within};
 pub use example::Example;

@@ -168,6 +168,13 @@ impl Server {
         }
     }
 
+    /// Sends a command, and panics unless the reply is `OK`.
+    #[track_caller]
+    pub fn expect_ok(&self, command: &[&str]) {
+        let reply = self.command(command);
+        assert!(reply.is_ok(), "{command:?}: {reply:?}");
+    }
+
     /// Runs a command as administrator; fails if the server is down, or has not answered after five seconds.
     pub fn try_command(&self, args: &[impl AsRef<[u8]>]) -> io::Result<Reply> {
         let mut control = lock(&self.control);

@@ -6,162 +6,10 @@ use std::time::{Duration, Instant};
 
 use quorlock::testing::types::{Keys, tag_for_slot};
 use quorlock::{ErrorKind, NodeStatus, RestartGuard, Warning, blocking};
-use quorlock_test_support::{
-    Flow, PortReservation, Proxy, Reply, Server, ServerKind, ServerOptions, Servers, eventually,
-};
+use quorlock_test_support::{Cluster, Flow, Proxy, Server, ServerKind, Servers, eventually};
 
 use crate::rig::{LONG, nothing_held, patient, value, within};
 use crate::turns::{check_backlog, check_run_history, check_schedules, check_turns};
-
-/// Servers of one cluster; the first ones have the slots, in equal parts.
-pub(crate) struct Cluster {
-    pub(crate) servers: Vec<Server>,
-    _buses: Vec<PortReservation>,
-}
-
-impl Cluster {
-    pub(crate) fn start(kind: ServerKind, primaries: usize, replicas: usize) -> Cluster {
-        Cluster::start_with(kind, primaries, replicas, "")
-    }
-
-    /// The same with one more line in each server's configuration.
-    fn start_with(kind: ServerKind, primaries: usize, replicas: usize, line: &str) -> Cluster {
-        let all = Cluster::start_shards(kind, primaries, replicas, line);
-        for replica in primaries..primaries + replicas {
-            let id = all.id(replica - primaries);
-            done(&all.servers[replica], &["CLUSTER", "REPLICATE", &id]);
-            eventually(LONG, "a replica", || {
-                let said = all.servers[replica]
-                    .command(&["INFO", "replication"])
-                    .text();
-                said.is_some_and(|said| said.contains("master_link_status:up"))
-            });
-        }
-        all.agree("cluster_state:ok");
-        all
-    }
-
-    /// Starts `primaries` servers with slots, and `spares` servers without slots.
-    fn start_shards(kind: ServerKind, primaries: usize, spares: usize, line: &str) -> Cluster {
-        let buses: Vec<_> = (0..primaries + spares)
-            .map(|_| PortReservation::new().expect("a port"))
-            .collect();
-        let start = |bus: &PortReservation| {
-            let options = ServerOptions::new(kind)
-                .config("cluster-enabled yes")
-                .config("cluster-node-timeout 2000")
-                .config("cluster-replica-validity-factor 0")
-                .config(format!("cluster-port {}", bus.port()))
-                .config(line);
-            options.start().expect("starts")
-        };
-        let servers: Vec<Server> = buses.iter().map(start).collect();
-        let share = 16384 / primaries;
-        for (index, server) in servers.iter().enumerate() {
-            done(
-                server,
-                &["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()],
-            );
-            if index < primaries {
-                let last = if index + 1 == primaries {
-                    16383
-                } else {
-                    (index + 1) * share - 1
-                };
-                let (first, last) = ((index * share).to_string(), last.to_string());
-                done(server, &["CLUSTER", "ADDSLOTSRANGE", &first, &last]);
-            }
-            let (port, bus) = (servers[0].port().to_string(), buses[0].port().to_string());
-            if index > 0 {
-                done(server, &["CLUSTER", "MEET", "127.0.0.1", &port, &bus]);
-            }
-        }
-        let all = Cluster {
-            servers,
-            _buses: buses,
-        };
-        all.agree(&format!("cluster_known_nodes:{}", primaries + spares));
-        all
-    }
-
-    fn agree(&self, what: &str) {
-        eventually(LONG, what, || {
-            self.servers.iter().all(|server| {
-                let said = server.command(&["CLUSTER", "INFO"]).text();
-                said.is_some_and(|said| said.contains(what))
-            })
-        });
-    }
-
-    fn id(&self, server: usize) -> String {
-        let id = self.servers[server].command(&["CLUSTER", "MYID"]);
-        id.text().expect("an id")
-    }
-
-    pub(crate) fn url(&self, options: &str) -> String {
-        let seeds: Vec<String> = self
-            .servers
-            .iter()
-            .map(|one| one.addr().to_string())
-            .collect();
-        format!("redis+cluster://{}{options}", seeds.join(","))
-    }
-
-    /// What a server's answers call the others.
-    fn call_by(&self, kind: &str) {
-        for server in &self.servers {
-            let setting = "cluster-preferred-endpoint-type";
-            done(server, &["CONFIG", "SET", setting, kind]);
-        }
-    }
-
-    /// Moves a slot with its keys.
-    fn migrate(&self, slot: u16, from: usize, to: usize) {
-        self.send_off(slot, from, to);
-        self.hand_over(slot, from, to);
-    }
-
-    /// Moves the keys of a slot, as `--cluster reshard` does; the server that had them is still the one to ask.
-    fn send_off(&self, slot: u16, from: usize, to: usize) {
-        let slot = slot.to_string();
-        let (source, target) = (&self.servers[from], &self.servers[to]);
-        let (source_id, target_id) = (self.id(from), self.id(to));
-        done(
-            target,
-            &["CLUSTER", "SETSLOT", &slot, "IMPORTING", &source_id],
-        );
-        done(
-            source,
-            &["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target_id],
-        );
-        let port = target.port().to_string();
-        loop {
-            let keys = source.command(&["CLUSTER", "GETKEYSINSLOT", &slot, "1"]);
-            let Some(key) = keys.items().first().and_then(Reply::text) else {
-                return;
-            };
-            let moved = source.command(&["MIGRATE", "127.0.0.1", &port, &key, "0", "5000"]);
-            // It may have expired or been deleted meanwhile.
-            assert!(moved.error().is_none(), "{moved:?}");
-        }
-    }
-
-    fn hand_over(&self, slot: u16, from: usize, to: usize) {
-        let (slot, id) = (slot.to_string(), self.id(to));
-        for server in [to, from] {
-            done(
-                &self.servers[server],
-                &["CLUSTER", "SETSLOT", &slot, "NODE", &id],
-            );
-        }
-    }
-}
-
-#[track_caller]
-fn done(server: &Server, command: &[&str]) {
-    let reply = server.command(command);
-    assert!(reply.is_ok(), "{command:?}: {reply:?}");
-}
 
 fn slot(name: &str) -> u16 {
     Keys::new("", name)
@@ -366,7 +214,7 @@ fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
         .mutex(name("a"))
         .acquire(within(10_000))
         .expect("free");
-    cluster.send_off(slot, 0, 1);
+    cluster.migrate_keys(slot, 0, 1);
     assert!(
         value(&cluster.servers[1], &name("a")).is_none(),
         "not to be asked for there"
@@ -379,7 +227,7 @@ fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
         .try_acquire(())
         .expect_err("some of its keys are here, some there");
     assert!(error.kind().is_retryable(), "{error}");
-    cluster.hand_over(slot, 0, 1);
+    cluster.assign_slot(slot, 0, 1);
     guard.release().expect("held");
     for what in ["a", "b"] {
         let guard = client
@@ -397,10 +245,7 @@ fn a_claim_that_is_sent_on_does_not_follow_its_release() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let proxy = Proxy::start(cluster.servers[0].addr());
     let port = proxy.addr().port().to_string();
-    done(
-        &cluster.servers[0],
-        &["CONFIG", "SET", "cluster-announce-port", &port],
-    );
+    cluster.servers[0].expect_ok(&["CONFIG", "SET", "cluster-announce-port", &port]);
     let others = &cluster.servers[1..];
     eventually(LONG, "a server behind a proxy", || {
         let told = |one: &Server| format!("{:?}", one.command(&["CLUSTER", "SLOTS"]));
@@ -509,7 +354,7 @@ fn a_server_of_a_cluster_that_forgot_does_not_vote() {
         name.expect("half of them")
     };
     let (first, second) = (name_on(true), name_on(false));
-    done(&cluster.servers[0], &["FLUSHALL"]);
+    cluster.servers[0].expect_ok(&["FLUSHALL"]);
     eventually(LONG, "the loss is seen", || {
         drop(client.mutex(&first).try_acquire(()));
         guarded().is_some()
@@ -533,7 +378,7 @@ fn servers_that_have_no_name_are_found_by_their_address() {
     let cluster = Cluster::start(ServerKind::Valkey, 2, 0);
     // Who is asked for a name that nobody has says `?`, and who is asked for nothing says nothing.
     for (kind, slot) in [("hostname", 100), ("unknown-endpoint", 101)] {
-        cluster.call_by(kind);
+        cluster.set_endpoint_type(kind);
         let client = patient().connect([cluster.url("")]).expect("valid");
         let client = blocking::Client::from(client);
         let mutex = client.mutex(format!("{{{}}}", tag_for_slot(slot)));
@@ -564,7 +409,7 @@ fn a_cluster_has_as_many_databases_as_it_is_given() {
 #[test]
 fn admit_after_adding_a_shard_unblocks_running_clients() {
     let cluster = Cluster::start_shards(ServerKind::Valkey, 1, 1, "");
-    cluster.agree("cluster_state:ok");
+    cluster.wait_for_info("cluster_state:ok");
     let connect = || {
         let builder = patient()
             .ttl(Duration::from_secs(3600))

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use quorlock::{ErrorKind, RestartGuard, Warning, blocking};
 use quorlock_test_support::{
-    PortReservation, Rule, Server, ServerKind, Service, ServiceOptions, TempDir, TlsFiles,
+    Cluster, PortReservation, Rule, Server, ServerKind, Service, ServiceOptions, TempDir, TlsFiles,
     eventually,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
-use crate::cluster::Cluster;
 use crate::rig::{LONG, nothing_held, patient, within};
 
 const NAMES: [&str; 6] = ["a", "b", "invoice:42", "{user}:1", "x{a}y", "deploy"];

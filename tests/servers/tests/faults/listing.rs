@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use quorlock::{ErrorKind, ListOptions, Listing, blocking};
 use quorlock_test_support::{
-    Monitor, Observed, Proxy, Server, ServerKind, ServerOptions, Servers, Source, eventually,
+    Cluster, Monitor, Observed, Proxy, Server, ServerKind, ServerOptions, Servers, Source,
+    eventually,
 };
 
-use crate::cluster::Cluster;
 use crate::rig::{LONG, in_use, owner, patient, within};
 
 /// The minimum permissions for all lock features, from the page about ACLs.

@@ -8,9 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorlock::{Client, ClientBuilder, Credentials, ErrorKind, EventKind, Guard, Loss};
-use quorlock_test_support::{Server, ServerKind, Servers, TempDir, eventually_async};
+use quorlock_test_support::{Cluster, Server, ServerKind, Servers, TempDir, eventually_async};
 
-use crate::cluster::Cluster;
 use crate::rig::{LONG, patient, within};
 
 const RIGHTS: [&str; 3] = ["~*", "&*", "+@all"];

@@ -5,9 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use quorlock::{ClientBuilder, Event, EventKind, blocking};
-use quorlock_test_support::{Flow, Server, ServerKind, ServerOptions, Servers, eventually};
+use quorlock_test_support::{
+    Cluster, Flow, Server, ServerKind, ServerOptions, Servers, eventually,
+};
 
-use crate::cluster::Cluster;
 use crate::rig::{LONG, in_use, patient, proxies, within};
 
 /// A client that nobody calls, and what it tells of its nodes.
