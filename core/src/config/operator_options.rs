@@ -27,6 +27,7 @@ pub struct ListProgress {
 pub struct ListOptions {
     pub(crate) held_over: Option<Duration>,
     pub(crate) on_progress: Option<Arc<dyn Fn(ListProgress) + Send + Sync>>,
+    pub(crate) partial_clusters: bool,
 }
 
 impl ListOptions {
@@ -46,6 +47,15 @@ impl ListOptions {
     #[must_use]
     pub fn on_progress(mut self, callback: impl Fn(ListProgress) + Send + Sync + 'static) -> Self {
         self.on_progress = Some(Arc::new(callback));
+        self
+    }
+
+    /// Lists the locks of a cluster's other shards if a shard is down. The caller must check the faults of the listed
+    /// nodes, because locks can be missing. Only the `quorlock` command needs this method.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn partial_clusters(mut self) -> Self {
+        self.partial_clusters = true;
         self
     }
 }

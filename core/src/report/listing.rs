@@ -36,7 +36,9 @@ pub(crate) async fn list_locks(
     options: &ListOptions,
 ) -> Result<Listing> {
     let scanned = scan(readers, prefix, options).await;
-    check_scanned(nodes, &scanned.faults)?;
+    if !options.partial_clusters || scanned.nodes_reached < nodes.quorum() {
+        check_scanned(nodes, &scanned.faults)?;
+    }
     let reader = Reader {
         nodes: readers,
         voters: nodes.not_guarded(),

@@ -26,6 +26,8 @@ pub(super) struct Scanned {
     pub(super) locks: Vec<Keys>,
     /// For each node, the fault that prevented a complete scan.
     pub(super) faults: Vec<Option<Fault>>,
+    /// The number of nodes on which at least one server or shard was scanned completely.
+    pub(super) nodes_reached: usize,
     /// A different key prefix under which a node has Quorlock's data.
     pub(super) other_key_prefix: Option<String>,
 }
@@ -49,9 +51,10 @@ pub(super) async fn scan(nodes: &NodeSet, name_prefix: &str, options: &ListOptio
         Storage::Semaphore => Keys::semaphore(key_prefix, &name, slot + 1, 1).ok(),
     };
     Scanned {
+        other_key_prefix: found.most_used_prefix(key_prefix),
+        nodes_reached: found.nodes_reached,
         locks: found.locks.into_iter().filter_map(keys).collect(),
         faults: results.into_iter().map(Result::err).collect(),
-        other_key_prefix: found.other_key_prefix,
     }
 }
 
@@ -67,7 +70,9 @@ struct Scanner<'a> {
 struct Found {
     /// The name and type of each lock, with the highest semaphore slot that was seen.
     locks: BTreeMap<(String, Storage), u32>,
-    other_key_prefix: Option<String>,
+    /// The number of internal keys under each other key prefix.
+    other_prefixes: BTreeMap<String, usize>,
+    nodes_reached: usize,
     keys_scanned: u64,
 }
 
@@ -75,6 +80,22 @@ impl Found {
     fn add(&mut self, name: &str, storage: Storage, slot: u32) {
         let highest = self.locks.entry((name.to_owned(), storage)).or_default();
         *highest = slot.max(*highest);
+    }
+
+    /// Returns the other key prefix with the most internal keys, preferring one under which a mutex is held. The first
+    /// prefix in scan order could be a mistyped one, because every client creates the fencing key when it connects.
+    fn most_used_prefix(&self, own_prefix: &str) -> Option<String> {
+        let has_mutex = |prefix: &str| {
+            let start = &prefix[own_prefix.len()..];
+            let mut later = self.locks.range((start.to_owned(), Storage::Mutex)..);
+            later
+                .next()
+                .is_some_and(|((name, _), _)| name.starts_with(start))
+        };
+        // On a tie, the last prefix wins, so "app:" is preferred to "app".
+        let prefixes = self.other_prefixes.iter();
+        let best = prefixes.max_by_key(|(prefix, keys)| (has_mutex(prefix), **keys));
+        best.map(|(prefix, _)| prefix.clone())
     }
 }
 
@@ -86,11 +107,12 @@ impl Scanner<'_> {
         if servers.is_empty() {
             servers.push(Arc::clone(node));
         }
-        let (mut keys_scanned, mut result) = (0, Ok(()));
+        let (mut keys_scanned, mut results) = (0, Vec::new());
         for server in servers {
-            result = result.and(self.scan_server(&*server, &mut keys_scanned).await);
+            results.push(self.scan_server(&*server, &mut keys_scanned).await);
         }
-        result
+        locked(&self.found).nodes_reached += usize::from(results.iter().any(Result::is_ok));
+        results.into_iter().collect()
     }
 
     async fn wait_until_connected(&self, node: &Arc<dyn Node>) -> Result<(), Fault> {
@@ -142,9 +164,8 @@ impl Scanner<'_> {
                 locked(&self.found).add(name, storage, slot);
             }
             Some(StoredKey::OtherPrefix(prefix)) => {
-                locked(&self.found)
-                    .other_key_prefix
-                    .get_or_insert_with(|| prefix.to_owned());
+                let mut found = locked(&self.found);
+                *found.other_prefixes.entry(prefix.to_owned()).or_default() += 1;
             }
             Some(StoredKey::Part { .. }) | None => {}
         }

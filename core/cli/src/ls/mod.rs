@@ -27,6 +27,9 @@ const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
+const INCOMPLETE: &str =
+    "the list is incomplete: it omits the locks on cluster shards that could not be scanned";
+
 /// Prints the locks once, or repeatedly with `--watch`.
 pub(crate) async fn run(arguments: Ls) -> Result<u8, Failure> {
     crate::watch::check_interval(arguments.interval)?;
@@ -46,7 +49,21 @@ pub(crate) async fn run(arguments: Ls) -> Result<u8, Failure> {
         };
         print_table(&listing, &arguments, limit)?;
     }
-    Ok(exit::OK)
+    Ok(report_if_incomplete(&listing))
+}
+
+/// Returns true if a majority of the nodes was scanned completely, so that no lock is missing.
+fn is_complete(listing: &Listing) -> bool {
+    let scanned = listing.nodes.iter().filter(|node| node.fault.is_none());
+    scanned.count() > listing.nodes.len() / 2
+}
+
+/// Returns the exit code for `listing`. Prints an error if locks can be missing.
+fn report_if_incomplete(listing: &Listing) -> u8 {
+    if is_complete(listing) {
+        return exit::OK;
+    }
+    Failure::new(exit::NO_QUORUM, INCOMPLETE).report()
 }
 
 /// Returns the maximum number of locks to print, as set by `--limit`.
@@ -82,6 +99,10 @@ async fn scan(
     let mut options = ListOptions::new().on_progress(on_progress);
     if let Some(held_over) = arguments.held_over {
         options = options.held_over(held_over);
+    }
+    // A script that reads JSON from a pipe could miss the exit code, and mistake an omitted lock for a free one.
+    if !arguments.json {
+        options = options.partial_clusters();
     }
     let prefix = arguments.prefix.as_deref().unwrap_or_default();
     let mut listing = client.locks(prefix, options).await?;

@@ -12,7 +12,10 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::json::ListingJson;
-use super::{PROGRESS_DELAY, PROGRESS_INTERVAL, Progress, limit, print_table, scan, table};
+use super::{
+    INCOMPLETE, PROGRESS_DELAY, PROGRESS_INTERVAL, Progress, is_complete, limit, print_table,
+    report_if_incomplete, scan, table,
+};
 use crate::arguments::Ls;
 use crate::failure::Failure;
 use crate::frame::{self, ScreenEvent, Size};
@@ -46,7 +49,9 @@ async fn print_snapshots(client: &Client, arguments: &Ls) -> Result<u8, Failure>
     let mut scans = 0;
     loop {
         let code = match scan(client, arguments, |_| {}).await {
-            Ok(listing) => print_snapshot(&listing, arguments).map(|()| exit::OK)?,
+            Ok(listing) => {
+                print_snapshot(&listing, arguments).map(|()| report_if_incomplete(&listing))?
+            }
             Err(failure) if failure.code() == exit::NO_QUORUM => failure.report(),
             Err(failure) => return Err(failure),
         };
@@ -132,6 +137,8 @@ struct View {
     latest: Option<(Listing, String)>,
     /// The error of the last scan, if that scan had no quorum.
     outage: Option<String>,
+    /// True if the last scan failed, so that `latest` is from an earlier scan.
+    is_stale: bool,
     /// The progress of the current scan, if that scan is slow.
     progress: Option<String>,
 }
@@ -140,9 +147,12 @@ impl View {
     /// Records the result of a scan. Returns any error other than a missing quorum.
     fn update(&mut self, result: Result<Listing, Failure>) -> Result<(), Failure> {
         self.progress = None;
-        self.outage = None;
+        self.is_stale = result.is_err();
         match result {
-            Ok(listing) => self.latest = Some((listing, now())),
+            Ok(listing) => {
+                self.outage = (!is_complete(&listing)).then(|| INCOMPLETE.to_owned());
+                self.latest = Some((listing, now()));
+            }
             Err(failure) if failure.code() == exit::NO_QUORUM => {
                 self.outage = Some(failure.message().to_owned());
             }
@@ -174,11 +184,7 @@ impl View {
         let Some((listing, time)) = &self.latest else {
             return lines;
         };
-        let age = if self.outage.is_some() {
-            "OUT OF DATE: "
-        } else {
-            ""
-        };
+        let age = if self.is_stale { "OUT OF DATE: " } else { "" };
         lines.push(format!("{age}{time}: {}", table::total(listing, arguments)));
         lines.push(String::new());
 

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use quorlock::blocking::Client;
-use quorlock_test_support::{ServerKind, Servers, eventually};
+use quorlock_test_support::{Cluster, ServerKind, Servers, eventually};
 use serde_json::Value;
 
 use crate::rig::{LONG, Running, quorlock, ran, run, servers, wait_for_waiters};
@@ -188,7 +188,7 @@ fn the_footer_reports_another_key_prefix_and_unreachable_nodes() {
         mistyped.out.contains("`quorlock ls --key-prefix=`"),
         "{mistyped:?}"
     );
-    // The previous call has stored a restart marker under the mistyped prefix, which must not be suggested.
+    // The previous call has stored keys under the mistyped prefix, which must not be suggested.
     let other = run(&["ls", "--key-prefix=", &nodes]);
     assert!(other.out.contains("--key-prefix \"app:\""), "{other:?}");
 
@@ -209,6 +209,54 @@ fn the_footer_reports_another_key_prefix_and_unreachable_nodes() {
     let watched = run(&["ls", "--watch", "--interval=10ms", "--count=2", &nodes]);
     assert_eq!(watched.code, Some(69), "{watched:?}");
     assert_eq!(watched.err.matches("quorlock: ").count(), 2, "{watched:?}");
+}
+
+#[test]
+fn the_prefix_of_a_held_mutex_is_suggested_among_unused_prefixes() {
+    let servers = Servers::start(1, ServerKind::Valkey);
+    let builder = quorlock::Client::builder().key_prefix("app:").ttl(LONG);
+    let client = Client::from(builder.connect(servers.urls()).expect("valid"));
+    let _guard = client.mutex("job").acquire(()).expect("free");
+    let numbered = (0..200).map(|number| format!("typo{number}:"));
+    for prefix in numbered.chain(["ap:".to_owned(), "app".to_owned()]) {
+        servers[0].command(&["ZADD", &format!("{prefix}quorlock:fence"), "1", "member"]);
+    }
+    let nodes = format!("--nodes={}", servers[0].url());
+    assert_eq!(list(&["--key-prefix=", &nodes])["other_key_prefix"], "app:");
+}
+
+#[test]
+fn the_table_shows_the_other_shards_if_one_is_down() {
+    let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
+    let builder = quorlock::Client::builder().ttl(LONG);
+    let client = Client::from(builder.connect([cluster.url("")]).expect("valid"));
+    let hold = |number| {
+        client
+            .mutex(format!("job{number}"))
+            .acquire(())
+            .expect("free")
+    };
+    let _guards: Vec<_> = (0..30).map(hold).collect();
+    for server in &cluster.servers {
+        server.expect_ok(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]);
+    }
+    let lost = cluster.servers[1].command(&["KEYS", "job*"]).items().len();
+    assert!((1..30).contains(&lost));
+    cluster.servers[1].kill();
+
+    let nodes = format!("--nodes={}", cluster.url(""));
+    for mode in [&[][..], &["--watch", "--count=1"]] {
+        let listed = run(&[&["ls", "--key-prefix=", &nodes], mode].concat());
+        let rows = listed.out.lines().filter(|line| line.starts_with("job"));
+        assert_eq!(
+            (listed.code, rows.count()),
+            (Some(69), 30 - lost),
+            "{listed:?}"
+        );
+        assert!(listed.err.contains("the list is incomplete"), "{listed:?}");
+    }
+    let json = run(&["ls", "--json", "--key-prefix=", &nodes]);
+    assert_eq!((json.code, &*json.out), (Some(69), ""), "{json:?}");
 }
 
 #[test]
