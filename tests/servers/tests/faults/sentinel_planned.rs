@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorlock::{Client, ClientBuilder, RestartGuard, blocking};
-use quorlock_test_support::{Proxy, Server, ServerKind, eventually};
+use quorlock_test_support::{CodeBlock, Proxy, Server, ServerKind, eventually};
 
 use crate::rig::{LONG, patient, within};
 use crate::sentinel::Group;
@@ -86,6 +86,25 @@ fn failover_is_detected_in_time_if_the_sentinels_deny_subscribe() {
     let group = Group::start(ServerKind::Redis62);
     restrict(&group, &["+sentinel"]);
     assert_no_grant_is_lost(&group, &group.url(RESTRICTED));
+}
+
+#[test]
+fn documented_sentinel_permissions_suffice_on_redis_6_2() {
+    let blocks = CodeBlock::of_page("docs/operations/acl.md");
+    let rule = blocks
+        .iter()
+        .find(|block| block.code.starts_with("+sentinel"));
+    let rule: Vec<&str> = rule
+        .expect("the page has the rule")
+        .code
+        .split_whitespace()
+        .collect();
+    let group = Group::start(ServerKind::Redis62);
+    restrict(&group, &rule);
+    let client = connect(patient(), &group.url(RESTRICTED));
+    let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+    assert_eq!(warning(&client, "sentinel_acl"), None);
+    guard.release().expect("held");
 }
 
 #[test]
