@@ -138,7 +138,11 @@ test('options.json: bounds are accepted, one beyond is refused by its name', asy
     const code = row.name === 'nodes' ? 'QUORLOCK_INVALID_CONFIG' : 'QUORLOCK_INVALID_ARGUMENT'
     const [least, most] = [value(row.least), value(row.most)]
     if (least !== null) {
-      await use(row, least)
+      await use(row, least).catch((error: unknown) => {
+        // The shortest TTL is valid, but can elapse before the calls complete.
+        if (row.name !== 'ttl_ms' || !(error instanceof QuorlockError) || error.code === code)
+          throw error
+      })
       const below = row.unit === 'bytes' ? null : least - 1
       if (below !== null) await refused({ ...row, code }, `${what} ${below}`, () => use(row, below))
     }

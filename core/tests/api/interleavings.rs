@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, LazyLock, Mutex, mpsc};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::Parts;
@@ -45,16 +45,15 @@ impl Clock for Clocks {
     }
 }
 
-/// Never the same bytes twice in this process.
-pub(crate) struct Counting;
+/// Returns a fixed sequence of distinct bytes. All clients of the same servers must share one instance.
+#[derive(Default)]
+pub(crate) struct Counting(AtomicU64);
 
 impl Entropy for Counting {
     fn fill(&self, bytes: &mut [u8]) {
-        static LAST: AtomicU64 = AtomicU64::new(1);
         for chunk in bytes.chunks_mut(8) {
-            let number = LAST
-                .fetch_add(1, Ordering::SeqCst)
-                .wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let count = self.0.fetch_add(1, Ordering::SeqCst) + 1;
+            let number = count.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             chunk.copy_from_slice(&number.to_le_bytes()[..chunk.len()]);
         }
     }
@@ -185,6 +184,7 @@ fn servers(count: usize) -> Vec<Arc<MemoryServer>> {
 
 /// A client of these servers, and its ways to them.
 fn client(servers: &[Arc<MemoryServer>]) -> (Client, Vec<Arc<Road>>) {
+    static ENTROPY: LazyLock<Arc<Counting>> = LazyLock::new(Arc::default);
     let (servers, roads) = (servers.to_vec(), Arc::new(Mutex::new(Vec::new())));
     let made = Arc::clone(&roads);
     let client = Client::from_parts(Parts {
@@ -210,7 +210,7 @@ fn client(servers: &[Arc<MemoryServer>]) -> (Client, Vec<Arc<Road>>) {
         }),
         more: None,
         clock: Arc::new(Clocks(Instant::now())),
-        entropy: Arc::new(Counting),
+        entropy: Arc::<Counting>::clone(&ENTROPY),
         spawner: Arc::new(OnTokio),
         bugs: InjectedBugs::default(),
     });

@@ -155,6 +155,8 @@ impl Node for FaultyNode {
 pub(crate) struct Servers {
     clock: Arc<VirtualClock>,
     all: [Arc<MemoryServer>; 3],
+    /// Separate for each test, so that jitter and client ids do not depend on concurrent tests.
+    entropy: Arc<Counting>,
     /// The nodes whose grants carry no fencing counter for clients created from now on.
     denying_fencing: &'static [usize],
     /// The nodes that the restart guard holds back for clients created from now on.
@@ -171,6 +173,7 @@ impl Servers {
         Servers {
             clock,
             all,
+            entropy: Arc::default(),
             denying_fencing: &[],
             guarded: &[],
         }
@@ -221,7 +224,7 @@ impl Servers {
             }),
             more: None,
             clock: self.clock.clone(),
-            entropy: Arc::new(Counting),
+            entropy: self.entropy.clone(),
             spawner: Arc::new(OnTokio),
             bugs: InjectedBugs::default(),
         })

@@ -146,6 +146,10 @@ fn rejected_field(row: &Row, value: u64) -> Option<String> {
         }
     };
     let error = attempt().err()?;
+    // The shortest TTL is valid, but can elapse before the call completes.
+    if name == "ttl" && value <= 10 && error.field().is_none() {
+        return None;
+    }
     Some(error.field().unwrap_or_default().to_owned())
 }
 

@@ -32,7 +32,7 @@ fn second_fault_sequence_causes_no_violation() {
 
 #[test]
 fn holders_of_broken_locks_never_overlap() {
-    run("break --names 1 --timeout 200 --breaks 20", 0);
+    run("break --names 1 --timeout 200 --breaks 20 --seed 1", 0);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn failover_detects_stale_primary() {
 #[test]
 fn break_detects_overlap_after_del() {
     assert_detects(
-        "break --names 1 --timeout 200 --breaks 1 --plant delete",
+        "break --names 1 --timeout 200 --breaks 1 --seed 1 --plant delete",
         "two holders",
     );
 }

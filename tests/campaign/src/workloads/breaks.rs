@@ -15,7 +15,7 @@ use quorlock_test_support::{Rng, Server, ServerKind};
 use self::holder::{KINDS, LIMIT, hold, probe};
 use crate::checks::overlap::{Holding, overlaps};
 use crate::checks::{Checked, ensure};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, wait_until_connected};
 use crate::faults::{Fault, Injector, LinkFault, Nodes, Plan};
 use crate::locked;
 use crate::options::{Bug, Options};
@@ -78,6 +78,10 @@ impl Breaks<'_> {
     fn run(&self) {
         let urls = |route| self.cluster.urls(route);
         let (operator, holders) = (connect(&urls(0)), [connect(&urls(1)), connect(&urls(2))]);
+        holders
+            .iter()
+            .chain([&operator])
+            .for_each(wait_until_connected);
         // A client that lists only one server leaves the same state as a break that stops after that server.
         let partial = Vec::from_iter(self.cluster.servers.urls().chunks(1).map(connect));
         let (mut processes, mut kinds) = (Vec::new(), Vec::new());
@@ -142,7 +146,7 @@ impl Breaks<'_> {
             };
             let mut injector = Injector::new(&self.cluster, plan, self.options.seed, self.report);
             self.repeat(scope, &mut seeds, move |_| {
-                // The pause comes first, so that the clients can connect before the first fault.
+                // The pause comes first, so that holders can acquire locks before the first fault.
                 sleep(TTL);
                 injector.inject(&[]);
             });

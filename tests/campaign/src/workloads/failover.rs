@@ -3,6 +3,7 @@
 //! Clients with default options, and clients with the restart guard on, contend for locks on one Sentinel group. Some
 //! were connected before the failover. The others connect again and again, so they find the new primary first.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -81,19 +82,21 @@ fn fail_over(group: &Group, fleets: &[Fleet; 2], rng: &mut Rng) -> Checked {
             fleets.iter().any(has_overlap) || both.all(|(fleet, target)| read(fleet) >= target)
         }
     };
+    let old = Cell::new(None);
     // The sentinels need about ten seconds to turn the previous primary into a replica.
     wait("a synchronized replica", &|| {
-        group.settled_primary().is_some()
+        old.set(group.settled_primary());
+        old.get().is_some()
     })?;
     wait(
         "a lock before the failover",
         &progress(|fleet| &fleet.old_holds, 1),
     )?;
-    let old = group.primary();
+    let old = old.get();
     let leader = rng.choose(&group.sentinels);
     wait("the failover", &|| {
         // The command is repeated because a sentinel rejects or aborts it while its view of the replica is outdated.
-        if old.is_some() && group.settled_primary() == old {
+        if group.settled_primary() == old {
             let _ = leader.try_command(&["SENTINEL", "FAILOVER", "main"]);
         }
         group.primary().is_some_and(|primary| Some(primary) != old)
