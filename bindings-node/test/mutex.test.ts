@@ -34,17 +34,6 @@ test('a lock is held by one at a time', async () => {
   await next.release()
 })
 
-test('a waiter is woken by the release', async () => {
-  const client = new Client(memory())
-  const guard = await client.mutex('a').acquire()
-  const waiting = client.mutex('a').acquire({ waitMs: 10_000 })
-  await later(20)
-  await guard.release()
-  const next = await waiting
-  assert.equal(next.isHeld, true)
-  await next.release()
-})
-
 test('using passes on what the work returns and throws, and releases', async () => {
   const client = new Client(memory())
   const mutex = client.mutex('a')

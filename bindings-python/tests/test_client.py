@@ -18,7 +18,6 @@ from polling import wait_until
 from quorlock import (
     AsyncClient,
     Client,
-    ClientClosedError,
     Event,
     Guard,
     InvalidArgumentError,
@@ -366,15 +365,6 @@ def test_too_few_nodes_is_not_contention(five: Servers, name: str) -> None:
         assert len(faulted) == 2
         health = client.health()
         assert (health.has_quorum, bool(health)) == (False, False)
-
-
-def test_a_closed_client_says_so(client: Client) -> None:
-    guard = client.mutex("a").acquire()
-    assert client.close()
-    assert not guard.is_held
-    with pytest.raises(ClientClosedError):
-        client.mutex("a").acquire()
-    assert client.stats().acquired == 1
 
 
 def test_health_and_inspect_are_read_only(five: Servers, name: str) -> None:

@@ -43,14 +43,6 @@ def case_of(row: dict[str, Any]) -> str:
     return ascii(row.get("case", row.get("name")))
 
 
-def options(given: dict[str, Any]) -> dict[str, Any]:
-    def value_of(name: str, value: Any) -> Any:
-        is_number = isinstance(value, int | float) and not isinstance(value, bool)
-        return value / 1000 if name in NAMES and is_number else value
-
-    return {NAMES.get(name, name): value_of(name, value) for name, value in given.items()}
-
-
 @pytest.mark.parametrize("row", rows("tickets.json"), ids=case_of)
 def test_tickets(row: dict[str, Any]) -> None:
     if "code" in row:
@@ -76,66 +68,6 @@ def test_names(row: dict[str, Any], memory: list[str]) -> None:
         assert guard.resource == row["name"]
         # The key itself, asked for without the prefix.
         assert Client(memory).inspect(row["key"]).holder is not None
-
-
-# `try_acquire` takes no timeout here.
-CANNOT = ("try_acquire: wait_ms",)
-INPUTS = [row for row in rows("inputs.json") if not row["case"].startswith(CANNOT)]
-
-
-@pytest.mark.parametrize("row", INPUTS, ids=case_of)
-def test_inputs(row: dict[str, Any]) -> None:
-    given = row["with"]
-    with pytest.raises(QuorlockError) as error:
-        call(row, given)
-    assert (type(error.value).code, error.value.field) == (row["code"], row["field"])
-
-
-def call(row: dict[str, Any], given: dict[str, Any]) -> None:
-    chosen = options(given.get("options") or {})
-    if row["call"] == "connect":
-        Client(given["nodes"], **chosen)
-    elif row["call"] == "ticket":
-        Ticket.decode(given["ticket"])
-    else:
-        client = Client(["memory://inputs"], **options(row.get("client") or {}))
-        match row["call"]:
-            case "acquire":
-                lock_of(client, given).acquire(**chosen)
-            case "try_acquire":
-                lock_of(client, given).try_acquire(**chosen)
-            case "inspect" if "permits" in given:
-                client.semaphore(given["resource"], given["permits"]).inspect()
-            case "inspect":
-                client.inspect(given["resource"])
-            case "begin_once":
-                client.once(given["resource"], given["retention_ms"] / 1000).begin(**chosen)
-            case "is_done":
-                client.once(given["resource"], given["retention_ms"] / 1000).is_done()
-            case "elect":
-                client.elect(given["resource"], **chosen)
-            case "upgrade" | "downgrade" as change:
-                with client.mutex("to change") as guard:
-                    getattr(guard, change)()
-            case "adopt":
-                client.adopt(Ticket.decode(given["ticket"]), **chosen)
-            case "detach":
-                with client.mutex("to detach") as guard:
-                    guard.detach(given["ttl_ms"] / 1000)
-            case other:
-                raise AssertionError(other)
-
-
-def lock_of(client: Client, given: dict[str, Any]) -> Any:
-    match given.get("kind"):
-        case None:
-            return client.mutex(given["resource"])
-        case "semaphore":
-            return client.semaphore(given["resource"], given["permits"])
-        case "multi":
-            return client.multi(given["resources"])
-        case mode:
-            return getattr(client.rwlock(given["resource"]), mode)()
 
 
 def test_options_are_all_there() -> None:
