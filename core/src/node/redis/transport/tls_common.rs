@@ -87,7 +87,8 @@ impl TlsFailure {
             }
             TlsFailure::NotAccepted => "the server does not accept the client's certificate",
             TlsFailure::MaybeWanted => {
-                "the server rejected the TLS handshake. It may require a client certificate"
+                "the server rejected the TLS handshake. It may require a client certificate, or its own certificate \
+                 may have a P-521 key, which the native engine does not support"
             }
             TlsFailure::Refused => "the server rejected the TLS session",
             TlsFailure::Other => "the TLS handshake failed",
