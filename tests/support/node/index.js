@@ -3,6 +3,7 @@
 // them. Where the binaries come from is scripts/fetch-servers.sh's business.
 const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
+const { randomUUID } = require('node:crypto')
 const { existsSync } = require('node:fs')
 const { createServer, connect } = require('node:net')
 const { tmpdir } = require('node:os')
@@ -47,15 +48,16 @@ async function waitUntil(description, condition, limitMs = 30_000) {
   }
 }
 
-function answers(port) {
+/** Returns true if the server with this `dbfilename` listens on the port. */
+function answers(port, fileName) {
   return new Promise((resolve) => {
     const socket = connect({ port, host: '127.0.0.1', timeout: 1_000 })
     const over = (answered) => {
       socket.destroy()
       resolve(answered)
     }
-    socket.on('connect', () => socket.write('PING\r\n'))
-    socket.on('data', () => over(true))
+    socket.on('connect', () => socket.write('CONFIG GET dbfilename\r\n'))
+    socket.on('data', (reply) => over(reply.includes(fileName)))
     socket.on('timeout', () => over(false))
     socket.on('error', () => over(false))
   })
@@ -88,10 +90,13 @@ class Server {
   }
 }
 
-async function startServer(kind) {
+/** Another process can bind a free port first. The server then exits, and starts on another port. */
+async function startServer(kind, portsLeft = 10) {
+  assert.ok(portsLeft > 0, `${binary(kind)} failed to start`)
   const port = await freePort()
+  const fileName = `${randomUUID()}.rdb`
   const options = ['--port', port, '--bind', '127.0.0.1', '--save', '', '--appendonly', 'no']
-  const child = spawn(binary(kind), [...options, '--daemonize', 'no'].map(String), {
+  const child = spawn(binary(kind), [...options, '--dbfilename', fileName].map(String), {
     stdio: 'ignore',
     cwd: tmpdir(),
   })
@@ -99,8 +104,9 @@ async function startServer(kind) {
   const end = () => child.kill('SIGKILL')
   process.once('exit', end)
   child.once('exit', () => process.removeListener('exit', end))
-  await waitUntil(`the server on port ${port} responds`, () => answers(port))
-  return new Server(child, port)
+  const hasExited = () => child.exitCode !== null
+  await waitUntil(`port ${port} responds`, () => hasExited() || answers(port, fileName))
+  return hasExited() ? startServer(kind, portsLeft - 1) : new Server(child, port)
 }
 
 /** Starts `count` servers. */
