@@ -140,7 +140,8 @@ test('options.json: bounds are accepted, one beyond is refused by its name', asy
     if (least !== null) {
       await use(row, least).catch((error: unknown) => {
         // The shortest TTL is valid, but can elapse before the calls complete.
-        if (row.name !== 'ttl_ms' || !(error instanceof QuorlockError) || error.code === code)
+        const expiry = /^QUORLOCK_(TIMEOUT|QUORUM_UNAVAILABLE|LEASE_LOST|NOT_HELD)$/
+        if (row.name !== 'ttl_ms' || !(error instanceof QuorlockError) || !expiry.test(error.code))
           throw error
       })
       const below = row.unit === 'bytes' ? null : least - 1

@@ -147,7 +147,11 @@ fn rejected_field(row: &Row, value: u64) -> Option<String> {
     };
     let error = attempt().err()?;
     // The shortest TTL is valid, but can elapse before the call completes.
-    if name == "ttl" && value <= 10 && error.field().is_none() {
+    let has_expired = matches!(
+        error.kind(),
+        ErrorKind::Timeout | ErrorKind::QuorumUnavailable | ErrorKind::LeaseLost
+    );
+    if name == "ttl" && value <= 10 && has_expired {
         return None;
     }
     Some(error.field().unwrap_or_default().to_owned())
