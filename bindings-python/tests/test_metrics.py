@@ -270,20 +270,31 @@ def test_a_missing_package_names_the_extra() -> None:
     assert re.findall(r"pip install 'quorlock\[(\w+)\]'", out) == ["prometheus", "opentelemetry"], err
 
 
+# A worker's file is empty while it is created. prometheus-client 0.27 skips it, but 0.17 fails.
+MULTIPROCESS_REGISTRY = """
+        import glob, os, sys
+        os.environ["PROMETHEUS_MULTIPROC_DIR"] = sys.argv[1]
+        from prometheus_client import CollectorRegistry, multiprocess
+
+        class Collector(multiprocess.MultiProcessCollector):
+            def collect(self):
+                return self.merge(filter(os.path.getsize, glob.glob(f"{sys.argv[1]}/*.db")))
+
+        registry = CollectorRegistry()
+        Collector(registry)
+"""
+
+
 def test_multiprocess_mode_adds_up_forked_workers(tmp_path: Path) -> None:
     script = """
         import multiprocessing, os, sys, threading, time
-        os.environ["PROMETHEUS_MULTIPROC_DIR"] = sys.argv[1]
         import quorlock.prometheus
-        from prometheus_client import CollectorRegistry, multiprocess
 
         quorlock._process._FLUSH_SECONDS = 30
         quorlock.prometheus._GAUGE_SECONDS = 0.02
         # The slow callback leaves events in the queue when a worker exits.
         client = quorlock.Client(["memory://workers"], on_event=lambda _: time.sleep(0.02))
         quorlock.prometheus.instrument(client)
-        registry = CollectorRegistry()
-        multiprocess.MultiProcessCollector(registry)
         value = registry.get_sample_value
         context = multiprocessing.get_context("fork")
         resume = context.Event()
@@ -306,22 +317,18 @@ def test_multiprocess_mode_adds_up_forked_workers(tmp_path: Path) -> None:
         client.close()
         print(value("quorlock_release_total", {"outcome": "released"}), value("quorlock_locks_held"))
     """
-    code, out, err = run(script, str(tmp_path))
+    code, out, err = run(MULTIPROCESS_REGISTRY + script, str(tmp_path))
     assert (code, out) == (0, "9.0 0.0\n"), err
 
 
 def test_multiprocess_mode_counts_failed_firings_before_and_after_a_fork(tmp_path: Path) -> None:
     script = """
         import contextlib, os, sys, time
-        os.environ["PROMETHEUS_MULTIPROC_DIR"] = sys.argv[1]
         import quorlock.prometheus
-        from prometheus_client import CollectorRegistry, multiprocess
 
         quorlock.prometheus._GAUGE_SECONDS = 0.02
         client = quorlock.Client(["memory://firings"])
         quorlock.prometheus.instrument(client)
-        registry = CollectorRegistry()
-        multiprocess.MultiProcessCollector(registry)
 
         def fail(count, total):
             for _ in range(count):
@@ -341,7 +348,7 @@ def test_multiprocess_mode_counts_failed_firings_before_and_after_a_fork(tmp_pat
         os.wait()
         fail(1, 4)
     """
-    code, out, err = run(script, str(tmp_path))
+    code, out, err = run(MULTIPROCESS_REGISTRY + script, str(tmp_path))
     assert (code, out) == (0, "2.0\n3.0\n4.0\n"), err
 
 
