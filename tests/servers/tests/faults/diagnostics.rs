@@ -483,19 +483,11 @@ fn the_metrics_have_these_names() {
             "{name} not in {seen:#?}"
         );
     }
-    // Other tests of this program use the library meanwhile.
-    let ours = |name: &&String| {
-        let of_others = [
-            "quorlock_node_guard_total{change=",
-            "quorlock_node_total{change=",
-            "quorlock_left_behind_total{",
-        ];
-        name.starts_with("quorlock_") && !of_others.iter().any(|other| name.starts_with(other))
-    };
-    assert!(
-        seen.iter().filter(ours).all(|name| expected
-            .iter()
-            .any(|known| { name.split('{').next() == known.split('{').next() })),
-        "a name nobody wrote down: {seen:#?}"
-    );
+    // Concurrent tests can record any other metric, so compare with the manual instead of `expected`.
+    let manual = include_str!("../../../../docs/operations/metrics.md");
+    let documented: BTreeSet<&str> = manual.split(['`', '{']).collect();
+    for series in seen.iter().filter(|name| name.starts_with("quorlock_")) {
+        let (name, _) = series.split_once('{').expect("labels");
+        assert!(documented.contains(name), "{name} is not documented");
+    }
 }
