@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import time
+from contextlib import closing
 from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -197,6 +198,27 @@ def test_closed_leader_resigns(beats: Beats, models: Any, client: Client) -> Non
     election = scheduler._election
     scheduler.close()
     assert not election.is_leader
+
+
+@pytest.mark.parametrize("statement", ["SELECT", "UPDATE"])
+def test_signal_during_a_query_stops_beat(beats: Beats, models: Any, statement: str) -> None:
+    add(models, "report")
+    scheduler = beats.start()
+    elections = []
+
+    def interrupt_once(execute: Any, sql: str, *args: Any) -> Any:
+        if sql.startswith(statement) and not elections:
+            elections.append(scheduler._election)
+            # Django closes a query's cursor after any exception. Celery's SIGTERM handler is inside.
+            with closing(connection.cursor()):
+                scheduler.close()
+                raise SystemExit
+        return execute(sql, *args)
+
+    with connection.execute_wrapper(interrupt_once), pytest.raises(SystemExit):
+        wait_until("beat runs the query", lambda: (scheduler.tick(), elections)[1])
+    assert not elections[0].is_leader
+    assert models.PeriodicTask.objects.get().total_run_count == len(beats.sent)
 
 
 def test_beat_that_loses_leadership_while_it_connects_does_not_send(

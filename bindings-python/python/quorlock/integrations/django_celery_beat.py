@@ -57,6 +57,7 @@ class DatabaseScheduler(schedulers.DatabaseScheduler):  # type: ignore[misc]
         # The monotonic time of the next attempt for each entry whose task could not be sent.
         self._retry_at: dict[str, float] = {}
         self._reload_at = math.inf
+        self._is_ticking = self._must_close = False
         super().__init__(app, *args, **kwargs)
 
     def tick(self, *args: Any, **kwargs: Any) -> float:
@@ -64,6 +65,7 @@ class DatabaseScheduler(schedulers.DatabaseScheduler):  # type: ignore[misc]
         if not self._is_leader():
             return _POLL_SECONDS
         try:
+            self._is_ticking = True
             delay = super().tick(*args, **kwargs) or 0.0
         except _LeadershipEnded:
             return 0.0
@@ -73,6 +75,10 @@ class DatabaseScheduler(schedulers.DatabaseScheduler):  # type: ignore[misc]
                 "beat could not read its entries, and retries in %gs: %s", _RETRY_SECONDS, error
             )
             return _RETRY_SECONDS
+        finally:
+            self._is_ticking = False
+            if self._must_close:
+                self.close()
         return float(max(0.0, min(delay, self._reload_at - time.monotonic())))
 
     def schedule_changed(self) -> bool:
@@ -135,6 +141,11 @@ class DatabaseScheduler(schedulers.DatabaseScheduler):  # type: ignore[misc]
 
     def close(self) -> None:
         """Saves the last run times, and resigns, so that another beat takes over immediately."""
+        # Celery's signal handler calls this method, and then raises `SystemExit`. Closing the database
+        # during a query would replace that exception with a database error, so `tick` closes it later.
+        self._must_close = self._is_ticking
+        if self._must_close:
+            return
         try:
             super().close()
         finally:
