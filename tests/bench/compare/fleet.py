@@ -121,11 +121,11 @@ class Fleet(ExitStack):
         self._info_bytes += len(info)
         return sums
 
-    def idle_cost(self, waiters: int) -> Figures:
-        """Measures the servers' load for two heartbeat intervals, after the waiters have settled."""
+    def idle_cost(self, waiters: int, heartbeats: int = 2) -> Figures:
+        """Measures the servers' load for some heartbeat intervals, after the waiters have settled."""
         time.sleep(0.8)
         before, start = self.counters(), time.monotonic()
-        time.sleep(1.2)
+        time.sleep(0.6 * heartbeats)
         used, seconds = self.counters() - before, time.monotonic() - start
         return {
             "commands/waiter/s": used["commands"] / waiters / seconds,
@@ -200,7 +200,8 @@ def idle(kind: str, count: int, stop: signal.Signals, fleet: Fleet) -> Figures:
     for worker, length in ((front, half), (back, count)):
         worker.call(f"start {half} 10")
         fleet.wait_for_queue(kind, length)
-    cost = fleet.idle_cost(count)
+    # Election candidates rejoin the queue every 10 s, so the measurement covers that period.
+    cost = fleet.idle_cost(count, heartbeats=17)
     os.kill(front.pid, stop)
     # Signals are asynchronous. A waiter that still acquired the lock would keep it for a TTL.
     os.waitid(os.P_PID, front.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
