@@ -204,7 +204,7 @@ def test_closed_leader_resigns(beats: Beats, models: Any, client: Client) -> Non
 def test_signal_during_a_query_stops_beat(beats: Beats, models: Any, statement: str) -> None:
     add(models, "report")
     scheduler = beats.start()
-    elections = []
+    elections: list[Any] = []
 
     def interrupt_once(execute: Any, sql: str, *args: Any) -> Any:
         if sql.startswith(statement) and not elections:
