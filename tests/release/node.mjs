@@ -25,14 +25,7 @@ const ENTRIES = [
 const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */
-const MEANT = new Map([
-  [
-    'quorlock/bullmq LockedProcessorOptions.limit',
-    'Its type is a type parameter, whose default is `number`.',
-  ],
-  ['quorlock/bullmq lockedProcessor() takes 2', '`limit` also accepts a function.'],
-  ['new quorlock/nestjs-bullmq LockedWorkerHost() takes 1', '`limit` also accepts a function.'],
-])
+const MEANT = new Map()
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */
 const PLANTED = [
