@@ -1,0 +1,56 @@
+# Rules that run the test suites, included by the root Makefile. See docs/internals/testing.md.
+
+# The short form also shortens the simulation and some repetitions.
+TEST_SIZES = QUORLOCK_SEEDS=$(or $(QUORLOCK_SEEDS),$(if $(QUORLOCK_LONG),500,100)) QUORLOCK_COUNTS=$(or $(QUORLOCK_COUNTS),short)
+RUNNER = $(TEST_SIZES) QUORLOCK_CARGO_TEST='$(CARGO) test $(TESTED)' python3 -u tests/runner
+RUN_ALL = $(RUNNER) --build "$(MAKE) --jobs=4 'CARGO=$(CARGO)' 'BUILT=$(BUILT_WITH_TESTS)' ready" $(ARGS)
+
+.PHONY: test
+test: prerequisites-test ## Test every feature in every language (ARGS="celery node/mutex" selects files)
+	@$(RUN_ALL)
+
+.PHONY: test-long
+test-long: export QUORLOCK_LONG := 1
+test-long: prerequisites-test all-servers ## Also run campaigns, injected bugs, time limits and other server versions; needs `make install-servers`
+	@$(RUN_ALL)
+
+# MAKEFLAGS is cleared because rustc cannot reach make's job server, and would print a warning.
+.PHONY: test-rust
+test-rust: export RUST_TEST_THREADS ?= 6
+test-rust: | $(SERVERS) ## Test the engine, the command and the C library with Cargo (ARGS="--test faults fairness")
+	MAKEFLAGS= $(TEST_SIZES) $(CARGO) test --no-fail-fast $(TESTED) $(ARGS) \
+		$(if $(QUORLOCK_LONG),$(if $(filter --,$(ARGS)),,--) --include-ignored $$(bash tests/runner/unsupported.sh))
+
+.PHONY: test-python
+test-python: build-python $(PYTHON_TOOLS) ## Test the Python package (ARGS="celery" selects files)
+	@$(RUNNER) --suite python $(ARGS)
+
+# `make check` checks the types.
+ready: build-node-tests
+.PHONY: build-node-tests
+build-node-tests: build-node
+	$(IN_NODE) $(NPM) run --silent build-tests -- --noCheck
+
+.PHONY: test-node
+test-node: build-node-tests | $(SERVERS) ## Test the Node.js package (ARGS="bullmq" selects files)
+	@$(RUNNER) --suite node $(ARGS)
+
+# If not empty, `engine_only` scenarios also run in every language. This is the default when the release workflow tests a tag.
+export ALL_LANGUAGES ?= $(filter tag,$(GITHUB_REF_TYPE))
+
+.PHONY: test-scenarios
+test-scenarios: build-python build-node build-c $(PYTHON_TOOLS) ## Run the scenarios that all languages share (ALL_LANGUAGES=1, SCENARIOS="--languages rust,python wait")
+	target/debug/scenarios $(if $(ALL_LANGUAGES),,--short) $(SCENARIOS)
+
+.PHONY: test-payments
+test-payments: build-payments $(PYTHON_TOOLS) ## Test the payments demo
+	@$(RUNNER) --suite payments $(ARGS)
+
+.PHONY: test-quick-start
+test-quick-start: build-python build-node build-c $(PYTHON_TOOLS) ## Run the quick starts
+	@$(RUNNER) --suite quick-start $(ARGS)
+
+checks: check-runner
+.PHONY: check-runner
+check-runner: $(PYTHON_TOOLS)
+	$(IN_PYTHON) mypy --cache-dir ../target/mypy-runner --exclude /test_ ../tests/runner

@@ -1,0 +1,94 @@
+"""Lists the jobs of each test suite."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import results
+from pool import Job
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+ROOT = Path(__file__).resolve().parents[2]
+LONG = bool(os.environ.get("QUORLOCK_LONG"))
+#: Most tests wait, for example for a TTL, so each core runs several. More would make them late.
+SLOTS = int(os.environ.get("QUORLOCK_TEST_JOBS") or 3 * min(len(os.sched_getaffinity(0)), 8))
+
+_PYTHON = os.environ.get("QUORLOCK_TEST_PYTHON") or str(ROOT / ".venv/bin/python3")
+_HALF = max(SLOTS // 2, 1)
+
+
+def _rust() -> Iterator[Job]:
+    # `cargo test` runs one program at a time, so the pool runs the programs that Cargo has built.
+    cargo_test = shlex.split(os.environ["QUORLOCK_CARGO_TEST"])
+    listing = [*cargo_test, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
+    messages = map(json.loads, subprocess.check_output(listing, cwd=ROOT).splitlines())
+    programs = [one for one in messages if one.get("executable") and one["profile"]["test"]]
+    options = [f"--test-threads={SLOTS}"]
+    if LONG:
+        unsupported = subprocess.check_output(["bash", ROOT / "tests/runner/unsupported.sh"], text=True)
+        options += ["--include-ignored", *unsupported.split()]
+    for program in sorted(programs, key=lambda one: one["target"]["src_path"], reverse=True):
+        package, target = Path(program["manifest_path"]).resolve().parent, program["target"]
+        kind = "" if target["kind"] == ["test"] else f" ({target['kind'][0]})"
+        name = f"{package.relative_to(ROOT)}/{target['name']}{kind}"
+        command = [program["executable"], *options]
+        yield Job("rust", name, command, package, results.libtest, slots=_HALF)
+    yield Job("rust", "doctests", [*cargo_test, "--doc"], ROOT, results.libtest, slots=_HALF)
+
+
+def _scenarios() -> Iterator[Job]:
+    command = [str(ROOT / "target/debug/scenarios"), f"--jobs={SLOTS}"]
+    command += [] if os.environ.get("ALL_LANGUAGES") else ["--short"]
+    yield Job("scenarios", "scenarios", command, ROOT, results.summary_line, slots=_HALF)
+
+
+def _pytest(suite: str, tests: str, directory: Path = ROOT) -> Iterator[Job]:
+    # The logger, the callback thread and the clients of `quorlock.compat` belong to the whole process,
+    # so each file gets its own.
+    command = [_PYTHON, "-m", "pytest", "-rfEs", "--color=no", "--durations=5"]
+    command += ["-p", "no:cacheprovider", "-p", "no:valkey", "-p", "no:anyio"]
+    path = {"PATH": f"{Path(_PYTHON).parent}{os.pathsep}{os.environ['PATH']}"}
+    for file in sorted((directory / tests).rglob("test_*.py")):
+        name = str(file.relative_to(directory / tests))
+        yield Job(suite, name, [*command, str(file)], directory, results.summary_line, path)
+
+
+def _node() -> Iterator[Job]:
+    command = ["node", "--expose-gc", "--enable-source-maps", "--test", "--test-reporter=spec"]
+    for file in sorted(ROOT.glob("bindings-node/test/*.test.ts")):
+        arguments = ["--test-timeout=300000", f"build/test/{file.stem}.js"]
+        yield Job("node", file.name, [*command, *arguments], ROOT / "bindings-node", results.node)
+
+
+def _benchmarks() -> Iterator[Job]:
+    # The short forms check only counts, so they also pass on a busy machine.
+    limits = [_PYTHON, "tests/bench/python/limits.py", "--short"]
+    fleet = [_PYTHON, "tests/bench/compare/fleet.py", "--packages", "bindings-node", "--short"]
+    yield Job("benchmarks", "limits", limits, ROOT, slots=_HALF)
+    yield Job("benchmarks", "fleet", fleet, ROOT, slots=_HALF)
+    yield from _pytest("benchmarks", "tests/bench/compare")
+
+
+def _tools() -> Iterator[Job]:
+    yield from _pytest("tools", "tests/setup")
+    yield from _pytest("tools", "tests/runner")
+
+
+#: In the order in which they start. Suites of many short files are last, so that no core ends up idle.
+SUITES: dict[str, Callable[[], Iterator[Job]]] = {
+    "scenarios": _scenarios,
+    "rust": _rust,
+    **({"benchmarks": _benchmarks} if LONG else {}),
+    "payments": lambda: _pytest("payments", "examples/payments/tests"),
+    "quick-start": lambda: _pytest("quick-start", "tests/docs"),
+    "node": _node,
+    "python": lambda: _pytest("python", "tests", ROOT / "bindings-python"),
+    "tools": _tools,
+}
