@@ -1,33 +1,42 @@
-# Rules of the Node binding, included by the Makefile at the top.
+# Rules for the Node binding, included by the root Makefile.
 
 NPM ?= npm
 NODE_MODULES := node_modules/.package-lock.json
 IN_NODE := cd bindings-node &&
 
 checks: check-node
-suites: test-node
 
-# Everything npm needs, from the lock file.
+# npm writes this file last, so an interrupted installation is repeated.
 $(NODE_MODULES): package-lock.json
-	$(NPM) ci --no-fund --no-audit --loglevel=error
+	@echo 'setup: installing the npm packages'
+	@rm -f $@
+	@$(NPM) ci --no-fund --no-audit --loglevel=error
 	@touch $@
 
-# The native module and dist/, for tests, examples and whatever else uses the package here.
+NODE_DECLARATIONS := bindings-node/native/index.d.ts
+NODE_COMPILED := target/.node-compiled
+NODE_SOURCES := $(shell find bindings-node/ts bindings-node/loader) \
+	$(addprefix bindings-node/,package.json tsconfig.json scripts/build.mjs)
+
 .PHONY: build-node
-build-node: languages $(NODE_MODULES) ## Build the Node.js package for use in this clone
-	$(IN_NODE) node scripts/native.mjs
-	$(IN_NODE) $(NPM) run --silent build
+build-node: $(NODE_COMPILED) ## Build the Node.js package for use in this clone
+
+# The script also copies the addon. It replaces only the files that changed.
+$(NODE_DECLARATIONS): FORCE languages $(NODE_MODULES)
+	@$(IN_NODE) node scripts/native.mjs
+
+# The stamp has the start time of the build, so a file that is edited during the build is compiled again.
+$(NODE_COMPILED): $(NODE_DECLARATIONS) $(NODE_SOURCES) $(NODE_MODULES) $(call FORCE_IF_MISSING,bindings-node/dist/index.js)
+	@echo 'compiling the Node.js package'
+	@rm -f $@ && touch $@.part
+	@$(IN_NODE) $(NPM) run --silent build
+	@mv $@.part $@
 
 .PHONY: check-node
 check-node: lint-node build-node ## Check only Node.js
 	$(IN_NODE) $(NPM) run --silent check
 	node tests/release/node.mjs
 
-.PHONY: test-node
-test-node: build-node | $(SERVERS) ## Test the Node.js package
-	$(IN_NODE) $(NPM) run --silent test
-
-# Hundreds of terminated workers and ended processes.
 .PHONY: stress-node
 stress-node: export QUORLOCK_TERMINATIONS ?= 480
 stress-node: export QUORLOCK_EXITS ?= 50
@@ -41,8 +50,7 @@ test-schedules-node: build-node | $(SERVERS)
 	$(IN_NODE) $(NPM) run --silent build-tests
 	$(IN_NODE) QUORLOCK_FIRINGS=100 node --enable-source-maps --test --test-timeout=600000 build/test/schedule-fleet.test.js
 
-# The engine as WebAssembly, where the loader finds it. Not part of `test`: it needs the Rust
-# target wasm32-wasip1.
+# `make test` does not build this, because it needs the Rust target wasm32-wasip1.
 .PHONY: wasm
 wasm: ## Build the engine as WebAssembly, for the npm package
 	bash scripts/wasm/cargo.sh build --profile wasm -p quorlock-node --lib
@@ -54,7 +62,7 @@ $(RUNTIMES): tests/support/runtimes/package-lock.json
 	cd $(<D) && $(NPM) ci --loglevel=error
 	@touch $@
 
-# The package's tests on it, and the scenarios beside clients in Rust.
+# Runs the package's tests on the WebAssembly engine, and then the scenarios together with Rust clients.
 .PHONY: test-wasm
 test-wasm: export QUORLOCK_ENGINE := webassembly
 test-wasm: build-node build-python build-c wasm $(RUNTIMES) | $(SERVERS) ## Test the WebAssembly engine in Node.js, workerd, Deno and Bun; downloads about 400 MB
@@ -63,20 +71,20 @@ test-wasm: build-node build-python build-c wasm $(RUNTIMES) | $(SERVERS) ## Test
 
 package: package-node
 
-# The native module as released, where `build-node` puts the one for tests.
+# Replaces the debug build of the addon with a release build.
 .PHONY: release-node
 release-node: export NAPI_TYPE_DEF_TMP_FOLDER := $(CURDIR)/$(NODE_TYPES)
 release-node: build-node
 	$(CARGO) build --release --locked -p quorlock-node
 	$(IN_NODE) node scripts/native.mjs release
 
-# The npm packages in target/npm, tried in a clean folder.
+# Writes the npm packages to target/npm, and tests them in an empty directory.
 .PHONY: package-node
 package-node: release-node wasm ## Build and test the npm packages
 	$(IN_NODE) node scripts/package.mjs
 	$(IN_NODE) node scripts/native.mjs
 
-# Not part of `test`: the tools come from the registry, some hundred MB of them.
+# `make test` does not include this, because it downloads several hundred MB of tools.
 .PHONY: test-bundlers
-test-bundlers: package-node | $(SERVERS) ## Take a lock with each tool of the table in docs/install.md (ARGS="Next.js Deno")
+test-bundlers: package-node | $(SERVERS) ## Acquire a lock with each tool listed in docs/install.md (ARGS="Next.js Deno")
 	node tests/release/bundlers.mjs target/npm $(ARGS)

@@ -40,6 +40,7 @@ for python in python3 python3.{10..15} "$HOME"/.pyenv/versions/3.1*/bin/python3;
 done
 
 # Builds the whole engine: a Rust compiler and crates.io are needed, as for any user of it.
+unset CARGO_TARGET_DIR
 said=$(use python3 "$sdist")
 echo "package-python: source distribution: $said"
 ls -l "$dist"

@@ -1,22 +1,21 @@
-# Rules of the Python binding, included by the Makefile at the top.
-# python3 on PATH (3.10 or newer) makes .venv; everything else is installed there from PyPI.
+# Rules for the Python binding, included by the root Makefile.
+# The python3 on PATH creates .venv, and pip installs the tools there.
 
 PYTHON_TOOLS := .venv/.python-tools-ready
 ready: $(PYTHON_TOOLS)
-IN_PYTHON := cd bindings-python && VIRTUAL_ENV=$(CURDIR)/.venv PATH=$(CURDIR)/.venv/bin:$$PATH
+$(PYTHON_TOOLS): | $(SERVERS)
+IN_PYTHON := cd bindings-python && VIRTUAL_ENV="$(CURDIR)/.venv" PATH="$(CURDIR)/.venv/bin:$$PATH"
 
 checks: check-python
-suites: test-python
 package: package-python
 
-$(PYTHON_TOOLS): bindings-python/requirements-dev.txt | $(SERVERS)
-	.venv/bin/python3 -m pip install --quiet --requirement $<
-	@touch $@
+$(PYTHON_TOOLS): bindings-python/requirements-dev.txt $(VENV)
+	@bash scripts/venv.sh install $< $@
 
-# The package is used where it stands, with the compiled module beside its sources.
+# .venv imports the package from its source directory, which also contains the compiled module.
 .PHONY: build-python
 build-python: languages | $(SERVERS) ## Build the Python package for use in .venv
-	@echo '$(CURDIR)/bindings-python/python' >"$$(.venv/bin/python3 -c 'import site; print(site.getsitepackages()[0])')/quorlock.pth"
+	@echo "$(CURDIR)/bindings-python/python" >"$$(.venv/bin/python3 -c 'import site; print(site.getsitepackages()[0])')/quorlock.pth"
 	@# With PYTHONDONTWRITEBYTECODE, every test process would otherwise compile the package again.
 	@.venv/bin/python3 -m compileall -q --invalidation-mode checked-hash bindings-python/python/quorlock
 
@@ -30,13 +29,9 @@ check-python: lint-python build-python $(PYTHON_TOOLS) ## Check only Python
 	$(IN_PYTHON) mypy ../tests/bench/python
 	$(IN_PYTHON) MYPYPATH=../tests/bench/compare mypy ../tests/bench/compare
 	$(IN_PYTHON) basedpyright --level error
-	cd bindings-python/python && $(CURDIR)/.venv/bin/python3 -m mypy.stubtest quorlock --allowlist ../stubtest-allowlist.txt --mypy-config-file ../pyproject.toml
+	cd bindings-python/python && "$(CURDIR)/.venv/bin/python3" -m mypy.stubtest quorlock --allowlist ../stubtest-allowlist.txt --mypy-config-file ../pyproject.toml
 
-.PHONY: test-python
-test-python: build-python $(PYTHON_TOOLS) ## Test the Python package
-	$(IN_PYTHON) python3 tests/each_file.py
-
-# The artefacts, into target/python-dist, and each of them used from a clean folder.
+# Writes the wheel and the source distribution to target/python-dist, and tests each in an empty directory.
 .PHONY: package-python
 package-python: $(PYTHON_TOOLS) ## Build and test the wheel
 	$(IN_PYTHON) bash package.sh

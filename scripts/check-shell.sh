@@ -9,7 +9,6 @@ shellcheck=$1
 exceptions=(
     bindings-c/install/use.sh
     scripts/check-commits.sh
-    scripts/fetch-servers.sh
     scripts/package-commit.sh
     scripts/release/rust-for.sh
 )

@@ -34,8 +34,36 @@ jobs:
           package-manager-cache: false
       # .ci/run downloads packages with apt-get, but cannot update the package lists without root access.
       - run: sudo apt-get update && sudo apt-get install --yes valgrind
-      - name: Install micromamba for the service tests
+      - name: Install micromamba for the long tests and the service tests
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/micromamba
       - run: .ci/run
+
+  demo:
+    name: Demo on ${{ matrix.system }}
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 30
+    permissions:
+      contents: read
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { system: macos-15, python: '3.14', node: '24' }
+          - { system: ubuntu-24.04-arm, python: '3.10', node: '20.19' }
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          path: path with spaces
+          persist-credentials: false
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: ${{ matrix.node }}
+          package-manager-cache: false
+      # On macOS, /usr/bin/make is GNU make 3.81.
+      - run: /usr/bin/make demo ARGS=--quick
+        working-directory: path with spaces

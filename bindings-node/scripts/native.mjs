@@ -1,6 +1,6 @@
 // Copies the addon that cargo built, its loader and its type declarations into native/. Usage: `native.mjs [PROFILE]`.
 import { execFileSync } from 'node:child_process'
-import { copyFileSync, cpSync, mkdirSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 
 import { generateTypeDef } from '@napi-rs/cli'
@@ -23,6 +23,18 @@ const { dts } = await generateTypeDef({
 })
 const native = new URL('native/', root)
 mkdirSync(native, { recursive: true })
-writeFileSync(new URL('index.d.ts', native), dts)
+
+/**
+ * Replaces a file in native/ if its content changed, so that make can skip the TypeScript build otherwise.
+ * Overwriting an addon in place would crash running processes, and invalidate its cached signature on macOS.
+ */
+function update(name, content, mode) {
+  const file = fileURLToPath(new URL(name, native))
+  if (existsSync(file) && readFileSync(file).equals(content)) return
+  writeFileSync(`${file}.part`, content, { mode })
+  renameSync(`${file}.part`, file)
+}
+
+update('index.d.ts', Buffer.from(dts), 0o644)
 cpSync(new URL('loader/', root), native, { recursive: true })
-copyFileSync(`${built}/${profile}/${library}`, new URL('quorlock.node', native))
+update('quorlock.node', readFileSync(`${built}/${profile}/${library}`), 0o755)

@@ -10,7 +10,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-.venv/bin/python3 -m pip download --quiet --no-deps --no-binary :all: --require-hashes \
+.venv/bin/python3 -m pip download --quiet --disable-pip-version-check --no-deps --no-binary :all: --require-hashes \
     --requirement "$here/hiredis.txt" --dest "$work"
 tar -xzf "$work"/hiredis-*.tar.gz -C "$work"
 rm -rf "$to"

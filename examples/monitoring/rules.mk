@@ -4,7 +4,7 @@ MONITORING := examples/monitoring
 
 # Fails with an installation hint unless the program $(1) is on PATH.
 needs-prometheus = @command -v $(1) >/dev/null || \
-	{ echo '$(1) is not on PATH. Install Prometheus, for example with `apt-get install prometheus`.' >&2; exit 1; }
+	{ echo '$(1) is not on PATH. Install Prometheus, for example with `apt-get install prometheus`. On Debian 13, promtool is a separate package.' >&2; exit 1; }
 
 .PHONY: test-alerts
 test-alerts: build-python ## Test the alert rules; needs promtool

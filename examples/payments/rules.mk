@@ -5,27 +5,32 @@ PAYMENTS_TOOLS := .venv/.payments-tools-ready
 PAYMENTS_C := target/payments
 PAYMENTS_C_FLAGS := -std=gnu11 -O2 -Wall -Wextra -Ibindings-c/include -I$(HIREDIS)
 
-suites: test-payments
-
 # Dependencies of the Python worker.
-$(PAYMENTS_TOOLS): $(PAYMENTS)/python/requirements.txt | $(SERVERS)
-	.venv/bin/python3 -m pip install --quiet --requirement $<
-	@touch $@
+$(PAYMENTS_TOOLS): $(PAYMENTS)/python/requirements.txt $(VENV)
+	@bash scripts/venv.sh install $< $@
 
 # Concurrent pip installs into .venv would conflict.
 $(PYTHON_TOOLS): | $(PAYMENTS_TOOLS)
 
 $(PAYMENTS_C)/libhiredis.a: $(HIREDIS_READY)
 	@mkdir -p $(@D)/hiredis
-	cd $(@D)/hiredis && $(CC) -c $(addprefix $(CURDIR)/$(HIREDIS)/,alloc.c async.c hiredis.c net.c read.c sds.c sockcompat.c)
-	$(AR) rcs $@ $(@D)/hiredis/*.o
+	@echo 'compiling hiredis'
+	@cd $(@D)/hiredis && $(CC) -c $(foreach source,$(HIREDIS_SOURCES),"$(CURDIR)/$(HIREDIS)/$(source)")
+	@rm -f $@.part && $(AR) rcs $@.part $(@D)/hiredis/*.o
+	@mv $@.part $@
+
+$(PAYMENTS_C)/c-worker: $(wildcard $(PAYMENTS)/c/*) $(PAYMENTS)/rules.mk $(PAYMENTS_C)/libhiredis.a $(C_INTERFACE) | library-c
+	@echo 'compiling the C worker'
+	@$(CC) $(PAYMENTS_C_FLAGS) $(PAYMENTS)/c/*.c $(PAYMENTS_C)/libhiredis.a -o $@.part $(call C_LINK,../c/lib)
+	@mv $@.part $@
+
+PAYMENTS_NESTJS := target/.payments-nestjs-compiled
+$(PAYMENTS_NESTJS): $(NODE_COMPILED) $(shell find $(PAYMENTS)/nestjs/src) $(wildcard $(PAYMENTS)/nestjs/*.json) \
+		$(call FORCE_IF_MISSING,$(PAYMENTS)/nestjs/dist/processor.js)
+	@echo 'compiling the NestJS services'
+	@rm -f $@ && touch $@.part
+	@$(NPM) run --silent build --workspace quorlock-example-payments
+	@mv $@.part $@
 
 .PHONY: build-payments
-build-payments: build-python build-node library-c $(PAYMENTS_TOOLS) $(PAYMENTS_C)/libhiredis.a
-	$(CC) $(PAYMENTS_C_FLAGS) $(PAYMENTS)/c/*.c $(PAYMENTS_C)/libhiredis.a -o $(PAYMENTS_C)/c-worker \
-		-L$(C_LIB) -lquorlock -lpthread -Wl,-rpath,'$$ORIGIN/../c/lib'
-	$(NPM) run --silent build --workspace quorlock-example-payments
-
-.PHONY: test-payments
-test-payments: build-payments ## Test the payments demo
-	.venv/bin/python3 -m pytest -q -p no:valkey -p no:anyio -p no:cacheprovider $(PAYMENTS)/tests
+build-payments: build-python build-node library-c $(PAYMENTS_TOOLS) $(PAYMENTS_C)/c-worker $(PAYMENTS_NESTJS)

@@ -16,7 +16,7 @@ row() { # platform: its row
 }
 
 build() { # platform target oldest policy
-    local platform=$1 target=$2 oldest=$3 policy=$4 wanted=(-p quorlock-node -p quorlock-c --lib) flags=''
+    local platform=$1 target=$2 oldest=$3 policy=$4 wanted=(-p quorlock-node -p quorlock-c --lib) flags=()
     export CARGO_TARGET_DIR=$root/target/release-build CARGO_INCREMENTAL=0
     PATH=$toolchain/python/bin:$PATH
     local exact=$target
@@ -29,7 +29,7 @@ build() { # platform target oldest policy
     esac
     case $platform in
     *-musl)
-        flags='-Clink-self-contained=no -Ctarget-feature=-crt-static'
+        flags=(-Clink-self-contained=no -Ctarget-feature=-crt-static)
         export RUSTC_WORKSPACE_WRAPPER=$root/scripts/release/rustc.sh
         ;;
     darwin-*)
@@ -38,19 +38,19 @@ build() { # platform target oldest policy
         local own
         own=$(rustc --print sysroot)
         mkdir -p "$toolchain/strip"
-        printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$own/lib" \
+        printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" "$@"\n' "$own/lib" \
             "$(find "$own/lib/rustlib" -name rust-objcopy)" >"$toolchain/strip/rust-objcopy"
         chmod +x "$toolchain/strip/rust-objcopy"
         PATH=$PATH:$toolchain/strip
         ;;
     win32-*)
         node_for_windows
-        flags=-Lnative=$LIBNODE_PATH
+        flags=("-Lnative=$LIBNODE_PATH")
         ;;
     esac
     rust_for "$target"
-    RUSTFLAGS="$(without_folders)$flags"
-    export RUSTFLAGS
+    CARGO_ENCODED_RUSTFLAGS=$(without_folders "${flags[@]}")
+    export CARGO_ENCODED_RUSTFLAGS
     cargo-zigbuild zigbuild --release --locked --target "$exact" "${wanted[@]}" "${std[@]}"
 
     # maturin passes other linker flags, so a shared directory would make each of the two builds invalidate the other.

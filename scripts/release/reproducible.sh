@@ -6,14 +6,17 @@ SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || 
 export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
 umask 022
 
-# Flags for RUSTFLAGS that keep this machine's folders out of what is built. To be asked for once PATH has the rustc that
-# will build. Where several folders fit, the last one counts.
+# Prints a value for CARGO_ENCODED_RUSTFLAGS, which allows spaces in paths. It contains flags that keep this machine's
+# paths out of the build, followed by the arguments. Call it after selecting the rustc. The last matching prefix applies.
 without_folders() {
-    local sources commit folder
+    local sources commit folder remaps=()
     sources=$(rustc --print sysroot)/lib/rustlib/src/rust
     commit=$(rustc -vV | sed -n 's/^commit-hash: //p')
     for folder in "$PWD=quorlock" "${CARGO_HOME:-$HOME/.cargo}=cargo" \
         "$sources=/rustc/$commit" "$(realpath -m "$sources")=/rustc/$commit"; do
-        printf -- '--remap-path-prefix=%s ' "$folder"
+        remaps+=("--remap-path-prefix=$folder")
     done
+    remaps+=("$@")
+    local IFS=$'\x1f'
+    echo "${remaps[*]}"
 }

@@ -20,8 +20,9 @@ if ! has_std "$target"; then
     export PATH=$PWD/scripts/wasm/linker:$PATH
     export QUORLOCK_WASI_LIBC=$libc/usr/lib/wasm32-wasi QUORLOCK_ZIG_PYTHON=$toolchain/python/bin/python3
 fi
-CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS=$(without_folders)
-export CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS
+# shellcheck disable=SC2119 # WebAssembly needs no further flags.
+CARGO_ENCODED_RUSTFLAGS=$(without_folders)
+export CARGO_ENCODED_RUSTFLAGS
 command=$1
 shift
 exec cargo "$command" --locked --target "$target" "${std[@]}" "$@"

@@ -1,4 +1,4 @@
-# Rules of the benchmarks, included by the Makefile after the rules of the languages.
+# Rules for the benchmarks, included by the Makefile after the rules of the languages.
 
 # The server for all benchmarks, as a path or a name on PATH. Default: the pinned servers.
 BENCH_SERVER ?=
@@ -13,6 +13,23 @@ export QUORLOCK_SERVER_UNDER_TEST := $(or $(shell command -v '$(BENCH_SERVER)'),
 export QUORLOCK_VALKEY_SERVER := $(QUORLOCK_SERVER_UNDER_TEST)
 $(info server: $(shell '$(QUORLOCK_SERVER_UNDER_TEST)' --version))
 endif
+
+BENCHMARKS := bench-engine bench-node bench-python bench-c bench-overhead-node bench-overhead-python bench-limits bench-fleet
+$(BENCHMARKS): export QUORLOCK_LONG := 1
+
+# Benchmarks ignore installed servers, so that their results stay comparable. Only bench-engine also measures Redis.
+ifeq ($(BENCH_SERVER),)
+$(BENCHMARKS): export QUORLOCK_VALKEY_SERVER := $(or $(QUORLOCK_VALKEY_SERVER),$(CURDIR)/$(VALKEY)-pinned)
+$(BENCHMARKS): pinned-server
+bench-engine: bench-servers
+endif
+
+.PHONY: pinned-server bench-servers
+pinned-server: | $(SERVERS)
+	@bash scripts/fetch-servers.sh pinned
+
+bench-servers: pinned-server
+	@bash scripts/servers.sh show
 
 .PHONY: bench-engine
 bench-engine: | $(SERVERS) ## Benchmark the Rust engine (ARGS=--help)
@@ -30,7 +47,7 @@ bench-node: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS) ##
 # The peers need an older redis-py than the tests, so they are not installed in .venv.
 PYTHON_PEERS := target/python-peers/.ready
 
-$(PYTHON_PEERS): tests/bench/python/peers.txt | $(PYTHON_TOOLS)
+$(PYTHON_PEERS): tests/bench/python/peers.txt $(VENV) | $(PYTHON_TOOLS)
 	.venv/bin/python3 -m pip install --quiet --upgrade --target $(@D) --requirement $<
 	@touch $@
 
@@ -60,26 +77,13 @@ bench-overhead-node: release-node | $(SERVERS)
 bench-overhead-python: bench-wheel
 	PYTHONPATH=target/bench/wheel/site .venv/bin/python3 tests/bench/python/overhead.py
 
-suites: test-bench-compare
-
-.PHONY: test-bench-compare
-test-bench-compare: build-python $(PYTHON_TOOLS)
-	.venv/bin/python3 -m pytest -q -p no:valkey -p no:cacheprovider tests/bench/compare
-
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 
 # Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery uneven".
 # Celery's requeues are limited by CPU time, so its workers use the release wheel.
 .PHONY: bench-limits
 bench-limits: build-node bench-wheel ## Benchmark limits per key in BullMQ and Celery
-	PYTHONPATH=$(CURDIR)/target/bench/wheel/site $(LIMITS_BENCH) $(ARGS)
-
-suites: test-bench-limits
-
-# The short form checks only counts, so it also passes on a busy machine.
-.PHONY: test-bench-limits
-test-bench-limits: build-python build-node $(PYTHON_TOOLS)
-	$(LIMITS_BENCH) --short
+	PYTHONPATH="$(CURDIR)/target/bench/wheel/site" $(LIMITS_BENCH) $(ARGS)
 
 FLEET_BENCH := .venv/bin/python3 tests/bench/compare/fleet.py
 
@@ -87,9 +91,3 @@ FLEET_BENCH := .venv/bin/python3 tests/bench/compare/fleet.py
 .PHONY: bench-fleet
 bench-fleet: $(NODE_MODULES) $(call UNLESS_PACKAGES,package-node) | $(SERVERS) ## Benchmark up to 1,000 waiters
 	$(FLEET_BENCH) --packages '$(or $(BENCH_PACKAGES),target/npm)' $(ARGS)
-
-suites: test-bench-fleet
-
-.PHONY: test-bench-fleet
-test-bench-fleet: build-node | $(SERVERS)
-	$(FLEET_BENCH) --packages bindings-node --short

@@ -1,9 +1,9 @@
-# Tests of installed packages, included by the Makefile at the top.
+# Tests of installed packages, included by the root Makefile.
 
 # A directory with a wheel and npm tarballs to test. By default, the packages are built with the release profile.
 PACKAGES ?=
 TESTED_PACKAGES := $(or $(PACKAGES),target/tested-packages)
-PACKAGE_SUITES := .venv/bin/python3 tests/release/suites.py $(TESTED_PACKAGES)
+PACKAGE_SUITES := .venv/bin/python3 tests/release/suites.py "$(TESTED_PACKAGES)"
 OLDEST_RUST := $(shell sed -n 's/^rust-version = "\(.*\)"$$/\1/p' Cargo.toml).0
 
 .PHONY: build-packages
@@ -11,7 +11,7 @@ build-packages: $(if $(PACKAGES),,$(PYTHON_TOOLS) $(NODE_MODULES)) | $(SERVERS)
 	$(if $(PACKAGES),,bash scripts/build-packages.sh $(TESTED_PACKAGES))
 
 .PHONY: test-oldest-frameworks
-test-oldest-frameworks: build-packages
+test-oldest-frameworks: all-servers build-packages
 	$(PACKAGE_SUITES) oldest-python oldest-node nestjs-12
 
 # The crates that users compile, with all features.
@@ -22,7 +22,7 @@ test-oldest-rust:
 		-p quorlock -p quorlock-cli -p quorlock-python -p quorlock-node -p quorlock-c
 
 .PHONY: test-upgrade-packages
-test-upgrade-packages: build-packages
+test-upgrade-packages: all-servers build-packages
 	$(PACKAGE_SUITES) previous-python previous-node
 
 PUBLISHING_TOOLS := target/publishing/.ready
@@ -34,7 +34,8 @@ $(PUBLISHING_TOOLS): scripts/release/requirements-publish.txt
 
 .PHONY: test-publishing
 test-publishing: build-packages $(PYTHON_TOOLS) $(PUBLISHING_TOOLS) ## Rehearse a release with registries on loopback (PACKAGES=DIRECTORY skips the build)
-	PACKAGES=$(TESTED_PACKAGES) PYTHONPATH=tests/release .venv/bin/python3 -m pytest tests/release/publishing $(ARGS)
+	env -u CARGO_TARGET_DIR PACKAGES="$(TESTED_PACKAGES)" PYTHONPATH=tests/release \
+		.venv/bin/python3 -m pytest tests/release/publishing $(ARGS)
 
 checks: check-publishing
 .PHONY: check-publishing

@@ -17,13 +17,13 @@ check-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
 	$(IN_PYTHON) mypy ../tests/services
 
 .PHONY: install-services
-install-services: $(SERVICES)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready) ## Install the programs that test-services needs; needs micromamba
+install-services: install-servers $(SERVICES)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready) ## Install the programs for test-long and test-services; needs micromamba
 
 $(SERVICES)/.ready: tests/services/packages.txt
 	@command -v micromamba >/dev/null || \
 		{ echo 'micromamba is not on PATH. See tests/services/README.md for how to install the services.' >&2; exit 1; }
 	rm -rf $(SERVICES)
-	micromamba create --yes --quiet --prefix $(CURDIR)/$(SERVICES) --override-channels --channel conda-forge --file $<
+	micromamba create --yes --quiet --prefix "$(CURDIR)/$(SERVICES)" --override-channels --channel conda-forge --file $<
 	@touch $@
 
 # conda-forge has no MariaDB server. Unpacking Debian's packages needs no root access and starts no service.
@@ -38,9 +38,8 @@ $(MARIADB)/.ready:
 	cd $(MARIADB) && for package in *.deb; do dpkg -x "$$package" . && rm "$$package"; done
 	@touch $@
 
-$(DATABASE_DRIVERS): tests/services/requirements.txt | $(PYTHON_TOOLS)
-	.venv/bin/python3 -m pip install --quiet --requirement $<
-	@touch $@
+$(DATABASE_DRIVERS): tests/services/requirements.txt $(VENV) | $(PYTHON_TOOLS)
+	@bash scripts/venv.sh install $< $@
 
 $(OLD_CELERY): | $(PYTHON_TOOLS)
 	.venv/bin/python3 -m pip install --quiet --no-deps --target $@ celery==5.5.3 kombu==5.5.4

@@ -49,7 +49,7 @@ static bool post(ledger *self, const char *path, char *line, size_t size) {
     int length = snprintf(request, sizeof request,
                           "POST %s HTTP/1.1\r\nHost: ledger\r\nContent-Length: 0\r\n\r\n", path);
     if (length < 0 || (size_t)length >= sizeof request || !connected(self)) return false;
-    if (send(self->socket, request, (size_t)length, MSG_NOSIGNAL) != length) return false;
+    if (send(self->socket, request, (size_t)length, 0) != length) return false;
     size_t have = 0;
     for (;;) {
         ssize_t got = recv(self->socket, answer + have, sizeof answer - 1 - have, 0);

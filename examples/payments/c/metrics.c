@@ -23,8 +23,8 @@ static void *respond(void *unused) {
         char request[4096];
         const char *text;
         if (recv(peer, request, sizeof request, 0) > 0 && quorlock_metrics_text(&text) == QUORLOCK_OK) {
-            send(peer, HEADER, strlen(HEADER), MSG_NOSIGNAL);
-            send(peer, text, strlen(text), MSG_NOSIGNAL);
+            send(peer, HEADER, strlen(HEADER), 0);
+            send(peer, text, strlen(text), 0);
         }
         close(peer);
     }

@@ -274,6 +274,8 @@ static redisContext *connect_queue(const char *url) {
 int main(void) {
     struct sigaction action = {.sa_handler = stop};
     sigaction(SIGTERM, &action, NULL);
+    /* Writing to a closed socket must return an error instead of killing the worker. */
+    signal(SIGPIPE, SIG_IGN);
     worker self = {
         .name = setting("PAYMENTS_WORKER"),
         .stream = setting("PAYMENTS_STREAM"),

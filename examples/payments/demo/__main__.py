@@ -41,6 +41,9 @@ def main() -> int:
     """Runs the demo and returns the exit code."""
     arguments = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+        # Stop the child processes if the terminal closes. Only Linux kills them automatically.
+        signal.signal(signal.SIGHUP, lambda *_: sys.exit(129))
     folder = Path(tempfile.mkdtemp(prefix="quorlock-payments-"))
     try:
         orders = orders_of(arguments)
