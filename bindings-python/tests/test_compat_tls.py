@@ -69,7 +69,12 @@ def ports(files: Path) -> Iterator[dict[str, int]]:
 
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         replies, requests = await asyncio.open_connection("127.0.0.1", server.port)
-        await asyncio.gather(copy(reader, requests), copy(replies, writer))
+        try:
+            await asyncio.gather(copy(reader, requests), copy(replies, writer))
+        finally:
+            # Stopping the proxy cancels the copies that have not yet read the end of their stream.
+            requests.transport.abort()
+            writer.transport.abort()
 
     async def serve() -> None:
         async with contextlib.AsyncExitStack() as stack:

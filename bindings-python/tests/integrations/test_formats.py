@@ -115,7 +115,8 @@ def test_pickles_are_read_and_written_as_they_were() -> None:
     ticket, error = (base64.b64decode(row["pickle"]) for row in TABLES["pickles"])
     text = TABLES["tickets"][0]["text"]
     assert pickle.loads(ticket) == Ticket.decode(text)
-    assert pickle.dumps(Ticket.decode(text), 2) == ticket
+    # Python 3.14 writes fewer unused memo entries. `optimize` removes only those entries.
+    assert pickletools.optimize(pickle.dumps(Ticket.decode(text), 2)) == pickletools.optimize(ticket)
     read = pickle.loads(error)
     assert isinstance(read, LockTimeoutError)
     assert isinstance(read.outcomes[1], NodeOutcome)
