@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
 import logging
 from typing import TYPE_CHECKING
@@ -14,6 +15,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _numbers = itertools.count()
+
+
+def pytest_collection_finish() -> None:
+    """Excludes the imported libraries from garbage collection, which pytest and many tests trigger."""
+    gc.freeze()
 
 
 @pytest.fixture(scope="module", autouse=True)

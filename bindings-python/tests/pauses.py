@@ -12,6 +12,8 @@ import sys
 import warnings
 from typing import TYPE_CHECKING
 
+from long_form import require_long
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
@@ -102,6 +104,7 @@ def repeat_if_delayed(what: str, one_round: Callable[[], None], *, delay: float,
 
     The round is repeated if the scheduling delays in such a period add up to ``delay`` seconds.
     """
+    require_long("repeat_if_delayed")
     _repeat(what, one_round, "scheduling delay", lambda delays: (delays.within(window), delay))
 
 
@@ -111,6 +114,7 @@ def in_time(limit: float, what: str, one_round: Callable[[], float]) -> None:
     A late round is repeated only if the measured scheduling delay, in a period as long as the returned
     duration, covers the overshoot.
     """
+    require_long("in_time")
     for number in range(1, ROUNDS_MAX + 1):
         with PauseWatcher() as watcher:
             took = one_round()

@@ -54,6 +54,7 @@ def run(request: pytest.FixtureRequest) -> Run:
 
 
 @pytest.mark.parametrize("cohort", [True, False])
+@pytest.mark.long("local handovers have a time limit")
 def test_a_released_lock_is_passed_on_without_the_servers(cohort: bool, memory: list[str]) -> None:
     async def main() -> tuple[int, int]:
         async with AsyncClient(memory, cohort=cohort) as client:
@@ -137,6 +138,7 @@ def test_a_hundred_tasks_take_turns(run: Run, async_client: AsyncClient) -> None
     assert async_client.stats().acquired == 100
 
 
+@pytest.mark.long("measures speed")
 def test_the_loop_wakes_once_for_many_results(run: Run, async_client: AsyncClient) -> None:
     async def main() -> tuple[int, int]:
         guard = await async_client.mutex("a").acquire()
@@ -160,6 +162,7 @@ def test_the_loop_wakes_once_for_many_results(run: Run, async_client: AsyncClien
     assert drains < 500
 
 
+@pytest.mark.long("stress test")
 def test_cancelled_calls_leave_no_key(run: Run, five: Servers, name: str) -> None:
     """Whenever the cancel comes, under way, ended or delivered, the lock is given back."""
     rounds = 1500
@@ -565,6 +568,7 @@ def test_a_loop_that_ends_keeps_no_lock(memory: list[str]) -> None:
     asyncio.run(take())
 
 
+@pytest.mark.long("measures speed")
 def test_loops_that_ended_cost_a_client_nothing(async_client: AsyncClient) -> None:
     def seconds() -> float:
         """For being used on fifty loops, one after the other."""

@@ -77,6 +77,7 @@ def stall_a_loop(urls: list[str], stall: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.long("renews a short TTL while four processes spin")
 def test_lock_is_renewed_while_the_caller_stalls_after_a_burst(urls: list[str]) -> None:
     # The cases run concurrently. Each needs a separate process, because a process has one engine.
     fork = multiprocessing.get_context("fork")

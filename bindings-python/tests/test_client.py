@@ -375,7 +375,8 @@ def test_health_and_inspect_are_read_only(five: Servers, name: str) -> None:
         assert sum(node.owner is not None for node in view.nodes) >= view.quorum == 3
         health = client.health()
         assert health.has_quorum
-        assert {node.server for node in health.nodes} == {"valkey"}
+        is_valkey = b"valkey_version:" in five.servers[0].command("INFO", "server")
+        assert {node.server for node in health.nodes} == {"valkey" if is_valkey else "redis"}
         assert {warning.name for warning in health.warnings} == {"no_persistence"}
 
 

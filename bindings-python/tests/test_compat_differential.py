@@ -158,6 +158,7 @@ class Pair:
     ("library", "seeds"),
     [("redis", [1, 2]), ("redis.asyncio", [3, 4]), ("valkey", [5]), ("valkey.asyncio", [8])],
 )
+@pytest.mark.long("differential campaign")
 def test_random_calls_have_the_same_outcomes(library: str, seeds: list[int], server: Server) -> None:
     package = importlib.import_module(library)
     backoff = importlib.import_module(f"{library.partition('.')[0]}.backoff")

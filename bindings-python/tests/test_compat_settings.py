@@ -45,7 +45,7 @@ def sentinel(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         f'requirepass "{PASSWORD}"\nuser watcher on >other +@all ~* &*\n'
         f"sentinel monitor main 127.0.0.1 {server.port} 1\n"
     )
-    with contextlib.closing(Server(VALKEY, str(file), "--sentinel")) as sentinel:
+    with contextlib.closing(Server(VALKEY, str(file), "--sentinel", password=PASSWORD)) as sentinel:
         yield sentinel
 
 

@@ -170,6 +170,7 @@ def test_credentials_show_nothing() -> None:
     assert "secret" not in repr(Credentials(user="secret", password="secret", key_pem="secret"))
 
 
+@pytest.mark.long("slow variation")
 def test_a_loss_names_the_refused_login(server: Server) -> None:
     client = Client([server.url.replace("//", "//app:first@")], ttl=3, node_timeout=0.5)
     with pytest.raises(LeaseLostError, match="WRONGPASS") as caught, client.mutex("a") as guard:

@@ -59,6 +59,7 @@ def test_over_an_embedded_node(example: str) -> None:
 
 
 @pytest.mark.parametrize("example", ENDS)
+@pytest.mark.long("slow variation")
 def test_over_five_servers(example: str) -> None:
     def on_new_servers() -> None:
         with Servers(5) as five:

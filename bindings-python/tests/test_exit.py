@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from long_form import is_long
 from pauses import in_time, repeat_if_delayed
 from quorlock import Client
 from scripts import run
@@ -111,15 +112,22 @@ time.sleep(0.3)
         0,
     ),
 }
+SHORT_ENDS = {"sys.exit", "daemon threads that wait", "asyncio with locks held and waited for"}
 
 
-@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize(
+    "end",
+    [
+        end if end in SHORT_ENDS else pytest.param(end, marks=pytest.mark.long("slow variation"))
+        for end in ENDS
+    ],
+)
 def test_ends(end: str, five: Servers, name: str) -> None:
     script, expected = ENDS[end]
     before = BEFORE
     if end.endswith("before quorlock"):
         before = "import atexit\natexit.register(lambda: guard.release())\n" + before
-    for _ in range(3):
+    for _ in range(3 if is_long() else 1):
         code, out, err = run(before + script, ",".join(five.urls), f"{name}:{time.monotonic()}")
         assert code == expected, (out, err)
         # What a program that ends says is its own.
@@ -140,10 +148,12 @@ def check_release_at_exit(script: str, five: Servers, name: str) -> None:
     repeat_if_delayed("release at exit", one_round, delay=0.05, window=0.1)
 
 
+@pytest.mark.long("time limit")
 def test_locks_are_given_back_at_the_end(five: Servers, name: str) -> None:
     check_release_at_exit(BEFORE + HOLDING, five, name)
 
 
+@pytest.mark.long("time limit")
 def test_sigterm_handler_from_the_guide_releases_locks(five: Servers, name: str) -> None:
     guide = (Path(__file__).parents[2] / "docs" / "guides" / "python-runtime.md").read_text()
     found = re.search(r"`(signal\.signal\(signal\.SIGTERM, .*?)`", guide)
@@ -168,6 +178,7 @@ held.wait()
     assert five.keys_of(name) >= 3
 
 
+@pytest.mark.long("time limit")
 def test_the_end_takes_no_longer_than_its_bound(name: str) -> None:
     script = BEFORE + HOLDING + "atexit.register(lambda: print(time.monotonic()))"
 
@@ -213,7 +224,7 @@ def test_work_that_fails_gives_its_lock_back_before_the_process_ends(
     """A worker that forks for each job, as RQ's, leaves by ``os._exit`` right after."""
     script = "from quorlock import Ticket\n" + BEFORE + BLOCKS[block]
     with Client(five.urls, node_timeout=1) as client:
-        for turn in range(3):
+        for turn in range(3 if is_long() else 1):
             key = f"{name}:{turn}"
             ticket = client.mutex(key).acquire().detach(600).encode()
             code, _, err = run(script, ",".join(five.urls), key, ticket)

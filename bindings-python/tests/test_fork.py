@@ -14,6 +14,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from long_form import is_long
 from quorlock import AsyncClient, Client, ForkedProcessError
 from scripts import run
 
@@ -105,7 +106,7 @@ def test_a_child_works_whatever_the_parent_does(state: Any, five: Servers, name:
         child(grand)
 
     with state(client, name):
-        for _ in range(15):
+        for _ in range(15 if is_long() else 2):
             child(body)
     assert held.is_held
     assert held.release().result == "released"
@@ -193,7 +194,7 @@ def test_a_fork_in_a_process_with_a_loop(five: Servers, name: str) -> None:
         guard = await client.mutex(name).acquire(ttl=5)
         waiting = asyncio.create_task(client.mutex(name).acquire(timeout=30))
         await asyncio.sleep(0.05)
-        for _ in range(10):
+        for _ in range(10 if is_long() else 2):
             await asyncio.to_thread(child, body)
             child(body)
         assert guard.is_held
@@ -222,7 +223,9 @@ def job(urls: list[str], name: str) -> bool:
         return guard.is_held
 
 
-@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+@pytest.mark.parametrize(
+    "method", ["fork", "spawn", pytest.param("forkserver", marks=pytest.mark.long("slow variation"))]
+)
 def test_multiprocessing(method: str, five: Servers, name: str) -> None:
     client = Client(five.urls, node_timeout=1)
     with client.mutex(f"{name}:parent").using(ttl=20) as guard:
@@ -232,7 +235,9 @@ def test_multiprocessing(method: str, five: Servers, name: str) -> None:
         assert guard.is_held
 
 
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize(
+    "method", ["fork", pytest.param("spawn", marks=pytest.mark.long("slow variation"))]
+)
 def test_an_embedded_node_warns_in_each_process_of_a_pool(method: str, tmp_path: Path) -> None:
     """Once in each: what the others hold there it does not see."""
     program = f"""

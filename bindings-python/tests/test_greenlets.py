@@ -113,12 +113,14 @@ finally:
 
 
 @pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.long("slow variation")
 def test_forked_child_does_not_consume_the_wake_ups_of_its_parent(library: str) -> None:
     code, out, err = run(LIBRARIES[library] + FORKING_PROGRAM)
     assert (code, out) == (0, "True True\n"), err
     assert "Traceback" not in err
 
 
+@pytest.mark.long("slow variation")
 def test_inherited_background_greenlets_are_silent_in_a_forked_child() -> None:
     program = """
 import gc, os, time, quorlock

@@ -95,6 +95,7 @@ def test_a_waiter_of_ours_comes_through_when_the_peer_dies(peer: Any) -> None:
         assert guard.is_held
 
 
+@pytest.mark.long("stress test")
 def test_together_one_at_a_time(peer: Any) -> None:
     """Threads of both take turns on one key, and nobody is ever inside beside another."""
     inside = 0

@@ -98,6 +98,7 @@ def test_a_loop_logs_on_its_own_thread(
     assert told() == [(logging.WARNING, 'lost "on a loop" (hold_limit)', here)]
 
 
+@pytest.mark.long("stress test")
 def test_events_nobody_hears_are_bounded(memory: list[str]) -> None:
     asked = threading.Event()
     free = threading.Event()

@@ -18,6 +18,20 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
+@pytest.fixture(autouse=True)
+def _allow_time_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests pass fixed durations to the helpers, so they can run in the short form."""
+    monkeypatch.setenv("QUORLOCK_LONG", "1")
+
+
+def test_time_limits_are_rejected_in_the_short_form(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("QUORLOCK_LONG")
+    with pytest.raises(RuntimeError, match="QUORLOCK_LONG"):
+        in_time(1, "exit", lambda: 0)
+    with pytest.raises(RuntimeError, match="QUORLOCK_LONG"):
+        repeat_if_delayed("exit", lambda: None, delay=1, window=1)
+
+
 def measures(monkeypatch: pytest.MonkeyPatch, *gaps: tuple[float, float]) -> None:
     """Replaces the watcher with one that reports these gaps in every round."""
 
@@ -83,6 +97,7 @@ def test_a_real_pause_is_measured() -> None:
     assert watcher.delays.longest >= 0.3
 
 
+@pytest.mark.long("starts another pytest process")
 def test_a_repeat_is_printed_although_the_test_passes(tmp_path: Path) -> None:
     test = tmp_path / "test_repeated.py"
     test.write_text(

@@ -10,6 +10,8 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
+import pytest
+from long_form import is_long
 from pauses import in_time
 from polling import wait_until
 from quorlock import Client, Event, Guard
@@ -53,7 +55,9 @@ def test_ctrl_c_ends_a_wait_and_cleans_up(five: Servers, name: str) -> None:
         wait_until("the queue is empty", lambda: waiters(client, name) == 0)
         return took
 
-    in_time(0.1, "median interrupt", lambda: statistics.median(interrupt() for _ in range(19)))
+    interrupt()
+    if is_long():
+        in_time(0.1, "median interrupt", lambda: statistics.median(interrupt() for _ in range(19)))
     code, _, err = ended(process)
     assert (code, err) == (0, "")
     guard.release()
@@ -124,6 +128,7 @@ def test_other_threads_run_while_one_waits(client: Client) -> None:
     assert sys.getswitchinterval() == before
 
 
+@pytest.mark.long("stress test")
 def test_many_threads_at_once_never_hang(memory: list[str]) -> None:
     events: list[Event] = []
     client = Client(memory, on_event=events.append)

@@ -10,6 +10,8 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
+import pytest
+from long_form import is_long
 from polling import wait_until
 from quorlock import AsyncClient, Client, Guard
 from scripts import run
@@ -18,10 +20,8 @@ from servers import Servers
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    import pytest
-
 THREADS = 8
-ROUNDS = 50
+ROUNDS = 50 if is_long() else 10
 
 
 def in_threads(work: Callable[[int], object]) -> None:
@@ -125,6 +125,7 @@ def test_the_callback_thread_does_not_inherit_a_context() -> None:
     assert run(script) == (0, "none\n", "")
 
 
+@pytest.mark.long("stress test")
 def test_thread_with_a_small_stack_can_lock_in_a_tight_loop() -> None:
     script = """
         import os, sys, threading

@@ -14,7 +14,6 @@ import re
 import select
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 import termios
@@ -22,9 +21,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+import redis
 from pages import ROOT, section_code
 from polling import wait_until
-from servers import binary, is_listening
+from servers import binary, free_port, is_listening
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -65,9 +65,7 @@ class Workspace:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        with contextlib.ExitStack() as stack:
-            sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
-            self.ports: list[int] = [bound.getsockname()[1] for bound in sockets]
+        self.ports = [free_port() for _ in range(3)]
         self.env = {key: value for key, value in os.environ.items() if not key.startswith("QUORLOCK_")}
         self.env |= {"HOME": str(directory), "PATH": f"{directory}/bin:{os.environ['PATH']}"}
         node = subprocess.check_output(["node", "--print", "process.execPath"], text=True).strip()
@@ -175,6 +173,10 @@ def running_servers(directory: Path) -> Iterator[Workspace]:
     shell = subprocess.Popen(command, cwd=directory, env=workspace.env, start_new_session=True)
     try:
         wait_until("the servers listen", lambda: all(map(is_listening, workspace.ports)), TIMEOUT)
+        for port in workspace.ports:
+            with redis.Redis("127.0.0.1", port) as server:
+                data = Path(server.config_get("dir")["dir"] or "")
+            assert data.is_relative_to(directory), f"another server listens on port {port}"
         wait_until(
             "all nodes vote", lambda: workspace.quorlock("health", "--all").returncode == 0, TIMEOUT
         )
@@ -231,6 +233,7 @@ def test_the_servers_have_no_health_warnings(workspace: Workspace) -> None:
     assert json.loads(workspace.quorlock("health", "--json").stdout)["warnings"] == []
 
 
+@pytest.mark.long("slow variation")
 def test_locking_survives_one_stopped_server_but_not_two(tmp_path: Path) -> None:
     (stop_one,) = section_code(SERVERS_PAGE, "Try a server failure")
     with running_servers(tmp_path) as workspace:

@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import pytest
 import redis
 from polling import wait_until
 from quorlock import Client
@@ -109,6 +110,7 @@ def deploy(queue: str) -> None:
             assert len(set(due_times)) == 1
 
 
+@pytest.mark.long("fleet of workers")
 def test_every_job_runs_once_and_no_jobs_overlap() -> None:
     # The deployments mostly wait, so they run concurrently.
     with ThreadPoolExecutor(len(QUEUES)) as pool:

@@ -31,7 +31,14 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.filterwarnings("default")
 
 
-@pytest.fixture(scope="module", params=["prefork", "threads", "gevent"])
+@pytest.fixture(
+    scope="module",
+    params=[
+        "prefork",
+        pytest.param("threads", marks=pytest.mark.long("slow variation")),
+        pytest.param("gevent", marks=pytest.mark.long("slow variation")),
+    ],
+)
 def stage(request: pytest.FixtureRequest, stage_of: Callable[[], Stage]) -> Iterator[Stage]:
     stage = stage_of()
     stage.worker(

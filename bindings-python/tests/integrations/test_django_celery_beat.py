@@ -89,6 +89,7 @@ def add(models: Any, name: str, *, every: timedelta | None = None, **fields: Any
     )
 
 
+@pytest.mark.long("fleet of schedulers")
 def test_real_beats_send_each_firing_once_while_leaders_are_replaced(
     project: Path, models: Any
 ) -> None:

@@ -113,6 +113,7 @@ def servers() -> Iterator[Servers]:
 
 @pytest.mark.timeout(300 + 5 * FIRINGS)
 @pytest.mark.parametrize("scheduler", ["apscheduler", "beat"])
+@pytest.mark.long("fleet of schedulers")
 def test_no_firing_is_completed_twice_or_missed(
     scheduler: str, servers: Servers, tmp_path: Path
 ) -> None:

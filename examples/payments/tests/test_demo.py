@@ -76,14 +76,18 @@ def wait_for(what: str, running: subprocess.Popen, probe):
 
 
 def run_in_new_terminal(command: str) -> str:
-    done = subprocess.run(command, shell=True, cwd="/", env={}, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        command, shell=True, cwd="/", env={}, capture_output=True, text=True, timeout=60
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
 def acquired_count(targets: Path, instance: str) -> float:
     """Scrapes a process, and returns the number of locks that it has acquired."""
-    groups = {group["labels"]["instance"]: group["targets"][0] for group in json.loads(targets.read_text())}
+    groups = {
+        group["labels"]["instance"]: group["targets"][0] for group in json.loads(targets.read_text())
+    }
     if instance not in groups:
         return 0
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -95,7 +99,15 @@ def acquired_count(targets: Path, instance: str) -> float:
 def watch_short_run(directory: Path) -> str:
     """Runs the demo, lists its locks and scrapes its metrics while it runs, and returns its output."""
     log, targets = directory / "output", directory / "targets.json"
-    arguments = [sys.executable, str(DEMO), "--quick", "--out", str(directory), "--targets", str(targets)]
+    arguments = [
+        sys.executable,
+        str(DEMO),
+        "--quick",
+        "--out",
+        str(directory),
+        "--targets",
+        str(targets),
+    ]
     with log.open("w") as output, subprocess.Popen(arguments, stdout=output) as running:
         try:
             command = wait_for(
@@ -149,10 +161,15 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
     picture = ET.parse(tmp_path / "timeline.svg").getroot()
     bars = [title.text for title in picture.iter("{http://www.w3.org/2000/svg}title")]
     assert len(bars) > asked_for
-    for pattern in (r"settlement \d+: .*, killed", r"settlement \d+: .*, completed", "provider call for .*"):
+    for pattern in (
+        r"settlement \d+: .*, killed",
+        r"settlement \d+: .*, completed",
+        "provider call for .*",
+    ):
         assert any(re.fullmatch(pattern, bar) for bar in bars), pattern
 
 
+@pytest.mark.long("starts the demo a second time")
 def test_sigterm_stops_all_child_processes(tmp_path):
     command = [sys.executable, str(DEMO), "--quick", "--out", str(tmp_path)]
     running = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)

@@ -38,6 +38,7 @@ def ledger(monkeypatch):
     server.server_close()
 
 
+@pytest.mark.long("needs a response within 200 ms")
 def test_ledger_client_recovers_after_a_timeout(ledger):
     ledger._connection.timeout = 0.2
     with pytest.raises(TimeoutError):

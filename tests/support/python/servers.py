@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -12,6 +14,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from long_form import require_long
 from polling import wait_until
 
 if TYPE_CHECKING:
@@ -24,25 +27,40 @@ KINDS = {
     "Redis 8": ("QUORLOCK_REDIS82_SERVER", "redis-server-8.2"),
     "Redis 6.2": ("QUORLOCK_REDIS62_SERVER", "redis-server-6.2"),
 }
+#: The same range as in tests/support/src/port.rs. The kernel assigns only higher ports automatically.
+PORTS = range(15_000, 32_000)
 
 
 def binary(kind: str = VALKEY) -> str:
-    """The pinned server of this kind."""
+    """Returns the path of the server program. The short form has only the default kind."""
+    if kind != VALKEY:
+        require_long(kind)
     variable, name = KINDS[kind]
     named = os.environ.get(variable)
     if named:
         return named
     found = Path(__file__).resolve().parents[3] / ".venv/servers" / name
     if not found.exists():
-        raise RuntimeError(f"no {kind} in .venv: run `make setup`")
+        target = "setup" if kind == VALKEY else "install-servers"
+        raise RuntimeError(f"{found} does not exist. Run `make {target}`.")
     return str(found)
 
 
 class Server:
-    """One server. ``arguments`` come first on its command line. ``program`` overrides ``kind``."""
+    """One server. ``arguments`` come first on its command line. ``program`` overrides ``kind``.
 
-    def __init__(self, kind: str = VALKEY, *arguments: str, program: str | None = None) -> None:
+    Pass ``password`` if ``arguments`` make the server require a password.
+    """
+
+    def __init__(
+        self,
+        kind: str = VALKEY,
+        *arguments: str,
+        program: str | None = None,
+        password: str | None = None,
+    ) -> None:
         self._arguments = arguments
+        self._password = password
         self._program = program or binary(kind)
         self._folder = tempfile.TemporaryDirectory(prefix="quorlock-python-")
         self.port = 0
@@ -70,13 +88,17 @@ class Server:
                 self.kill()
             if self._process.poll() is None:
                 return
-        raise RuntimeError(f"{self._program} failed to start")
+        raise RuntimeError(f"{self._program} failed to start on port {self.port}")
 
     def _responds_or_exited(self) -> bool:
         assert self._process is not None
+        if self._process.poll() is not None:
+            return True
         try:
-            return self._process.poll() is not None or self.command("PING").startswith(
-                (b"+PONG", b"-NOAUTH")
+            # A program that ignores reservations may have bound the port first.
+            identity = f"process_id:{self._process.pid}".encode()
+            return (
+                identity in self.command("INFO", "server").split() and self.command("PING") == b"+PONG"
             )
         except OSError:
             return False
@@ -84,9 +106,11 @@ class Server:
     def command(self, *words: str) -> bytes:
         """Sends one command and returns the first line of the reply, or the bulk string in it."""
         with socket.create_connection(("127.0.0.1", self.port), timeout=5) as connection:
-            parts = [f"${len(word.encode())}\r\n{word}\r\n" for word in words]
-            connection.sendall(f"*{len(words)}\r\n{''.join(parts)}".encode())
             replies = connection.makefile("rb")
+            if self._password is not None:
+                connection.sendall(_encode("AUTH", self._password))
+                replies.readline()
+            connection.sendall(_encode(*words))
             line = replies.readline().rstrip()
             if line.startswith(b"$") and line != b"$-1":
                 return replies.read(int(line[1:]))
@@ -156,8 +180,26 @@ def is_listening(port: int) -> bool:
 
 
 def free_port() -> int:
-    """Returns an unused loopback port."""
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        port: int = taken.getsockname()[1]
-        return port
+    """Returns an unused loopback TCP port, and reserves it until this process exits.
+
+    The reservation is a UDP socket with the same port number. The Rust and Node.js tests use the same
+    convention, so no other test can take the port of a stopped server.
+    """
+    for port in random.SystemRandom().sample(PORTS, min(len(PORTS), 100)):
+        with socket.socket(type=socket.SOCK_DGRAM) as reservation, socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                reservation.bind(("127.0.0.1", port))
+                probe.bind(("127.0.0.1", port))
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+            else:
+                reservation.detach()
+                return port
+    raise RuntimeError(f"found no free port from {PORTS[0]} to {PORTS[-1]}")
+
+
+def _encode(*words: str) -> bytes:
+    parts = [f"${len(word.encode())}\r\n{word}\r\n" for word in words]
+    return f"*{len(words)}\r\n{''.join(parts)}".encode()
