@@ -5,7 +5,7 @@ import { execFile } from 'node:child_process'
 import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 
-import { startServers, type Server } from 'quorlock-test-servers'
+import { long, startServers, type Server } from 'quorlock-test-servers'
 
 import { PATIENT } from './nodes.js'
 
@@ -48,7 +48,7 @@ const STALLS = {
 
 void describe('after a burst of calls', { concurrency: true, skip }, () => {
   for (const [name, stall] of Object.entries(STALLS)) {
-    test(`a lock is renewed while the caller ${name}`, async () => {
+    test(`a lock is renewed while the caller ${name}`, long('short TTL'), async () => {
       const out = await run(`
         const [client, local] = [connect(), new Client(['memory://local'])]
         const guard = await client.mutex('${name}').acquire({ ttlMs: ${TTL_MS} })

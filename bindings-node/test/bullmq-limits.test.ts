@@ -17,7 +17,7 @@ import {
   type LockedWork,
 } from 'quorlock/bullmq'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { long, startServers, type Server } from 'quorlock-test-servers'
 
 import { later, memory, PATIENT, waitUntil } from './nodes.js'
 
@@ -179,13 +179,15 @@ function slowPromotions(queue: Queue<Data>, count = Infinity): SlowPromotions {
   return state
 }
 
-void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
+// The tests share one event loop. If all ran concurrently, their polling would starve the workers on a busy machine.
+void describe('limits per key', { concurrency: 4, timeout: 120_000 }, () => {
   for (const limit of [undefined, 1, 2]) {
     test(`limit ${limit} is never exceeded, and a requeue consumes no attempt`, async (t) => {
       const fleet = new Fleet(t)
       const overlap = new Overlap(limit ?? 1)
       const jobs = await fleet.add('a', 12)
       for (let i = 0; i < 2; i++) fleet.start(fleet.processor(overlap.work, { limit }))
+      await waitUntil('all jobs have started', () => overlap.ids.length >= jobs.length)
       const finished = await Promise.all(jobs.map((job) => fleet.finished(job)))
       assert.equal(overlap.max, limit ?? 1)
       assert.deepEqual(overlap.ids.toSorted(), jobs.map((job) => job.id).toSorted())
@@ -422,23 +424,27 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
     assert.equal(limitOf({ key, limit: 2 }), 2)
   })
 
-  test('every job runs once while each NestJS worker is replaced during a backlog', async (t) => {
-    const fleet = new Fleet(t)
-    const overlap = new Overlap(1)
-    const start = (): [LockedWorkerHost<Import, unknown>, Client] => {
-      const client = fleet.newClient()
-      return [fleet.host(overlap.work, client), client]
-    }
-    const jobs = await fleet.add('a', 40)
-    for (const [index, [host, client]] of [start(), start(), start()].entries()) {
-      await waitUntil('more jobs have run', () => overlap.ids.length > 5 * (index + 1))
-      await host.onModuleDestroy()
-      await client.close()
-      start()
-    }
-    for (const job of jobs) assert.equal((await fleet.finished(job)).failedReason, undefined)
-    assert.deepEqual([overlap.max, overlap.ids.length], [1, 40])
-  })
+  test(
+    'every job runs once while each NestJS worker is replaced during a backlog',
+    long('fleet'),
+    async (t) => {
+      const fleet = new Fleet(t)
+      const overlap = new Overlap(1)
+      const start = (): [LockedWorkerHost<Import, unknown>, Client] => {
+        const client = fleet.newClient()
+        return [fleet.host(overlap.work, client), client]
+      }
+      const jobs = await fleet.add('a', 40)
+      for (const [index, [host, client]] of [start(), start(), start()].entries()) {
+        await waitUntil('more jobs have run', () => overlap.ids.length > 5 * (index + 1))
+        await host.onModuleDestroy()
+        await client.close()
+        start()
+      }
+      for (const job of jobs) assert.equal((await fleet.finished(job)).failedReason, undefined)
+      assert.deepEqual([overlap.max, overlap.ids.length], [1, 40])
+    },
+  )
 
   test('the rate limiter counts jobs that run, but not requeues', async (t) => {
     const fleet = new Fleet(t)

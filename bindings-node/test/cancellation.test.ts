@@ -4,7 +4,7 @@ import { after, before, test } from 'node:test'
 
 import { Redis } from 'ioredis'
 import { AbortError, Client, QuorlockError, type Guard, type NotHeldError } from 'quorlock'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { long, startServers, type Server } from 'quorlock-test-servers'
 
 import { later, memory, PATIENT } from './nodes.js'
 
@@ -83,7 +83,7 @@ test('many calls can share a signal', async () => {
   await guard.release()
 })
 
-test('aborts at any moment leave no key behind', async () => {
+test('aborts at any moment leave no key behind', long('stress test'), async () => {
   const urls = servers.map((server) => server.url)
   const [first, second] = [new Client(urls, PATIENT), new Client(urls, PATIENT)]
   let won = 0

@@ -6,7 +6,7 @@ import { after, before, beforeEach, test } from 'node:test'
 
 import { Redis } from 'ioredis'
 import { Client, type Credentials, type CredentialsRequest } from 'quorlock'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { long, startServers, type Server } from 'quorlock-test-servers'
 
 import { later, memory, PATIENT, waitUntil } from './nodes.js'
 
@@ -121,7 +121,7 @@ test('a function without an answer is named by calls, and warned of once, withou
   assert.ok(misnamed)
 })
 
-test('a loss names the refused login', async () => {
+test('a loss names the refused login', long('slow variation'), async () => {
   const causes: string[] = []
   const client = new Client([server.url.replace('//', '//app:first@')], {
     ttlMs: 3_000,

@@ -18,7 +18,7 @@ import { basename, dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
 
 import { Redis } from 'ioredis'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { IS_LONG, startServers, type Server } from 'quorlock-test-servers'
 
 import { blocksOf, declaredName, pages, ROOT, type Block } from './markdown.js'
 import { repeatIfPaused } from './pauses.js'
@@ -30,6 +30,9 @@ const NODE_URL = /\b(?:rediss?|valkeys?|unix)(?:\+\w+)?:\/\/[^\s'"`,]*/g
 const TEST_URL = new RegExp(`^redis://(?:[^@/]*@)?127\\.0\\.0\\.1:(?:${PORTS.join('|')})(?:/|$)`)
 
 const selection = (process.env.QUORLOCK_PAGES ?? '').split(',')
+/** The short form runs only pages that are selected explicitly. */
+const IS_RUN = IS_LONG || process.env.QUORLOCK_PAGES !== undefined
+const skip = !IS_RUN && 'long: compiles and runs every page'
 const blocks = pages()
   .filter((page) => selection.some((part) => page.includes(part)))
   .flatMap(blocksOf)
@@ -108,6 +111,7 @@ function run(page: string, files: readonly string[]): void {
 }
 
 before(async () => {
+  if (!IS_RUN) return
   servers = await startServers(PORTS.length)
   writeFileSync(join(directory, 'package.json'), '{ "type": "module" }')
   const written = blocks.filter((block) => block.test === undefined || declaredName(block))
@@ -120,7 +124,7 @@ after(async () => {
   rmSync(directory, { recursive: true })
 })
 
-test('the TypeScript blocks compile', () => {
+test('the TypeScript blocks compile', { skip }, () => {
   assert.ok(blocks.length > 0, 'the selected pages have no ts or js blocks')
   assert.ok(compilerOutput === '', compilerOutput)
 })
@@ -134,7 +138,7 @@ test('each dedicated test exists and mentions its page', () => {
 })
 
 for (const page of new Set(blocks.filter(isRunHere).map((block) => block.page))) {
-  test(`the blocks of ${page} run`, async (t) => {
+  test(`the blocks of ${page} run`, { skip }, async (t) => {
     const ofPage = blocks.filter((block) => block.page === page)
     const sources = ofPage.filter(isRunHere).map(sourceOf)
     assert.equal(new Set(sources).size, sources.length, 'two blocks have the same file name')

@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { before, test } from 'node:test'
 import { promisify } from 'node:util'
 
-import { startServers } from 'quorlock-test-servers'
+import { IS_LONG, long, startServers } from 'quorlock-test-servers'
 
 import { repeatIfPaused } from './pauses.js'
 
@@ -73,7 +73,8 @@ const SAYS: Record<string, readonly RegExp[]> = {
 
 before(() => {
   const tsc = createRequire(__filename).resolve('typescript/bin/tsc')
-  execFileSync(process.execPath, [tsc, '-p', join(EXAMPLES, 'nestjs')], { stdio: 'inherit' })
+  const options = ['-p', join(EXAMPLES, 'nestjs'), ...(IS_LONG ? [] : ['--noCheck'])]
+  execFileSync(process.execPath, [tsc, ...options], { stdio: 'inherit' })
 })
 
 async function says(file: string, lines: readonly RegExp[], nodes?: string): Promise<void> {
@@ -86,8 +87,9 @@ async function says(file: string, lines: readonly RegExp[], nodes?: string): Pro
 }
 
 for (const [file, lines] of Object.entries(SAYS)) {
-  test(`${file} says what it should, on an embedded node and on three servers`, async (t) => {
-    await says(file, lines)
+  test(`${file} says what it should, on an embedded node`, () => says(file, lines))
+
+  test(`${file} says what it should, on three servers`, long('slow variation'), async (t) => {
     // A pause of the machine can expire a short lease.
     await repeatIfPaused(t, async () => {
       const servers = await startServers(3)

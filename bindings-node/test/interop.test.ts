@@ -3,7 +3,7 @@ import { after, before, test } from 'node:test'
 
 import { Redis } from 'ioredis'
 import { Client, LockTimeoutError } from 'quorlock'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { long, startServers, type Server } from 'quorlock-test-servers'
 import { RedlockMutex } from 'redis-semaphore'
 import Redlock from 'redlock'
 
@@ -85,7 +85,7 @@ for (const [name, make] of Object.entries(peers)) {
     await next.release()
   })
 
-  test(`${name} and Quorlock together never count wrong`, async () => {
+  test(`${name} and Quorlock together never count wrong`, long('stress test'), async () => {
     const { prefix, tryLock } = make()
     const key = `count:${name}`
     let inside = 0

@@ -5,14 +5,14 @@ import { after, before, test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 
 import { Client, type Guard } from 'quorlock'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { IS_LONG, long, startServers, type Server } from 'quorlock-test-servers'
 
 import { gc, later, memory, PATIENT, waitUntil } from './nodes.js'
 
 /** Workers that are terminated; `make stress-node` asks for hundreds. */
-const TERMINATIONS = Number(process.env.QUORLOCK_TERMINATIONS ?? 24)
+const TERMINATIONS = Number(process.env.QUORLOCK_TERMINATIONS ?? (IS_LONG ? 24 : 8))
 /** Processes that end in each way. */
-const EXITS = Number(process.env.QUORLOCK_EXITS ?? 3)
+const EXITS = Number(process.env.QUORLOCK_EXITS ?? (IS_LONG ? 3 : 1))
 
 let server: Server
 
@@ -240,8 +240,11 @@ test('a module that is loaded again leaves the clients of its first copy alone',
   assert.deepEqual([code, out], [0, 'ABORT_ERR released\n'])
 })
 
-test('a module that is loaded many times gives all locks back at the exit, without a warning', async () => {
-  const { code, out } = await run(`
+test(
+  'a module that is loaded many times gives all locks back at the exit, without a warning',
+  long('time limit'),
+  async () => {
+    const { code, out } = await run(`
     for (let copy = 0; copy < 12; copy++) {
       for (const path of Object.keys(require.cache)) delete require.cache[path]
       const again = new (require('quorlock').Client)([${JSON.stringify(server.url)}])
@@ -249,12 +252,13 @@ test('a module that is loaded many times gives all locks back at the exit, witho
     }
     process.exit()
   `)
-  assert.deepEqual([code, out], [0, ''])
-  const client = new Client([server.url], PATIENT)
-  const names = Array.from({ length: 12 }, (_, copy) => `copy:${copy}`)
-  const guard = await client.multi(names).acquire({ waitMs: 5_000 })
-  await guard.release()
-})
+    assert.deepEqual([code, out], [0, ''])
+    const client = new Client([server.url], PATIENT)
+    const names = Array.from({ length: 12 }, (_, copy) => `copy:${copy}`)
+    const guard = await client.multi(names).acquire({ waitMs: 5_000 })
+    await guard.release()
+  },
+)
 
 test('idle clients and held locks do not keep the process alive; its locks are given back', async () => {
   const client = new Client([server.url], PATIENT)
@@ -285,32 +289,40 @@ test('a pending acquire keeps the process alive', async () => {
   assert.deepEqual([code, out], [0, 'true\n'])
 })
 
-test('every way to end leaves the exit code alone, and no lock behind', async () => {
-  const client = new Client([server.url], PATIENT)
-  const live = `
+test(
+  'every way to end leaves the exit code alone, and no lock behind',
+  long('time limit'),
+  async () => {
+    const client = new Client([server.url], PATIENT)
+    const live = `
     const guards = await Promise.all(['a', 'b', 'c'].map((name) => client.mutex(name).acquire()))
     for (const guard of guards) void guard.signal
     for (let i = 0; i < 50; i++) client.mutex('a').acquire({ waitMs: 60000 }).catch(() => undefined)
   `
-  const ways: [string, number, string][] = [
-    ['process.exit with live locks', 7, `${live}; process.exit(7)`],
-    ['process.exit in the middle of a release', 8, `${live}; guards[0].release(); process.exit(8)`],
-    ['exit code', 9, `process.exitCode = 9; ${live}; setTimeout(() => process.exit(), 20)`],
-    ['an uncaught error', 1, `${live}; setTimeout(() => { throw new Error('mine') }, 5)`],
-    ['an unhandled rejection', 1, `${live}; throw new Error('mine')`],
-    ['beforeExit', 0, `process.once('beforeExit', async () => { ${live}; process.exit() })`],
-  ]
-  for (const [name, code, script] of ways) {
-    for (let i = 0; i < EXITS; i++) {
-      const ended = await run(script)
-      assert.deepEqual([ended.code, ended.signal], [code, null], `${name}: ${ended.out}`)
+    const ways: [string, number, string][] = [
+      ['process.exit with live locks', 7, `${live}; process.exit(7)`],
+      [
+        'process.exit in the middle of a release',
+        8,
+        `${live}; guards[0].release(); process.exit(8)`,
+      ],
+      ['exit code', 9, `process.exitCode = 9; ${live}; setTimeout(() => process.exit(), 20)`],
+      ['an uncaught error', 1, `${live}; setTimeout(() => { throw new Error('mine') }, 5)`],
+      ['an unhandled rejection', 1, `${live}; throw new Error('mine')`],
+      ['beforeExit', 0, `process.once('beforeExit', async () => { ${live}; process.exit() })`],
+    ]
+    for (const [name, code, script] of ways) {
+      for (let i = 0; i < EXITS; i++) {
+        const ended = await run(script)
+        assert.deepEqual([ended.code, ended.signal], [code, null], `${name}: ${ended.out}`)
+      }
+      for (const key of ['a', 'b', 'c']) {
+        const guard = await client.mutex(key).acquire({ waitMs: 5_000 })
+        await guard.release()
+      }
     }
-    for (const key of ['a', 'b', 'c']) {
-      const guard = await client.mutex(key).acquire({ waitMs: 5_000 })
-      await guard.release()
-    }
-  }
-})
+  },
+)
 
 test('an exit handler finds its lock given back, and gets the answers to its own questions', async () => {
   const { code, out } = await run(`
@@ -325,7 +337,7 @@ test('an exit handler finds its lock given back, and gets the answers to its own
   assert.deepEqual([code, out.trim()], [3, '[false,["asked at exit"],0]'])
 })
 
-test('servers that hang do not hold up the exit', async () => {
+test('servers that hang do not hold up the exit', long('time limit'), async () => {
   const [hung] = await startServers(1)
   const script = `
     const hung = new Client([${JSON.stringify(hung.url)}], { ttlMs: 30000, nodeTimeoutMs: 10000 })

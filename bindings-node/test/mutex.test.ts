@@ -11,6 +11,7 @@ import {
   LockTimeoutError,
   NotHeldError,
 } from 'quorlock'
+import { long } from 'quorlock-test-servers'
 
 import { later, memory, waitUntil } from './nodes.js'
 
@@ -213,19 +214,23 @@ test('a listener runs in the context of whoever asked, not of whoever loaded the
   assert.deepEqual([...contexts].sort(), ['event in first', 'loss in second'])
 })
 
-test('a released lock is passed on without the servers, unless that is switched off', async () => {
-  for (const cohort of [true, false]) {
-    const client = new Client(memory(), { cohort })
-    const turn = async () => {
-      for (let i = 0; i < 5; i++) await client.mutex('a').using(() => Promise.resolve())
+test(
+  'a released lock is passed on without the servers, unless that is switched off',
+  long('local handovers have a time limit'),
+  async () => {
+    for (const cohort of [true, false]) {
+      const client = new Client(memory(), { cohort })
+      const turn = async () => {
+        for (let i = 0; i < 5; i++) await client.mutex('a').using(() => Promise.resolve())
+      }
+      await Promise.all(Array.from({ length: 10 }, turn))
+      const { acquired, rounds } = client.stats()
+      assert.equal(acquired, 50)
+      assert.equal(rounds < acquired, cohort)
+      await client.close()
     }
-    await Promise.all(Array.from({ length: 10 }, turn))
-    const { acquired, rounds } = client.stats()
-    assert.equal(acquired, 50)
-    assert.equal(rounds < acquired, cohort)
-    await client.close()
-  }
-})
+  },
+)
 
 test('a lock is extended to another time', async () => {
   const client = new Client(memory())

@@ -8,6 +8,7 @@ import { Injectable, type Provider } from '@nestjs/common'
 import { Test } from '@nestjs/testing'
 import { Client } from 'quorlock'
 import { currentGuard, Locked, QuorlockTestingModule } from 'quorlock/nestjs'
+import { IS_LONG } from 'quorlock-test-servers'
 
 import { later, waitUntil } from './nodes.js'
 
@@ -115,7 +116,7 @@ test('a locked method that waits for itself is refused at once', async (t) => {
   for (const how of ['await', 'all', 'late', 'deep'] as const) {
     const since = Date.now()
     await assert.rejects(orders.awaits(how, how), refused, how)
-    assert.ok(Date.now() - since < 2_000, how)
+    if (IS_LONG) assert.ok(Date.now() - since < 2_000, how)
     assert.deepEqual(orders.done, [], how)
     assert.equal(await orders.receipt(how), 'sent', 'and gave its lock back')
     orders.done.length = 0

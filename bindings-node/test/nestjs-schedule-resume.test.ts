@@ -29,7 +29,7 @@ import {
   scheduleOf,
 } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
-import { startServers } from 'quorlock-test-servers'
+import { long, startServers } from 'quorlock-test-servers'
 
 import { memory, PATIENT, waitUntil } from './nodes.js'
 
@@ -251,89 +251,97 @@ class Runs {
   }
 }
 
-test('a firing and a backlog complete while every replica and worker is replaced', async (t) => {
-  const [REPLICAS, LIMIT, JOBS] = [2, 2, 20]
-  const [[broker], servers] = await Promise.all([startServers(1), startServers(3)])
-  const connection = { host: '127.0.0.1', port: broker.port }
-  const nodes = servers.map(({ url }) => url)
-  const queue = new Queue('imports', { connection })
-  const [firings, imports] = [new Runs(), new Runs()]
-  const events = new EventEmitter()
-  const deployed = once(events, 'deployed')
-  // The timer fired just before the test, so only the calls below start the firing.
-  const due = new Date(Math.floor(Date.now() / 1000) * 1000 - 2000)
-  const expression = `${due.getUTCSeconds()} ${due.getUTCMinutes()} ${due.getUTCHours()} * * *`
+test(
+  'a firing and a backlog complete while every replica and worker is replaced',
+  long('fleet'),
+  async (t) => {
+    const [REPLICAS, LIMIT, JOBS] = [2, 2, 20]
+    const [[broker], servers] = await Promise.all([startServers(1), startServers(3)])
+    const connection = { host: '127.0.0.1', port: broker.port }
+    const nodes = servers.map(({ url }) => url)
+    const queue = new Queue('imports', { connection })
+    const [firings, imports] = [new Runs(), new Runs()]
+    const events = new EventEmitter()
+    const deployed = once(events, 'deployed')
+    // The timer fired just before the test, so only the calls below start the firing.
+    const due = new Date(Math.floor(Date.now() / 1000) * 1000 - 2000)
+    const expression = `${due.getUTCSeconds()} ${due.getUTCMinutes()} ${due.getUTCHours()} * * *`
 
-  const apps: INestApplicationContext[] = []
-  const startReplica = async (): Promise<void> => {
-    const replica = apps.length
-    const stopping = once(events, `stopping ${replica}`)
-    class Tasks {
-      // The firing outlasts the deployment, unless its replica interrupts it.
-      @Cron(expression, { name: 'settle', timeZone: 'UTC' })
-      @Scheduled({ key: 'settle', windowMs: HOUR_MS })
-      settle(): Promise<void> {
-        const { signal } = currentGuard()
-        const interrupted = once(signal, 'abort').then(() => assert.fail('interrupted'))
-        return firings.record(replica, currentDue(), Promise.race([deployed, interrupted]))
+    const apps: INestApplicationContext[] = []
+    const startReplica = async (): Promise<void> => {
+      const replica = apps.length
+      const stopping = once(events, `stopping ${replica}`)
+      class Tasks {
+        // The firing outlasts the deployment, unless its replica interrupts it.
+        @Cron(expression, { name: 'settle', timeZone: 'UTC' })
+        @Scheduled({ key: 'settle', windowMs: HOUR_MS })
+        settle(): Promise<void> {
+          const { signal } = currentGuard()
+          const interrupted = once(signal, 'abort').then(() => assert.fail('interrupted'))
+          return firings.record(replica, currentDue(), Promise.race([deployed, interrupted]))
+        }
       }
+      // BullMQ 5.0 leaves a job active if a closing worker fetched it. Only its stalled check returns that job.
+      @Processor('imports', {
+        concurrency: 2 * LIMIT,
+        lockDuration: 10_000,
+        stalledInterval: 1_000,
+      })
+      class Importer extends LockedWorkerHost<object, void> {
+        constructor() {
+          super(undefined, { key: () => 'customer', limit: LIMIT })
+        }
+
+        // A job lasts until its worker stops, so the backlog outlasts the deployment too.
+        protected override work(job: Job): Promise<void> {
+          return imports.record(replica, job.id, Promise.race([deployed, stopping]))
+        }
+
+        override onModuleDestroy(): Promise<void> {
+          const closed = super.onModuleDestroy()
+          events.emit(`stopping ${replica}`)
+          return closed
+        }
+      }
+      const modules = [
+        QuorlockModule.forRoot({ nodes, shutdownMs: 500, ...PATIENT }),
+        ScheduleModule.forRoot(),
+        BullModule.forRoot({ connection }),
+        BullModule.registerQueue({ name: 'imports' }),
+      ]
+      apps.push(await start(t, modules, [Tasks, Importer]))
     }
-    // BullMQ 5.0 leaves a job active if a closing worker fetched it. Only its stalled check returns that job.
-    @Processor('imports', { concurrency: 2 * LIMIT, lockDuration: 10_000, stalledInterval: 1_000 })
-    class Importer extends LockedWorkerHost<object, void> {
-      constructor() {
-        super(undefined, { key: () => 'customer', limit: LIMIT })
-      }
 
-      // A job lasts until its worker stops, so the backlog outlasts the deployment too.
-      protected override work(job: Job): Promise<void> {
-        return imports.record(replica, job.id, Promise.race([deployed, stopping]))
+    try {
+      const added = await queue.addBulk(
+        Array.from({ length: JOBS }, () => ({ name: 'import', data: {} })),
+      )
+      for (let count = 0; count < REPLICAS; count++) await startReplica()
+      for (const app of apps) void app.get(SchedulerRegistry).getCronJob('settle').fireOnTick()
+      const isBusy = (): boolean => firings.running === 1 && imports.running >= LIMIT
+      for (const app of [...apps]) {
+        await waitUntil('the firing and the jobs run', isBusy)
+        await startReplica()
+        await app.close()
       }
+      await waitUntil('new replicas run the firing and the jobs', isBusy)
+      assert.ok(imports.finished.length < JOBS)
+      events.emit('deployed')
 
-      override onModuleDestroy(): Promise<void> {
-        const closed = super.onModuleDestroy()
-        events.emit(`stopping ${replica}`)
-        return closed
-      }
+      const schedule = apps.at(-1)?.get(Client).schedule('settle')
+      await waitUntil('the firing is recorded', () => schedule?.isDone(due))
+      await waitUntil('all jobs complete', async () => (await queue.getCompletedCount()) === JOBS)
+      assert.deepEqual([firings.finished, firings.max], [[due], 1])
+      assert.ok((firings.started.at(-1) ?? NaN) >= REPLICAS)
+      assert.equal((await schedule?.lastRun())?.outcome, 'succeeded')
+      assert.deepEqual(imports.finished.sort(), added.map(({ id }) => id).sort())
+      assert.equal(imports.max, LIMIT)
+    } finally {
+      events.emit('deployed')
+      t.after(async () => {
+        await queue.close()
+        await Promise.all([broker, ...servers].map((server) => server.stop()))
+      })
     }
-    const modules = [
-      QuorlockModule.forRoot({ nodes, shutdownMs: 500, ...PATIENT }),
-      ScheduleModule.forRoot(),
-      BullModule.forRoot({ connection }),
-      BullModule.registerQueue({ name: 'imports' }),
-    ]
-    apps.push(await start(t, modules, [Tasks, Importer]))
-  }
-
-  try {
-    const added = await queue.addBulk(
-      Array.from({ length: JOBS }, () => ({ name: 'import', data: {} })),
-    )
-    for (let count = 0; count < REPLICAS; count++) await startReplica()
-    for (const app of apps) void app.get(SchedulerRegistry).getCronJob('settle').fireOnTick()
-    const isBusy = (): boolean => firings.running === 1 && imports.running >= LIMIT
-    for (const app of [...apps]) {
-      await waitUntil('the firing and the jobs run', isBusy)
-      await startReplica()
-      await app.close()
-    }
-    await waitUntil('new replicas run the firing and the jobs', isBusy)
-    assert.ok(imports.finished.length < JOBS)
-    events.emit('deployed')
-
-    const schedule = apps.at(-1)?.get(Client).schedule('settle')
-    await waitUntil('the firing is recorded', () => schedule?.isDone(due))
-    await waitUntil('all jobs complete', async () => (await queue.getCompletedCount()) === JOBS)
-    assert.deepEqual([firings.finished, firings.max], [[due], 1])
-    assert.ok((firings.started.at(-1) ?? NaN) >= REPLICAS)
-    assert.equal((await schedule?.lastRun())?.outcome, 'succeeded')
-    assert.deepEqual(imports.finished.sort(), added.map(({ id }) => id).sort())
-    assert.equal(imports.max, LIMIT)
-  } finally {
-    events.emit('deployed')
-    t.after(async () => {
-      await queue.close()
-      await Promise.all([broker, ...servers].map((server) => server.stop()))
-    })
-  }
-})
+  },
+)

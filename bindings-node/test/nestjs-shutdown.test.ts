@@ -21,7 +21,7 @@ import { Client } from 'quorlock'
 import { addLocked, type Locked as LockedData } from 'quorlock/bullmq'
 import { currentGuard, Locked, QuorlockModule, QuorlockTestingModule } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { IS_LONG, startServers, type Server } from 'quorlock-test-servers'
 
 import { later, memory, waitUntil } from './nodes.js'
 
@@ -180,7 +180,8 @@ test(
       const since = Date.now()
       await app.close()
       const tookMs = Date.now() - since
-      assert.ok(tookMs >= 100 && tookMs < 2_500, `${path}: ${tookMs} ms`)
+      assert.ok(tookMs >= 100, `${path}: ${tookMs} ms`)
+      if (IS_LONG) assert.ok(tookMs < 2_500, `${path}: ${tookMs} ms`)
       assert.ok(aborted.has(path))
       assert.equal((await answer).status, 500, 'the caller is told')
       assert.equal((await outside.mutex(path).tryAcquire()) === null, path === 'hangs')
@@ -218,7 +219,7 @@ test(
     await waitUntil('the job starts', () => finish)
     const since = Date.now()
     await app.close()
-    assert.ok(Date.now() - since < 2_000)
+    if (IS_LONG) assert.ok(Date.now() - since < 2_000)
     const outside = new Client(nodes)
     const mutex = outside.mutex('payment:1')
     await assert.rejects(app.get(Client).mutex('other').acquire(), { code: 'QUORLOCK_CLOSED' })

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 
 import type { Redis } from 'ioredis'
 import type { Lock } from 'quorlock/redlock'
+import { long } from 'quorlock-test-servers'
 
 import { later, waitUntil } from './nodes.js'
 import { documentedDifferences } from './redlock-guide.js'
@@ -320,14 +321,18 @@ for (const [version, library] of [
 ] as const) {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const servers = seed % 2 === 0 ? 3 : 1
-    test(`same results as redlock ${version} with seed ${seed} on ${servers} servers`, async () => {
-      const nodes = await Promise.all(Array.from({ length: servers }, () => Node.start()))
-      const original = await Side.start(library, version, nodes)
-      const replacement = await Side.start(ours, version, nodes)
-      const sequence = new Sequence(seed * 10 + version, nodes, original, replacement)
-      await sequence.run()
-      for (const redlock of replacement.processes) await redlock.quit().catch(() => undefined)
-      for (const client of original.clients) client.disconnect()
-    })
+    test(
+      `same results as redlock ${version} with seed ${seed} on ${servers} servers`,
+      long('differential campaign'),
+      async () => {
+        const nodes = await Promise.all(Array.from({ length: servers }, () => Node.start()))
+        const original = await Side.start(library, version, nodes)
+        const replacement = await Side.start(ours, version, nodes)
+        const sequence = new Sequence(seed * 10 + version, nodes, original, replacement)
+        await sequence.run()
+        for (const redlock of replacement.processes) await redlock.quit().catch(() => undefined)
+        for (const client of original.clients) client.disconnect()
+      },
+    )
   }
 }

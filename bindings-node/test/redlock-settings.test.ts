@@ -9,6 +9,7 @@ import { InvalidArgumentError } from 'quorlock'
 import Redlock, { ExecutionError, Lock } from 'quorlock/redlock'
 import type { Server } from 'quorlock-test-servers'
 import { createClient, createClientPool, createCluster, createSentinel } from 'redis'
+import { long } from 'quorlock-test-servers'
 
 import { PATIENT, waitUntil } from './nodes.js'
 import { atEnd, ioredis, newServer, redlock4 } from './redlock-fixtures.js'
@@ -131,7 +132,7 @@ test('credentials come from a provider, and from a user without a password', asy
   await assert.rejects(new Redlock([both], SETTINGS).lock('a', 30_000), /credentialsProvider/)
 })
 
-test('commandTimeout limits the wait for a server', async () => {
+test('commandTimeout limits the wait for a server', long('time limit'), async () => {
   const own = await newServer()
   const redlock = new Redlock([ioredis(own, { commandTimeout: 30, lazyConnect: true })])
   const lock = await redlock.acquire(['a'], 60_000, { retryCount: -1 })

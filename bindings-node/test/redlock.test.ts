@@ -5,7 +5,7 @@ import { after, before, test } from 'node:test'
 import { Cluster, Redis } from 'ioredis'
 import { Client, InvalidArgumentError, LeaseLostError } from 'quorlock'
 import Redlock, { ExecutionError, Lock, ResourceLockedError, type Callback } from 'quorlock/redlock'
-import { startServers, type Server } from 'quorlock-test-servers'
+import { IS_LONG, startServers, type Server } from 'quorlock-test-servers'
 import OldRedlock from 'redlock'
 
 import { gc, later, PATIENT, waitUntil } from './nodes.js'
@@ -96,7 +96,7 @@ test('somebody else has it', async () => {
   redlock.off('error', listener)
   const begun = Date.now()
   await assert.rejects(redlock.acquire(['c'], 1_000, { retryCount: 0 }), ExecutionError)
-  assert.ok(Date.now() - begun < 2_500)
+  if (IS_LONG) assert.ok(Date.now() - begun < 2_500)
   const waiting = redlock.acquire(['c'], 1_000, { retryCount: -1 })
   await lock.release()
   await (await waiting).release()

@@ -14,7 +14,7 @@ import { EventEmitter, once } from 'node:events'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { startServers } from 'quorlock-test-servers'
+import { long, startServers } from 'quorlock-test-servers'
 
 import type { Report } from './schedule-replica.js'
 
@@ -122,7 +122,7 @@ async function runFleet(
 
 test(
   'four replicas complete each firing once while replicas are killed',
-  { timeout: 120_000 + FIRINGS * 2000 },
+  { ...long('fleet'), timeout: 120_000 + FIRINGS * 2000 },
   async (t) => {
     const servers = await startServers(3)
     const replicas: ChildProcess[] = []

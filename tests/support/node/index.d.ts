@@ -11,6 +11,12 @@ export interface Server {
   stop(): Promise<void>
 }
 
+/** True in `make test-long`, which sets QUORLOCK_LONG=1. */
+export const IS_LONG: boolean
+
+/** Returns test options that skip a test in the short form: `test('name', long('reason'), ...)`. */
+export function long(reason: string): { readonly skip: string | false }
+
 /** Starts `count` servers on loopback, by default Valkey; they end with this process at the latest. */
 export function startServers(count: 1): Promise<[Server]>
 export function startServers(

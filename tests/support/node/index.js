@@ -3,7 +3,9 @@
 // them. Where the binaries come from is scripts/fetch-servers.sh's business.
 const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
-const { randomUUID } = require('node:crypto')
+const { randomInt, randomUUID } = require('node:crypto')
+const { createSocket } = require('node:dgram')
+const { once } = require('node:events')
 const { existsSync } = require('node:fs')
 const { createServer, connect } = require('node:net')
 const { tmpdir } = require('node:os')
@@ -18,24 +20,45 @@ const KINDS = {
   'Redis 6.2': ['QUORLOCK_REDIS62_SERVER', 'redis-server-6.2'],
 }
 
+const IS_LONG = Boolean(process.env.QUORLOCK_LONG)
+
+function long(reason) {
+  return { skip: !IS_LONG && `long: ${reason}` }
+}
+
 function binary(kind) {
+  const isDefault = kind === 'Valkey 9'
+  assert.ok(isDefault || IS_LONG, `${kind} requires QUORLOCK_LONG=1. Mark the test with long().`)
   const [variable, name] = KINDS[kind]
   const given = process.env[variable]
   if (given) return given
   const found = join(ROOT, '.venv/servers', name)
-  if (!existsSync(found)) throw new Error(`no ${kind} in .venv: run make setup`)
+  const target = isDefault ? 'setup' : 'install-servers'
+  if (!existsSync(found)) throw new Error(`${found} does not exist. Run make ${target}.`)
   return found
 }
 
-function freePort() {
-  return new Promise((resolve, reject) => {
-    const server = createServer()
-    server.on('error', reject)
-    server.listen(0, '127.0.0.1', () => {
-      const { port } = server.address()
-      server.close(() => resolve(port))
-    })
-  })
+/**
+ * Returns an unused TCP port, and reserves it until this process exits, so that no other test can take the port of a
+ * stopped server. As in tests/support/src/port.rs, the reservation is a UDP socket with the same port number.
+ */
+async function freePort(attemptsLeft = 100) {
+  const port = randomInt(15_000, 32_000)
+  const reservation = createSocket('udp4')
+  try {
+    const bound = once(reservation, 'listening')
+    reservation.bind(port, '127.0.0.1')
+    await bound
+    const probe = createServer((socket) => socket.destroy()).listen(port, '127.0.0.1')
+    await once(probe, 'listening')
+    await once(probe.close(), 'close')
+  } catch (error) {
+    reservation.close()
+    if (error.code !== 'EADDRINUSE' || attemptsLeft === 1) throw error
+    return freePort(attemptsLeft - 1)
+  }
+  reservation.unref()
+  return port
 }
 
 async function waitUntil(description, condition, limitMs = 30_000) {
@@ -114,4 +137,4 @@ async function startServers(count, kind = 'Valkey 9') {
   return Promise.all(Array.from({ length: count }, () => startServer(kind)))
 }
 
-module.exports = { startServers, waitUntil }
+module.exports = { IS_LONG, long, startServers, waitUntil }
