@@ -19,6 +19,7 @@ fn run_all(nodes: Option<&str>) {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn over_the_embedded_node() {
     run_all(None);
 }
@@ -30,6 +31,7 @@ fn over_five_servers() {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn over_three_older_servers() {
     let servers = Servers::start(3, ServerKind::Redis62);
     run_all(Some(&servers.urls().join(",")));
@@ -46,11 +48,13 @@ fn metrics_are_exact_across_threads_and_forks() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn handles_that_are_not_live_are_found_out() {
     run("handles", None);
 }
 
 #[test]
+#[ignore = "long: stress test"]
 fn eight_threads_use_and_free_the_same_handles() {
     run("hammer", None);
 }

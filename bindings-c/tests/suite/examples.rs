@@ -67,6 +67,7 @@ fn over_the_embedded_node() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn over_five_servers() {
     run_examples("servers", |example| example.run_over_servers());
 }
@@ -178,7 +179,7 @@ impl Shop {
 
 /// Asks a worker to stop, and gives what it said.
 fn stop(child: Child) -> String {
-    succeed(Command::new("kill").args(["-TERM", &child.id().to_string()]));
+    succeed(Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())]));
     let output = child.wait_with_output().expect("it ends");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
@@ -190,6 +191,7 @@ fn stop(child: Child) -> String {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn workers_settle_every_order_once() {
     let shop = Shop::open("worker-once");
     let client = shop.publisher(Duration::from_millis(1500));
@@ -214,6 +216,7 @@ fn workers_settle_every_order_once() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_worker_killed_in_the_middle_settles_when_it_comes_back() {
     let shop = Shop::open("worker-killed");
     let client = shop.publisher(Duration::from_millis(1500));

@@ -3,13 +3,16 @@
 
 use std::process::Command;
 
-use quorlock_test_support::{CodeBlock, read_source};
+use quorlock_test_support::{CodeBlock, TempDir, read_source};
 
 use crate::program::{binding, folder, library, succeed};
 
 #[test]
+#[ignore = "long: slow"]
 fn programs_are_built_against_an_installed_copy() {
-    let prefix = folder("prefix");
+    // The checkout's path may contain spaces, which the documented `$(pkg-config ...)` would split.
+    let directory = TempDir::new().expect("a directory");
+    let prefix = directory.join("prefix");
     let script = |name: &str| {
         let mut command = Command::new("bash");
         command.arg(binding().join("install").join(name));
@@ -38,6 +41,14 @@ fn programs_are_built_against_an_installed_copy() {
     let (own, others): (Vec<_>, Vec<_>) = shown.partition(|name| name.starts_with("quorlock_"));
     assert!(own.len() > 50 && others.is_empty(), "{others:?}");
     println!("{said}");
+    for reason in said
+        .lines()
+        .filter_map(|line| line.strip_suffix(": skipped"))
+    {
+        // The test harness hides the output of `println!` if the test passes.
+        let line = format!("SKIPPED: a check of the installed C library, because {reason}\n");
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).expect("open");
+    }
 }
 
 #[test]

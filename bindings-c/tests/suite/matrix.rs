@@ -520,6 +520,7 @@ fn program(name: &str, body: impl Fn(&Function) -> String) -> String {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn every_bad_value_in_every_parameter_has_a_defined_result() {
     let cases = std::cell::Cell::new(0);
     program("matrix", |function| {
@@ -553,6 +554,7 @@ fn every_bad_value_in_every_parameter_has_a_defined_result() {
 /// Needs the door that makes the next call panic; `make test` opens it.
 #[cfg(feature = "panic-injection")]
 #[test]
+#[ignore = "long: slow"]
 fn a_panic_in_any_function_is_an_error_and_leaves_the_library_usable() {
     program("panic", |function| {
         let armed = |expected: Option<&str>| {

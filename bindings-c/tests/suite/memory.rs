@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::program::run_with;
 
 #[test]
+#[ignore = "long: slow, and needs the sanitizer libraries"]
 fn nothing_is_leaked_and_nothing_is_read_after_it_is_freed() {
     let sanitizer = [PathBuf::from("-fsanitize=address,undefined")];
     for name in [

@@ -6,6 +6,7 @@ use quorlock_test_support::{ServerKind, Servers};
 use crate::program::run;
 
 #[test]
+#[ignore = "long: slow"]
 fn over_the_embedded_node() {
     run("neighbour", None);
 }

@@ -294,6 +294,7 @@ async fn a_cancelled_using_keeps_the_lock_until_its_deadline() {
 /// Uses its own runtime, because this much work on the shared engine thread delays the renewals of other tests.
 #[cfg(feature = "testing")]
 #[tokio::test(start_paused = true)]
+#[ignore = "long: slow"]
 async fn a_break_reaches_more_readers_than_a_node_lists() {
     let client = crate::slow_nodes::Servers::start().healthy_client();
     let mut readers = Vec::new();

@@ -129,6 +129,7 @@ async fn time_asleep_counts() {
 
 /// A step of the wall clock changes nothing, and tokens go on rising.
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn the_wall_clock_may_step() {
     let (clocks, client) = machine();
     let hour = i64::try_from(HOUR.as_micros()).expect("small");

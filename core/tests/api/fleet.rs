@@ -87,6 +87,7 @@ async fn only_the_front_polls_and_all_are_served_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn frozen_waiters_delay_the_last_waiter_by_at_most_1500_ms() {
     for (kind, phase) in KINDS
         .into_iter()
@@ -131,6 +132,7 @@ async fn readers_of_one_client_share_a_position_and_precede_the_next_writer() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn full_semaphore_stays_in_use_on_distant_servers() {
     for client_count in [1, 4] {
         let (servers, in_use) = (Servers::start(), Arc::new(AtomicUsize::new(0)));
@@ -194,6 +196,7 @@ async fn handover_takes_at_most_four_round_trips_on_slow_servers() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn flood_of_attempts_does_not_cost_a_held_lock() {
     // Each server needs 1 ms for a request, so the flood alone would keep it busy for longer than the TTL.
     let busy_until = std::sync::Mutex::new([Instant::now(); 3]);
@@ -234,6 +237,7 @@ async fn waiter_with_a_higher_limit_passes_a_first_waiter_that_cannot_see_its_sl
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn burst_on_free_locks_succeeds_with_a_short_node_timeout() {
     let settings = quorlock::testing::config::Settings {
         node_timeout: Some(ms(200)),
@@ -249,6 +253,7 @@ async fn burst_on_free_locks_succeeds_with_a_short_node_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn waiters_that_overload_the_servers_with_large_polls_settle() {
     let servers = Servers::start();
     let holder = servers.healthy_client();
@@ -284,6 +289,7 @@ async fn waiters_that_overload_the_servers_with_large_polls_settle() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn back_of_a_large_semaphore_joins_and_rejoins_without_slot_names() {
     let (servers, polls) = (Servers::start(), Arc::new(AtomicUsize::new(0)));
     let semaphore = servers.healthy_client().semaphore("a", 256);
@@ -319,6 +325,7 @@ async fn back_of_a_large_semaphore_joins_and_rejoins_without_slot_names() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn readers_do_not_poll_each_time_that_a_reader_ahead_times_out() {
     let (servers, polls) = (Servers::start(), Arc::default());
     let holder = servers.healthy_client();
@@ -342,6 +349,7 @@ async fn readers_do_not_poll_each_time_that_a_reader_ahead_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: load test"]
 async fn burst_with_a_short_wait_gets_the_free_permits_of_a_large_semaphore() {
     let servers = Servers::start();
     let semaphore = servers.healthy_client().semaphore("a", 600);

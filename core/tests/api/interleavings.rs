@@ -276,6 +276,7 @@ async fn hand_over_in_vain(guard: &Guard, roads: &[Arc<Road>]) {
 
 /// The clean-up went on for two ttl of the lease, and the keys lived for as long as the ticket was to.
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn a_hand_over_that_failed_is_cleaned_up_however_long_its_ticket_was_to_live() {
     let servers = servers(3);
     let (client, roads) = client(&servers);

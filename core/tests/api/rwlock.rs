@@ -373,6 +373,7 @@ async fn inspect_shows_who_holds_it_and_how() {
 }
 
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn renewal_keeps_all_modes_through_upgrades() {
     let client = client("renewal", 3);
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));

@@ -59,6 +59,7 @@ fn over_the_embedded_node() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn over_five_servers() {
     examples().for_each(Example::run_over_servers);
 }

@@ -21,21 +21,25 @@ fn assert_detects(arguments: &str, violation: &str) {
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn default_workloads_find_no_violation() {
     run("--seconds 6 --seed 1", 0);
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn second_fault_sequence_causes_no_violation() {
     run("counter tickets --seconds 6 --seed 2", 0);
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn holders_of_broken_locks_never_overlap() {
     run("break --names 1 --timeout 200 --breaks 20 --seed 1", 0);
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn counter_detects_write_without_lock() {
     assert_detects(
         "counter --seconds 2 --seed 1 --plant lockless",
@@ -44,6 +48,7 @@ fn counter_detects_write_without_lock() {
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn tickets_detects_delivery_that_ignores_ticket() {
     assert_detects(
         "tickets --seconds 1 --seed 1 --plant ticketless",
@@ -52,6 +57,7 @@ fn tickets_detects_delivery_that_ignores_ticket() {
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn order_detects_requeued_waiter() {
     assert_detects(
         "order --seconds 1 --seed 1 --plant requeue",
@@ -60,6 +66,7 @@ fn order_detects_requeued_waiter() {
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn failover_detects_stale_primary() {
     assert_detects(
         "failover --seconds 1 --seed 1 --plant stale-primary",
@@ -68,6 +75,7 @@ fn failover_detects_stale_primary() {
 }
 
 #[test]
+#[ignore = "long: fault campaign"]
 fn break_detects_overlap_after_del() {
     assert_detects(
         "break --names 1 --timeout 200 --breaks 1 --seed 1 --plant delete",

@@ -57,7 +57,7 @@ fn what_they_hold_we_do_not_get() {
 
 #[test]
 fn what_we_hold_they_do_not_get() {
-    let servers = Servers::start(5, ServerKind::Redis62);
+    let servers = Servers::start(5, ServerKind::Redis62.or_default());
     let (ours, theirs) = both(&servers);
     runtime().block_on(async {
         let guard = ours.mutex("shared").acquire(()).await.expect("free");
@@ -87,6 +87,7 @@ impl Count {
 }
 
 #[test]
+#[ignore = "long: stress test"]
 fn both_at_once_exclude_each_other() {
     let servers = Servers::start(5, ServerKind::Valkey);
     let count = Arc::new(Count::default());

@@ -21,6 +21,7 @@ fn clean_seeds_min() -> u64 {
 }
 
 #[test]
+#[ignore = "long: injected bugs"]
 fn every_injected_bug_is_caught() {
     let mut missed = Vec::new();
     // Runs are deterministic, so bugs that share a scenario and a seed need only one clean run.

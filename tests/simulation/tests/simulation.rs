@@ -59,9 +59,15 @@ fn no_oracle_objects_to_the_engine() {
     }
 }
 
+#[test]
+fn a_few_seeds_pass_over_simulated_sockets() {
+    run_clean(Scenarios::Sockets, "sockets", 6);
+}
+
 /// The counts prove that the handshake, reconnects, pipelining, eager start and caller polling really ran, and that
 /// each fault occurred. Every preset runs at least once.
 #[test]
+#[ignore = "long: slow"]
 fn no_oracle_objects_to_the_connection_layer() {
     let presets = Scenario::all_over_sockets().len() as u64;
     let counts = run_clean(
@@ -84,6 +90,7 @@ fn no_oracle_objects_to_the_connection_layer() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_seed_gives_the_same_run_bit_for_bit() {
     let messages = (0..60).map(|seed| (seed, Scenario::of_seed(seed)));
     let sockets = Scenario::all_over_sockets()
@@ -108,6 +115,7 @@ fn a_seed_gives_the_same_run_bit_for_bit() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn broken_assumptions_cost_what_rests_on_them() {
     for breakage in Breakage::ALL {
         let campaign = Campaign {
@@ -129,6 +137,7 @@ fn broken_assumptions_cost_what_rests_on_them() {
 /// A writer that was called could win on the other nodes while the home gave readers their turn. Unless a majority waits
 /// for the home's answer, four writers go before a reader here.
 #[test]
+#[ignore = "long: slow"]
 fn readers_have_their_turn_before_a_writer_that_was_called() {
     let campaign = Campaign {
         from: 2198,
@@ -146,6 +155,7 @@ fn readers_have_their_turn_before_a_writer_that_was_called() {
 
 /// In these runs a slot moves just before a handshake (16) or a check of the restart marker (74) uses it.
 #[test]
+#[ignore = "long: slow"]
 fn moved_slots_cause_no_permanent_error() {
     for seed in [16, 74] {
         let outcome = run(&Order {
@@ -160,6 +170,7 @@ fn moved_slots_cause_no_permanent_error() {
 
 /// These seeds reach rare states in which free permits were refused, or an adopter without a majority blocked a lock.
 #[test]
+#[ignore = "long: slow"]
 fn seeds_that_longer_campaigns_found_pass() {
     let campaign = Campaign {
         from: 0,

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::long::{is_long_run, require_long_run};
 use crate::{PortReservation, TempDir};
 
 /// The variable by which `make test-servers` replaces the default server.
@@ -13,20 +14,42 @@ const UNDER_TEST: &str = "QUORLOCK_SERVER_UNDER_TEST";
 /// Which server a test wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ServerKind {
-    /// The default server: Valkey 9, unless `make test-servers` names another server (Redis 7.0 or later, or Valkey).
+    /// The default server: Valkey, or Redis 7.0 or later. All other kinds are only available in long tests.
     /// Use [`crate::Server::knows`] to check for a command.
     Valkey,
     /// Always Valkey 9, for tests that need `DELIFEQ`, `SET … IFEQ` or `MSETEX`. Not part of [`ServerKind::ALL`].
     Valkey9,
     /// Redis 6.2: the oldest server that is supported, without `SET … NX GET`.
     Redis62,
-    /// A current Redis: the pinned 8.2, which has no `DELEX`, or an installed Redis 7.0 or later.
+    /// A current Redis: 8.8 from `make install-servers`, or an installed Redis 7.0 or later.
     Redis82,
 }
 
 impl ServerKind {
-    /// All kinds, to run one test against each.
+    /// The kinds that a long run covers. Tests loop over [`ServerKind::tested`].
     pub const ALL: [ServerKind; 3] = [ServerKind::Valkey, ServerKind::Redis62, ServerKind::Redis82];
+
+    /// Returns [`ServerKind::ALL`] in a long run, and otherwise only the default server.
+    pub fn tested() -> Vec<ServerKind> {
+        ServerKind::tested_among(&ServerKind::ALL)
+    }
+
+    /// Returns `kinds` in a long run, and otherwise only the default server.
+    pub fn tested_among(kinds: &[ServerKind]) -> Vec<ServerKind> {
+        match is_long_run() {
+            true => kinds.to_vec(),
+            false => vec![ServerKind::Valkey],
+        }
+    }
+
+    /// Returns this kind in a long run, and otherwise the default server. Use it if a test passes on any server.
+    #[must_use]
+    pub fn or_default(self) -> ServerKind {
+        match is_long_run() {
+            true => self,
+            false => ServerKind::Valkey,
+        }
+    }
 
     /// The binary: named by an environment variable (`QUORLOCK_VALKEY_SERVER`, `QUORLOCK_REDIS62_SERVER`,
     /// `QUORLOCK_REDIS82_SERVER`), or from `.venv` of the workspace, or `valkey-server` / `redis-server` on `PATH`.
@@ -34,21 +57,25 @@ impl ServerKind {
     /// `make` sets the variables to suitable installed servers, so the version may differ from the name of the kind.
     /// [`crate::Server::version`] returns the real version.
     pub fn binary(self) -> io::Result<PathBuf> {
+        if self != ServerKind::Valkey {
+            require_long_run(&format!("the server {self:?}")).map_err(io::Error::other)?;
+        }
         if let Some(named) = env::var_os(self.variable()).filter(|named| !named.is_empty()) {
             let named = PathBuf::from(named);
             if named.is_file() {
                 return Ok(named);
             }
             let message = format!(
-                "{} points at {}, which is no file",
+                "{} points at {}, which is not a file",
                 self.variable(),
                 named.display()
             );
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
         self.in_venv().or_else(|| self.on_path()).ok_or_else(|| {
+let target = match self { ServerKind::Valkey => "setup", _ => "install-servers" };
             let message = format!(
-                "no server for {self:?}: not in .venv, and no `{}` on PATH; run `make setup`, or point {} at a binary",
+                "no server for {self:?}: not in .venv, and no `{}` on PATH; run `make {target}`, or point {} at a binary",
                 self.file_name(),
                 self.variable()
             );
@@ -56,7 +83,7 @@ impl ServerKind {
         })
     }
 
-    /// Whether the binary was built with TLS. The wheels of `scripts/fetch-servers.sh` are not.
+    /// Whether the binary was built with TLS. The pinned Valkey wheel was not.
     ///
     /// The configuration names exist in binaries without TLS too, so the server is asked: it tells before it listens.
     pub fn supports_tls(self) -> io::Result<bool> {
@@ -131,15 +158,26 @@ mod tests {
 
     #[test]
     fn every_kind_has_a_binary() {
-        for kind in ServerKind::ALL {
+        for kind in ServerKind::tested() {
             let binary = kind.binary().expect("run `make setup`");
             assert!(binary.is_file(), "{}", binary.display());
         }
     }
 
     #[test]
+    fn other_versions_are_only_available_in_a_long_run() {
+        for kind in [
+            ServerKind::Valkey9,
+            ServerKind::Redis62,
+            ServerKind::Redis82,
+        ] {
+            assert_eq!(kind.binary().is_ok(), is_long_run(), "{kind:?}");
+        }
+    }
+
+    #[test]
     fn tls_support_is_told_without_a_certificate() {
-        for kind in ServerKind::ALL {
+        for kind in ServerKind::tested() {
             kind.supports_tls().expect("the server says yes or no");
         }
     }

@@ -118,6 +118,13 @@ impl RespConnection {
     }
 }
 
+impl Drop for RespConnection {
+    fn drop(&mut self) {
+        // A child process may have a copy of the descriptor. See `socket.rs`.
+        self.socket.shutdown();
+    }
+}
+
 impl fmt::Debug for RespConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("RespConnection").field(&self.socket).finish()

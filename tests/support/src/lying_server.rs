@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use crate::socket::ShutdownOnDrop;
 use crate::{PortReservation, lock};
 
 pub use action::Action;
@@ -92,7 +93,8 @@ impl LyingServer {
         };
         let shared = Arc::clone(&server.shared);
         let accept = move || {
-            while let Ok((stream, _)) = listener.accept() {
+            let listener = ShutdownOnDrop(listener);
+            while let Ok((stream, _)) = listener.0.accept() {
                 if shared.ended.load(Ordering::Acquire) {
                     return;
                 }

@@ -7,6 +7,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use tokio::net::TcpSocket;
+
 /// Below the range from which the kernel takes the ports of outgoing connections: a client that dials a stopped server
 /// again and again would otherwise get that very port as its own some day, and be connected to itself.
 const RANGE: std::ops::Range<u32> = 15_000..32_000;
@@ -37,8 +39,7 @@ impl PortReservation {
         Err(last)
     }
 
-    /// The same with a listener on it. Somebody who knows nothing of reservations may be quicker, and a process that is
-    /// just being started can keep the port for a moment.
+    /// Reserves a port and listens on it. Tries another port if an unrelated program binds the port first.
     pub(crate) fn listen() -> io::Result<(PortReservation, TcpListener)> {
         let mut attempt = 1;
         loop {
@@ -69,12 +70,21 @@ impl PortReservation {
 
 fn claim(port: u16) -> io::Result<PortReservation> {
     let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
-    // A listener that knows nothing of reservations may have it.
-    drop(TcpListener::bind((Ipv4Addr::LOCALHOST, port))?);
+    drop(probe(port)?);
     Ok(PortReservation {
         port,
         _claim: claim,
     })
+}
+
+/// Returns an error if another program listens on the port.
+///
+/// The probe never listens, so a copy of it in a child process neither accepts connections nor blocks the port.
+fn probe(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
 }
 
 /// Counts up through the range from a place that differs between processes: a port is not used again soon, and parallel
@@ -96,6 +106,16 @@ mod tests {
     use super::*;
     use std::collections::HashSet;
     use std::thread;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn probe_detects_a_listener_but_does_not_block_one() {
+        let port = PortReservation::new().expect("a port");
+        let _inherited = probe(port.port()).expect("the port is free");
+        assert!(std::net::TcpStream::connect(port.addr()).is_err());
+        let _listener = TcpListener::bind(port.addr()).expect("the port is still free");
+        assert!(probe(port.port()).is_err());
+    }
 
     #[test]
     fn parallel_reservations_are_distinct() {

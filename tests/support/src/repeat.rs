@@ -6,6 +6,7 @@
 use std::io::Write;
 use std::time::Duration;
 
+use crate::long::require_long_run;
 use crate::pause::{Delays, PauseWatcher};
 
 /// The shortest pause that allows a wrong result to be repeated.
@@ -40,7 +41,7 @@ pub fn try_repeat_if_paused(
 /// Panics unless the duration that `round` returns is less than `limit`.
 ///
 /// A late round is repeated only if the measured scheduling delay, in a period as long as that duration, exceeds the
-/// overshoot.
+/// overshoot. Only long tests can call this function.
 #[track_caller]
 pub fn in_time(limit: Duration, what: &str, mut round: impl FnMut() -> Duration) {
     in_measured_time(what, || (round(), limit));
@@ -49,7 +50,7 @@ pub fn in_time(limit: Duration, what: &str, mut round: impl FnMut() -> Duration)
 /// Works like [`in_time`] for a limit that is measured too. `round` returns the duration and then the limit.
 #[track_caller]
 pub fn in_measured_time(what: &str, mut round: impl FnMut() -> (Duration, Duration)) {
-    let mut rounds = Rounds::new(what);
+    let mut rounds = Rounds::timed(what);
     loop {
         let watcher = PauseWatcher::start();
         let (took, limit) = round();
@@ -61,7 +62,7 @@ pub fn in_measured_time(what: &str, mut round: impl FnMut() -> (Duration, Durati
 
 /// Works like [`in_time`] for a test on a tokio runtime.
 pub async fn in_time_async(limit: Duration, what: &str, mut round: impl AsyncFnMut() -> Duration) {
-    let mut rounds = Rounds::new(what);
+    let mut rounds = Rounds::timed(what);
     loop {
         let watcher = PauseWatcher::start();
         if rounds.is_in_time(round().await, limit, watcher) {
@@ -86,6 +87,15 @@ struct Rounds<'a> {
 impl Rounds<'_> {
     fn new(what: &str) -> Rounds<'_> {
         Rounds { what, failed: 0 }
+    }
+
+    /// Works like [`Rounds::new`], but panics outside a long run.
+    #[track_caller]
+    fn timed(what: &str) -> Rounds<'_> {
+        if let Err(message) = require_long_run("a tight time limit") {
+            panic!("{what}: {message}");
+        }
+        Rounds::new(what)
     }
 
     /// Returns `false` if the round must be repeated.
@@ -174,6 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "long: tight time limit"]
     async fn a_round_that_passes_runs_once() {
         let mut rounds = 0;
         let mut count = || {
@@ -190,12 +201,14 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long: tight time limit"]
     #[should_panic(expected = "no measured pause explains this")]
     fn an_unexplained_overshoot_panics() {
         in_time(ms(1), "an hour", || Duration::from_secs(3_600));
     }
 
     #[tokio::test]
+    #[ignore = "long: tight time limit"]
     #[should_panic(expected = "no measured pause explains this")]
     async fn an_unexplained_overshoot_panics_on_a_runtime() {
         in_time_async(ms(1), "an hour", async || Duration::from_secs(3_600)).await;

@@ -125,9 +125,12 @@ impl ServerOptions {
         };
         line(format_args!("bind 127.0.0.1"));
         line(format_args!("port {port}"));
-        line(format_args!("unixsocket {}", socket_path(dir).display()));
-        line(format_args!("dir {}", data.display()));
-        line(format_args!("logfile {}", log_path(dir).display()));
+        line(format_args!(
+            "unixsocket \"{}\"",
+            socket_path(dir).display()
+        ));
+        line(format_args!("dir \"{}\"", data.display()));
+        line(format_args!("logfile \"{}\"", log_path(dir).display()));
         line(format_args!("save \"\""));
         if self.append_only {
             line(format_args!("appendonly yes"));
@@ -136,12 +139,12 @@ impl ServerOptions {
         if let (Some(files), Some(tls_port)) = (&self.tls, tls_port) {
             line(format_args!("tls-port {tls_port}"));
             line(format_args!(
-                "tls-cert-file {}",
+                "tls-cert-file \"{}\"",
                 files.certificate.display()
             ));
-            line(format_args!("tls-key-file {}", files.key.display()));
+            line(format_args!("tls-key-file \"{}\"", files.key.display()));
             line(format_args!(
-                "tls-ca-cert-file {}",
+                "tls-ca-cert-file \"{}\"",
                 files.authority.display()
             ));
             line(format_args!("tls-auth-clients no"));

@@ -21,6 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
+use crate::socket::ShutdownOnDrop;
 use crate::{PortReservation, Reply, Server, TlsFiles, eventually, lock};
 
 use frames::Frames;
@@ -264,11 +265,12 @@ async fn accept(
     mut end: watch::Receiver<()>,
 ) {
     let listener = TcpListener::from_std(listener).expect("a non-blocking listener");
+    let listener = ShutdownOnDrop(listener);
     loop {
         let client = tokio::select! {
             _ = end.changed() => return,
-            accepted = listener.accept() => match accepted {
-                Ok((client, _)) => client,
+            accepted = listener.0.accept() => match accepted {
+                Ok((client, _)) => ShutdownOnDrop(client),
                 Err(_) => continue,
             },
         };
@@ -289,10 +291,10 @@ async fn accept(
 async fn welcome(
     shared: &Arc<Shared>,
     id: u64,
-    client: TcpStream,
+    client: ShutdownOnDrop<TcpStream>,
     acceptor: Option<TlsAcceptor>,
 ) -> io::Result<()> {
-    client.set_nodelay(true)?;
+    client.0.set_nodelay(true)?;
     let client = match acceptor {
         Some(acceptor) => Frames::new(acceptor.accept(client).await?),
         None => Frames::new(client),

@@ -29,11 +29,13 @@ fn child() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_round_in_a_stopped_process_is_repeated_and_printed() {
     if std::env::var_os(IS_CHILD).is_some() {
         return child();
     }
     let child = Command::new(std::env::current_exe().expect("this program"))
+        .arg("--include-ignored")
         .env(IS_CHILD, "1")
         .env_remove("RUST_TEST_NOCAPTURE")
         .stdout(Stdio::piped())

@@ -215,7 +215,7 @@ fn answers(rule: Rule, kind: ServerKind, cases: &[(&str, &str)]) {
 
 #[test]
 fn scripts_touch_only_the_keys_that_they_were_given() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let cases = [
             ("EVAL return|redis.call('SET',KEYS[1],ARGV[1]) 1 k v", "OK"),
             (
@@ -259,6 +259,7 @@ fn a_digest_calls_the_script_that_was_sent_until_the_server_forgets_it() {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn services_answer_as_their_documents_say() {
     let one = "EVAL return|1 1 k";
     answers(

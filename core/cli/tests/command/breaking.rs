@@ -148,6 +148,7 @@ fn holder_and_slot_select_permits() {
 }
 
 #[test]
+#[ignore = "long: needs Valkey, or Redis 7.2 or later"]
 fn the_documented_acl_rule_allows_ls_and_break() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let blocks = CodeBlock::of_page("docs/operations/acl.md");

@@ -226,6 +226,7 @@ fn the_prefix_of_a_held_mutex_is_suggested_among_unused_prefixes() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn the_table_shows_the_other_shards_if_one_is_down() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let builder = quorlock::Client::builder().ttl(LONG);

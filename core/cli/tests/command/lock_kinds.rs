@@ -138,6 +138,7 @@ fn a_lock_that_depends_on_an_unreachable_node_is_unknown() {
 }
 
 #[test]
+#[ignore = "long: needs a server with a compare-and-delete command"]
 fn a_user_without_scripts_still_sees_a_free_mutex() {
     let options = ServerOptions::new(ServerKind::Valkey);
     let server = options

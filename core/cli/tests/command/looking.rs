@@ -147,7 +147,17 @@ fn health_tells_what_is_wrong() {
         "{}",
         ran.out
     );
-    assert_eq!(ran.out.matches("valkey 9.").count(), 3, "{}", ran.out);
+    let info = servers()[0]
+        .command(&["INFO", "server"])
+        .text()
+        .expect("a string");
+    let product = if info.contains("valkey_version:") {
+        "valkey"
+    } else {
+        "redis"
+    };
+    let server = format!("{product} {}", servers()[0].version());
+    assert_eq!(ran.out.matches(&server).count(), 3, "{}", ran.out);
     assert_eq!(
         ran.out.matches("warning: ").count(),
         1,

@@ -140,6 +140,7 @@ fn a_loss_that_shows_only_at_the_end_is_told_too() {
 
 /// The servers hang, and the command does not listen: it is killed before anybody else can have the lock.
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_command_can_be_ended_while_it_still_has_the_lock() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let mut command = quorlock();

@@ -149,11 +149,16 @@ impl Drop for Running {
     }
 }
 
+/// Returns the shell's built-in `kill`, because minimal systems have no `kill` program.
+pub(crate) fn kill_command() -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "kill \"$@\"", "sh"]);
+    shell
+}
+
 /// Sends a signal by its name; to a group where the id is negative.
 pub(crate) fn signal(pid: u32, name: &str) {
-    let sent = Command::new("kill")
-        .args(["-s", name, &pid.to_string()])
-        .status();
+    let sent = kill_command().args(["-s", name, &pid.to_string()]).status();
     assert!(sent.expect("kill is there").success());
 }
 

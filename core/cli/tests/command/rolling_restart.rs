@@ -1,7 +1,7 @@
 //! `health --all --wait`, and the rolling restart of `docs/operations/restarts-and-upgrades.md`.
 
 use std::io::Write;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ fn documented_script() -> String {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn the_documented_procedure_keeps_a_held_lock() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = Client::connect(servers.urls()).expect("valid");
@@ -28,10 +29,9 @@ fn the_documented_procedure_keeps_a_held_lock() {
     let guard = client.mutex("importer").acquire(options).expect("free");
 
     // This `ssh` asks the test to restart the server, and returns when the test has done so.
+    // It is a function, because executing a new file fails while another thread's child process has the file open.
+    let ssh = "ssh() { echo \"restart $1\"; read -r restarted; }";
     let bin = TempDir::new().expect("a directory");
-    let ssh = bin.path().join("ssh");
-    std::fs::write(&ssh, "#!/bin/sh\necho \"restart $1\"\nread -r restarted\n").expect("written");
-    std::fs::set_permissions(&ssh, PermissionsExt::from_mode(0o755)).expect("executable");
     symlink(env!("CARGO_BIN_EXE_quorlock"), bin.path().join("quorlock")).expect("linked");
     let path = format!(
         "{}:{}",
@@ -40,7 +40,7 @@ fn the_documented_procedure_keeps_a_held_lock() {
     );
     let mut shell = Command::new("sh");
     shell
-        .args(["-c", documented_script().as_str()])
+        .args(["-c", &format!("{ssh}\n{}", documented_script())])
         .env_clear()
         .env("PATH", path)
         .env("QUORLOCK_NODES", servers.urls().join(","))

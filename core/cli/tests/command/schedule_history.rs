@@ -190,6 +190,7 @@ fn resume_takes_over_a_firing_that_was_running_when_it_started() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "long: slow"]
 fn resume_does_not_leak_descriptors() {
     let key = "history:resume-descriptors";
     interrupt(key, *DUE - 12..*DUE);

@@ -191,6 +191,7 @@ fn invalid_flags_are_rejected_with_a_reason() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn unreachable_nodes_are_reported_long_before_the_retention_ends() {
     let socket = format!("unix://{}/no-server.sock", env!("CARGO_TARGET_TMPDIR"));
     let mut command = crate::rig::bare();

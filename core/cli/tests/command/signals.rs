@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use quorlock_test_support::{TempDir, eventually, holds_within};
 
-use crate::rig::{LONG, Running, is_alive, is_locked, is_stopped, quorlock, signal, steal};
+use crate::rig::{
+    LONG, Running, is_alive, is_locked, is_stopped, kill_command, quorlock, signal, steal,
+};
 
 #[test]
 fn every_signal_is_passed_on() {
@@ -92,14 +94,22 @@ fn an_ignored_signal_stays_ignored() {
     assert_eq!(running.end().code, Some(0));
 }
 
+/// Returns a script that runs `action` with the `$pid` and `$state` of each child of `parent`. It does not need `ps`.
+fn for_each_child(parent: &str, action: &str) -> String {
+    format!(
+        "cat /proc/[0-9]*/stat 2>/dev/null | \
+         while read -r pid name state ppid rest; do [ \"$ppid\" != {parent} ] || {action}; done"
+    )
+}
+
 /// Signals quorlock, first or last, what it has started, and another process.
 fn signal_all(running: &Running, name: &str, is_first: bool, other: &str) {
     let own = running.child.id().to_string();
-    let mut ps = Command::new("ps");
-    let found = ps.args(["-o", "pid=", "--ppid", &own]).output();
-    let mut all = String::from_utf8(found.expect("ps is there").stdout).expect("numbers");
+    let script = for_each_child(&own, "echo $pid") + " | sort -n";
+    let found = Command::new("sh").args(["-c", &script]).output();
+    let mut all = String::from_utf8(found.expect("sh starts").stdout).expect("numbers");
     all.insert_str(if is_first { 0 } else { all.len() }, &format!(" {own} "));
-    let mut kill = Command::new("kill");
+    let mut kill = kill_command();
     kill.args(["-s", name]).args(all.split_whitespace());
     let sent = kill.args(other.split_whitespace()).status();
     assert!(sent.expect("kill is there").success());
@@ -207,6 +217,7 @@ fn quorlock_without_signals(folder: &TempDir) -> Command {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn processes_that_cannot_be_terminated_keep_a_lost_lock_until_its_deadline() {
     let folder = TempDir::new().expect("a folder");
     let mut command = quorlock_without_signals(&folder);
@@ -267,7 +278,10 @@ fn a_command_out_of_reach_is_said_to_go_on_without_its_lock() {
 #[test]
 #[cfg(target_os = "linux")]
 fn orphans_do_not_stay_as_zombies() {
-    let script = "(true & true & sh -c 'exit 3' &); sleep 0.3; ps -o stat= --ppid $PPID; echo end; read line";
+    let print_states = for_each_child("$PPID", "echo $state");
+    let script = &format!(
+        "(true & true & sh -c 'exit 3' &); sleep 0.3; {print_states}; echo end; read line"
+    );
     let running = Running::start(&["run", "signals:orphans", "--", "sh", "-c", script]);
     let states: Vec<String> =
         std::iter::from_fn(|| Some(running.line()).filter(|line| line != "end")).collect();

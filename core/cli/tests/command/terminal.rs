@@ -248,6 +248,7 @@ fn the_interrupt_key_ends_the_script_that_called_us_too() {
 
 /// Unlike `sh`, bash goes on after any exit code of a program, also after that of an interrupted one.
 #[test]
+#[ignore = "long: slow"]
 fn the_interrupt_key_ends_a_script_of_bash_too() {
     let holder = Running::start(&[
         "run",

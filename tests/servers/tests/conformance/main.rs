@@ -23,13 +23,18 @@ use crate::random::Random;
 use crate::rig::{ABLE, Rig};
 use crate::step::*;
 
-/// Steps of one seed.
-const STEPS: usize = 600;
+/// Returns the number of random steps for one seed: `long` in `make test-long`, and otherwise a fifth of that.
+fn step_count(long: usize) -> usize {
+    match quorlock_test_support::is_long_run() {
+        true => long,
+        false => long / 5,
+    }
+}
 
 fn random_steps(seed: u64, abilities: Capabilities) {
     let mut rig = Rig::new(format!("seed {seed}"), abilities);
     let mut random = Random::new(seed);
-    for _ in 0..STEPS {
+    for _ in 0..step_count(600) {
         rig.run(random.steps());
     }
 }
@@ -84,6 +89,7 @@ fn random_commands_in_the_plain_commands_of_older_servers() {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn random_commands_in_plain_commands_about_several_keys() {
     for seed in 31..=34 {
         random_steps(

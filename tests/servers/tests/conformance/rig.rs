@@ -66,7 +66,7 @@ impl Rig {
     pub(crate) fn new(title: impl Into<String>, abilities: Capabilities) -> Self {
         let memory: Box<dyn Target> = Box::new(Memory::new(abilities));
         // The oldest knows fewer words.
-        let kinds = ServerKind::ALL.into_iter();
+        let kinds = ServerKind::tested().into_iter();
         let is_new = abilities.plain && abilities.set_nx_get || abilities.pexpire_gt;
         let kinds = kinds.filter(|kind| !is_new || *kind != ServerKind::Redis62);
         let start = |kind| Real::start(kind, abilities, PREFIX);

@@ -276,7 +276,7 @@ fn random_commands_about_read_write_locks() {
     for (seed, wake) in [(31, true), (32, true), (33, true), (34, false)] {
         let mut rig = Rig::new(format!("seed {seed}"), Capabilities { wake, ..ABLE });
         let mut random = Random::new(seed);
-        for _ in 0..500 {
+        for _ in 0..crate::step_count(500) {
             let step = random.shared_step();
             rig.run([step]);
         }

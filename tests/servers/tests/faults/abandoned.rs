@@ -50,6 +50,7 @@ fn patience() -> AcquireOptions {
 
 /// Whichever server it is: one of them keeps the queue.
 #[tokio::test]
+#[ignore = "long: tight time limit"]
 async fn nobody_waits_for_a_key_that_nobody_holds() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let clients = [client(&servers.urls()), client(&servers.urls())];
@@ -107,6 +108,7 @@ async fn nobody_waits_for_a_key_that_nobody_holds() {
 
 /// Who waits for a real holder finds it out as well, however long that has taken.
 #[test]
+#[ignore = "long: tight time limit"]
 fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (holder, waiter) = (blocking(&servers.urls()), blocking(&servers.urls()));
@@ -135,6 +137,7 @@ fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
 /// The durable queue node restarts repeatedly while short commands start and exit. A command can exit before it has
 /// released its key there, and that must delay no waiter. Such keys on two servers would rightly block the lock.
 #[test]
+#[ignore = "long: tight time limit"]
 fn restarts_under_short_commands_hold_nobody_up() {
     let durable = ServerOptions::new(ServerKind::Valkey).append_only();
     let servers = Servers::start(3, durable);

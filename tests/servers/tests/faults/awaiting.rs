@@ -128,6 +128,7 @@ fn calls_that_end_with_their_runtime_leave_nothing_behind() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn callers_on_several_threads_exclude_each_other() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let clients = [(); 2].map(|()| connected(&servers, |_| {}));

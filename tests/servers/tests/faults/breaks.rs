@@ -10,9 +10,12 @@ use crate::rig::{patient, within};
 /// Each call may wait for an hour, and the lock outlasts the test. Only the rejection can end the call with this error.
 #[test]
 fn a_break_that_the_servers_reject_fails_with_the_cause() {
-    let options = ServerOptions::new(ServerKind::Valkey)
-        .user("reader", "on >secret ~* &* +@all -set -del -delifeq");
+    let options =
+        ServerOptions::new(ServerKind::Valkey).user("reader", "on >secret ~* &* +@all -set -del");
     let server = options.start().expect("starts");
+    if let Some(command) = server.compare_delete() {
+        server.expect_ok(&["ACL", "SETUSER", "reader", &format!("-{command}")]);
+    }
     let connect = |url: String| -> blocking::Client {
         let builder = patient().ttl(Duration::from_secs(60));
         builder.connect([url]).expect("valid").into()

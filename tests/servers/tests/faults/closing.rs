@@ -27,6 +27,7 @@ fn watched(nodes: &[String]) -> (blocking::Client, Arc<Mutex<Vec<String>>>) {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn one_of_three_that_hangs_does_not_hold_it_up() {
     for is_released in [false, true] {
         let servers = Servers::start(3, ServerKind::Valkey);

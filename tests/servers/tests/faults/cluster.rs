@@ -27,7 +27,7 @@ fn connect(nodes: &[String]) -> blocking::Client {
 
 #[test]
 fn every_lock_lives_on_one_server_of_the_cluster() {
-    for kind in [ServerKind::Valkey, ServerKind::Redis82] {
+    for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis82]) {
         let cluster = Cluster::start(kind, 3, 0);
         let client = connect(&[cluster.url("")]);
         let mut tokens = Vec::new();
@@ -130,6 +130,7 @@ fn waiters_are_called_on_every_server_of_a_cluster() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn slots_move_under_load_and_no_lock_is_lost_or_left() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let nodes = [cluster.url("")];
@@ -241,6 +242,7 @@ fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_claim_that_is_sent_on_does_not_follow_its_release() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let proxy = Proxy::start(cluster.servers[0].addr());
@@ -292,6 +294,7 @@ fn a_claim_that_is_sent_on_does_not_follow_its_release() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_lock_outlives_the_server_it_is_on() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 3);
     let client = connect(&[cluster.url("?min_replicas=1")]);
@@ -390,6 +393,7 @@ fn servers_that_have_no_name_are_found_by_their_address() {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn a_cluster_has_as_many_databases_as_it_is_given() {
     let cluster = Cluster::start_with(ServerKind::Valkey9, 1, 0, "cluster-databases 4");
     let client = |db: u32| {

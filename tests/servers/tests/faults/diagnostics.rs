@@ -22,7 +22,7 @@ fn told(health: &Health, wanted: impl Fn(&Warning) -> bool) -> usize {
 
 #[test]
 fn a_good_set_of_servers_has_nothing_to_warn_of() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(
             3,
             ServerOptions::new(kind)
@@ -58,7 +58,7 @@ fn a_good_set_of_servers_has_nothing_to_warn_of() {
 
 #[test]
 fn health_warns_while_a_server_is_close_to_maxmemory() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(1, kind);
         let running = blocking(&servers.urls());
         servers[0].command(&["SETRANGE", "filler", "33000000", "x"]);
@@ -77,6 +77,7 @@ fn health_warns_while_a_server_is_close_to_maxmemory() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_node_that_is_too_far_for_its_timeout_is_named() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
@@ -107,7 +108,7 @@ fn a_node_that_is_too_far_for_its_timeout_is_named() {
 /// What an operator does, and what keeps locks from being had then.
 #[test]
 fn nodes_that_answer_and_take_no_locks_are_no_quorum() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let client = blocking(&servers.urls());
         let all = |words: &[&str]| {
@@ -155,7 +156,7 @@ fn nodes_that_answer_and_take_no_locks_are_no_quorum() {
 
 #[test]
 fn every_wrong_setting_is_named() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let with = |line: &str| {
             Server::start_with(&ServerOptions::new(kind).append_only().config(line))
                 .expect("starts")
@@ -217,7 +218,7 @@ fn every_wrong_setting_is_named() {
 
 #[test]
 fn a_node_that_lets_nobody_in_is_not_healthy() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).password("right"));
         let health = blocking(&servers.urls()).health().expect("a report");
         assert!(!health.has_quorum(), "{health:?}");
@@ -250,7 +251,7 @@ fn ran(server: &Server) -> Vec<(String, u64)> {
 #[test]
 fn health_asked_again_costs_four_cheap_commands() {
     const TIMES: u64 = 20;
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let client = blocking(&[server.url()]);
         client.health().expect("a report");
@@ -297,7 +298,7 @@ fn health_asked_again_costs_four_cheap_commands() {
 #[test]
 fn health_needs_no_more_rights_than_locking() {
     let least = "on >pw ~app:* resetchannels -@all +set +get +del +pexpire +eval +evalsha";
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).user("locker", least));
         let urls: Vec<String> = servers
             .iter()
@@ -418,6 +419,7 @@ impl Recorder for Names {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn the_metrics_have_these_names() {
     let names = Names::default();
     // Other tests of this process are heard as well, which can only add names.

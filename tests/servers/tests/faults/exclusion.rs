@@ -7,7 +7,7 @@ use quorlock_server_tests::{PlainStore, Worker};
 use quorlock_test_support::{Flow, ServerKind, Servers, TempDir};
 
 use crate::counting::{Counting, PROCESSES};
-use crate::rig::{LONG, five, five_durable, nothing_held, proxies, worker};
+use crate::rig::{LONG, five, five_durable, nothing_held, proxies, worker, workload};
 
 const THREADS: u64 = 3;
 
@@ -25,14 +25,15 @@ fn mutex_during_faults(nodes: &[String]) -> Counting {
 
 #[test]
 fn nothing_is_lost_in_quiet_on_any_kind_of_server() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(5, kind);
-        mutex(&servers.urls(), 40).check();
+        mutex(&servers.urls(), workload(5, 40)).check();
         nothing_held(&servers);
     }
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn nothing_is_lost_while_a_minority_is_killed_and_restarted() {
     let servers = five_durable();
     let mut counting = mutex_during_faults(&servers.urls());
@@ -42,6 +43,7 @@ fn nothing_is_lost_while_a_minority_is_killed_and_restarted() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn nothing_is_lost_while_a_minority_is_stopped() {
     let servers = five();
     let mut counting = mutex_during_faults(&servers.urls());
@@ -51,6 +53,7 @@ fn nothing_is_lost_while_a_minority_is_stopped() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn nothing_is_lost_while_the_way_to_a_minority_is_slow_or_cut() {
     let servers = five();
     let proxies = proxies(&servers);

@@ -37,7 +37,7 @@ fn marker(server: &Server) -> String {
 
 #[test]
 fn a_blank_cluster_needs_no_wait_and_one_that_must_not_be_assumed_new_waits_once() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let clients: Vec<_> = (0..4).map(|_| with_ttl(&servers.urls(), HOUR)).collect();
         for client in &clients {
@@ -150,7 +150,7 @@ fn a_node_flushed_under_its_connections_lets_nobody_in_beside_the_holder() {
 
 #[test]
 fn a_node_that_comes_back_with_an_older_state_does_not_vote_though_its_marker_is_there() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let client = with_ttl(&servers.urls(), HOUR);
         // All three have it, since the two others are to be its majority.
@@ -221,7 +221,7 @@ fn an_upgrade_makes_itself_known_where_it_was_not() {
 
 #[test]
 fn a_node_that_keeps_everything_votes_as_soon_as_it_is_back() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).append_only());
         let client = with_ttl(&servers.urls(), HOUR);
         let guard = client.mutex("a").acquire(within(10_000)).expect("free");
@@ -237,6 +237,7 @@ fn a_node_that_keeps_everything_votes_as_soon_as_it_is_back() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_guard_is_over_after_the_longest_ttl_of_all_clients() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let brief = with_ttl(&servers.urls(), Duration::from_secs(1));
@@ -291,6 +292,7 @@ fn a_guard_is_over_after_the_longest_ttl_of_all_clients() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn whoever_finds_a_server_without_its_data_asks_the_others_anew() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let idle = with_ttl(&servers.urls(), Duration::from_secs(1));
@@ -334,6 +336,7 @@ fn the_guard_does_not_start_before_another_server_has_responded() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_long_ttl_that_was_used_once_is_forgotten() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = with_ttl(&servers.urls(), Duration::from_millis(600));

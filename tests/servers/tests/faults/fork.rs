@@ -6,19 +6,17 @@ use std::time::{Duration, Instant};
 use quorlock_server_tests::Worker;
 use quorlock_test_support::{ServerKind, Servers, TempDir};
 
-use crate::rig::{LONG, blocking, nothing_held, within, worker};
-
-/// Children of one process in one test run.
-const CHILDREN: usize = 30;
+use crate::rig::{LONG, blocking, nothing_held, within, worker, workload};
 
 fn fork_while(mode: &str) {
+    let children: usize = workload(10, 30);
     let servers = Servers::start(3, ServerKind::Valkey);
     let tokens = TempDir::new().expect("a folder");
     let folder = tokens.path().display().to_string();
     let args = [
         servers.urls().join(","),
         mode.to_owned(),
-        CHILDREN.to_string(),
+        children.to_string(),
         folder,
     ];
     let began = Instant::now();
@@ -38,7 +36,7 @@ fn fork_while(mode: &str) {
     assert_eq!(forker.heard(), ["done"]);
     assert_eq!(
         said.len(),
-        CHILDREN + CHILDREN / 5,
+        children + children / 5,
         "children and grandchildren"
     );
     let distinct: HashSet<&String> = said.iter().collect();
@@ -48,6 +46,7 @@ fn fork_while(mode: &str) {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn children_of_an_idle_process_are_on_their_own() {
     fork_while("idle");
 }
@@ -64,6 +63,7 @@ fn children_of_a_renewing_process_are_on_their_own() {
 
 /// What a guard tells must not wait for a lock that a thread of the parent had at the fork.
 #[test]
+#[ignore = "long: slow"]
 fn children_of_a_process_that_looks_at_its_guards_are_on_their_own() {
     fork_while("looking");
 }
@@ -76,7 +76,7 @@ fn children_of_a_process_with_a_runtime_of_its_own_are_on_their_own() {
 
 /// The first process of a container has the number 1, and so has the first in a namespace that it makes.
 #[test]
-#[ignore = "needs PID namespaces: `make test` runs it separately if the system allows them"]
+#[ignore = "long: needs PID namespaces, which many containers forbid"]
 fn a_child_with_its_parents_number_is_on_its_own() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let folder = TempDir::new().expect("a folder");

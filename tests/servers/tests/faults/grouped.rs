@@ -70,7 +70,10 @@ fn every_lock_works(client: &blocking::Client) {
 
 #[test]
 fn a_cluster_is_found_behind_an_ordinary_url() {
-    for (kind, shards) in [(ServerKind::Valkey, 1), (ServerKind::Redis82, 3)] {
+    for (kind, shards) in [
+        (ServerKind::Valkey, 1),
+        (ServerKind::Redis82.or_default(), 3),
+    ] {
         let cluster = Cluster::start(kind, shards, 0);
         let last = &cluster.servers[shards - 1];
         let client = connect(&last.url());
@@ -132,7 +135,7 @@ fn shards_behind_one_address_are_found() {
     const OTHER_WORDS: &str = "ERR eval/evalsha command keys must be in same slot";
     for (kind, refusal) in [
         (ServerKind::Valkey, CROSSING),
-        (ServerKind::Redis62, OTHER_WORDS),
+        (ServerKind::Redis62.or_default(), OTHER_WORDS),
     ] {
         let server = Server::start(kind);
         let service = Service::start(&server, Rule::hidden_shards_saying(refusal));
@@ -183,6 +186,7 @@ fn certificate(name: &str, folder: &TempDir) -> TlsFiles {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_certificate_for_the_host_of_the_url_does_for_the_servers_of_its_group() {
     for (name, is_good) in [("localhost", true), ("elsewhere.example", false)] {
         let cluster = Cluster::start(ServerKind::Valkey, 1, 0);

@@ -137,7 +137,7 @@ fn check_script(command: &Observed) {
 
 #[test]
 fn one_server_under_two_names_is_a_configuration_error() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(2, kind);
         let twin = format!("redis://localhost:{}", servers[0].port());
         let urls = [servers[0].url(), twin, servers[1].url()];

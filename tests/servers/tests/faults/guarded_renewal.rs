@@ -32,6 +32,7 @@ fn restart_from_snapshot(server: &Server) {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn locks_of_every_type_survive_a_lossless_failover() {
     let primary = Server::start(ServerKind::Redis62);
     let replica = ServerOptions::new(ServerKind::Redis62).replica_of(&primary);

@@ -17,6 +17,7 @@ fn peak_kib(worker: &Worker) -> u64 {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn announced_sizes_are_not_believed() {
     let nested = "*1\r\n".repeat(100_000);
     let line = format!("+{}", "x".repeat(4 * 1024 * 1024));

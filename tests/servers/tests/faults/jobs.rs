@@ -22,7 +22,7 @@ fn jobs(nodes: &[String], count: u64) -> Counting {
 
 #[test]
 fn every_job_is_done_once_on_any_kind_of_server() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         jobs(&servers.urls(), 40).check();
         nothing_held(&servers);
@@ -30,6 +30,7 @@ fn every_job_is_done_once_on_any_kind_of_server() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn every_job_is_done_once_while_a_minority_is_killed() {
     let servers = five_durable();
     let mut counting = jobs(&servers.urls(), 1_000);
@@ -39,6 +40,7 @@ fn every_job_is_done_once_while_a_minority_is_killed() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn every_job_is_done_once_while_a_minority_hangs() {
     let servers = five();
     let mut counting = jobs(&servers.urls(), 1_000);
@@ -167,6 +169,7 @@ fn a_job_whose_lock_is_gone_from_a_majority_is_not_done() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_node_that_hears_late_of_a_job_forgets_it_with_the_others() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let job = blocking(&servers.urls()).once("report", Duration::from_secs(2));
@@ -192,6 +195,7 @@ fn a_node_that_hears_late_of_a_job_forgets_it_with_the_others() {
 /// Each mark that it could not take was said again every second for two minutes: 200 jobs a second made 40,000 commands
 /// a second there.
 #[test]
+#[ignore = "long: slow"]
 fn a_server_that_refuses_writes_is_not_asked_every_second_for_each_job() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());

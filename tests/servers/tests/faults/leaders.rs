@@ -18,6 +18,7 @@ fn leading(nodes: &[String], tenures: u64) -> Counting {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn one_leads_at_a_time_while_a_minority_is_killed() {
     let servers = five_durable();
     let mut counting = leading(&servers.urls(), 200);
@@ -27,6 +28,7 @@ fn one_leads_at_a_time_while_a_minority_is_killed() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn one_leads_at_a_time_while_a_minority_hangs() {
     let servers = five();
     let mut counting = leading(&servers.urls(), 200);
@@ -54,6 +56,7 @@ fn leader(candidates: &mut [Worker], stopped: Option<usize>) -> (usize, u64) {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn who_is_stopped_or_killed_is_followed_and_knows_it() {
     const TTL: Duration = Duration::from_secs(3);
     let servers = five();

@@ -62,6 +62,7 @@ fn failed_and_timed_out_attempts_leave_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn calls_cancelled_at_random_leave_nothing() {
     let servers = five();
     let (ours, theirs) = (client(&servers.urls()), client(&servers.urls()));
@@ -110,6 +111,7 @@ async fn calls_cancelled_at_random_leave_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn waiters_cancelled_at_random_leave_the_queue() {
     let servers = five();
     let (holder, waiter) = (client(&servers.urls()), client(&servers.urls()));
@@ -128,6 +130,7 @@ async fn waiters_cancelled_at_random_leave_the_queue() {
 }
 
 #[tokio::test]
+#[ignore = "long: tight time limit"]
 async fn late_replies_of_a_majority_fail_and_leave_nothing() {
     let servers = five();
     let proxies = proxies(&servers);
@@ -172,6 +175,7 @@ async fn late_replies_of_a_majority_fail_and_leave_nothing() {
 /// The acquire is stuck on the old connection, the release goes ahead on the new one, and then the
 /// acquire arrives: the mark that the release left keeps it from taking the key.
 #[tokio::test]
+#[ignore = "long: tight time limit"]
 async fn an_acquire_that_arrives_after_its_release_takes_nothing() {
     let servers = five();
     let proxies = proxies(&servers);
@@ -266,6 +270,7 @@ async fn half_open_connections_heal_and_leave_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn a_grant_whose_reply_was_lost_counts_once() {
     let servers = five();
     let proxies = proxies(&servers);
@@ -336,6 +341,7 @@ fn a_node_that_was_away_while_a_ticket_was_used_is_cleaned_up() {
 /// They stayed for as long as the lock was in use: one for each reader whose time ran out, and one for each waiter that
 /// others had passed and that gave up.
 #[test]
+#[ignore = "long: tight time limit"]
 fn readers_and_waiters_that_are_gone_leave_nothing_on_a_lock_in_use() {
     let server = Server::start(ServerKind::Valkey);
     let client = blocking(&[server.url()]);

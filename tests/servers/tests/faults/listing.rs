@@ -69,7 +69,9 @@ fn set_older_lock(server: &Server, key: &str, digits: &str) {
 
 #[test]
 fn all_lock_types_are_listed_on_every_server_version() {
-    for kind in [ServerKind::Valkey, ServerKind::Redis82, ServerKind::Redis62] {
+    for kind in
+        ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis82, ServerKind::Redis62])
+    {
         let server = Server::start(kind);
         check_all_lock_types(&connect(&[server.url()], "app:"));
     }
@@ -283,7 +285,7 @@ fn glob_characters_in_prefixes_are_literal() {
 
 #[test]
 fn a_missing_permission_is_named_and_a_key_pattern_is_enough() {
-    for kind in [ServerKind::Valkey, ServerKind::Redis62] {
+    for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis62]) {
         let rules = |more| format!("on >secret ~app:* resetchannels &app:* {LOCK_COMMANDS} {more}");
         let options = ServerOptions::new(kind)
             .user("operator", &rules("+scan +getrange"))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorlock::{Client, ClientBuilder, Credentials, ErrorKind, EventKind, Guard, Loss};
 use quorlock_test_support::{Cluster, Server, ServerKind, Servers, TempDir, eventually_async};
 
-use crate::rig::{LONG, patient, within};
+use crate::rig::{LONG, patient, within, workload};
 
 const RIGHTS: [&str; 3] = ["~*", "&*", "+@all"];
 
@@ -72,7 +72,7 @@ async fn a_password_that_is_rotated_in_its_file_costs_no_lease() {
     fs::write(&file, "first-canary\n").expect("written");
     let client = short_lived().password_file(&file);
     let client = client.connect(as_app(&servers)).expect("valid");
-    let held = hold_many(&client, 1000).await;
+    let held = hold_many(&client, workload(20, 1000)).await;
     for (number, password) in ["second-canary", "third-canary"].iter().enumerate() {
         // Whoever writes the file is later than the servers, and not done at once.
         rotate(&servers, password);
@@ -90,7 +90,7 @@ async fn a_password_that_is_rotated_in_its_file_costs_no_lease() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_function_is_asked_for_another_password_and_no_lease_is_lost() {
-    let servers = Servers::start(3, ServerKind::ALL[1]);
+    let servers = Servers::start(3, ServerKind::Redis62.or_default());
     rotate(&servers, "first-canary");
     // What the function has kept is only given up where a server has refused it.
     let (vault, kept) = (
@@ -107,7 +107,7 @@ async fn a_function_is_asked_for_another_password_and_no_lease_is_lost() {
         Some(Credentials::new().password(*kept))
     });
     let client = builder.connect(as_app(&servers)).expect("valid");
-    let held = hold_many(&client, 1000).await;
+    let held = hold_many(&client, workload(20, 1000)).await;
     *vault.lock().expect("no panic") = "second-canary";
     rotate(&servers, "second-canary");
     renewed(&client, &held).await;
@@ -115,6 +115,7 @@ async fn a_function_is_asked_for_another_password_and_no_lease_is_lost() {
 
 /// Each token is a user of its own here: a server ends the connections of one that it has no more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: slow"]
 async fn a_token_is_replaced_in_time_on_the_connection_that_has_it() {
     let servers = Arc::new(Servers::start(3, ServerKind::Valkey));
     let (service, tokens) = (Arc::clone(&servers), Arc::new(AtomicU32::new(0)));

@@ -69,6 +69,7 @@ fn relock_needs_answers_from_the_nodes_that_granted_the_lock() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_node_that_was_unreachable_receives_the_marks_when_it_returns() {
     let servers = three();
     let proxies = proxies(&servers);

@@ -147,6 +147,7 @@ fn check_cost(what: &str, client: &blocking::Client, healthy: &[Server], name: &
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_broken_minority_adds_no_wait_and_no_request() {
     for (nodes, broken) in [(3, 1), (5, 2)] {
         for how in Broken::ALL {
@@ -162,6 +163,7 @@ fn a_broken_minority_adds_no_wait_and_no_request() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_broken_majority_is_told_node_by_node_and_in_time() {
     const WAIT: u64 = 300;
     let cases: [(usize, usize, &[Broken]); 4] = [
@@ -244,6 +246,7 @@ fn a_vote_split_in_halves_ends() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn even_numbers_of_nodes_elect_somebody_under_contention() {
     for nodes in [2, 4] {
         let servers = Servers::start(nodes, ServerKind::Valkey);

@@ -44,6 +44,7 @@ fn all_do(nodes: &[String], order: &str, word: &str) {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn no_delay_lets_one_holder_more_in_than_there_are_permits() {
     let servers = five();
     let (_proxies, nodes) = delayed(&servers);
@@ -56,6 +57,7 @@ fn no_delay_lets_one_holder_more_in_than_there_are_permits() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn several_resources_are_had_alone_in_whatever_order_they_are_named() {
     let servers = five();
     let (_proxies, nodes) = delayed(&servers);
@@ -67,7 +69,7 @@ fn several_resources_are_had_alone_in_whatever_order_they_are_named() {
 
 #[test]
 fn every_kind_of_server_serves_both() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let (ours, theirs) = (blocking(&servers.urls()), blocking(&servers.urls()));
         let both = ours.multi(["a", "b"]).acquire(()).expect("free");
@@ -104,6 +106,7 @@ fn every_kind_of_server_serves_both() {
 
 /// Holders that take their time must not have it forgotten how often a waiter was passed.
 #[test]
+#[ignore = "long: slow"]
 fn who_wants_every_permit_gets_them_however_long_the_others_hold() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let is_over = AtomicBool::new(false);

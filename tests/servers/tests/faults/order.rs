@@ -169,6 +169,7 @@ fn with_each_kind_held(round: impl Fn(Kind, &Fleet, Guard) -> Result<(), String>
 
 /// The queue node responds last, after the other two have granted the lock.
 #[test]
+#[ignore = "long: slow"]
 fn a_newcomer_cannot_overtake_by_winning_without_the_queue_node() {
     with_each_kind_held(|kind, fleet, held| {
         scope(|scope| {
@@ -202,6 +203,7 @@ fn a_newcomer_cannot_overtake_by_winning_without_the_queue_node() {
 
 /// The first waiter has the lock on the queue node, and its requests to the other two are delayed.
 #[test]
+#[ignore = "long: slow"]
 fn a_waiter_keeps_its_position_until_it_holds_the_lock() {
     with_each_kind_held(|kind, fleet, held| {
         scope(|scope| {

@@ -206,6 +206,7 @@ fn a_node_that_lost_its_data_is_back_once_it_votes() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_node_whose_votes_come_too_late_is_slow_until_they_do_not() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
@@ -256,6 +257,7 @@ fn the_nodes_of_another_list_are_watched_too() {
 
 /// The locks that a lost server of a cluster keeps have no vote there, though the others answer.
 #[test]
+#[ignore = "long: slow"]
 fn a_cluster_that_loses_a_server_is_told() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let watching = Observed::connect(patient(), &[cluster.url("")]);

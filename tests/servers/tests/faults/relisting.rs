@@ -115,6 +115,7 @@ fn a_server_is_added_and_one_removed_while_locks_are_held_and_waited_for() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_dead_server_is_replaced_while_a_lock_is_held() {
     let servers = Servers::start(4, ServerKind::Valkey);
     let [first, second, dead, new] = [0, 1, 2, 3].map(|index| &servers[index]);
@@ -143,6 +144,7 @@ fn a_dead_server_is_replaced_while_a_lock_is_held() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_server_that_does_not_answer_is_not_added() {
     let servers = Servers::start(4, ServerKind::Valkey);
     let client = connect(&[&servers[0], &servers[1], &servers[2]]);
@@ -201,6 +203,7 @@ fn is_remembered(by_copies: bool) -> bool {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn jobs_done_once_are_remembered_by_copies_of_their_servers() {
     let (copies, blank) = thread::scope(|scope| {
         let blank = scope.spawn(|| is_remembered(false));

@@ -100,8 +100,12 @@ fn locks_survive(first: &[String], steps: &[Vec<String>], prepare: impl Fn(&[Cli
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn locks_survive_adding_the_new_address_and_removing_the_old_one() {
-    for options in [ServerOptions::new(ServerKind::Redis62), anonymous()] {
+    for options in [
+        ServerOptions::new(ServerKind::Redis62.or_default()),
+        anonymous(),
+    ] {
         let server = options.start().expect("starts");
         let (ip, name, socket) = (server.url(), localhost(&server), server.unix_url());
         let steps = [
@@ -162,6 +166,7 @@ fn a_server_with_two_addresses_has_one_vote() {
 
 /// The new address cannot be identified, because the old one is unreachable and there is no run id.
 #[test]
+#[ignore = "long: slow"]
 fn an_unidentified_address_has_no_second_vote_when_it_returns() {
     for is_same_server in [true, false] {
         let servers = Servers::start(3, anonymous());

@@ -14,6 +14,7 @@ use crate::rig::{LONG, client, nothing_held, patient, proxies, urls, value};
 
 /// Once an owner's key was deleted, nothing of that owner comes any more.
 #[tokio::test]
+#[ignore = "long: tight time limit"]
 async fn no_renewal_of_a_lease_is_sent_after_its_release() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let monitors: Vec<Monitor> = servers.iter().map(Server::monitor).collect();
@@ -163,6 +164,7 @@ async fn a_failed_extension_does_not_cost_the_lease() {
 /// Servers that answer later than a caller would wait still renew: an answer counts while the lease
 /// is valid, and in the background nobody waits for it.
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn slow_servers_cost_no_lease() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
@@ -186,6 +188,7 @@ async fn slow_servers_cost_no_lease() {
 
 /// Whenever a holder looks, every server of its majority keeps the key for longer.
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn the_holders_clock_stops_before_any_server_of_its_majority() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);

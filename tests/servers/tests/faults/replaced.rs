@@ -81,8 +81,9 @@ fn comes_in(kind: ServerKind, hidden: &[&str]) -> bool {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn an_older_state_is_known_by_whatever_tells_of_the_run() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         assert!(!comes_in(kind, &["run_id"]), "{kind:?}");
     }
     assert!(!comes_in(ServerKind::Valkey, &["run_id", "master_replid"]));
@@ -137,8 +138,9 @@ fn gets_in(kind: ServerKind, guard: RestartGuard) -> bool {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_proxy_that_goes_on_with_a_replica_lets_nobody_in_beside_the_holder() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         assert!(!gets_in(kind, RestartGuard::On), "{kind:?}");
     }
     assert!(
@@ -297,6 +299,7 @@ fn asked(monitor: &Monitor) -> u64 {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn who_is_there_is_asked_again_only_where_it_may_be_another() {
     const ROUNDS: u64 = 20;
     for (is_direct, unix) in [(true, false), (true, true), (false, false)] {

@@ -20,7 +20,7 @@ fn with_replica(kind: ServerKind) -> (Server, Server) {
 
 #[test]
 fn a_grant_counts_once_the_replicas_have_it() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let (primary, replica) = with_replica(kind);
         let client = rig::blocking(&[format!("{}?min_replicas=1", primary.url())]);
         for round in 0..20 {
@@ -60,8 +60,9 @@ fn a_grant_counts_once_the_replicas_have_it() {
 
 /// As the page about managed services has it for one instance that fails over.
 #[test]
+#[ignore = "long: slow"]
 fn replicas_and_the_restart_guard_go_together() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let (primary, _replica) = with_replica(kind);
         let builder = patient().restart_guard(RestartGuard::On);
         let client = builder.connect([format!("{}?min_replicas=1", primary.url())]);
@@ -74,6 +75,7 @@ fn replicas_and_the_restart_guard_go_together() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_node_without_its_replicas_is_outvoted_and_its_health_says_so() {
     let (primary, replica) = with_replica(ServerKind::Valkey);
     let others = Servers::start(2, ServerKind::Valkey);
@@ -109,6 +111,7 @@ fn a_node_without_its_replicas_is_outvoted_and_its_health_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: slow"]
 async fn many_callers_share_one_wait() {
     let (primary, replica) = with_replica(ServerKind::Valkey);
     let builder = patient().node_timeout(Duration::from_secs(8));

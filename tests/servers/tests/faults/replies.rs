@@ -47,7 +47,7 @@ fn set(server: &Server, name: &str, value: &str) {
 
 #[test]
 fn without_memory_nothing_is_taken_and_everything_can_be_released() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(
             5,
             ServerOptions::new(kind).config("maxmemory-policy noeviction"),
@@ -94,6 +94,7 @@ async fn without_memory_leases_live_on_whatever_others_want() {
 
 /// What a node never did needs no cleaning up, however long it refuses to.
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn a_node_that_refuses_all_writes_costs_nothing() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = client(&servers.urls());
@@ -206,7 +207,7 @@ fn a_server_that_loads_its_data_is_transient() {
 
 #[test]
 fn a_server_without_a_connection_left_is_transient() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         in_use(&servers);
         // The test's own connection is the one that is allowed.
@@ -233,7 +234,7 @@ fn a_server_without_a_connection_left_is_transient() {
 
 #[test]
 fn a_key_of_another_type_is_told_and_never_deleted() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         for server in &servers {
             server.command(&["HSET", "a", "field", "1"]);
@@ -318,8 +319,9 @@ fn sections_in_a_storm(servers: &Servers, storm: impl Fn(usize) + Send + Sync, s
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_storm_of_script_flushes_changes_no_outcome() {
-    for kind in [ServerKind::Valkey, ServerKind::Redis62] {
+    for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis62]) {
         let servers = Servers::start(5, kind);
         let flush = |_| {
             servers
@@ -331,6 +333,7 @@ fn a_storm_of_script_flushes_changes_no_outcome() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_storm_of_killed_connections_changes_no_outcome() {
     let servers = five();
     // One node at a time, so that a majority always answers.
@@ -343,6 +346,7 @@ fn a_storm_of_killed_connections_changes_no_outcome() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn paused_clients_of_a_minority_are_not_noticed() {
     let servers = five();
     let pause = |step: usize| {
@@ -386,7 +390,7 @@ fn paused_clients_of_a_majority_are_waited_for() {
 /// A cluster that is being set up is found as such, and waited for.
 #[test]
 fn a_cluster_without_slots_is_named() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).config("cluster-enabled yes"));
         let client = blocking(&servers.urls());
         let error = client
@@ -412,6 +416,7 @@ fn a_cluster_without_slots_is_named() {
 
 /// Under the name of a lock there may be anything, such as a page that somebody cached.
 #[test]
+#[ignore = "long: slow"]
 fn a_large_value_costs_no_other_lock() {
     let servers = five();
     let client = short_lived(&servers.urls(), 1_000);

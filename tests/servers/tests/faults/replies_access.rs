@@ -28,7 +28,7 @@ fn as_user(servers: &Servers, fencing: Fencing) -> blocking::Client {
 
 #[test]
 fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let locked = Servers::start(2, ServerOptions::new(kind).password("right"));
         let open = Servers::start(1, kind);
         let missing: Vec<String> = locked.urls();
@@ -71,7 +71,7 @@ fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
 
 #[test]
 fn the_least_rights_serve_the_whole_mutex() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let rules = format!("{LEAST} +zadd +zscore");
         let servers = Servers::start(3, ServerOptions::new(kind).user("locker", &rules));
         let (ours, theirs) = (
@@ -107,7 +107,7 @@ fn the_least_rights_serve_the_whole_mutex() {
 
 #[test]
 fn without_the_right_to_count_there_are_locks_and_no_tokens() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).user("locker", LEAST));
         let client = as_user(&servers, Fencing::Auto);
         let guard = client.mutex("a").acquire(within(10_000)).expect("allowed");
@@ -125,6 +125,7 @@ fn without_the_right_to_count_there_are_locks_and_no_tokens() {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn two_commands_serve_where_the_server_compares_and_deletes() {
     let (kind, delete) = match Servers::start(1, ServerKind::Valkey)[0].compare_delete() {
         Some(delete) => (ServerKind::Valkey, delete),
@@ -203,7 +204,7 @@ fn a_right_that_is_missing_is_found_before_a_lock_is_given_out() {
 
 #[test]
 fn a_user_without_rights_is_refused_for_good() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         for rules in [
             "on >pw ~app:* -@all",
             "on >pw ~other:* +@all",

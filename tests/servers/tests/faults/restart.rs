@@ -99,6 +99,7 @@ fn renewal_survives_the_restart_of_a_minority() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_majority_that_dies_or_hangs_is_told_once_and_not_before_the_deadline() {
     for hang in [true, false] {
         let servers = five();
@@ -232,6 +233,7 @@ fn a_client_stopped_while_it_acquires_gets_nothing_late() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn leases_outlive_the_loss_of_every_node_one_after_another() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (ours, theirs) = (
@@ -271,6 +273,7 @@ fn leases_outlive_the_loss_of_every_node_one_after_another() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_hung_node_does_not_hold_up_renewal_however_patient_the_client_is() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let ttl = Duration::from_secs(3);

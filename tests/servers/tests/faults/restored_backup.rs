@@ -71,7 +71,7 @@ fn second_holder_after_restore(kind: ServerKind, appendfsync: &str) -> bool {
 
 #[test]
 fn server_restored_with_appendfsync_everysec_is_guarded() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         assert!(!second_holder_after_restore(kind, "everysec"), "{kind:?}");
     }
 }

@@ -9,11 +9,16 @@ use quorlock::{
 };
 use quorlock_server_tests::{Worker, leftovers, locks};
 use quorlock_test_support::{
-    Proxy, Reply, Server, ServerKind, ServerOptions, Servers, eventually, holds_within,
+    Proxy, Reply, Server, ServerKind, ServerOptions, Servers, eventually, holds_within, is_long_run,
 };
 
 /// Longer than anything takes unless it hangs, on a busy machine too.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
+
+/// Returns the size of a workload: `long` in `make test-long`, and otherwise `short`.
+pub(crate) fn workload<T>(short: T, long: T) -> T {
+    if is_long_run() { long } else { short }
+}
 
 pub(crate) fn five() -> Servers {
     Servers::start(5, ServerKind::Valkey)

@@ -108,7 +108,7 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
     let _ = tracing::subscriber::set_global_default(Capture);
     let (mut said, mut secrets) = (Said::default(), BTreeSet::new());
     secrets.extend([PASSWORD, WRONG, USER].map(str::to_owned));
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = secured(kind, 3);
         let all = |user: &str, password: &str| -> Vec<String> {
             servers
@@ -227,8 +227,9 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
         traced.contains("acquired") && traced.contains("failed") && traced.contains("connected"),
         "{traced}"
     );
+    // There are three credentials, and several owner tokens for each kind of server.
     assert!(
-        said.0.contains("permission") && secrets.len() > 10,
+        said.0.contains("permission") && secrets.len() > 3 + 3 * ServerKind::tested().len(),
         "{} secrets",
         secrets.len()
     );

@@ -65,6 +65,7 @@ fn client(nodes: &[String]) -> blocking::Client {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_held_lock_and_its_waiter_outlive_a_failover() {
     let group = Group::start(ServerKind::Valkey);
     let nodes = [group.url("?min_replicas=1")];
@@ -96,7 +97,7 @@ fn a_held_lock_and_its_waiter_outlive_a_failover() {
 
 #[test]
 fn a_new_primary_does_not_vote_until_no_lease_it_may_have_missed_is_valid() {
-    let group = Group::start(ServerKind::Redis62);
+    let group = Group::start(ServerKind::Redis62.or_default());
     let others = Servers::start(2, ServerKind::Valkey);
     let nodes = [group.url(""), others[0].url(), others[1].url()];
     let client = client(&nodes);

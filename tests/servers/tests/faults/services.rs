@@ -178,20 +178,23 @@ fn serves_every_lock(rented: &Rented, scheme: &str) {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn where_scripts_need_keys() {
     let rented = Rented::start_clusters(ServerKind::Valkey, &Rule::serverless());
     serves_every_lock(&rented, "redis+cluster");
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn where_a_cluster_is_taken_for_a_single_server() {
-    for kind in [ServerKind::Valkey, ServerKind::Redis82] {
+    for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis82]) {
         let rented = Rented::start_clusters(kind, &Rule::without(&["CONFIG"]));
         serves_every_lock(&rented, "redis");
     }
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn where_the_user_may_not_look_at_the_server() {
     let rule = Rule::forbidding(&[
         "CONFIG",
@@ -205,20 +208,25 @@ fn where_the_user_may_not_look_at_the_server() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn where_one_address_hides_shards() {
     let silent = ["run_id", "master_replid", "uptime_in_seconds", "redis_mode"];
     let terse = Rule::hidden_shards().and(Rule::without_info(&silent));
     for (kind, rule) in [
         (ServerKind::Valkey, Rule::hidden_shards()),
-        (ServerKind::Redis82, terse.and(Rule::strict_scripts())),
+        (
+            ServerKind::Redis82.or_default(),
+            terse.and(Rule::strict_scripts()),
+        ),
     ] {
         serves_every_lock(&Rented::start(kind, &rule), "redis");
     }
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn where_scripts_touch_only_what_they_were_given() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let rented = Rented::start(kind, &Rule::strict_scripts());
         serves_every_lock(&rented, "redis");
         // Some are no more than a help, so that locks can be had without them.
@@ -229,16 +237,21 @@ fn where_scripts_touch_only_what_they_were_given() {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn redis_6_0_serves_every_lock() {
     let rented = Rented::start(ServerKind::Redis62, &Rule::redis_6_0());
     serves_every_lock(&rented, "redis");
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn where_the_version_is_no_version() {
     // KeyDB is in this like Redis 6.2.
     let rule = Rule::own_version("redis", "255.255.255");
-    serves_every_lock(&Rented::start(ServerKind::Redis62, &rule), "redis");
+    serves_every_lock(
+        &Rented::start(ServerKind::Redis62.or_default(), &rule),
+        "redis",
+    );
 }
 
 #[test]
@@ -246,11 +259,15 @@ fn where_nothing_may_be_asked_about_the_server() {
     let rule = Rule::without(&[
         "CONFIG", "CLIENT", "CLUSTER", "COMMAND", "ROLE", "WAIT", "INFO",
     ]);
-    serves_every_lock(&Rented::start(ServerKind::Redis82, &rule), "redis");
+    serves_every_lock(
+        &Rented::start(ServerKind::Redis82.or_default(), &rule),
+        "redis",
+    );
 }
 
 /// Dragonfly: another Lua, none but the given keys, no way to end the old connection, no id of a run.
 #[test]
+#[ignore = "long: slow"]
 fn where_scripts_run_in_another_lua() {
     let rule = |server: &Server| {
         Rule::strict_scripts()
@@ -268,6 +285,7 @@ fn where_scripts_run_in_another_lua() {
 
 /// Load balancers end connections after some minutes without a word. Locks with a long ttl say nothing for longer.
 #[test]
+#[ignore = "long: slow"]
 fn where_idle_connections_are_ended() {
     let servers: Vec<Server> = (0..3).map(|_| Server::start(ServerKind::Valkey)).collect();
     let idle_max = Duration::from_millis(200);
@@ -293,22 +311,24 @@ fn where_idle_connections_are_ended() {
 }
 #[test]
 fn where_resp3_is_turned_off_the_error_says_so() {
-    let rented = Rented::start(ServerKind::Redis82, &Rule::without_resp3());
+    let rented = Rented::start(ServerKind::Redis82.or_default(), &Rule::without_resp3());
     let client = blocking(&rented.urls("redis"));
     let error = client.mutex("a").acquire(within(2_000));
     let error = error.expect_err("nothing can be had").to_string();
     assert!(error.contains("RESP3"), "{error}");
 }
 #[test]
+#[ignore = "long: slow"]
 fn where_a_subscribed_connection_takes_nothing_else() {
     let rule = Rule::resp2_rules_when_subscribed();
-    for kind in [ServerKind::Valkey, ServerKind::Redis62] {
+    for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis62]) {
         serves_every_lock(&Rented::start(kind, &rule), "redis");
     }
 }
 
 /// Two clients want four connections. Who has none left for the channel asks when it is its turn.
 #[test]
+#[ignore = "long: slow"]
 fn where_few_connections_are_allowed() {
     let rule = |_: &Server| Rule::resp2_rules_when_subscribed().and(Rule::connection_limit(3));
     serves_every_lock(&Rented::start_each(ServerKind::Valkey, rule), "redis");

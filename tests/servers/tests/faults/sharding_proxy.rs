@@ -32,7 +32,7 @@ fn by_first_key(servers: &Servers) -> Rule {
 #[test]
 fn proxy_with_several_shards_is_rejected_before_any_work_starts() {
     for shards in [2, 3] {
-        let servers = Servers::start(shards, ServerKind::Redis82);
+        let servers = Servers::start(shards, ServerKind::Redis82.or_default());
         let service = Service::start(&servers[0], by_first_key(&servers));
         let client = blocking(&[service.url()]);
         let job = client.once("job", Duration::from_secs(60));
@@ -55,7 +55,7 @@ fn proxy_with_several_shards_is_rejected_before_any_work_starts() {
 
 #[test]
 fn proxy_with_one_shard_is_accepted() {
-    let servers = Servers::start(1, ServerKind::Redis82);
+    let servers = Servers::start(1, ServerKind::Redis82.or_default());
     let service = Service::start(&servers[0], by_first_key(&servers));
     let client = blocking(&[service.url()]);
     let job = client.once("job", Duration::from_secs(60));

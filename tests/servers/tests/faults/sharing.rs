@@ -8,7 +8,7 @@ use quorlock_server_tests::roles::SHARED_PER_ROUND;
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
 use crate::counting::{Counting, PROCESSES};
-use crate::rig::{LONG, blocking, five, five_durable, nothing_held, within, worker};
+use crate::rig::{LONG, blocking, five, five_durable, nothing_held, within, worker, workload};
 
 const THREADS: u64 = 2;
 
@@ -21,14 +21,15 @@ fn sharing(nodes: &[String], rounds: u64) -> Counting {
 
 #[test]
 fn nobody_reads_beside_a_writer_on_any_kind_of_server() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
-        sharing(&servers.urls(), 10).check();
+        sharing(&servers.urls(), workload(2, 10)).check();
         nothing_held(&servers);
     }
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn nobody_reads_beside_a_writer_while_a_minority_is_killed() {
     let servers = five_durable();
     let mut counting = sharing(&servers.urls(), 50);
@@ -38,6 +39,7 @@ fn nobody_reads_beside_a_writer_while_a_minority_is_killed() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn nobody_reads_beside_a_writer_while_a_minority_hangs() {
     let servers = five();
     let mut counting = sharing(&servers.urls(), 50);
@@ -47,6 +49,7 @@ fn nobody_reads_beside_a_writer_while_a_minority_hangs() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
     let servers = five();
     let client = blocking(&servers.urls());
@@ -91,6 +94,7 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
 
 /// Two nodes restart, then two others: who was let in between them by three of five has one node left.
 #[test]
+#[ignore = "long: slow"]
 fn a_holder_that_waits_to_be_upgraded_outlives_restarts_one_after_another() {
     let servers = five_durable();
     let client = blocking(&servers.urls());

@@ -71,6 +71,7 @@ fn calls_outlast_a_stall_of_the_majority() {
 
 /// New servers vote only after the restart guard has admitted them. Here that takes longer than the connect timeout.
 #[test]
+#[ignore = "long: tight time limit"]
 fn the_first_call_waits_until_new_servers_are_admitted() {
     repeat_if_paused("the first call", || {
         let servers = Servers::start(3, ServerKind::Valkey);
@@ -157,6 +158,7 @@ fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn an_explicit_node_timeout_is_strict() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let builder = Client::builder().node_timeout(Duration::from_millis(100));

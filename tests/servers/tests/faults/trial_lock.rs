@@ -16,6 +16,7 @@ fn failing_script(text: &'static str) -> Rule {
 }
 
 #[test]
+#[ignore = "long: needs another server version"]
 fn health_fails_if_the_acquire_renewal_or_release_script_fails() {
     for (script, text) in [
         ("acquire", "local looked_at"),
@@ -35,7 +36,7 @@ fn health_fails_if_the_acquire_renewal_or_release_script_fails() {
 
 #[test]
 fn health_fails_if_the_fencing_counters_are_unusable() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         server.command(&["SET", "quorlock:fence", "not a sorted set"]);
         let client = blocking(&[server.url()]);

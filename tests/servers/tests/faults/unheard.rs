@@ -93,8 +93,9 @@ fn served(servers: &Servers, watcher: &blocking::Client, what: &str, acquire: Ac
 
 /// Everybody in turn, whoever of them may listen and publish, and whoever may not.
 #[test]
+#[ignore = "long: slow"]
 fn waiters_without_a_channel_come_in_order_beside_others() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let servers = servers(3, kind);
         let watcher = connect(&servers.urls());
         for (what, acquire) in LOCKS {
@@ -112,6 +113,7 @@ fn waiters_without_a_channel_come_in_order_beside_others() {
 
 /// Asking costs, so the longer nothing happens the less often it is done.
 #[test]
+#[ignore = "long: tight time limit"]
 fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
     let servers = servers(3, ServerKind::Valkey);
     let clients = [deaf(&servers), deaf(&servers)];
@@ -179,7 +181,7 @@ fn stands(server: &Server) -> Option<char> {
 /// Under RESP2's rules a subscribed connection takes nothing else.
 #[test]
 fn the_channel_has_a_connection_of_its_own_where_it_must() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let service = Service::start(&server, Rule::resp2_rules_when_subscribed());
         let clients = [0, 1].map(|_| connect(&[service.url()]));

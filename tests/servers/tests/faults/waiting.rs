@@ -94,6 +94,7 @@ fn processes_are_served_in_the_order_they_came() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn twenty_waiters_are_woken_and_do_not_poll() {
     // The first release does not expect a waiter, so a poll can overtake its notification. After a pause, the same is
     // true of any release.
@@ -153,6 +154,7 @@ fn twenty_take_turns() -> usize {
 
 /// The release follows right after the waiter's first poll, so the next poll is almost 200 ms away.
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_notified_waiter_does_not_wait_for_its_next_poll() {
     // With more servers, the waiter would also check the other servers after about 50 ms.
     let servers = Servers::start(1, ServerKind::Valkey);
@@ -177,6 +179,7 @@ fn a_notified_waiter_does_not_wait_for_its_next_poll() {
 
 /// A release that expects no waiter deletes the key first, and then notifies the waiter that it finds.
 #[test]
+#[ignore = "long: needs another server version"]
 fn the_first_waiter_is_called_though_nobody_expected_it() {
     // The waiter's entry in the queue expires 600 ms after its last poll.
     repeat_if_paused("notification", || {
@@ -218,6 +221,7 @@ fn the_first_waiter_is_called_though_nobody_expected_it() {
 
 /// The first time it only looks; from then on it is known that others want the semaphore.
 #[test]
+#[ignore = "long: needs another server version"]
 fn who_gives_a_slot_back_that_others_want_calls_them_at_once() {
     let servers = Servers::start(1, ServerKind::Valkey9);
     let clients = [0, 1].map(|_| blocking(&servers.urls()).semaphore("s", 1));
@@ -246,6 +250,7 @@ fn who_gives_a_slot_back_that_others_want_calls_them_at_once() {
 /// The holder won without the home, which is back now and has no key: a waiter that gets it there
 /// must not storm the others for as long as the holder works.
 #[test]
+#[ignore = "long: slow"]
 fn a_home_without_the_key_is_no_reason_to_storm() {
     let servers = five();
     let home = &servers[home_of("a", &servers, &[])];
@@ -275,6 +280,7 @@ fn a_home_without_the_key_is_no_reason_to_storm() {
 }
 
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn a_thousand_local_waiters_are_one_to_the_servers() {
     let servers = five();
     let client = client(&servers.urls());
@@ -315,6 +321,7 @@ async fn a_thousand_local_waiters_are_one_to_the_servers() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_dead_process_at_the_head_does_not_hold_the_others_up() {
     let servers = five();
     let client = blocking(&servers.urls());
@@ -338,6 +345,7 @@ fn a_dead_process_at_the_head_does_not_hold_the_others_up() {
 }
 
 #[test]
+#[ignore = "long: tight time limit"]
 fn a_stopped_process_at_the_head_is_passed_by() {
     let servers = five();
     let client = blocking(&servers.urls());
@@ -436,6 +444,7 @@ fn behind_another_library_one_waits_until_its_key_runs_out() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn one_subscription_serves_all_waiters_of_a_client() {
     let servers = five();
     let holder = blocking(&servers.urls());
@@ -516,6 +525,7 @@ fn who_only_tries_finds_a_busy_lock_free_now_and_then() {
 /// One server is the only home there is: after it hung, the waiter must not ask beside the queue it stands in,
 /// where it would be called by its own question, again and again.
 #[test]
+#[ignore = "long: slow"]
 fn a_waiter_of_a_server_that_hung_does_not_storm_it() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let (ours, theirs) = (blocking(&servers.urls()), blocking(&servers.urls()));
@@ -543,6 +553,7 @@ fn a_waiter_of_a_server_that_hung_does_not_storm_it() {
 
 /// What a failed try gives back calls the first who waits; where that is itself, it would not rest.
 #[test]
+#[ignore = "long: slow"]
 fn nobody_asks_all_the_time_where_two_of_three_nodes_are_gone() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());

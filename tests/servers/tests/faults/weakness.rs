@@ -57,7 +57,7 @@ fn each_weakness_is_told_once() {
         // Without a limit nothing is ever evicted.
         (ALL, &evicts[1..], &[], ""),
     ];
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         for (rights, settings, expected, says) in cases {
             let server = server(kind, rights, settings);
             let monitor = server.monitor();
@@ -106,6 +106,7 @@ fn each_weakness_is_told_once() {
 
 /// Each provider has words of its own. That a server serves all else tells that it is scripts which it refuses.
 #[test]
+#[ignore = "long: needs another server version"]
 fn scripts_refused_in_unknown_words_leave_plain_locks_and_a_warning() {
     let server = Server::start(ServerKind::Valkey9);
     for words in ["ERR not part of your plan", "FORBIDDEN scripting is off"] {
@@ -142,7 +143,7 @@ pub(crate) fn documented_rule() -> Vec<String> {
 
 #[test]
 fn the_documented_rights_give_everything() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         assert!(server.command(&documented_rule()).is_ok(), "{kind:?}");
         let (client, told) = warned(&server.url_as("app", "hunter2"));
@@ -257,7 +258,7 @@ fn health_advises_what_a_service_allows() {
         let options = options.config("maxmemory 100mb");
         Server::start_with(&options.config("maxmemory-policy volatile-ttl")).expect("starts")
     };
-    let server = full(ServerOptions::new(ServerKind::Redis82));
+    let server = full(ServerOptions::new(ServerKind::Redis82.or_default()));
     let service = Service::start(&server, Rule::without(&["CONFIG"]));
     let health = warned(&service.url()).0.health().expect("open");
     let told: Vec<String> = health.warnings.iter().map(ToString::to_string).collect();

@@ -55,7 +55,7 @@ async fn together(node: &Driven, releases: Vec<Release>) -> Vec<Result<Reply, Fa
 
 #[tokio::test]
 async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
-    for kind in KINDS {
+    for kind in ServerKind::tested_among(&KINDS) {
         let server = without_compare_delete(kind).start().expect("starts");
         let node = connected(&server.url()).await;
         let [a, b, c, other] = [(); 4].map(|()| token());
@@ -94,7 +94,7 @@ async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
 
 #[tokio::test]
 async fn many_are_all_released_also_where_the_server_loses_the_script() {
-    for kind in KINDS {
+    for kind in ServerKind::tested_among(&KINDS) {
         let server = without_compare_delete(kind).start().expect("starts");
         let node = connected(&server.url()).await;
         for _ in 0..2 {
@@ -113,7 +113,7 @@ async fn many_are_all_released_also_where_the_server_loses_the_script() {
 
 #[tokio::test]
 async fn a_key_that_the_user_may_not_touch_fails_its_own_release_alone() {
-    for kind in KINDS {
+    for kind in ServerKind::tested_among(&KINDS) {
         let rules = "on >hunter2hunter2 ~app:own:* ~app:quorlock:* ~app:any allchannels +@all";
         let server = Server::start_with(&without_compare_delete(kind).user("lock", rules));
         let server = server.expect("starts");

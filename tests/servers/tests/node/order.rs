@@ -15,6 +15,7 @@ use crate::harness::{Driven, LONG, NodeOptions, acquire, keys_left, release, rel
 const TINY: RedisPipeline = RedisPipeline { commands_max: 6 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "long: stress test"]
 async fn a_release_never_overtakes_its_acquire() {
     let server = Server::start(ServerKind::Valkey);
     // With few of them the connection is idle between their commands, and they write to it themselves.
@@ -53,6 +54,7 @@ async fn a_release_never_overtakes_its_acquire() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "long: stress test"]
 async fn a_storm_of_lost_scripts_changes_nothing() {
     let server = Arc::new(Server::start(ServerKind::Valkey));
     let node = Arc::new(Driven::with(
@@ -176,6 +178,7 @@ async fn what_the_old_connection_still_carries_cannot_run_late() {
 }
 
 #[tokio::test]
+#[ignore = "long: tight time limit"]
 async fn a_stalled_server_gets_no_more_acquires_but_every_release() {
     let server = Server::start(ServerKind::Valkey);
     let stall_after = Duration::from_millis(100);
@@ -224,6 +227,7 @@ async fn a_stalled_server_gets_no_more_acquires_but_every_release() {
 
 /// Also where it had answered just before, so that nobody had to wake the connection's owner to ask it.
 #[tokio::test]
+#[ignore = "long: tight time limit"]
 async fn a_server_silent_for_long_loses_its_connection_and_gets_another() {
     let lose = async |was_in_use: bool| {
         let server = Server::start(ServerKind::Valkey);

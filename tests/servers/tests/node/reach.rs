@@ -11,7 +11,7 @@ use crate::harness::{Driven, LONG, acquire, claim, place, release, token};
 
 #[tokio::test]
 async fn a_unix_socket_and_a_database() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let urls = [
             format!("{}?db=3", server.unix_url()),
@@ -38,7 +38,7 @@ async fn a_unix_socket_and_a_database() {
 
 #[tokio::test]
 async fn a_primary_is_found_by_sentinels_with_a_password_of_their_own() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let options = ServerOptions::new(kind);
         let primary = options.clone().password("one").start().expect("starts");
         let sentinel = options
@@ -71,7 +71,7 @@ async fn a_name_is_resolved() {
 
 #[tokio::test]
 async fn a_release_wakes_the_first_waiter_of_this_client() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let mut node = Driven::to(&server.url());
         let (holder, waiting) = (token(), token());

@@ -21,7 +21,7 @@ fn with_user(kind: ServerKind, rules: &str) -> Server {
 
 #[tokio::test]
 async fn a_wrong_password_is_told_at_once_and_never_shown() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server =
             Server::start_with(&ServerOptions::new(kind).password(SECRET)).expect("starts");
         let wrong = "wrong-canary-7";
@@ -57,7 +57,7 @@ async fn a_wrong_password_is_told_at_once_and_never_shown() {
 
 #[tokio::test]
 async fn six_commands_are_enough() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = with_user(kind, LEAST);
         let node = Driven::to(&server.url_as("lock", SECRET));
         let (_, can) = node.up().await;
@@ -101,7 +101,7 @@ async fn six_commands_are_enough() {
 
 #[tokio::test]
 async fn two_more_give_fencing_tokens() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = with_user(kind, &format!("{LEAST} +zadd +zscore"));
         let node = Driven::to(&server.url_as("lock", SECRET));
         let (_, can) = node.up().await;
@@ -149,7 +149,7 @@ async fn the_rights_for_plain_commands_are_found_out() {
 async fn a_queue_needs_no_channel() {
     let all =
         "on >hunter2hunter2 ~app:* resetchannels -@all +@read +@write +@scripting +@pubsub +time";
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         for (channel, hears) in [("", false), (" &app:quorlock:wake:*", true)] {
             let server = with_user(kind, &format!("{all}{channel}"));
             let node = Driven::to(&server.url_as("lock", SECRET));
@@ -163,6 +163,7 @@ async fn a_queue_needs_no_channel() {
 }
 
 #[tokio::test]
+#[ignore = "long: needs Valkey 9"]
 async fn two_commands_are_enough_on_valkey_9() {
     let rules = "on >hunter2hunter2 ~app:* resetchannels -@all +set +delifeq";
     let server = with_user(ServerKind::Valkey, rules);
@@ -229,7 +230,7 @@ async fn too_few_rights_are_permanent_and_say_so() {
             false,
         ),
     ];
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         for (rules, connects) in cases {
             let server = with_user(kind, rules);
             let node = Driven::to(&server.url_as("lock", SECRET));
@@ -262,7 +263,7 @@ async fn too_few_rights_are_permanent_and_say_so() {
 
 #[tokio::test]
 async fn a_full_server_still_tells_what_may_be_done() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         for line in [["maxmemory-policy", "noeviction"], ["maxmemory", "1"]] {
             assert!(server.command(&["CONFIG", "SET", line[0], line[1]]).is_ok());
@@ -292,7 +293,7 @@ async fn a_full_server_still_tells_what_may_be_done() {
 
 #[tokio::test]
 async fn a_busy_server_is_not_one_without_scripts() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let options = ServerOptions::new(kind).config("lua-time-limit 10");
         let server = Server::start_with(&options).expect("starts");
         let mut busy = server.connect().expect("connects");

@@ -43,7 +43,7 @@ fn fenced(name: &str, token: &quorlock::testing::types::OwnerToken, proposal: u6
 }
 
 async fn on_every_server(test: impl AsyncFn(&Server, &Driven)) {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let node = Driven::to(&server.url());
         let (_, can) = node.up().await;
@@ -441,7 +441,11 @@ async fn inspect_and_facts() {
         };
         assert_eq!(facts.version.as_deref(), Some(server.version().as_str()));
         assert_eq!(facts.role.as_deref(), Some("master"));
-        let expected = if server.kind() == ServerKind::Valkey {
+        let info = server
+            .command(&["INFO", "server"])
+            .text()
+            .expect("a string");
+        let expected = if info.contains("valkey_version:") {
             "valkey"
         } else {
             "redis"
@@ -465,7 +469,7 @@ fn in_plain_commands(server: &Server) -> Driven {
 
 #[tokio::test]
 async fn claims_go_in_plain_commands() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let node = in_plain_commands(&server);
         let (_, can) = node.up().await;
@@ -545,6 +549,7 @@ async fn plain_commands_report_waiters_and_the_waiting_flag() {
 }
 
 #[tokio::test]
+#[ignore = "long: needs Valkey 9"]
 async fn several_keys_go_in_plain_commands_where_the_server_has_them() {
     let server = Server::start(ServerKind::Valkey);
     let node = in_plain_commands(&server);
@@ -633,7 +638,7 @@ async fn a_proposal_far_ahead_goes_to_a_script() {
 
 #[tokio::test]
 async fn proposal_of_a_slow_clock_is_raised_to_the_servers_time() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let node = in_plain_commands(&server);
         node.up().await;

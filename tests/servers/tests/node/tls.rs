@@ -373,7 +373,7 @@ const NO_TLS: &str = "the port does not use TLS: begin the URL with redis://";
 
 #[tokio::test]
 async fn the_scheme_that_fits_the_port_is_named() {
-    for kind in ServerKind::ALL {
+    for kind in ServerKind::tested() {
         // A server without TLS waits for the end of what it takes for a command.
         let server = Server::start_with(&ServerOptions::new(kind).password("pw")).expect("starts");
         let node = Driven::to(&server.url().replace("redis://", "rediss://"));

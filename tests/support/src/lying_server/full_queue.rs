@@ -6,9 +6,11 @@ use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+
+use crate::socket::ShutdownOnDrop;
 
 /// A local connection is made in microseconds; one that is not made by then never will be.
 const DIAL_MAX: Duration = Duration::from_millis(50);
@@ -52,11 +54,11 @@ impl FullQueue {
     }
 }
 
-async fn fill(addr: SocketAddr) -> io::Result<(tokio::net::TcpListener, Vec<TcpStream>)> {
+async fn fill(addr: SocketAddr) -> io::Result<(ShutdownOnDrop<TcpListener>, Vec<TcpStream>)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
-    let listener = socket.listen(1)?;
+    let listener = ShutdownOnDrop(socket.listen(1)?);
     let mut fillers = Vec::new();
     while fillers.len() < FILLERS_MAX {
         match timeout(DIAL_MAX, TcpStream::connect(addr)).await {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::carriage::carry;
 use super::switchboard::Switchboard;
+use crate::socket::{ShutdownOnDrop, reset};
 
 /// What a proxy does with clients that dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,13 +28,14 @@ pub(crate) async fn serve(
     addr: SocketAddr,
     mut orders: watch::Receiver<NewConnections>,
 ) {
-    let mut listener = Some(TcpListener::from_std(listener).expect("a non-blocking listener"));
+    let listener = TcpListener::from_std(listener).expect("a non-blocking listener");
+    let mut listener = Some(ShutdownOnDrop(listener));
     loop {
         let door = *orders.borrow_and_update();
         match door {
             NewConnections::Refuse => listener = None,
             NewConnections::Accept | NewConnections::Reset if listener.is_none() => {
-                let bound = TcpListener::bind(addr).await;
+                let bound = TcpListener::bind(addr).await.map(ShutdownOnDrop);
                 listener = Some(bound.expect("the port is reserved while nobody listens on it"));
             }
             NewConnections::Accept | NewConnections::Reset => {}
@@ -43,7 +45,7 @@ pub(crate) async fn serve(
             None => orders.changed().await.is_err(),
             Some(listener) => tokio::select! {
                 changed = orders.changed() => changed.is_err(),
-                accepted = listener.accept() => {
+                accepted = listener.0.accept() => {
                     if let Ok((client, _)) = accepted {
                         greet(&board, client, door);
                     }
@@ -59,15 +61,9 @@ pub(crate) async fn serve(
 
 fn greet(board: &Arc<Switchboard>, client: TcpStream, door: NewConnections) {
     if door == NewConnections::Accept {
-        tokio::spawn(carry(Arc::clone(board), client));
+        tokio::spawn(carry(Arc::clone(board), ShutdownOnDrop(client)));
     } else {
         board.note_dial();
         reset(&client);
     }
-}
-
-/// When it is dropped, the client gets a reset and no orderly end.
-pub(crate) fn reset(client: &TcpStream) {
-    // It fails on a socket that is closed already.
-    let _ = client.set_zero_linger();
 }

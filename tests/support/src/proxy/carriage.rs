@@ -11,9 +11,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Flow;
-use super::acceptor::reset;
 use super::switchboard::{Direction, Link, Switchboard};
 use crate::Rng;
+use crate::socket::{ShutdownOnDrop, reset};
 
 /// What came, and when it may go on. No bytes: the end of the stream.
 struct Piece {
@@ -22,29 +22,34 @@ struct Piece {
 }
 
 /// Carries one connection to its end.
-pub(crate) async fn carry(board: Arc<Switchboard>, client: TcpStream) {
+pub(crate) async fn carry(board: Arc<Switchboard>, client: ShutdownOnDrop<TcpStream>) {
     let (link, upstream) = board.open();
     // Noted only when the sockets are closed: who cuts waits for that.
     carry_link(&board, &link, client, upstream).await;
     board.note_closed(link.id);
 }
 
-async fn carry_link(board: &Switchboard, link: &Link, mut client: TcpStream, addr: SocketAddr) {
+async fn carry_link(
+    board: &Switchboard,
+    link: &Link,
+    mut client: ShutdownOnDrop<TcpStream>,
+    addr: SocketAddr,
+) {
     let mut cut = link.cut.subscribe();
     let Some(mut upstream) = (tokio::select! {
-        dialled = TcpStream::connect(addr) => dialled.ok(),
+        dialled = TcpStream::connect(addr) => dialled.ok().map(ShutdownOnDrop),
         _ = cut.wait_for(|cut| *cut) => None,
     }) else {
-        reset(&client);
+        reset(&client.0);
         return;
     };
     // The proxy shall add no delay that it was not asked for.
-    let _ = client.set_nodelay(true);
-    let _ = upstream.set_nodelay(true);
+    let _ = client.0.set_nodelay(true);
+    let _ = upstream.0.set_nodelay(true);
 
     let orderly = {
-        let (from_client, to_client) = client.split();
-        let (from_upstream, to_upstream) = upstream.split();
+        let (from_client, to_client) = client.0.split();
+        let (from_upstream, to_upstream) = upstream.0.split();
         let requests = Lane {
             board,
             link,
@@ -68,7 +73,7 @@ async fn carry_link(board: &Switchboard, link: &Link, mut client: TcpStream, add
         }
     };
     if !orderly {
-        reset(&client);
+        reset(&client.0);
     }
 }
 

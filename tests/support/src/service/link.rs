@@ -12,6 +12,7 @@ use super::Shared;
 use super::frames::Frames;
 use super::rule::{Change, Judge, Ruling, is};
 use crate::reply::encode_command;
+use crate::socket::ShutdownOnDrop;
 use crate::{Reply, lock};
 
 /// What a client still has to hear, in the order of its commands.
@@ -72,7 +73,7 @@ async fn dial(shared: &Shared, id: u64) -> io::Result<Frames> {
         match TcpStream::connect(upstream).await {
             Ok(server) => {
                 server.set_nodelay(true)?;
-                return Ok(Frames::new(server));
+                return Ok(Frames::new(ShutdownOnDrop(server)));
             }
             Err(_) if shared.keeps_connections => sleep(Duration::from_millis(2)).await,
             Err(error) => return Err(error),
