@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use clap::builder::RangedU64ValueParser;
 use clap::{ArgAction, Parser};
 
-/// Runs the scenarios in tests/scenarios/cases, with every player in every role.
+/// Runs the cross-language tests in tests/scenarios/cases on real servers.
+///
+/// Each role in a scenario is tested with each player. A player is one API of one language, such as python-async.
+/// Scenarios marked `long` run only with QUORLOCK_LONG=1.
 #[derive(Parser)]
 #[command(name = "scenarios", args_override_self = true)]
 pub(crate) struct Arguments {
@@ -14,10 +17,10 @@ pub(crate) struct Arguments {
     /// Use only these languages or players, such as rust,python-async
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub(crate) languages: Option<Vec<String>>,
-    /// Run `engine_only` scenarios in one language: Rust, unless --languages excludes Rust
+    /// Run `engine_only` scenarios in the first language only. Without QUORLOCK_LONG, also run each scenario only once per language
     #[arg(long)]
     pub(crate) short: bool,
-    /// Give all roles of a run to the same player
+    /// Do not mix languages: use the same player for all roles of a run
     #[arg(long)]
     pub(crate) alone: bool,
     /// Number of concurrent runs
@@ -29,7 +32,7 @@ pub(crate) struct Arguments {
     /// List the runs without starting them
     #[arg(long)]
     pub(crate) list: bool,
-    /// Print the transcript of every run
+    /// Print all requests, replies and log lines, even if a run passes
     #[arg(long)]
     pub(crate) verbose: bool,
 }

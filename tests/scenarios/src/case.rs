@@ -21,6 +21,8 @@ pub(crate) struct Case {
     pub(crate) casts: Casts,
     /// Whether the scenario tests only the engine, so that `--short` runs it in one language.
     pub(crate) engine_only: bool,
+    /// Whether the scenario runs only if `QUORLOCK_LONG` is set.
+    pub(crate) long: bool,
     /// Locks may be left on the servers when all drivers have ended.
     pub(crate) leaves_locks: bool,
     /// Whether a failed run is repeated if a pause of the machine was measured during it.
@@ -69,6 +71,8 @@ struct File {
     casts: Casts,
     #[serde(default)]
     engine_only: bool,
+    #[serde(default)]
+    long: bool,
     #[serde(default)]
     leaves_locks: bool,
     #[serde(default)]
@@ -120,6 +124,7 @@ impl Case {
             client: file.connect.then(|| file.client.unwrap_or_default()),
             casts: file.casts,
             engine_only: file.engine_only,
+            long: file.long,
             leaves_locks: file.leaves_locks,
             repeat_if_paused: file.repeat_if_paused,
             actors: file.actors,

@@ -17,6 +17,18 @@ pub(crate) struct Run {
     pub(crate) name: String,
 }
 
+impl Run {
+    fn new(case: &Arc<Case>, cast: Vec<Player>) -> Run {
+        let mut names: Vec<&str> = cast.iter().map(|player| player.name.as_str()).collect();
+        names.dedup();
+        Run {
+            name: format!("{} × {}", case.name, names.join(" + ")),
+            case: Arc::clone(case),
+            cast,
+        }
+    }
+}
+
 /// Who meets whom in a scenario.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 pub(crate) enum Casts {
@@ -59,17 +71,42 @@ pub(crate) fn runs(cases: Vec<Case>, players: &[Player], alone: bool, short: boo
                 Casts::Languages => vec![one_of_each(actors, players)],
             }
         };
-        runs.extend(casts.into_iter().map(|cast| {
-            let mut names: Vec<&str> = cast.iter().map(|player| player.name.as_str()).collect();
-            names.dedup();
-            Run {
-                name: format!("{} × {}", case.name, names.join(" + ")),
-                case: Arc::clone(&case),
-                cast,
-            }
-        }));
+        runs.extend(casts.into_iter().map(|cast| Run::new(&case, cast)));
     }
     runs
+}
+
+/// Reduces the result of [`runs`] to one run per scenario and language. Every language still takes every role.
+///
+/// The players of a language, such as `python-async` and `python-blocking`, alternate from one scenario to the next.
+pub(crate) fn one_per_language(runs: &[Run], alone: bool) -> Vec<Run> {
+    let mut reduced = Vec::new();
+    for (index, runs) in runs.chunk_by(|a, b| a.case.name == b.case.name).enumerate() {
+        if runs.len() == 1 {
+            reduced.extend_from_slice(runs);
+            continue;
+        }
+        let mut by_language = BTreeMap::<&str, Vec<&Player>>::new();
+        for player in runs.iter().map(|run| &run.cast[0]) {
+            by_language
+                .entry(&player.language)
+                .or_default()
+                .push(player);
+        }
+        let players: Vec<Player> = by_language
+            .values()
+            .map(|players| players[index % players.len()].clone())
+            .collect();
+        // Unless `alone` is set, the first two roles go to different languages.
+        let distance = match players.len() - 1 {
+            others if others > 0 && !alone => 1 + index % others,
+            _ => 0,
+        };
+        let case = &runs[0].case;
+        let casts = casts_at(distance, case.actors.len(), &players);
+        reduced.extend(casts.into_iter().map(|cast| Run::new(case, cast)));
+    }
+    reduced
 }
 
 /// A cast for each player in the first role. The second role is played by whoever stands so far behind, and the
@@ -126,6 +163,7 @@ mod tests {
             client: None,
             casts,
             engine_only: false,
+            long: false,
             leaves_locks: false,
             repeat_if_paused: false,
             steps: Vec::new(),
@@ -155,6 +193,23 @@ mod tests {
             let names: BTreeSet<_> = run.cast.iter().map(|player| &player.name).collect();
             assert_eq!(names.len(), 4, "{}", run.name);
         }
+    }
+
+    #[test]
+    fn reduced_runs_give_every_role_to_every_language_and_use_every_player() {
+        let players = ["a1", "a2", "b1", "b2", "c", "d"].map(player);
+        let cases = vec![case("x", 4, Casts::Rotation), case("y", 2, Casts::Pairs)];
+        let reduced = one_per_language(&runs(cases, &players, false, true), false);
+        assert_eq!(reduced.len(), 8);
+        for runs in reduced.chunks(4) {
+            for role in 0..runs[0].cast.len() {
+                let languages: BTreeSet<_> =
+                    runs.iter().map(|run| &run.cast[role].language).collect();
+                assert_eq!(languages.len(), 4, "role {role} of {}", runs[0].name);
+            }
+        }
+        let used: BTreeSet<_> = reduced.iter().map(|run| &run.cast[0].name).collect();
+        assert_eq!(used.len(), players.len());
     }
 
     #[test]

@@ -86,13 +86,15 @@ impl Counting {
         let sum: u64 = ledger.counted.values().sum();
         if sum != ledger.counter {
             return Err(format!(
-                "{sum} increments, but the counter says {}",
+                "{sum} increments, but the counter is {}",
                 ledger.counter
             ));
         }
         let told = format!("counted {:?}, failed {:?}", ledger.counted, ledger.failed);
         if ledger.counted.values().any(|count| *count < each) {
-            return Err(format!("not everybody counted {each} times: {told}"));
+            return Err(format!(
+                "some actors made fewer than {each} increments: {told}"
+            ));
         }
         Ok(told)
     }
@@ -129,7 +131,7 @@ impl Shared {
         };
         let token = guard["fencing_token"]
             .as_u64()
-            .ok_or("a guard without a fencing token")?;
+            .ok_or("the guard has no fencing token")?;
         self.increment(driver, token)?;
         let released = driver.ask("release", guard_of_counter())?;
         released
@@ -152,10 +154,15 @@ impl Shared {
             if let Some((other, until)) = &ledger.inside
                 && now < *until
             {
-                return Err(format!("came in while {other} still had the lock"));
+                return Err(format!(
+                    "mutual exclusion failed: acquired the lock while {other} held it"
+                ));
             }
             if token <= ledger.token {
-                return Err(format!("fencing token {token} came after {}", ledger.token));
+                return Err(format!(
+                    "mutual exclusion failed: fencing token {token} came after {}",
+                    ledger.token
+                ));
             }
             ledger.token = token;
             ledger.inside = Some((driver.actor(), first));
@@ -193,7 +200,7 @@ fn good_until(driver: &Driver) -> Result<Option<Instant>, String> {
         .map_err(|error| format!("remaining failed: {error}"))?;
     let ms = remaining
         .as_u64()
-        .ok_or_else(|| format!("remaining is {remaining}"))?;
+        .ok_or_else(|| format!("invalid remaining time: {remaining}"))?;
     Ok((ms > 0).then(|| asked + Duration::from_millis(ms)))
 }
 

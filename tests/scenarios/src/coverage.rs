@@ -1,4 +1,4 @@
-//! Checks that `engine_only` scenarios use only API features that other scenarios test in every language.
+//! Checks that `engine_only` and `long` scenarios use only API features that other scenarios test in every language.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,19 +11,19 @@ use crate::step::{Answer, Expect, Step};
 /// Request fields that only identify an object in the driver.
 const HANDLES: [&str; 5] = ["client", "guard", "as", "election", "call"];
 
-/// Returns an error that lists each feature that only `engine_only` scenarios use.
+/// Returns an error that lists each feature that only `engine_only` or `long` scenarios use.
 pub(crate) fn check(cases: &[Case]) -> Result<(), String> {
     // With `every language`, each role runs in only one language.
     let covered: BTreeSet<String> = cases
         .iter()
-        .filter(|case| !case.engine_only && case.casts != Casts::Languages)
+        .filter(|case| !case.engine_only && !case.long && case.casts != Casts::Languages)
         .flat_map(Features::of)
         .collect();
     let mut errors = Vec::new();
-    for case in cases.iter().filter(|case| case.engine_only) {
+    for case in cases.iter().filter(|case| case.engine_only || case.long) {
         for feature in Features::of(case).difference(&covered) {
             errors.push(format!(
-                "{} cannot be engine_only: no other scenario tests `{feature}` in every language",
+                "{} cannot be engine_only or long: no other scenario tests `{feature}` in every language",
                 case.name
             ));
         }
@@ -187,6 +187,7 @@ mod tests {
             |header| check(&[case(header, TIMEOUT), case("engine_only = true", TIMEOUT)]);
         assert_eq!(check_with(""), Ok(()));
         assert!(check_with("engine_only = true").is_err());
+        assert!(check_with("long = true").is_err());
         assert!(check_with("casts = 'every language'").is_err());
     }
 }

@@ -75,7 +75,7 @@ impl Crowd {
             return Err(ledger.violations.join("; "));
         }
         let told = format!(
-            "at most {} of {} permits were out",
+            "at most {} of {} permits were in use",
             ledger.most, self.permits
         );
         if !ledger.was_full() {
@@ -111,7 +111,9 @@ impl Crowd {
             .map_err(|error| format!("acquire failed: {error}"))?;
         let slots = slots_of(&held);
         if slots.len() != wanted {
-            return Err(format!("wanted {wanted} permits, got the slots {slots:?}"));
+            return Err(format!(
+                "requested {wanted} permits, but received the slots {slots:?}"
+            ));
         }
         // What remained when the reply was made cannot have been counted from before the request.
         let remaining = held["remaining_ms"].as_u64().unwrap_or_default();
@@ -147,11 +149,11 @@ impl Ledger {
         }
         for slot in slots {
             let place = self.slots.get_mut(*slot);
-            let place = place.ok_or_else(|| format!("slot {slot} is past the limit"))?;
+            let place = place.ok_or_else(|| format!("slot {slot} exceeds the limit"))?;
             if let Some((other, good)) = place
                 && now < *good
             {
-                return Err(format!("got slot {slot} while {other} still had it"));
+                return Err(format!("acquired slot {slot} while {other} held it"));
             }
             *place = Some((who.to_owned(), until));
         }

@@ -81,7 +81,7 @@ impl Driver {
             .command
             .iter()
             .map(|word| word.replace("{bin}", &bin()));
-        let mut command = Command::new(words.next().ok_or("a driver without a command")?);
+        let mut command = Command::new(words.next().ok_or("the command in driver.toml is empty")?);
         command.args(words).current_dir(root());
         command
             .stdin(Stdio::piped())
@@ -89,7 +89,7 @@ impl Driver {
             .stderr(Stdio::piped());
         let spawned = command.spawn();
         let mut child =
-            spawned.map_err(|error| format!("{} does not start: {error}", player.name))?;
+            spawned.map_err(|error| format!("cannot start the {} driver: {error}", player.name))?;
         let stdin = child.stdin.take();
         let (heard, role) = (
             Arc::new(Heard::default()),
@@ -135,7 +135,7 @@ impl Driver {
 
     fn begin(&self) {
         let (player, pid) = (&self.player.name, self.pid());
-        locked(&self.role).note(&format!("is played by {player}, process {pid}"));
+        locked(&self.role).note(&format!("uses the {player} driver, process {pid}"));
     }
 
     /// Whom it plays.
@@ -156,9 +156,9 @@ impl Driver {
         let mut stdin = locked(&self.stdin);
         let stdin = stdin
             .as_mut()
-            .ok_or_else(|| format!("{} does not run any more", self.actor()))?;
+            .ok_or_else(|| format!("the driver of {} is no longer running", self.actor()))?;
         let written = writeln!(stdin, "{line}").and_then(|()| stdin.flush());
-        written.map_err(|error| format!("{} does not listen: {error}", self.actor()))?;
+        written.map_err(|error| format!("cannot send a request to {}: {error}", self.actor()))?;
         Ok(Call { id, sent })
     }
 
@@ -177,9 +177,9 @@ impl Driver {
             return Ok(Reply { result, took });
         }
         if state.ended {
-            return Err(format!("{} ended without a reply", self.actor()));
+            return Err(format!("{} exited without replying", self.actor()));
         }
-        Err(format!("{} gave no reply within {limit:?}", self.actor()))
+        Err(format!("{} did not reply within {limit:?}", self.actor()))
     }
 
     /// Whether the reply is there.
@@ -198,7 +198,10 @@ impl Driver {
         self.signal(Signal::SIGSTOP)?;
         match waitpid(self.pid(), Some(WaitPidFlag::WUNTRACED)) {
             Ok(WaitStatus::Stopped(..)) => Ok(()),
-            other => Err(format!("{} does not stop: {other:?}", self.actor())),
+            other => Err(format!(
+                "{} did not stop after SIGSTOP: {other:?}",
+                self.actor()
+            )),
         }
     }
 
@@ -224,13 +227,13 @@ impl Driver {
             match ended.map_err(|error| error.to_string())? {
                 Some(status) => break status,
                 None if Instant::now() >= limit => {
-                    return Err(format!("{} did not end within {within:?}", self.actor()));
+                    return Err(format!("{} did not exit within {within:?}", self.actor()));
                 }
                 None => std::thread::sleep(Duration::from_millis(2)),
             }
         };
         self.hear_out();
-        locked(&self.role).note(&format!("ended: {status}"));
+        locked(&self.role).note(&format!("exited: {status}"));
         Ok(status)
     }
 
@@ -258,7 +261,8 @@ impl Driver {
     }
 
     fn signal(&self, signal: Signal) -> Result<(), String> {
-        kill(self.pid(), signal).map_err(|error| format!("{signal} for {}: {error}", self.actor()))
+        kill(self.pid(), signal)
+            .map_err(|error| format!("cannot send {signal} to {}: {error}", self.actor()))
     }
 }
 

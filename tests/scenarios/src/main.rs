@@ -29,6 +29,7 @@ use std::time::Instant;
 use arguments::Arguments;
 use cast::Run;
 use clap::Parser;
+use quorlock_test_support::is_long_run;
 use run::Outcome;
 use troupe::Troupe;
 use world::Pool;
@@ -52,15 +53,31 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
     let (players, missing) = player::players(arguments.languages.as_deref());
     if !missing.is_empty() {
         return Err(format!(
-            "not every language can play; leave out with --languages what is not to:\n  {}",
+            "some language drivers are unavailable. Build them, or select other languages with --languages:\n  {}",
             missing.join("\n  ")
         ));
     }
     let mut runs = cast::runs(cases, &players, arguments.alone, arguments.short);
-    runs.retain(|run| arguments.wants(&run.case.name));
-    if runs.is_empty() {
-        return Err("no scenario has such a name".to_owned());
+    let is_wanted = |run: &Run| arguments.wants(&run.case.name);
+    let total = runs.iter().filter(|run| is_wanted(run)).count();
+    if !is_long_run() {
+        runs.retain(|run| !run.case.long);
+        if arguments.short {
+            runs = cast::one_per_language(&runs, arguments.alone);
+        }
     }
+    // Names are filtered last, so that a scenario has the same players when it is selected by name.
+    runs.retain(is_wanted);
+    if total == 0 {
+        return Err("no scenario matches these names. Use --list to see all scenarios.".to_owned());
+    }
+    if runs.is_empty() {
+        return Err("all matching scenarios are long. Set QUORLOCK_LONG=1 to run them.".to_owned());
+    }
+    let omitted = match total - runs.len() {
+        0 => String::new(),
+        count => format!(", {count} long"),
+    };
     if arguments.list {
         runs.iter()
             .for_each(|run| println!("{}: {}", run.name, run.case.about));
@@ -99,14 +116,14 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
         troupe
             .dismiss_all()
             .into_iter()
-            .map(|complaint| ("the end of all".to_owned(), complaint)),
+            .map(|complaint| ("driver shutdown".to_owned(), complaint)),
     );
     for (name, failure) in &failed {
         println!("FAIL  {name}: {failure}");
     }
     let seconds = began.elapsed().as_secs_f64();
     println!(
-        "{passed} passed, {} failed, in {seconds:.1} s",
+        "{passed} passed, {} failed{omitted}, in {seconds:.1} s",
         failed.len()
     );
     Ok(all && failed.is_empty())

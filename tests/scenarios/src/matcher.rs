@@ -35,11 +35,11 @@ fn compare(path: &str, expected: &Value, actual: &Value, found: &mut Vec<String>
     };
     if !fits {
         let path = if path.is_empty() {
-            "it"
+            "the value"
         } else {
             path.trim_start_matches('.')
         };
-        found.push(format!("{path} should be {expected}, is {actual}"));
+        found.push(format!("{path} should be {expected}, but is {actual}"));
     }
 }
 
@@ -68,14 +68,16 @@ fn compare_list(
                     .cloned()
                     .unwrap_or_else(|| ">= 1".into());
                 compare(
-                    &format!("{path}: how many are {field}"),
+                    &format!("{path}: number of items that match {field}"),
                     &times,
                     &count.into(),
                     found,
                 );
             }
             "times" => {}
-            other => found.push(format!("{path}: {other:?} cannot be asked of a list")),
+            other => found.push(format!(
+                "{path}: {other:?} is not a valid matcher for a list"
+            )),
         }
     }
 }

@@ -80,15 +80,12 @@ fn players_of(language: &str) -> Result<Vec<Player>, String> {
         .join(language)
         .join("driver.toml");
     let text = std::fs::read_to_string(&path)
-        .map_err(|error| format!("no driver, {}: {error}", path.display()))?;
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let manifest: Manifest =
         toml::from_str(&text).map_err(|error| format!("{}: {error}", path.display()))?;
     for need in &manifest.needs {
         if !root().join(need).exists() {
-            return Err(format!(
-                "not built, {need} is not there: run `{}`",
-                manifest.build
-            ));
+            return Err(format!("{need} is missing. Run `{}`", manifest.build));
         }
     }
     let player = |(name, command): (&String, &Vec<String>)| Player {

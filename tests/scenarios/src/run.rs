@@ -41,7 +41,7 @@ pub(crate) fn play(run: &Run, pool: &Pool, troupe: &Troupe) -> Outcome {
     let transcript = Arc::new(Transcript::new());
     let once = || {
         let played = catch_unwind(AssertUnwindSafe(|| play_on(run, pool, troupe, &transcript)));
-        played.unwrap_or_else(|_| Err("the supervisor panicked".to_owned()))
+        played.unwrap_or_else(|_| Err("the scenario runner panicked".to_owned()))
     };
     let failure = match run.case.repeat_if_paused {
         true => try_repeat_if_paused(&run.name, once).err(),
@@ -101,7 +101,10 @@ fn no_secret(run: &Run, transcript: &Transcript) -> Result<(), String> {
     if leaks.is_empty() {
         Ok(())
     } else {
-        Err(format!("secrets were said:\n  {}", leaks.join("\n  ")))
+        Err(format!(
+            "the output contains secrets:\n  {}",
+            leaks.join("\n  ")
+        ))
     }
 }
 
@@ -127,7 +130,7 @@ impl Stage<'_> {
                 .map_err(|error| format!("step {}: {error}", index + 1))?;
         }
         self.finish()
-            .map_err(|error| format!("at the end: {error}"))
+            .map_err(|error| format!("during cleanup: {error}"))
     }
 
     fn prepare(&mut self, troupe: &Troupe) -> Result<(), String> {
@@ -156,7 +159,7 @@ impl Stage<'_> {
                 .and_then(|hello| hello["language"].as_str());
             if language != Some(driver.player.language.as_str()) {
                 return Err(format!(
-                    "{actor} does not say hello in {}: {hello:?}",
+                    "the driver of {actor} did not report the language {}: {hello:?}",
                     driver.player.language
                 ));
             }
@@ -193,17 +196,19 @@ impl Stage<'_> {
                 expect,
             } => {
                 let begun = self.calls.remove(&(actor.clone(), call.clone()));
-                let begun = begun.ok_or_else(|| format!("{actor} has begun no {call:?}"))?;
+                let begun = begun
+                    .ok_or_else(|| format!("{actor} has not started a call named {call:?}"))?;
                 let reply = self.driver(actor)?.reply(begun, PATIENCE)?;
                 self.judge(&format!("{actor} {call}"), expect, &reply)
             }
             Step::Waits { actor, call } => {
                 let begun = self.calls.get(&(actor.clone(), call.clone()));
-                let begun = begun.ok_or_else(|| format!("{actor} has begun no {call:?}"))?;
+                let begun = begun
+                    .ok_or_else(|| format!("{actor} has not started a call named {call:?}"))?;
                 if self.driver(actor)?.has_answered(*begun) {
                     let reply = self.driver(actor)?.reply(*begun, PATIENCE)?;
                     return Err(format!(
-                        "{actor} {call} should still wait, it gave {:?}",
+                        "{actor} {call} should still be waiting, but returned {:?}",
                         reply.result
                     ));
                 }
@@ -211,7 +216,7 @@ impl Stage<'_> {
             }
             Step::Nodes { fault, nodes } => {
                 self.transcript
-                    .note("world:", &format!("{fault:?} {nodes:?}"));
+                    .note("runner:", &format!("{fault:?} {nodes:?}"));
                 self.world.strike(*fault, nodes)
             }
             Step::Command {
@@ -229,7 +234,7 @@ impl Stage<'_> {
                     .as_ref()
                     .map(|gives| self.variables.fill_in(gives))
                     .transpose()?;
-                self.transcript.note("world:", &words.join(" "));
+                self.transcript.note("runner:", &words.join(" "));
                 self.until(*eventually, || {
                     let said = self.world.command(&words, nodes)?;
                     match &expected {
@@ -241,7 +246,8 @@ impl Stage<'_> {
                 })
             }
             Step::Process { deed, actor } => {
-                self.transcript.note("world:", &format!("{deed:?} {actor}"));
+                self.transcript
+                    .note("runner:", &format!("{deed:?} {actor}"));
                 let driver = self.driver(actor)?;
                 match deed {
                     Deed::Stop => driver.stop(),
@@ -286,7 +292,7 @@ impl Stage<'_> {
                     .map(|actor| self.driver(actor))
                     .collect::<Result<_, _>>()?;
                 let told = crowd.play(&drivers, resource)?;
-                self.transcript.note("world:", &told);
+                self.transcript.note("runner:", &told);
                 Ok(())
             }
             Step::OneWins {
@@ -300,7 +306,7 @@ impl Stage<'_> {
                     return Ok(());
                 }
                 Err(format!(
-                    "{} of {} won: {winners:?}",
+                    "expected one call to succeed, but {} of {} did: {winners:?}",
                     winners.len(),
                     actors.len()
                 ))
@@ -308,16 +314,20 @@ impl Stage<'_> {
             Step::Repeat { times, steps } => {
                 for time in 1..=*times {
                     for (index, step) in steps.iter().enumerate() {
-                        self.take(step)
-                            .map_err(|error| format!("time {time}, step {}: {error}", index + 1))?;
+                        self.take(step).map_err(|error| {
+                            format!("iteration {time}, step {}: {error}", index + 1)
+                        })?;
                     }
                 }
                 Ok(())
             }
             Step::Counted { each } => {
-                let counting = self.counting.take().ok_or("nobody counts")?;
+                let counting = self
+                    .counting
+                    .take()
+                    .ok_or("`counted` needs an earlier `count` step")?;
                 let told = counting.end(*each)?;
-                self.transcript.note("world:", &told);
+                self.transcript.note("runner:", &told);
                 Ok(())
             }
         }
@@ -355,7 +365,8 @@ impl Stage<'_> {
         let mut winners = Vec::new();
         for actor in actors {
             let begun = self.calls.remove(&(actor.clone(), call.to_owned()));
-            let begun = begun.ok_or_else(|| format!("{actor} has begun no {call:?}"))?;
+            let begun =
+                begun.ok_or_else(|| format!("{actor} has not started a call named {call:?}"))?;
             match self.driver(actor)?.reply(begun, PATIENCE)?.result {
                 Ok(_) => winners.push(actor.clone()),
                 Err(error) => fits(
@@ -378,7 +389,7 @@ impl Stage<'_> {
                 .unwrap_or_default()
                 .to_owned();
             let call = self.calls.get(&(ask.actor.clone(), name));
-            let call = call.ok_or("there is no such call to cancel")?;
+            let call = call.ok_or("cannot cancel a call that was not started")?;
             fields.insert("call".to_owned(), call.id.into());
         }
         complete(&ask.call, &mut fields, self.world.urls());
@@ -393,7 +404,7 @@ impl Stage<'_> {
             (Answer::Gives(_), Err(error)) => return Err(format!("{what} failed: {error}")),
             (Answer::Fails(expected), Ok(said)) => {
                 return Err(format!(
-                    "{what} should fail with {expected}, it gave {said}"
+                    "{what} should fail with {expected}, but returned {said}"
                 ));
             }
         };
@@ -401,7 +412,7 @@ impl Stage<'_> {
         if let Some(takes) = &expect.takes_ms {
             let took = u64::try_from(reply.took.as_millis()).unwrap_or(u64::MAX);
             fits(
-                &format!("{what}, its time in ms"),
+                &format!("duration of {what} in ms"),
                 &self.variables.fill_in(takes)?,
                 &took.into(),
             )?;
@@ -436,7 +447,7 @@ impl Stage<'_> {
     /// Every client is closed, as a program would before it ends, and nothing is left behind.
     fn finish(&mut self) -> Result<(), String> {
         if self.counting.is_some() {
-            return Err("they still count".to_owned());
+            return Err("`count` needs a later `counted` step".to_owned());
         }
         self.world.heal();
         let living = self
@@ -452,11 +463,16 @@ impl Stage<'_> {
         }
         for (driver, call) in closing {
             let closed = driver.reply(call, PATIENCE)?.result;
-            closed.map_err(|error| format!("{} does not close: {error}", driver.actor()))?;
+            closed.map_err(|error| {
+                format!("{} failed to close its client: {error}", driver.actor())
+            })?;
         }
         for driver in self.drivers.values() {
             if let Some(line) = driver.noise().first() {
-                return Err(format!("{} said what is no reply: {line}", driver.actor()));
+                return Err(format!(
+                    "{} wrote an invalid reply to standard output: {line}",
+                    driver.actor()
+                ));
             }
         }
         if self.run.case.leaves_locks {
@@ -471,7 +487,7 @@ impl Stage<'_> {
         if left.is_empty() {
             Ok(())
         } else {
-            Err(format!("left on the servers: {left:?}"))
+            Err(format!("keys remain on the servers: {left:?}"))
         }
     }
 
@@ -479,7 +495,7 @@ impl Stage<'_> {
         self.drivers
             .get(actor)
             .cloned()
-            .ok_or_else(|| format!("{actor} is nobody"))
+            .ok_or_else(|| format!("unknown actor {actor}"))
     }
 }
 
@@ -488,7 +504,7 @@ fn fits(what: &str, expected: &Value, said: &Value) -> Result<(), String> {
     if found.is_empty() {
         Ok(())
     } else {
-        Err(format!("{what}: {}; it said {said}", found.join("; ")))
+        Err(format!("{what}: {}. Full reply: {said}", found.join("; ")))
     }
 }
 

@@ -164,12 +164,12 @@ impl Step {
     pub(crate) fn parse(mut fields: Map<String, Value>, actors: &[String]) -> Result<Step, String> {
         let mut who = actors.iter().filter(|actor| fields.contains_key(*actor));
         let step = match (who.next().cloned(), who.next()) {
-            (Some(_), Some(_)) => return Err("two actors in one step".to_owned()),
+            (Some(_), Some(_)) => return Err("a step can have only one actor".to_owned()),
             (Some(actor), None) => Step::of_actor(actor, &mut fields)?,
             (None, _) => Step::of_world(&mut fields, actors)?,
         };
         match fields.keys().next() {
-            Some(unknown) => Err(format!("{unknown:?} is not known here")),
+            Some(unknown) => Err(format!("unknown field {unknown:?}")),
             None => Ok(step),
         }
     }
@@ -261,7 +261,7 @@ impl Step {
         }
         if let Some(words) = fields.remove("server") {
             let Value::Array(words) = words else {
-                return Err("server must be a list of words".to_owned());
+                return Err("server must be a list of strings".to_owned());
             };
             let nodes = Nodes::parse(fields.remove("on").unwrap_or_else(|| "all".into()))?;
             let eventually = flag(fields, "eventually")?;
@@ -308,7 +308,9 @@ impl Step {
                 .ok_or("one_wins must be a list of actors")?;
             let named = winners.iter().map(|name| {
                 let actor = actors.iter().find(|actor| name.as_str() == Some(actor));
-                actor.cloned().ok_or_else(|| format!("{name} is nobody"))
+                actor
+                    .cloned()
+                    .ok_or_else(|| format!("unknown actor {name}"))
             });
             let others = fields.remove("others").ok_or("others is missing")?;
             let or_none = flag(fields, "or_none")?;
@@ -327,7 +329,7 @@ impl Step {
             };
             let parsed = steps.into_iter().map(|step| match step {
                 Value::Object(step) => Step::parse(step, actors),
-                other => Err(format!("{other} is no step")),
+                other => Err(format!("{other} is not a valid step")),
             });
             return Ok(Step::Repeat {
                 times,
@@ -339,7 +341,7 @@ impl Step {
                 each: number(fields, "counted")?,
             });
         }
-        Err("neither an actor of this scenario nor a deed".to_owned())
+        Err("the step names no known actor or action".to_owned())
     }
 
     /// How long the step takes at least.
@@ -368,7 +370,9 @@ impl Expect {
             // The code alone, in short.
             (None, Some(Value::String(code))) => Answer::Fails(serde_json::json!({ "code": code })),
             (None, Some(error)) => Answer::Fails(error),
-            (Some(_), Some(_)) => return Err("gives and fails".to_owned()),
+            (Some(_), Some(_)) => {
+                return Err("a step cannot have both `gives` and `fails`".to_owned());
+            }
         };
         let saves = match fields.remove("saves") {
             None => Map::new(),
@@ -389,7 +393,7 @@ impl Nodes {
             Value::String(text) if text == "all" => Ok(Nodes::All),
             Value::String(text) => match text.strip_prefix("home of ") {
                 Some(resource) => Ok(Nodes::Home(resource.to_owned())),
-                None => Err(format!("{text:?} are no nodes")),
+                None => Err(format!("{text:?} is not a valid selection of nodes")),
             },
             Value::Array(items) => {
                 let indices = items
@@ -398,9 +402,9 @@ impl Nodes {
                 indices
                     .collect::<Option<_>>()
                     .map(Nodes::These)
-                    .ok_or_else(|| format!("{value} are no nodes"))
+                    .ok_or_else(|| format!("{value} is not a valid selection of nodes"))
             }
-            _ => Err(format!("{value} are no nodes")),
+            _ => Err(format!("{value} is not a valid selection of nodes")),
         }
     }
 }
@@ -418,7 +422,7 @@ fn as_text(name: &str, value: Value) -> Result<String, String> {
     value
         .as_str()
         .map(str::to_owned)
-        .ok_or_else(|| format!("{name} must be a text"))
+        .ok_or_else(|| format!("{name} must be a string"))
 }
 
 fn number(fields: &mut Map<String, Value>, name: &str) -> Result<u64, String> {

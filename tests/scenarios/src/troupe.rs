@@ -67,7 +67,7 @@ fn dismiss(driver: &Driver) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "a driver of {} ended with {status}",
+            "the {} driver exited with {status}",
             driver.player.name
         ))
     }

@@ -22,7 +22,7 @@ impl Variables {
         known
             .get(name)
             .cloned()
-            .ok_or_else(|| format!("${name} is not known"))
+            .ok_or_else(|| format!("unknown variable ${name}"))
     }
 
     /// `value` with every name in it replaced. A text that is nothing but a name becomes the value itself.
@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(filled, json!({ "x": 7, "y": ["> 7", "~ /rust/"], "z": 1 }));
         assert_eq!(
             known.fill_in(&json!("$c")).expect_err("unknown"),
-            "$c is not known"
+            "unknown variable $c"
         );
         assert!(known.fill_in(&json!("> $c")).is_err());
     }

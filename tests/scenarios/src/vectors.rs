@@ -57,7 +57,7 @@ pub(crate) fn play(driver: &Driver, file: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{} of {} rows are answered otherwise:\n  {}",
+        "{} of {} rows returned an unexpected result:\n  {}",
         wrong.len(),
         rows.len(),
         wrong.join("\n  ")
@@ -109,7 +109,7 @@ impl Session<'_> {
         for field in ["id", "resource", "ttl_ms", "fencing_token"] {
             if said[field] != row[field] {
                 return Err(format!(
-                    "{field} should be {}, is {}",
+                    "{field} should be {}, but is {}",
                     row[field], said[field]
                 ));
             }
@@ -137,7 +137,7 @@ impl Session<'_> {
         let reply = self.driver.ask("try_acquire", lock(client, name))?;
         let guard = reply.result.map_err(|error| format!("failed: {error}"))?;
         if guard.is_null() {
-            Err("somebody else has it".to_owned())
+            Err("another client holds the lock".to_owned())
         } else {
             Ok(guard)
         }
@@ -161,12 +161,12 @@ impl Session<'_> {
 fn refused_as(row: &Value, reply: Result<Value, Value>) -> Result<(), String> {
     match reply {
         Ok(said) => Err(format!(
-            "should fail with {} at {}, gave {said}",
+            "should fail with {} at {}, but returned {said}",
             row["code"], row["field"]
         )),
         Err(error) if error["code"] == row["code"] && error["field"] == row["field"] => Ok(()),
         Err(error) => Err(format!(
-            "should fail with {} at {}, failed with {error}",
+            "should fail with {} at {}, but failed with {error}",
             row["code"], row["field"]
         )),
     }

@@ -167,7 +167,7 @@ impl World {
             Nodes::All => Ok((0..count).collect()),
             Nodes::Home(resource) => Ok(vec![home_of(resource, &self.servers)]),
             Nodes::These(indices) => match indices.iter().find(|index| **index >= count) {
-                Some(index) => Err(format!("there is no node {index}")),
+                Some(index) => Err(format!("node {index} does not exist")),
                 None => Ok(indices.clone()),
             },
         }
@@ -179,7 +179,11 @@ fn start(plan: &ServerPlan) -> Result<Servers, String> {
         "valkey" => ServerKind::Valkey,
         "redis62" => ServerKind::Redis62,
         "redis82" => ServerKind::Redis82,
-        other => return Err(format!("{other:?} is no kind of server")),
+        other => {
+            return Err(format!(
+                "unknown server kind {other:?}: use valkey, redis62 or redis82"
+            ));
+        }
     };
     let mut options = ServerOptions::new(kind);
     if plan.durable {
@@ -192,7 +196,7 @@ fn start(plan: &ServerPlan) -> Result<Servers, String> {
         options = options.config(line);
     }
     Servers::try_start(plan.count, &options)
-        .map_err(|error| format!("the servers do not start: {error}"))
+        .map_err(|error| format!("cannot start the servers: {error}"))
 }
 
 /// Keys of locks and queues; counters, and marks and numbers that go with their ttl, are no leftovers.

@@ -6,17 +6,17 @@ use std::process::Command;
 const WRONG: [(&str, &str); 6] = [
     (
         "another_answer",
-        "step 2: one is_held: it should be false, is true",
+        "step 2: one is_held: the value should be false, but is true",
     ),
     ("another_error", "step 1: one acquire should fail with"),
     (
         "left_behind",
-        "at the end: left on the servers: [\"resource\"]",
+        "during cleanup: keys remain on the servers: [\"resource\"]",
     ),
-    ("over_the_limit", "got slot 0 while"),
-    ("secret", "secrets were said"),
+    ("over_the_limit", "acquired slot 0 while"),
+    ("secret", "the output contains secrets"),
     // In while the other had the lock, or after it with an older token.
-    ("two_holders", " came "),
+    ("two_holders", "mutual exclusion failed"),
 ];
 
 fn scenarios(arguments: &[&str]) -> (bool, String) {
