@@ -82,11 +82,11 @@ check_node() {
     require npm npm npm 'brew install node'
 }
 
-# Usage: compiles COMMAND LANGUAGE. A compiler on PATH may lack its headers, or be the placeholder that macOS ships.
+# A compiler on PATH may lack its headers, or be the placeholder that macOS ships.
 compiles() {
     local compiler
-    read -r -a compiler <<<"$1"
-    "${compiler[@]}" -fsyntax-only -x "$2" - <<<'#include <stdlib.h>' >/dev/null 2>&1
+    read -r -a compiler <<<"${CC:-cc}"
+    "${compiler[@]}" -fsyntax-only -x c - <<<'#include <stdlib.h>' >/dev/null 2>&1
 }
 
 has_valkey_wheel() {
@@ -116,7 +116,7 @@ check_demo() {
     check_rust
     check_python
     check_node
-    compiles "${CC:-cc}" c || problem "The C compiler (${CC:-cc}) is missing or does not work." "$(install_hint build-essential gcc)"
+    compiles || problem "The C compiler (${CC:-cc}) is missing or does not work." "$(install_hint build-essential gcc)"
     require ar binutils binutils
     require cmp diffutils diffutils
     require find findutils findutils
@@ -133,12 +133,9 @@ check_test() {
         return
     fi
     check_demo
-    compiles "${CXX:-c++}" c++ || problem "The C++ compiler (${CXX:-c++}) is missing or does not work." "$(install_hint g++ gcc-c++)"
     for program in ld nm objcopy readelf strip; do require "$program" binutils binutils; done
     require awk mawk gawk
-    require kill procps util-linux
     require openssl openssl openssl
-    require ps procps procps-ng
 }
 
 case ${1:-} in

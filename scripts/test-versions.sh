@@ -88,7 +88,8 @@ test_python() { # version
     done <"$prefix/.missing"
     "$prefix/bin/python3" -VV
     if [[ ${#files[@]} == 0 ]]; then fail "every selected file needs a library that $1 lacks: $(xargs <"$prefix/.missing")"; fi
-    (cd bindings-python && env "${environment[@]}" python3 tests/each_file.py "${files[@]}") || failed+=("$1")
+    env "${environment[@]}" QUORLOCK_TEST_PYTHON="$prefix/bin/python3" \
+        python3 -u tests/runner --suite python "${files[@]/#*\/bindings-python\/tests/python}" || failed+=("$1")
 }
 
 test_node() { # version

@@ -110,6 +110,5 @@ def test_a_repeat_is_printed_although_the_test_passes(tmp_path: Path) -> None:
     here = Path(__file__).parent
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-c", "../pyproject.toml"]
     done = subprocess.run([*command, test], cwd=here, capture_output=True, text=True, check=False)
-    # each_file.py prints the whole output if the last line mentions a warning.
     assert "1 passed, 1 warning" in done.stdout.splitlines()[-1], done.stdout
     assert "REPEAT: it" in done.stdout

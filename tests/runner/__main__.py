@@ -67,6 +67,8 @@ def main() -> int:
         print(f"Built in {build.finished - build.started:.0f} s.")
     # The tests download nothing. With this variable, each Node.js process would parse all CAs.
     os.environ.pop("NODE_EXTRA_CA_CERTS", None)
+    # With this one, each pytest process would compile its plugins and fixtures again.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
     jobs = [job for suite in ([options.suite] if options.suite else SUITES) for job in SUITES[suite]()]
     matches = {

@@ -5,6 +5,9 @@ TEST_SIZES = QUORLOCK_SEEDS=$(or $(QUORLOCK_SEEDS),$(if $(QUORLOCK_LONG),500,100
 RUNNER = $(TEST_SIZES) QUORLOCK_CARGO_TEST='$(CARGO) test $(TESTED)' python3 -u tests/runner
 RUN_ALL = $(RUNNER) --build "$(MAKE) --jobs=4 'CARGO=$(CARGO)' 'BUILT=$(BUILT_WITH_TESTS)' ready" $(ARGS)
 
+# Cargo would rebuild the Node.js addon if this variable differed between the build and the tests.
+test test-long test-rust: export NAPI_TYPE_DEF_TMP_FOLDER := $(CURDIR)/$(NODE_TYPES)
+
 .PHONY: test
 test: prerequisites-test ## Test every feature in every language (ARGS="celery node/mutex" selects files)
 	@$(RUN_ALL)
@@ -26,13 +29,15 @@ test-python: build-python $(PYTHON_TOOLS) ## Test the Python package (ARGS="cele
 	@$(RUNNER) --suite python $(ARGS)
 
 # `make check` checks the types.
-ready: build-node-tests
-.PHONY: build-node-tests
-build-node-tests: build-node
-	$(IN_NODE) $(NPM) run --silent build-tests -- --noCheck
+NODE_TESTS := bindings-node/build/.compiled
+ready: $(NODE_TESTS)
+$(NODE_TESTS): $(NODE_COMPILED) bindings-node/tsconfig.test.json $(shell find bindings-node/test)
+	@echo 'compiling the Node.js tests'
+	@$(IN_NODE) $(NPM) run --silent build-tests -- --noCheck
+	@touch $@
 
 .PHONY: test-node
-test-node: build-node-tests | $(SERVERS) ## Test the Node.js package (ARGS="bullmq" selects files)
+test-node: $(NODE_TESTS) | $(SERVERS) ## Test the Node.js package (ARGS="bullmq" selects files)
 	@$(RUNNER) --suite node $(ARGS)
 
 # If not empty, `engine_only` scenarios also run in every language. This is the default when the release workflow tests a tag.

@@ -8,7 +8,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 REAL_PROGRAMS = "bash chmod cmp cp dirname find install ln make mkdir mv readlink rm sed touch"
-SILENT_PROGRAMS = "apt-get ar awk c++ cc gzip kill ld nm npm objcopy openssl ps readelf strip tar"
+SILENT_PROGRAMS = "apt-get ar awk cc gzip ld nm npm objcopy openssl readelf strip tar"
 PAYMENTS_TOOLS = ".venv/.payments-tools-ready"
 
 PYTHON = r"""

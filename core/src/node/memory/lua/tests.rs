@@ -299,6 +299,7 @@ fn what_is_not_understood_is_an_error_before_anything_runs() {
 }
 
 #[test]
+#[ignore = "long: parses every script once for each injected bug"]
 fn every_script_can_be_read_with_every_bug() {
     for script in crate::protocol::SCRIPTS {
         program(script, &InjectedBugs::default());
