@@ -8,6 +8,11 @@ SHELL := bash -euo pipefail
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 
+# These targets start their own parallel build, which must not overlap with another goal of `make -j`.
+ifneq ($(filter demo test test-long,$(MAKECMDGOALS)),)
+.NOTPARALLEL:
+endif
+
 MACOS := $(filter Darwin,$(shell uname -s))
 SHARED_SUFFIX := $(if $(MACOS),dylib,so)
 OUTPUT_SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync=target)
@@ -77,15 +82,17 @@ install-servers: | $(SERVERS) ## Install Valkey 9, Redis 6.2 and Redis 8 for the
 all-servers:
 	@bash scripts/servers.sh show
 
-# These targets include the tests that are marked as long, and need every server version.
-LONG_TARGETS := test-wasm test-packages test-oldest test-oldest-frameworks test-versions test-servers \
-	test-upgrade test-upgrade-rolling test-upgrade-packages test-schedules test-schedules-node test-schedules-python \
-	test-breaks test-breaks-wrappers test-limits stress-node sanitize-c address-c thread-c valgrind-c chaos
-$(LONG_TARGETS) server-suites run-services test-alerts test-dashboard test-publishing test-bundlers: export QUORLOCK_LONG := 1
-$(LONG_TARGETS): all-servers
+# These targets include the tests that are marked as long. The first group needs every server version.
+ALL_SERVER_TARGETS := test-servers test-versions test-upgrade test-upgrade-packages test-breaks test-breaks-wrappers \
+	test-wasm stress-node sanitize-c address-c valgrind-c
+LONG_TARGETS := $(ALL_SERVER_TARGETS) test-packages test-oldest test-oldest-frameworks test-upgrade-rolling \
+	test-schedules test-schedules-node test-schedules-python test-limits thread-c chaos \
+	run-services test-alerts test-dashboard test-publishing test-bundlers
+$(LONG_TARGETS): export QUORLOCK_LONG := 1
+$(ALL_SERVER_TARGETS): all-servers
 
 # Report a missing server before the build starts.
-ifneq ($(filter $(LONG_TARGETS),$(MAKECMDGOALS)),)
+ifneq ($(filter $(ALL_SERVER_TARGETS),$(MAKECMDGOALS)),)
 languages wasm build-packages: all-servers
 endif
 
@@ -179,16 +186,6 @@ ready: $(BUILDS)
 test-servers: | $(SERVERS) ## Run the conformance and fault suites on each Redis or Valkey on PATH (ARGS="/path/to/redis-server ...")
 	bash scripts/servers.sh test $(ARGS)
 
-# scripts/servers.sh calls this target for each server.
-# MAKEFLAGS is cleared because rustc warns if it cannot reach make's job server.
-.PHONY: server-suites
-server-suites: export RUST_TEST_THREADS ?= 6
-server-suites: export QUORLOCK_SEEDS ?= 500
-server-suites: export QUORLOCK_COUNTS ?= short
-server-suites: hiredis
-	MAKEFLAGS= $(CARGO) test --no-fail-fast $(TESTED) $(ARGS) $(if $(filter --,$(ARGS)),,--) --include-ignored \
-		$$(bash tests/runner/unsupported.sh)
-
 .PHONY: test-services
 test-services: run-services ## Test with real databases, RabbitMQ and uWSGI; `make install-services` installs them (ARGS="-k uwsgi")
 
@@ -197,7 +194,7 @@ test-versions: ## Run the bindings' tests on other CPython and Node.js versions;
 	bash scripts/test-versions.sh $(ARGS)
 
 .PHONY: test-packages
-test-packages: all-servers build-packages ## Test threads, fork and exit with installed release packages (PACKAGES=DIRECTORY skips the build)
+test-packages: build-packages ## Test threads, fork and exit with installed release packages (PACKAGES=DIRECTORY skips the build)
 	$(PACKAGE_SUITES) process-python process-node worker-pools old-peers
 
 .PHONY: test-oldest

@@ -23,8 +23,12 @@ suits() {
     esac
 }
 
-# Succeeds if a path is one of this clone's links, even if the link does not exist yet.
+# Succeeds if an absolute path is one of this clone's links, even if the link does not exist yet.
 is_own_link() {
+    case $1 in
+    /*/valkey-server | /*/valkey-server-pinned | /*/redis-server-[68].2) ;;
+    *) return 1 ;;
+    esac
     [[ $1 == "$(pwd -P)"/.venv/servers/* || ${1%/*} -ef .venv/servers ]]
 }
 

@@ -60,7 +60,7 @@ run_suites() {
                 if suits "$role" "$binary"; then settings+=("QUORLOCK_${role}_SERVER=$binary"); fi
             done
         fi
-        if env "${settings[@]}" "${MAKE:-make}" --no-print-directory server-suites \
+        if env "${settings[@]}" "${MAKE:-make}" --no-print-directory test-rust QUORLOCK_LONG=1 \
             ARGS="${SUITES:---test conformance --test faults --test campaign}"; then
             results+=("passed: $version ($binary)")
         else

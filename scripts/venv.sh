@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Manages .venv. Both commands recover from an interrupted run. This script must work with bash 3.2 (macOS).
 #
-#   venv.sh create                       create .venv, or recreate its Python environment if that is broken
+#   venv.sh create                       create .venv, or recreate its Python environment if that is broken or outdated
 #   venv.sh install REQUIREMENTS STAMP   install a requirements file, and then update the file STAMP
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -13,7 +13,11 @@ is_usable() {
 }
 
 create() {
-    if ! is_usable; then
+    # The environment's scripts contain its absolute path, and its packages suit one minor version of Python.
+    local version origin
+    version=$(python3 --version 2>/dev/null) || version=''
+    origin="${version%.*} in $(pwd -P)"
+    if ! is_usable || [[ -s .venv/.created && $(<.venv/.created) != "$origin" ]]; then
         bash scripts/prerequisites.sh python
         echo "setup: creating .venv with $(python3 --version)"
         # The servers and hiredis do not depend on Python, so they are kept.
@@ -21,7 +25,7 @@ create() {
         python3 -m venv .venv
     fi
     # make reinstalls each set of packages whose stamp is older than this file.
-    [[ -e .venv/.created ]] || touch .venv/.created
+    [[ -s .venv/.created ]] || echo "$origin" >.venv/.created
 }
 
 install_requirements() {
@@ -35,7 +39,10 @@ install_requirements() {
     echo "setup: installing $requirements"
     rm -f "$stamp"
     touch "$stamp.started"
-    .venv/bin/python3 -m pip install --quiet --disable-pip-version-check --requirement "$requirements"
+    .venv/bin/python3 -m pip install --quiet --disable-pip-version-check --requirement "$requirements" || {
+        echo "setup: pip did not install $requirements. Check your access to PyPI, and run the command again." >&2
+        exit 1
+    }
     mv "$stamp.started" "$stamp"
 }
 

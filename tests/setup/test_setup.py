@@ -216,6 +216,21 @@ def test_broken_environment_is_recreated_with_its_packages(machine: Machine, pro
     assert broken.exists()
 
 
+def test_environment_follows_the_clone_and_the_python_version(machine: Machine) -> None:
+    machine.make("setup")
+    machine.clone = machine.clone.rename(machine.clone.with_name("moved"))
+    assert "creating .venv" in machine.make("setup")
+    assert "creating .venv" not in machine.make("setup")
+    machine.fake("python3", PYTHON.replace("3.10.0", "3.14.0"))
+    assert "creating .venv with Python 3.14" in machine.make("setup")
+
+
+@pytest.mark.parametrize(("target", "role"), [("setup", "VALKEY"), ("install-servers", "REDIS62")])
+def test_mistyped_server_variable_is_rejected(machine: Machine, target: str, role: str) -> None:
+    variables = {f"QUORLOCK_{role}_SERVER": f"{machine.clone}/.venv/servers/mistyped"}
+    assert "Correct the variable" in machine.make(target, succeeds=False, **variables)
+
+
 def test_partly_installed_package_is_installed_again(machine: Machine) -> None:
     machine.make(PAYMENTS_TOOLS, succeeds=False, INTERRUPT="1")
     packages = machine.clone / ".venv/lib/python3.10/site-packages"
@@ -226,7 +241,7 @@ def test_partly_installed_package_is_installed_again(machine: Machine) -> None:
     assert [path.stem for path in packages.iterdir()] == ["complete"]
 
 
-@pytest.mark.parametrize("target", ["test-long", "test-wasm", "test-packages", "sanitize-c", "chaos"])
+@pytest.mark.parametrize("target", ["test-long", "test-wasm", "test-upgrade", "sanitize-c"])
 def test_long_targets_report_missing_servers_before_the_build(machine: Machine, target: str) -> None:
     assert "make install-servers" in machine.make(target, succeeds=False)
     assert not (machine.clone / "target").exists()
