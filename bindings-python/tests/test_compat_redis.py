@@ -71,7 +71,6 @@ def test_a_lock_ends_with_its_timeout_and_not_before(lock: Callable[..., Lock], 
         short.release()
 
 
-@pytest.mark.long("waits for a renewal")
 def test_without_a_timeout_it_is_held_until_it_is_released(
     lock: Callable[..., Lock], r: redis.Redis, name: str
 ) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from contextlib import closing
 
@@ -49,7 +50,7 @@ def test_other_versions_are_rejected_in_the_short_form(monkeypatch: pytest.Monke
 
 
 @pytest.mark.long("other server versions")
-@pytest.mark.parametrize(("kind", "version"), [("Redis 6.2", b"6.2."), ("Redis 8", b"8.")])
+@pytest.mark.parametrize(("kind", "version"), [("Redis 6.2", rb"6\.2\."), ("Redis 8", rb"[7-9]\.")])
 def test_other_versions_start(kind: str, version: bytes) -> None:
     with closing(Server(kind)) as server:
-        assert b"redis_version:" + version in server.command("INFO", "server")
+        assert re.search(b"redis_version:" + version, server.command("INFO", "server"))

@@ -111,10 +111,14 @@ class PythonProject(Project):
     def install(self, packages: Path, versions: dict[str, str]) -> None:
         """Installs the wheel and the libraries in requirements-dev.txt."""
         text = (self.directory / "bindings-python/requirements-dev.txt").read_text()
-        pins = re.findall(r"^([\w-]+)(\S*)==(\S+)", text, re.MULTILINE)
+        # A version can end with an environment marker, so a library can have several pins.
+        pins = re.findall(r"^([\w-]+)(\S*)==([^#\n]+)", text, re.MULTILINE)
         extras = {name: extra for name, extra, _ in pins}
-        wanted = {name: version for name, _, version in pins if not TOOLS.search(name)} | versions
-        requirements = [f"{name}{extras.get(name, '')}=={version}" for name, version in wanted.items()]
+        wanted = [
+            (name, pin) for name, _, pin in pins if name not in versions and not TOOLS.search(name)
+        ]
+        wanted += versions.items()
+        requirements = [f"{name}{extras.get(name, '')}=={version}" for name, version in wanted]
 
         programs = self.directory / ".env/bin"
         subprocess.run([sys.executable, "-m", "venv", "--without-pip", programs.parent], check=True)

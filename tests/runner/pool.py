@@ -76,9 +76,7 @@ class _Process:
         status = self.child.poll()
         if status is None and seconds < self.job.timeout_seconds:
             return None
-        if status != 0:
-            self.signal(signal.SIGKILL)
-            self.child.wait()
+        _stop([self])
         output = self.log.read_text("utf-8", "replace")
         counts = self.job.count(output) if self.job.count else results.Counts(passed=int(status == 0))
         if status is None:

@@ -40,6 +40,9 @@ def summary_line(output: str) -> Counts:
 
 def node(output: str) -> Counts:
     """Counts from the `spec` reporter of `node --test`."""
+    # Node.js reports the file itself as one passing test if the process exits before any test ends.
+    if re.search(r"^\N{HEAVY CHECK MARK} .*\.test\.js \(", output, re.MULTILINE):
+        return Counts()
     totals = dict(re.findall(rf"^\N{{INFORMATION SOURCE}} ({_WORD}) (\d+)$", output, re.MULTILINE))
     counts = _count(" ".join(f"{number} {word}" for word, number in totals.items()))
     return _with_long(counts, len(re.findall(r"ms\) # long", output)))

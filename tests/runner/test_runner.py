@@ -71,8 +71,15 @@ def test_a_hung_job_fails(tmp_path, capsys):
     assert "timed out" in capsys.readouterr().out
 
 
-def test_children_of_a_failed_job_are_stopped(tmp_path):
-    run(tmp_path, ["sh", "-c", "sleep 60 & echo $! >pid; exit 1"], None)
+def test_a_node_file_that_exits_early_fails(tmp_path):
+    (tmp_path / "early.test.js").write_text("require('node:test')('exits', () => process.exit(0))")
+    command = ["node", "--test", "--test-reporter=spec", "early.test.js"]
+    assert run(tmp_path, command, results.node) == {"failed": 1}
+
+
+@pytest.mark.parametrize("status", [0, 1])
+def test_children_of_a_finished_job_are_stopped(tmp_path, status):
+    run(tmp_path, ["sh", "-c", f"sleep 60 & echo $! >pid; exit {status}"], None)
     program = Path("/proc", (tmp_path / "pid").read_text().strip(), "exe")
     wait_until("the child to exit", lambda: not os.path.exists(program))
 

@@ -48,7 +48,6 @@ fn metrics_are_exact_across_threads_and_forks() {
 }
 
 #[test]
-#[ignore = "long: slow"]
 fn handles_that_are_not_live_are_found_out() {
     run("handles", None);
 }

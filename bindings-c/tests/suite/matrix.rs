@@ -554,7 +554,6 @@ fn every_bad_value_in_every_parameter_has_a_defined_result() {
 /// Needs the door that makes the next call panic; `make test` opens it.
 #[cfg(feature = "panic-injection")]
 #[test]
-#[ignore = "long: slow"]
 fn a_panic_in_any_function_is_an_error_and_leaves_the_library_usable() {
     program("panic", |function| {
         let armed = |expected: Option<&str>| {

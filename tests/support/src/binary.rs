@@ -54,7 +54,7 @@ impl ServerKind {
     /// The binary: named by an environment variable (`QUORLOCK_VALKEY_SERVER`, `QUORLOCK_REDIS62_SERVER`,
     /// `QUORLOCK_REDIS82_SERVER`), or from `.venv` of the workspace, or `valkey-server` / `redis-server` on `PATH`.
     ///
-    /// `make` sets the variables to suitable installed servers, so the version may differ from the name of the kind.
+    /// The links in `.venv/servers` can point to installed servers, so the version may differ from the name of the kind.
     /// [`crate::Server::version`] returns the real version.
     pub fn binary(self) -> io::Result<PathBuf> {
         if self != ServerKind::Valkey {
@@ -73,7 +73,10 @@ impl ServerKind {
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
         self.in_venv().or_else(|| self.on_path()).ok_or_else(|| {
-let target = match self { ServerKind::Valkey => "setup", _ => "install-servers" };
+            let target = match self {
+                ServerKind::Valkey => "setup",
+                _ => "install-servers",
+            };
             let message = format!(
                 "no server for {self:?}: not in .venv, and no `{}` on PATH; run `make {target}`, or point {} at a binary",
                 self.file_name(),
