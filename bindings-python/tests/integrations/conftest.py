@@ -28,7 +28,7 @@ class Stage:
         self.broker = broker.servers[0].url
         self.nodes = nodes
         self.client = Client(nodes.urls, ttl=1.5, node_timeout=1)
-        self._redis = redis.Redis.from_url(self.broker)
+        self.connection = redis.Redis.from_url(self.broker)
         self._workers: list[subprocess.Popen[bytes]] = []
 
     def worker(self, *command: str) -> None:
@@ -44,7 +44,7 @@ class Stage:
         )
 
     def told(self) -> list[str]:
-        words: list[bytes] = self._redis.lrange("told", 0, -1)  # type: ignore[assignment]
+        words: list[bytes] = self.connection.lrange("told", 0, -1)  # type: ignore[assignment]
         return [word.decode() for word in words]
 
     def heard(self, word: str, times: int = 1, within: float = 60) -> list[str]:
@@ -79,6 +79,7 @@ class Stage:
                 worker.kill()
                 worker.wait()
         self.client.close()
+        self.connection.close()
 
 
 @pytest.fixture(scope="module")

@@ -6,7 +6,6 @@ import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
-import redis
 from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, Ticket
 from quorlock.integrations._jobs import REQUEUES
@@ -35,13 +34,13 @@ def stage(stage_of: Callable[[], Stage]) -> Stage:
 
 @pytest.fixture
 def queue(stage: Stage) -> Queue:
-    return Queue(connection=redis.Redis.from_url(stage.broker))
+    return Queue(connection=stage.connection)
 
 
 @pytest.fixture
 def own(stage: Stage, name: str) -> Queue:
     """A queue without workers but those of the test."""
-    return Queue(name, connection=redis.Redis.from_url(stage.broker))
+    return Queue(name, connection=stage.connection)
 
 
 def work(queue: Queue) -> None:
@@ -260,7 +259,7 @@ def test_an_ordinary_job_locks_when_it_runs(own: Queue, stage: Stage, jobs: Any)
 
 
 def test_a_queue_that_runs_its_jobs_itself_waits_for_the_lock(stage: Stage, jobs: Any) -> None:
-    here = Queue("here", is_async=False, connection=redis.Redis.from_url(stage.broker))
+    here = Queue("here", is_async=False, connection=stage.connection)
     # Nobody releases it, but it runs out.
     guard = stage.client.mutex("report:sunday").acquire(ttl=1, renew=False)
     assert here.enqueue(jobs.patient_report, "sunday").return_value() == "report:sunday"
