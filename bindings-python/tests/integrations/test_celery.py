@@ -47,7 +47,8 @@ def stage(request: pytest.FixtureRequest, stage_of: Callable[[], Stage]) -> Iter
     )
     yield stage
     stage.close()
-    stage._redis.flushall()
+    with stage.connection as connection:
+        connection.flushall()
     stage._workers.clear()
 
 
