@@ -31,6 +31,8 @@ fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
     for kind in ServerKind::tested() {
         let locked = Servers::start(2, ServerOptions::new(kind).password("right"));
         let open = Servers::start(1, kind);
+        // An unused node cannot vote here, so one rejection would end an attempt before the second is known.
+        in_use(&open);
         let missing: Vec<String> = locked.urls();
         let wrong: Vec<String> = locked
             .iter()
@@ -54,7 +56,6 @@ fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
         }
         nothing_held(&open);
         // On a minority nobody minds, once the cluster was in use.
-        in_use(&open);
         in_use(&locked);
         let urls: Vec<String> = open
             .urls()
