@@ -177,6 +177,29 @@ assert os.waitpid(pid, 0)[1] == 0
     assert code == 0, err
 
 
+def test_events_spans_and_credentials_start_no_thread_in_a_uwsgi_master(five: Servers) -> None:
+    script = """
+import os, sys, threading, types
+sys.modules["uwsgi"] = types.SimpleNamespace(has_threads=1, masterpid=os.getpid, worker_id=lambda: 0)
+import quorlock.opentelemetry
+from opentelemetry.sdk.trace import TracerProvider
+from quorlock import Client, Credentials
+kinds, provider = [], TracerProvider()
+threading.Thread.start = lambda thread: sys.exit(f"{thread.name} was started")
+client = Client(
+    sys.argv[1:],
+    node_timeout=5,
+    on_event=lambda event: kinds.append(event.kind),
+    credentials=lambda _: Credentials(user="default", password="any"),
+)
+quorlock.opentelemetry.instrument(client, tracer_provider=provider)
+client.mutex("uwsgi-master").acquire(wait=10).release()
+assert "acquired" in kinds, kinds
+"""
+    code, _, err = run(script, *five.urls)
+    assert code == 0, err
+
+
 def test_a_fork_in_a_process_with_a_loop(five: Servers, name: str) -> None:
     client = AsyncClient(five.urls, node_timeout=1)
 

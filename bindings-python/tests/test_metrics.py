@@ -418,9 +418,10 @@ def test_a_failing_metrics_library_does_not_affect_locks_or_callbacks(
     assert caplog.text.count("could not record a metric") == 1
 
 
-def test_a_server_that_will_fork_gets_no_threads(tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_master", [True, False])
+def test_a_server_that_will_fork_gets_no_threads(tmp_path: Path, has_master: bool) -> None:
     script = """
-        import _thread, os, sys, types
+        import _thread, os, sys, time, types
         os.environ["PROMETHEUS_MULTIPROC_DIR"] = sys.argv[1]
         import quorlock.prometheus
         from prometheus_client import REGISTRY
@@ -428,9 +429,19 @@ def test_a_server_that_will_fork_gets_no_threads(tmp_path: Path) -> None:
         client = quorlock.Client(["memory://"])
         quorlock.prometheus.instrument(client)
         print(_thread._count())
-        sys.modules["uwsgi"] = types.SimpleNamespace(has_threads=0, masterpid=os.getpid)
+        uwsgi = sys.modules["uwsgi"] = types.SimpleNamespace(
+            has_threads=1,
+            masterpid=os.getpid if sys.argv[2] == "True" else lambda: 0,
+            worker_id=lambda: 0,
+        )
         with client.mutex("a"):
             print(REGISTRY.get_sample_value("quorlock_locks_held"), _thread._count())
+
+        # Without a master, the first worker keeps the process ID. It needs both threads.
+        uwsgi.worker_id = lambda: 1
+        client.mutex("a").acquire().release()
+        while _thread._count() < 2:
+            time.sleep(0.01)
     """
-    code, out, err = run(script, str(tmp_path))
+    code, out, err = run(script, str(tmp_path), str(has_master))
     assert (code, out) == (0, "0\n1.0 0\n"), err

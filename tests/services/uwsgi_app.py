@@ -2,13 +2,32 @@
 
 from __future__ import annotations
 
+import importlib
 import os
+import threading
 import time
 from pathlib import Path
 from typing import Any
 
 import quorlock.prometheus
+from prometheus_client import Counter
 
+uwsgi = importlib.import_module("uwsgi")
+main_thread = threading.get_ident()
+increment = Counter.inc
+
+
+def increment_or_stall(counter: Counter, amount: float) -> None:
+    """Stalls a background thread of the master in the middle of writing a metric.
+
+    If there is such a thread, every worker inherits a locked mutex and hangs.
+    """
+    if uwsgi.worker_id() == 0 and threading.get_ident() != main_thread:
+        threading.Event().wait()
+    increment(counter, amount)
+
+
+Counter.inc = increment_or_stall  # type: ignore[assignment]
 client = quorlock.Client([os.environ["NODE"]], node_timeout=5)
 quorlock.prometheus.instrument(client)
 client.mutex("start-up").acquire(wait=60).release()

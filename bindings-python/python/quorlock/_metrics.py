@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Literal, get_args
 from weakref import WeakSet, ref
 
 from quorlock import _events
-from quorlock._process import can_run_threads, flush_events, inbox
+from quorlock._platform import can_run_threads
+from quorlock._process import flush_events, inbox
 from quorlock._quorlock import ERROR_TABLE
 from quorlock.async_client import AsyncClient
 from quorlock.client import Client
@@ -202,7 +203,7 @@ class Metrics:
         raise NotImplementedError
 
     def start_in_process(self) -> None:
-        """Hook for subclasses. Called before a client's first call in each process."""
+        """Hook for subclasses. Called once per client in each process that can run threads."""
 
     def write_gauges(self) -> None:
         """Writes the counters that come from `stats`. A subclass can also write its gauges here."""
@@ -266,6 +267,7 @@ class Recorder:
         self.client = ref(client)
         # The process that last used the client.
         self.pid = 0
+        self._started_pid = 0
         self._metrics = metrics
         self._group = group
         self._has_group_failed = False
@@ -301,9 +303,12 @@ class Recorder:
 
     def prepare(self) -> None:
         """Starts recording in this process, if necessary. The client runs this before each call."""
-        if self.pid == os.getpid():
+        if self._started_pid == os.getpid():
             return
         self.pid = os.getpid()
+        if not can_run_threads():
+            return
+        self._started_pid = self.pid
         self._metrics.start_in_process()
         # A `multiprocessing` child can exit without running `atexit` handlers.
         if (util := sys.modules.get("multiprocessing.util")) is not None:

@@ -1,7 +1,8 @@
-"""The differences between Windows and Unix: fork hooks, and how an event loop watches a bridge."""
+"""The differences between platforms: fork hooks, threads, and how an event loop watches a bridge."""
 
 from __future__ import annotations
 
+import os
 import sys
 from contextvars import Context
 from typing import TYPE_CHECKING
@@ -11,6 +12,20 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from quorlock._quorlock import NativeBridge
+
+
+def can_run_threads() -> bool:
+    """Returns `False` in the uWSGI process that forks the workers.
+
+    uWSGI forks without Python's fork hooks. If another Python thread holds a mutex or the GIL at that
+    moment, the worker inherits it locked and hangs.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "masterpid"):
+        return True
+    # Without a master, `masterpid` returns 0, and the first process becomes a worker after it forks.
+    return uwsgi.worker_id() != 0 or uwsgi.masterpid() not in (0, os.getpid())
+
 
 if sys.platform == "win32":
     import _thread
@@ -68,7 +83,6 @@ if sys.platform == "win32":
             bridge.close()
 
 else:
-    import os
 
     def after_fork(hook: Callable[[], None]) -> None:
         """Registers `hook` to run in each forked child."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
-import sys
 import threading
 import time
 from contextvars import Context
@@ -162,17 +161,6 @@ def inbox() -> Inbox:
     pid = os.getpid()
     # Never reuse the parent's inbox. Another thread may have held its mutexes during the fork.
     return _inboxes.get(pid) or _inboxes.setdefault(pid, Inbox())
-
-
-def can_run_threads() -> bool:
-    """Returns `False` in a uWSGI master that runs without `enable-threads`.
-
-    That master never releases the GIL. If a thread waits for the GIL, each later worker hangs.
-    """
-    uwsgi = sys.modules.get("uwsgi")
-    return (
-        uwsgi is None or bool(getattr(uwsgi, "has_threads", True)) or uwsgi.masterpid() != os.getpid()
-    )
 
 
 def flush_events() -> None:

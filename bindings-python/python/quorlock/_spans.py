@@ -16,6 +16,7 @@ from opentelemetry.context import get_current
 from opentelemetry.trace import INVALID_SPAN, StatusCode
 
 from quorlock._events import register_listener, suppress_span_errors
+from quorlock._platform import can_run_threads
 from quorlock._quorlock import ERROR_TABLE, NativeGuard
 from quorlock.errors import LockContendedError, QuorlockError
 from quorlock.ticket import Ticket
@@ -104,7 +105,9 @@ class LockTracer:
         if not hold_span.is_recording() or client is None:
             return result
         hold = _HoldSpan(hold_span)
-        result.watch(client._notification_bridge(), client._native, register_listener(hold))
+        # Without the callback thread, the span of a lost lock ends when its guard is released.
+        if can_run_threads():
+            result.watch(client._notification_bridge(), client._native, register_listener(hold))
         return _TracedGuard(result, hold)
 
 

@@ -15,7 +15,8 @@ from quorlock._loop import blocked_loops
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
-from quorlock._process import _Closable, can_run_threads, flush_events, inbox
+from quorlock._platform import can_run_threads
+from quorlock._process import _Closable, flush_events, inbox
 from quorlock._scheduled_calls import requested
 from quorlock._simulated_loss import simulate_loss
 from quorlock.credentials import provider_of
@@ -103,7 +104,7 @@ class Client(_Closable):
         self._allow_on_loop = allow_on_loop
         self._inbox = inbox()
         self._native.attach(self._inbox.bridge)
-        if credentials is not None:
+        if credentials is not None and can_run_threads():
             self._inbox.start()
         super().__init__()
 
@@ -678,7 +679,7 @@ class Client(_Closable):
         if self._inbox is not current:
             self._inbox = current
             self._native.attach(current.bridge)
-        if (self._reporter.is_observed and can_run_threads()) or self._reporter.has_credentials:
+        if (self._reporter.is_observed or self._reporter.has_credentials) and can_run_threads():
             self._inbox.start()
         self._reporter.prepare_call(self._native)
 

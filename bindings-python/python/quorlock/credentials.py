@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from quorlock._platform import can_run_threads
 from quorlock.errors import InvalidArgumentError, invalid
 
 if TYPE_CHECKING:
@@ -81,12 +82,14 @@ class CredentialsFetcher:
         """Starts to call the function, and replies to the request with its result.
 
         A coroutine function runs on the current event loop. Any other function runs on a new thread, so
-        that a slow function does not delay callbacks.
+        that a slow function does not delay callbacks. In a uWSGI master, it runs on this thread.
         """
         if inspect.iscoroutinefunction(self._provider):
             task = asyncio.get_running_loop().create_task(self._fetch_async(asked))
             _tasks.add(task)
             task.add_done_callback(_tasks.discard)
+        elif not can_run_threads():
+            self._fetch(asked)
         else:
             thread = threading.Thread(
                 target=self._fetch, args=(asked,), name="quorlock-credentials", daemon=True

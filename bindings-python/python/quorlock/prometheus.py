@@ -15,7 +15,7 @@ from quorlock import _metrics
 from quorlock._events import suppress_metric_errors
 from quorlock._instrumentation import Instrumentation
 from quorlock._mistakes import warn_of_old_version
-from quorlock._process import can_run_threads, flush_events
+from quorlock._process import flush_events
 from quorlock.errors import invalid
 
 try:
@@ -144,7 +144,7 @@ class _RegistryMetrics(_metrics.Metrics):
     def start_in_process(self) -> None:
         # In multiprocess mode, another process serves the scrape, so the gauges are written on a timer.
         with _metrics.writing:
-            if self._is_multiprocess and self._writer_pid != os.getpid() and can_run_threads():
+            if self._is_multiprocess and self._writer_pid != os.getpid():
                 self._writer_pid = os.getpid()
                 # Bypass `threading`, so that the exit handler does not assume that it holds a lock.
                 _thread.start_new_thread(self._write_gauges_periodically, (self._writer_pid,))
