@@ -93,7 +93,7 @@ impl Guard {
 
     /// Returns how long the lock stays valid without another renewal, or zero if it is not held. Does no I/O.
     pub fn remaining(&self) -> Duration {
-        if self.share.has_left() || self.lease().is_interrupted() {
+        if self.share.has_left() || self.lease().is_interrupted() || self.lease().is_offered() {
             return Duration::ZERO;
         }
         self.lease().remaining()
@@ -243,7 +243,7 @@ impl Guard {
         self.lease().on_lost(&self.share, Box::new(callback));
     }
 
-    fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.lease().is_stale()
     }
 
@@ -258,7 +258,7 @@ impl Guard {
     }
 
     /// Checks like [`Guard::check`], and names `operation` in the error.
-    fn check_for(&self, operation: &'static str) -> Result<()> {
+    pub(crate) fn check_for(&self, operation: &'static str) -> Result<()> {
         if self.is_stale() {
             return Err(forked_error());
         }
@@ -602,7 +602,8 @@ impl Guard {
     }
 
     /// Turns the lock into a [`Ticket`] that another process can pass to [`Client::adopt`](crate::Client::adopt). This
-    /// guard no longer holds the lock afterwards, but the lock stays reserved on the nodes for the ticket.
+    /// guard no longer holds the lock afterwards, but the lock stays reserved on the nodes for the ticket. To send the
+    /// ticket with a job, use [`Guard::publish`] instead, which survives a crash before the job is sent.
     ///
     /// The ticket is valid for one TTL from now, and is not renewed until it is adopted. If you drop the future early,
     /// either this guard still holds the lock, or the lock stays held until its TTL expires.

@@ -60,7 +60,7 @@ mod types;
 pub use crate::client::{Client, ClientBuilder};
 pub use crate::config::{
     AcquireOptions, BreakOptions, Credentials, CredentialsRequest, ListOptions, ListProgress,
-    Overlap, Renamed, RestartGuard, span_from_ms, span_from_seconds, split_nodes,
+    Overlap, PublishOptions, Renamed, RestartGuard, span_from_ms, span_from_seconds, split_nodes,
 };
 #[doc(hidden)]
 pub use crate::config::{CredentialsReply, due_from_ms};

@@ -22,7 +22,7 @@ use crate::quorum::{
 };
 use crate::report::WaitingCall;
 use crate::runtime::return_to_engine;
-use crate::types::{BootTime, Keys, Mode, RwState, TicketId};
+use crate::types::{BootTime, Keys, Mode, RwState};
 
 /// An attempt with many keys counts as one more attempt in flight for each group of this size.
 const KEYS_PER_ATTEMPT: u32 = 64;
@@ -42,8 +42,8 @@ pub(crate) struct LockRequest {
     pub(crate) keys: Keys,
     /// The requested mode of a read/write lock. `None` for other lock types.
     pub(crate) rw_state: Option<RwState>,
-    /// The expired ticket whose job runs under this lock, and how many milliseconds to remember its completion.
-    pub(crate) consumes_ticket: Option<(TicketId, u64)>,
+    /// The expired ticket whose job runs under this lock.
+    pub(crate) consumes_ticket: Option<Box<SpentTicket>>,
     /// Whether the caller is an election candidate. Its timeouts are routine and are not reported as failures.
     pub(crate) is_campaign: bool,
 }
@@ -447,11 +447,10 @@ impl Acquisition {
         mut acquired: Acquired,
         local_waiter: LocalWaiter,
     ) -> Result<Share> {
-        if let Some((ticket, retention_ms)) = &self.request.consumes_ticket {
+        if let Some(spent) = &self.request.consumes_ticket {
             acquired.held.ticket = Some(SpentTicket {
-                ticket: ticket.clone(),
                 from: acquired.held.token.clone(),
-                retention_ms: *retention_ms,
+                ..SpentTicket::clone(spent)
             });
         }
         let expects_handover = local_waiter.is_handover_likely() && self.accepts_handover();

@@ -15,10 +15,10 @@ use crate::acquire::acquisition::{LockRequest, acquire};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
-use crate::lease::{Lease, Share, extend};
+use crate::lease::{Lease, Share};
 use crate::quorum::{
     AdoptFailReason, AdoptFailure, FailReason, GRANTED_TOO_LATE, VoteFailure, adopt as try_once,
-    no_quorum_message, register_worker, retry_on_slow_nodes,
+    completion_marks, no_quorum_message, register_worker, retry_on_slow_nodes,
 };
 use crate::types::{InjectedBug, Keys, RwState, Ticket};
 
@@ -76,12 +76,6 @@ pub(crate) async fn adopt(
             Ok(acquired) => {
                 let share = Lease::begin(&engine.context, acquired, options, None)
                     .map_err(|closed| report_failure(closed, attempts, Vec::new()))?;
-                let lease = &share.lease;
-                if lease.held.ttl > options.ttl {
-                    // The keys still have the ticket's TTL, which would block the lock for too long if this process
-                    // crashed. If shortening it fails, the next renewal tries again.
-                    drop(extend(lease, None).await);
-                }
                 if !share.lease.is_held() {
                     return Err(report_failure(
                         rejection_error(
@@ -157,13 +151,14 @@ async fn reacquire(
 ) -> Result<Share> {
     // Any slots will do, but prefer the ticket's own: older clients detect a worker only there.
     engine.context.slot_hints.record_release(keys);
+    let marks = completion_marks(&engine.env.bugs, ticket, &options, true);
     let request = LockRequest {
         keys: match keys.is_semaphore() {
             true => keys.with_slots(&[]),
             false => keys.clone(),
         },
         rw_state: ticket.mode().map(RwState::initial),
-        consumes_ticket: Some((ticket.id.clone(), options.ticket_retention_ms)),
+        consumes_ticket: Some(Box::new(marks)),
         is_campaign: false,
     };
     // Keep a non-zero wait non-zero, so that the error is still a timeout.

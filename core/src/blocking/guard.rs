@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::config::AcquireOptions;
+use crate::config::{AcquireOptions, PublishOptions};
 use crate::error::{Error, Result};
 use crate::quorum::{Loss, Released};
-use crate::runtime::start_and_wait;
+use crate::runtime::{Pending, start_and_wait};
 use crate::sql::Dialect;
 use crate::types::{FencingToken, Mode, Ticket};
 
@@ -180,6 +180,33 @@ impl Guard {
     /// async task.
     pub fn downgrade(&self) -> Result<()> {
         start_and_wait(|| self.inner.start_downgrade())
+    }
+
+    /// Passes the lock to a job that `send` delivers to a broker, and returns the result of `send`.
+    ///
+    /// # Errors
+    /// Same as [`crate::Guard::publish`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
+    pub fn publish<T, E: From<Error>>(
+        &self,
+        options: impl Into<PublishOptions>,
+        send: impl FnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<T, E> {
+        // This rejects a thread that must not block, before anything is sent.
+        start_and_wait(|| Pending::ready(Ok(())))?;
+        self.inner.offer_ticket(&options.into())?;
+        self.send_offered(send)
+    }
+
+    /// Sends the ticket that this guard has offered, and confirms or abandons it.
+    pub(super) fn send_offered<T, E: From<Error>>(
+        &self,
+        send: impl FnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let sent = send(self.inner.require_offered_ticket()?);
+        // The engine reports a failed confirmation. The job is sent, so the caller must not treat it as an error.
+        let _ = self.inner.start_end_offer(sent.is_ok()).wait();
+        sent
     }
 
     /// Turns the lock into a ticket that another process can adopt.

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use crate::blocking::Guard;
-use crate::config::AcquireOptions;
+use crate::config::{AcquireOptions, PublishOptions};
 use crate::error::{Error, Result};
 use crate::locks::{Turn, kind};
 use crate::quorum::Released;
 use crate::report::Inspection;
 use crate::runtime::start_and_wait;
-use crate::types::{FencingToken, Mode};
+use crate::types::{FencingToken, Mode, Ticket};
 
 /// A named lock. Blocking version of [`crate::Lock`].
 #[derive(Debug, Clone)]
@@ -60,6 +60,22 @@ impl<K> Lock<K> {
     pub fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         let tried = start_and_wait(|| self.inner.start_try_acquire(options.into()))?;
         Ok(tried.map(Guard::new))
+    }
+
+    /// Acquires the lock, and passes it to a job that `send` delivers to a broker. Returns `None` if the lock is held.
+    ///
+    /// # Errors
+    /// Same as [`crate::Lock::publish`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
+    pub fn publish<T, E: From<Error>>(
+        &self,
+        options: impl Into<PublishOptions>,
+        send: impl FnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let guard = start_and_wait(|| self.inner.start_publish(options.into()))?;
+        guard
+            .map(|guard| Guard::new(guard).send_offered(send))
+            .transpose()
     }
 
     /// Acquires the lock for a job of a job queue, or returns how long to requeue the job.
@@ -211,6 +227,22 @@ impl Once {
         let done = work(&guard)?;
         guard.complete()?;
         Ok(Some(done))
+    }
+
+    /// Passes the job to a worker through `send`. Returns `None` if the job is already queued, running or done.
+    ///
+    /// # Errors
+    /// Same as [`crate::Once::publish`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
+    pub fn publish<T, E: From<Error>>(
+        &self,
+        options: impl Into<PublishOptions>,
+        send: impl FnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let guard = start_and_wait(|| self.inner.start_publish(options.into()))?;
+        guard
+            .map(|guard| Guard::new(guard).send_offered(send))
+            .transpose()
     }
 
     /// Returns true if the job is recorded as done.

@@ -23,7 +23,9 @@ use arc_swap::ArcSwap;
 use futures_util::TryFutureExt;
 use tokio::time::Instant;
 
-use crate::config::{AcquireOptions, NodeAddress, Settings, node_change_wait, parse_nodes};
+use crate::config::{
+    AcquireOptions, NodeAddress, Settings, node_change_wait, parse_nodes, retention_ms,
+};
 use crate::engine::{Engine, HostHooks};
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::Guard;
@@ -159,7 +161,9 @@ impl Client {
     pub fn start_adopt(&self, ticket: &Ticket, options: &AcquireOptions) -> Pending<Guard> {
         let ready = || {
             let keys = ticket.keys(&self.settings().key_prefix)?;
-            let (lease_options, relock) = options.clone().resolve_for_adopt(self.settings())?;
+            let (mut lease_options, relock) = options.clone().resolve_for_adopt(self.settings())?;
+            let retention = ticket.once_retention_ms().map(Duration::from_millis);
+            lease_options.once_retention_ms = retention.map(retention_ms).transpose()?;
             Ok(((keys, lease_options), ticket.clone(), relock))
         };
         let call = ("adopt", Some(ticket.resource()));

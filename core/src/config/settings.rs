@@ -282,6 +282,7 @@ impl AcquireOptions {
             renewals_max: settings.renewals_max,
             once_retention_ms: None,
             firing_ms: None,
+            is_publisher: false,
             reports_job_time: false,
             is_background: self.is_background,
             ticket_retention_ms: settings.ticket_retention_ms(),
@@ -328,6 +329,8 @@ pub struct LeaseOptions {
     pub once_retention_ms: Option<u64>,
     /// For a run of a schedule, the firing's Unix time in milliseconds.
     pub firing_ms: Option<u64>,
+    /// Whether the lock is acquired in order to publish a job. The owner token shows that to other publishers.
+    pub is_publisher: bool,
     /// Whether the release reports the holding time to the line of requeued jobs.
     pub reports_job_time: bool,
     /// Whether a job queue adapter waits on behalf of requeued jobs.

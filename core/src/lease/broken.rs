@@ -21,7 +21,7 @@ const LOOKUP_TIMEOUT_MAX: Duration = Duration::from_millis(250);
 impl Lease {
     /// If `votes` show that the keys are gone, reads whether the lock was broken. Call this before applying the votes.
     pub(super) async fn look_for_break(&self, nodes: &Arc<NodeSet>, votes: LeaseVotes) {
-        if !votes.is_lost() || !self.is_held() {
+        if !votes.is_lost() || !self.is_held() || self.is_offered() {
             return;
         }
         let limit = nodes

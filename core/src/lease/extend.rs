@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::Lease;
-use crate::protocol::Renewal;
+use crate::protocol::{Renewal, SpentTicket};
 use crate::quorum::{
     HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, no_quorum_message,
     release_worker_lock, start_release, store_ticket_note,
@@ -50,11 +50,14 @@ pub(crate) async fn detach(
     let annotate = |error| lease.annotate("detach", error);
     lease.check_not_reentered(DETACH_ACTION).map_err(annotate)?;
     if lease.options.once_retention_ms.is_some() {
-        let error = Error::invalid("guard", "the lock of a run-once job cannot be detached");
+        let error = Error::invalid(
+            "guard",
+            "the lock of a run-once job cannot be detached. Use publish() to pass it to a worker",
+        );
         return Err(annotate(error));
     }
     let nodes = &lease.context.nodes;
-    let id = TicketId::random(&*nodes.env.entropy);
+    let id = TicketId::first_attempt(&*nodes.env.entropy);
     let pending = PendingDetach::new(lease, ttl);
     renew(lease, Some(ttl), Some(id.clone()), "detach").await?;
     if !lease.end_as_detached(holder_id) {
@@ -62,29 +65,7 @@ pub(crate) async fn detach(
         return Err(annotate(lease.ended_error()));
     }
     pending.commit();
-    lease.held.cancel.set();
-    if let Some(position) = &lease.held.position {
-        // No release will remove it, and the process may exit before the timer does.
-        position.leave();
-    }
-    if lease.held.ticket.is_some() {
-        // This lease came from an earlier ticket, and no release will mark that ticket as spent. So send a release with
-        // an unused owner token: it deletes no key of this lease, but writes the record.
-        let (reached, held) = lease.snapshot();
-        let mut placeholder = HeldLock {
-            token: nodes.env.fresh_token(),
-            ..held.clone().into_owned()
-        };
-        // A release also deletes the publisher's key. After a relock that is this lease's own key, which now belongs to
-        // the new ticket.
-        let previous_ticket = placeholder.ticket.as_mut();
-        if let Some(spent) = previous_ticket.filter(|spent| spent.from == lease.held.token) {
-            spent.from = placeholder.token.clone();
-        }
-        drop(start_release(&reached, &placeholder));
-        release_worker_lock(&reached, &held);
-    }
-    lease.context.events.detached(&lease.held.keys, id.as_str());
+    lease.finish_detach(&id);
     let fence = lease.snapshot().1.fence;
     let ttl = if is_exact { requested } else { ttl };
     if ttl < lease.ttl() {
@@ -107,6 +88,48 @@ pub(crate) async fn detach(
         .with_rwlock_mode(lease.mode());
     store_ticket_note(&lease.nodes(), &lease.held.keys, &ticket);
     Ok(ticket)
+}
+
+impl Lease {
+    /// Finishes a lease that has ended because the ticket `id` takes its place.
+    pub(super) fn finish_detach(&self, id: &TicketId) {
+        self.held.cancel.set();
+        if let Some(position) = &self.held.position {
+            // No release will remove it, and the process may exit before the timer does.
+            position.leave();
+        }
+        self.retire_ticket();
+        self.context.events.detached(&self.held.keys, id.as_str());
+    }
+
+    /// Marks the ticket from which this lease came as spent, without recording its job as done.
+    pub(super) fn retire_ticket(&self) {
+        let spent = self.held.ticket.as_ref();
+        let Some(spent) = spent.filter(|spent| !spent.ticket.is_once()) else {
+            return;
+        };
+        // A release with an unused owner token deletes no key of this lease, but writes the mark.
+        let token = self.context.nodes.env.fresh_token();
+        let retired = SpentTicket {
+            // A release also deletes the publisher's key. After a relock that is this lease's own key, which now
+            // belongs to the new ticket.
+            from: self
+                .held
+                .adopted()
+                .map_or(&token, |spent| &spent.from)
+                .clone(),
+            job: None,
+            ..spent.clone()
+        };
+        let (reached, held) = self.snapshot();
+        let placeholder = HeldLock {
+            token,
+            ticket: Some(retired),
+            ..held.clone().into_owned()
+        };
+        drop(start_release(&reached, &placeholder));
+        release_worker_lock(&reached, &held);
+    }
 }
 
 /// A detach in progress. Dropping it without `commit` restores the lease's own TTL on the keys. Otherwise a crash of

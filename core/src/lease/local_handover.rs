@@ -106,7 +106,8 @@ impl Lease {
         // Only waiters for a single mutex accept a handover.
         let is_mutex = self.held.rw_state.is_none() && !self.held.keys.is_semaphore();
         let is_eligible = self.options.local_handover && is_mutex && !self.held.keys.is_multi();
-        if !is_eligible || self.held.ticket.is_some() || state.end.is_some() {
+        let has_ticket = self.held.ticket.is_some() || self.is_offered();
+        if !is_eligible || has_ticket || state.end.is_some() {
             return LeaveOutcome::Last;
         }
         // After `extend_for`, the TTL is no longer the one that the next caller requested.

@@ -22,6 +22,7 @@ mod extend;
 mod local_handover;
 mod local_queue;
 mod migration;
+mod offer;
 mod release;
 mod renewal;
 mod run;
@@ -52,7 +53,7 @@ use crate::quorum::{
     Acquired, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released, Sent,
 };
 use crate::runtime::{locked, run_user_callback};
-use crate::types::{BootTime, BreakNotice, FencingToken, Mode, RwState, Ttl};
+use crate::types::{BootTime, BreakNotice, FencingToken, Mode, RwState, Ticket, Ttl};
 
 /// A held lock, shared by its guards and the renewal task.
 pub(crate) struct Lease {
@@ -65,6 +66,8 @@ pub(crate) struct Lease {
     pub(super) deadline_nanos: AtomicU64,
     /// See [`Lease::is_interrupted`]. It is written while `state` is locked.
     is_interrupted: AtomicBool,
+    /// See [`Lease::is_offered`]. It is written while `state` is locked.
+    is_offered: AtomicBool,
     state: Mutex<State>,
     /// Notified when the lease is lost, ends or migrates, and when its release finishes.
     pub(super) changed: Notify,
@@ -107,6 +110,8 @@ struct State {
     /// The TTL that a running or failed `detach` requested for its ticket. That detach may have set this TTL on the
     /// keys, even on nodes that did not have them.
     offered_ttl: Option<Ttl>,
+    /// The ticket that the holder is sending to a broker. See `offer.rs`.
+    offer: Option<Box<Ticket>>,
     /// The holder's entry in this client's queue for the lock. The entry is kept while the lock is held.
     local_waiter: Option<LocalWaiter>,
     /// How the holder ended the lease: by releasing, abandoning or detaching it.
@@ -204,6 +209,7 @@ impl Lease {
             options,
             deadline_nanos: AtomicU64::new(acquired.deadline.as_nanos()),
             is_interrupted: AtomicBool::new(false),
+            is_offered: AtomicBool::new(false),
             state: Mutex::new(State {
                 lease: LeaseState::held_until(acquired.deadline),
                 mode: acquired.held.rw_state.map(HeldMode::new),
@@ -224,6 +230,7 @@ impl Lease {
                 next_renewal,
                 nodes: LeaseNodes::new(acquired.nodes),
                 offered_ttl: None,
+                offer: None,
                 local_waiter,
                 end: None,
                 requested_end: None,
@@ -306,7 +313,7 @@ impl Lease {
     /// Returns an error if the lease is not held. The caller adds context with [`Lease::annotate`].
     pub(crate) fn check(&self) -> Result<()> {
         match self.status() {
-            LeaseStatus::Held if !self.is_interrupted() => Ok(()),
+            LeaseStatus::Held if !self.is_interrupted() && !self.is_offered() => Ok(()),
             _ => Err(self.ended_error()),
         }
     }
@@ -461,6 +468,10 @@ impl Lease {
             local_waiter.stop_holding();
             // The lock cannot be handed over locally any more, so the next local caller must ask the nodes.
             local_waiter.notify_released();
+        }
+        if self.is_offered() {
+            // The usual cause is that a worker has adopted the ticket, and no work runs under this lease.
+            return;
         }
         // Use a separate task, because a callback may call into this lease, whose state is locked here.
         let (events, keys) = (Arc::clone(&self.context.events), self.held.keys.clone());

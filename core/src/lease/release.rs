@@ -254,7 +254,7 @@ impl Lease {
     ///
     /// Returns `None` if the lease has already ended. For a detach, also returns `None` if the lease has other guards
     /// or a different holder.
-    fn end(&self, end: End) -> Option<(bool, Option<LocalWaiter>)> {
+    pub(super) fn end(&self, end: End) -> Option<(bool, Option<LocalWaiter>)> {
         let gate = locked(&self.context.renewal_gate);
         let mut state = locked(&self.state);
         let is_shared = match end {
@@ -270,6 +270,7 @@ impl Lease {
             _ if matches!(end, End::Detached(_)) => end,
             // An interrupt is the start of `close`, which abandons every lease.
             End::Released if is_lost_firing || self.is_interrupted() => End::Abandoned,
+            End::Released if self.is_offered() => End::Abandoned,
             end => end,
         });
         let callbacks = std::mem::take(&mut state.on_lost);
@@ -374,7 +375,10 @@ impl Lease {
         if let (End::Released, Some(_), Some(ms)) = (end, self.options.once_retention_ms, done_ms)
             && let Some(mark) = &mut held.to_mut().ticket
         {
-            mark.retention_ms = ms;
+            match &mut mark.job {
+                Some(job) => job.retention_ms = ms,
+                None => mark.retention_ms = ms,
+            }
         }
         let is_repeatable = run.as_ref().is_some_and(|run| !run.writes_mark());
         if (end == End::Abandoned || is_repeatable) && held.ticket.is_some() {

@@ -377,10 +377,7 @@ impl Lease {
         let bugs = &self.context.nodes.env.bugs;
         let unfenced = bugs.has(InjectedBug::FenceFromGrantsOnly);
         let first_only = bugs.has(InjectedBug::RenewFirstOfMulti);
-        let longest = state.ttl_longest.max(self.held.ttl);
-        let longest = state
-            .offered_ttl
-            .map_or(longest, |offered| offered.max(longest));
+        let longest = state.offered_ttl.unwrap_or(Ttl::MIN).max(state.ttl_longest);
         state.renewal_sequence += 1;
         state.renews_exactly |= ttl < longest;
         Renewal {
@@ -599,10 +596,12 @@ impl Lease {
         let rw_state = locked(&self.state).mode.as_ref().map(HeldMode::rw_state);
         let is_skipped = nodes.env.bugs.has(InjectedBug::ChangedModeNotRestored)
             && rw_state != self.held.rw_state;
-        if missing.is_empty() || is_skipped || self.status() != LeaseStatus::Held {
+        // The key of an offered lease may be missing because a worker has already finished the job.
+        let is_held = self.status() == LeaseStatus::Held && !self.is_offered();
+        if missing.is_empty() || is_skipped || !is_held {
             return;
         }
-        // An adopted lock was acquired with the ticket's TTL, which may be longer than the lease's.
+        // The `held.ttl` of an adopted lock covers the ticket's TTL, which may be longer than the lease's.
         let held = HeldLock {
             ttl: self.ttl(),
             rw_state,

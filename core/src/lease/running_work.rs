@@ -46,6 +46,7 @@ impl Lease {
     pub(super) fn time_to_deadline_of(&self, state: &State) -> Duration {
         match state.end {
             Some(_) => Duration::ZERO,
+            None if self.is_offered() => Duration::ZERO,
             None => state.lease.deadline().since(self.context.nodes.env.now()),
         }
     }
@@ -58,6 +59,7 @@ impl Lease {
     /// Returns the status that the lease's guards report.
     pub(super) fn reported_status(&self, state: &State) -> LeaseStatus {
         match self.is_interrupted() {
+            _ if self.is_offered() => LeaseStatus::Ended,
             true => LeaseStatus::Lost(Loss::Closed),
             false => state.lease.status(),
         }

@@ -8,6 +8,7 @@ mod firing;
 mod firing_start;
 mod lock;
 mod once;
+mod publish;
 mod schedule;
 mod turn;
 

@@ -54,7 +54,7 @@ use crate::types::{InjectedBug, Keys, TicketId};
 /// A job that continues after losing its lock can run twice. Pass the guard's fencing token with every write.
 #[derive(Clone)]
 pub struct Once {
-    mutex: Mutex,
+    pub(super) mutex: Mutex,
     retention: Duration,
 }
 
@@ -77,7 +77,8 @@ impl Once {
     /// running the job, waits for that caller.
     ///
     /// After the work, call [`Guard::release`] to record the job as done, or [`Guard::complete`] to also get an error
-    /// if that fails. Abandoning or dropping the guard lets another caller run the job. The guard cannot be detached.
+    /// if that fails. Abandoning or dropping the guard lets another caller run the job. To run the job in a worker, use
+    /// [`Once::publish`].
     /// Dropping the future cancels the call and leaves no lock behind.
     ///
     /// # Errors
@@ -140,7 +141,7 @@ impl Once {
 
     /// Returns the mutex's keys, and options that make the release write the completion record. Local handover is off,
     /// because it would skip that release.
-    fn request(&self, options: AcquireOptions) -> Result<(Keys, LeaseOptions)> {
+    pub(super) fn request(&self, options: AcquireOptions) -> Result<(Keys, LeaseOptions)> {
         let (request, lease_options) = self.mutex.request(options)?;
         let lease_options = LeaseOptions {
             once_retention_ms: Some(retention_ms(self.retention)?),

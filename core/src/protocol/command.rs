@@ -90,6 +90,8 @@ pub enum Command {
         from: OwnerToken,
         /// The ticket.
         ticket: TicketId,
+        /// The mark that shows that another attempt or publication has completed the ticket's job.
+        job: Option<TicketId>,
         /// How long the node remembers that the ticket was used, in milliseconds.
         retention_ms: u64,
         /// Also acquires the lock if it is free. Allowed only if the ticket's keys are on so many nodes that no other
@@ -106,6 +108,8 @@ pub enum Command {
         to: OwnerToken,
         /// The ticket.
         ticket: TicketId,
+        /// The TTL of the restored keys. `None` deletes the keys of both owners, because the ticket cannot be adopted.
+        ticket_ttl: Option<Ttl>,
         /// The TTL of the adopter's tombstone in milliseconds, or 0 for no tombstone.
         tombstone_ms: u64,
     },
@@ -438,6 +442,17 @@ pub struct SpentTicket {
     pub from: OwnerToken,
     /// How long the node keeps the mark, in milliseconds.
     pub retention_ms: u64,
+    /// The completion mark that this ticket shares with other tickets for the same work.
+    pub job: Option<JobMark>,
+}
+
+/// The completion mark of all attempts of a job, or of all tickets for a run-once job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobMark {
+    /// The ID of the mark.
+    pub id: TicketId,
+    /// How long the node keeps the mark, in milliseconds. With 0, the release does not write it.
+    pub retention_ms: u64,
 }
 
 impl SpentTicket {
@@ -447,6 +462,25 @@ impl SpentTicket {
             ticket: TicketId::once(),
             from: owner,
             retention_ms,
+            job: None,
+        }
+    }
+
+    /// Returns the ID of the job's mark.
+    pub fn job_id(&self) -> Option<TicketId> {
+        self.job.as_ref().map(|job| job.id.clone())
+    }
+
+    /// Returns the job's mark if the release must write it.
+    pub fn written_job(&self) -> Option<&JobMark> {
+        self.job.as_ref().filter(|job| job.retention_ms > 0)
+    }
+
+    /// Reduces the retention of both marks by `ms` milliseconds.
+    pub fn shorten(&mut self, ms: u64) {
+        self.retention_ms = self.retention_ms.saturating_sub(ms);
+        if let Some(job) = &mut self.job {
+            job.retention_ms = job.retention_ms.saturating_sub(ms);
         }
     }
 }
@@ -611,7 +645,7 @@ impl Command {
             Command::Release(release) => release.spent.as_ref(),
             _ => None,
         };
-        spent.is_some_and(|spent| spent.retention_ms > 0)
+        spent.is_some_and(|spent| spent.retention_ms > 0 || spent.written_job().is_some())
     }
 
     /// Returns a copy without the work that one node does not need. Only the queue node handles waiters, and a node

@@ -18,7 +18,8 @@ use crate::protocol::capabilities::{
     Capabilities, channel_prefix_arg, counter_arg, fence_target, proposal_arg,
 };
 use crate::protocol::command::{
-    Claim, Command, HistoryChange, QueuePosition, Release, Renewal, TurnAction, WaiterId, Wake,
+    Claim, Command, HistoryChange, QueuePosition, Release, Renewal, SpentTicket, TurnAction,
+    WaiterId, Wake,
 };
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::resp::Encoded;
@@ -142,6 +143,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             claim,
             from,
             ticket,
+            job,
             retention_ms,
             takes_free,
         } => {
@@ -149,6 +151,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             let mut key_names = vec![caps.fence_key(keys)];
             key_names.extend(keys.late_command_markers(ticket, &claim.token));
             key_names.extend(keys.worker_keys(ticket));
+            key_names.push(keys.ticket_mark(job.as_ref().unwrap_or(ticket)));
             key_names.extend(lock_keys(keys));
             out.call_script(&script::ADOPT, key_names.iter());
             out.arg(from.as_bytes());
@@ -163,6 +166,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             from,
             to: adopter,
             ticket,
+            ticket_ttl,
             tombstone_ms,
         } => {
             let mut key_names = keys.late_command_markers(ticket, adopter).to_vec();
@@ -172,6 +176,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.arg(from.as_bytes());
             out.arg(adopter.as_bytes());
             out.number(*tombstone_ms);
+            out.number(ticket_ttl.map_or(0, |ttl| ttl.as_millis()));
         }
         Command::Inspect { keys } if !caps.scripts => plain::inspect(out, keys),
         Command::Inspect { keys } => {
@@ -427,6 +432,8 @@ fn release_script(out: &mut Encoded, release: &Release, caps: &Capabilities) {
         let used = 1 + usize::from(keys.needs_worker_lock());
         key_names.extend(keys.worker_keys(&spent.ticket).into_iter().take(used));
     }
+    let job = spent.and_then(SpentTicket::written_job);
+    key_names.extend(job.map(|job| keys.ticket_mark(&job.id)));
     // A waiter without a score had no position. Requeueing it with score 0 would put it ahead of all others.
     let position = release.requeue.as_ref();
     let position = position
@@ -456,6 +463,7 @@ fn release_script(out: &mut Encoded, release: &Release, caps: &Capabilities) {
     out.number(n);
     out.number(q);
     out.number(position.map_or(0, |position| queue_index(&keys, position) as u64 + 1));
+    out.number(job.map_or(0, |job| job.retention_ms));
     counter_args(out, &keys, caps);
 }
 

@@ -21,8 +21,8 @@ mod trial;
 
 pub use capabilities::{Capabilities, CompareDelete, TIMESTAMP_MIN, is_plausible_proposal};
 pub use command::{
-    Claim, ClientId, Command, HistoryChange, QueuePosition, Release, Renewal, Scan, SpentTicket,
-    TurnAction, WaiterId, Wake,
+    Claim, ClientId, Command, HistoryChange, JobMark, QueuePosition, Release, Renewal, Scan,
+    SpentTicket, TurnAction, WaiterId, Wake,
 };
 pub use encode::Request;
 #[cfg(feature = "testing")]

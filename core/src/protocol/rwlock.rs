@@ -136,11 +136,13 @@ pub(super) fn encode(
             claim,
             from,
             ticket,
+            job,
             retention_ms,
             takes_free,
         } => {
             let marks = claim.keys.late_command_markers(ticket, &claim.token);
             let marks = marks.into_iter().chain(claim.keys.worker_keys(ticket));
+            let marks = marks.chain([claim.keys.ticket_mark(job.as_ref().unwrap_or(ticket))]);
             call_script(out, caps, &script::SHARED_ADOPT, &claim.keys, marks);
             owner_args(out, &claim.token, state);
             out.number(claim.ttl.as_millis());
@@ -155,6 +157,7 @@ pub(super) fn encode(
             from,
             to,
             ticket,
+            ticket_ttl,
             tombstone_ms,
         } => {
             let marks = keys.late_command_markers(ticket, to);
@@ -163,6 +166,7 @@ pub(super) fn encode(
             out.arg(from.as_bytes());
             out.arg(to.as_bytes());
             out.number(*tombstone_ms);
+            out.number(ticket_ttl.map_or(0, |ttl| ttl.as_millis()));
         }
         Command::WriteIntent {
             keys,
@@ -235,10 +239,12 @@ fn encode_release(out: &mut Encoded, state: RwState, release: &Release, caps: &C
     ];
     let worker = spent.map(|spent| keys.worker_keys(&spent.ticket));
     let note = spent.map(|spent| keys.ticket_note(&spent.from));
+    let job = spent.and_then(|spent| spent.written_job());
     let marks = marks
         .into_iter()
         .chain(worker.into_iter().flatten())
-        .chain(note);
+        .chain(note)
+        .chain(job.map(|job| keys.ticket_mark(&job.id)));
     call_script(out, caps, &script::SHARED_RELEASE, keys, marks);
     owner_args(out, &release.token, state);
     out.number(fence_target(release.fence, caps));
@@ -255,6 +261,7 @@ fn encode_release(out: &mut Encoded, state: RwState, release: &Release, caps: &C
     out.number(spent.map_or(0, |spent| spent.retention_ms));
     out.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
     channel_prefix_arg(out, keys, caps);
+    out.number(job.map_or(0, |job| job.retention_ms));
     counter_arg(out, keys, caps);
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
-use crate::protocol::{Claim, Command, Refusal, RefusalKind, Reply, Request, SpentTicket};
+use crate::protocol::{Claim, Command, JobMark, Refusal, RefusalKind, Reply, Request, SpentTicket};
 use crate::quorum::ballot::{
     Acquired, Ballot, FailReason, Tally, Verdict, Vote, VoteFailure, duplicate_node_error,
 };
@@ -25,7 +25,7 @@ use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::release::undo_claim;
 use crate::quorum::round::{Round, Sent};
-use crate::types::{InjectedBug, OwnerToken, RwState, Ticket};
+use crate::types::{InjectedBug, InjectedBugs, OwnerToken, RwState, Ticket, TicketId, Ttl};
 
 /// A failed adoption. Its changes are being rolled back in the background.
 #[derive(Debug)]
@@ -63,22 +63,24 @@ pub async fn adopt(
 ) -> Result<Acquired, AdoptFailure> {
     let mut ballot = Ballot::new(nodes, keys, options, token);
     ballot.held.rw_state = ticket.mode().map(RwState::initial);
-    // A rollback must not leave the ticket with a shorter TTL than it had.
+    // The publisher's keys, which a release or a rollback also has to handle, have the ticket's TTL.
     ballot.held.ttl = options.ttl.max(ticket.ttl);
-    let spent = SpentTicket {
-        ticket: ticket.id.clone(),
-        from: ticket.token.clone(),
-        retention_ms: options.ticket_retention_ms,
-    };
+    let spent = completion_marks(&nodes.env.bugs, ticket, options, false);
     let first_only = nodes.env.bugs.has(InjectedBug::AdoptFirstOfMulti);
     let claim = Claim {
         keys: keys.first_only_if(first_only),
+        // If this worker dies, its job is blocked only for the worker's TTL.
+        ttl: match nodes.env.bugs.has(InjectedBug::AdoptWithTicketTtl) {
+            false => options.ttl,
+            true => ballot.held.ttl,
+        },
         ..ballot.new_claim()
     };
     let command = Arc::<Request>::from(ballot.held.wrap_command(Command::Adopt {
         claim,
         from: spent.from.clone(),
         ticket: spent.ticket.clone(),
+        job: spent.job_id(),
         retention_ms: spent.retention_ms,
         takes_free: false,
     }));
@@ -87,6 +89,7 @@ pub async fn adopt(
         ballot,
         ticket: spent,
         refusals: AdoptRefusals::new(nodes),
+        ticket_ttl: Some(ticket.ttl),
         claimed: 0,
         won: false,
     };
@@ -96,11 +99,46 @@ pub async fn adopt(
     adoption.collect_votes(&command).await
 }
 
+/// Returns the marks that the worker of `ticket` checks, and writes when it completes the job.
+pub fn completion_marks(
+    bugs: &InjectedBugs,
+    ticket: &Ticket,
+    options: &LeaseOptions,
+    is_relock: bool,
+) -> SpentTicket {
+    let job = match ticket.once_retention_ms() {
+        Some(retention_ms) => JobMark {
+            id: TicketId::once(),
+            retention_ms,
+        },
+        None => JobMark {
+            id: ticket.id.job(),
+            // A ticket is adopted only once, so the adopter of a job's first ticket knows that no retry exists.
+            retention_ms: match ticket.id.is_first_attempt() && !is_relock {
+                true => 0,
+                false => options.ticket_retention_ms,
+            },
+        },
+    };
+    let is_omitted = bugs.has(match ticket.is_once() {
+        true => InjectedBug::OnceTicketNotRecorded,
+        false => InjectedBug::MarkPerAttempt,
+    });
+    SpentTicket {
+        ticket: ticket.id.clone(),
+        from: ticket.token.clone(),
+        retention_ms: options.ticket_retention_ms,
+        job: (!is_omitted).then_some(job),
+    }
+}
+
 /// An adoption in progress. Dropping it rolls it back, unless it succeeded.
 struct Adoption<'a> {
     ballot: Ballot<'a>,
     ticket: SpentTicket,
     refusals: AdoptRefusals,
+    /// The TTL with which a rollback restores the ticket. `None` once it is known that no worker can adopt it.
+    ticket_ttl: Option<Ttl>,
     /// The nodes that had no key and were asked to grant the free lock, one bit for each.
     claimed: u32,
     won: bool,
@@ -150,8 +188,22 @@ impl Adoption<'_> {
         }
         self.ballot.tally.close(|_| false);
         let failure = self.refusals.no_quorum(&self.ballot.tally);
-        let reason = self.refusals.reason().unwrap_or(failure);
+        let overdue = self.is_overdue().then_some(AdoptFailReason::Expired);
+        let reason = self.refusals.reason().or(overdue).unwrap_or(failure);
         Err(self.failure(reason))
+    }
+
+    /// Returns true if the ticket is older than its TTL, and only its own keys keep a majority from being free.
+    ///
+    /// Every rollback gives the keys the ticket's full TTL. While a node is down, redeliveries would therefore keep a
+    /// minority of keys alive forever, and no client could adopt the ticket or acquire its lock.
+    fn is_overdue(&self) -> bool {
+        let (nodes, granted) = (self.ballot.nodes, self.ballot.tally.count(Vote::For));
+        let age = self.ticket.from.age(nodes.env.clock.wall_micros());
+        age.zip(self.ticket_ttl)
+            .is_some_and(|(age, ttl)| age > ttl.as_duration())
+            && granted + self.refusals.missing_count() >= nodes.quorum()
+            && !nodes.env.bugs.has(InjectedBug::OverdueTicketKept)
     }
 
     /// Returns true if `node` got only one request, so it cannot have this attempt's token from an earlier request.
@@ -198,6 +250,12 @@ impl Adoption<'_> {
     }
 
     fn failure(&mut self, reason: AdoptFailReason) -> AdoptFailure {
+        if let AdoptFailReason::Spent | AdoptFailReason::Expired | AdoptFailReason::Overtaken =
+            reason
+        {
+            // The remaining keys would only block the lock, and every further delivery would renew them.
+            self.ticket_ttl = None;
+        }
         AdoptFailure {
             reason,
             outcomes: self.ballot.round.outcomes(),
@@ -229,6 +287,7 @@ impl Drop for Adoption<'_> {
                 from: self.ticket.from.clone(),
                 to: held.token.clone(),
                 ticket: self.ticket.ticket.clone(),
+                ticket_ttl: self.ticket_ttl,
                 tombstone_ms: 0,
             }),
         ));
@@ -257,6 +316,13 @@ impl AdoptRefusals {
     fn take_missing(&mut self, node: usize) -> bool {
         let is_missing = |refusal: &mut Refusal| refusal.kind == RefusalKind::Missing;
         self.by_node[node].take_if(is_missing).is_some()
+    }
+
+    /// Returns the number of nodes that have no key.
+    fn missing_count(&self) -> usize {
+        let all = self.by_node.iter().flatten();
+        all.filter(|refusal| refusal.kind == RefusalKind::Missing)
+            .count()
     }
 
     /// Returns the smallest number of nodes that every majority overlaps.

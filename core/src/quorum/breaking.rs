@@ -148,7 +148,8 @@ pub async fn free_ticket(
     Vec::new()
 }
 
-/// Stores the note of `ticket` on all nodes. Call this only after the publisher's guard has ended.
+/// Stores the note of `ticket` on all nodes. Call this only after the publisher's guard has ended. For a job that is
+/// being published, the note also shows that the broker has the job.
 pub fn store_ticket_note(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) {
     let locks = keys.queue_keys();
     let encoded: Arc<str> = ticket.encode().into();

@@ -241,7 +241,7 @@ impl<'a> Attempt<'a> {
             strategy => strategy,
         };
         let owner = target.upgrade.map(|(owner, _)| owner.clone());
-        let token = owner.unwrap_or_else(|| nodes.env.fresh_token());
+        let token = owner.unwrap_or_else(|| nodes.env.token_for(options));
         let mut ballot = Ballot::new(nodes, target.keys, options, token);
         ballot.held.rw_state = target.rw_state;
         // A waiting writer registers its intent on every node, and newcomers yield to it on every node. A waiting

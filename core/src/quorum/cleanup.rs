@@ -298,8 +298,7 @@ fn with_remaining_retention(command: &Command, elapsed: Duration) -> Command {
     if let Command::Release(release) = &mut command
         && let Some(spent) = &mut release.spent
     {
-        let left = Duration::from_millis(spent.retention_ms).saturating_sub(elapsed);
-        spent.retention_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+        spent.shorten(u64::try_from(elapsed.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
     }
     command
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::config::Settings;
+use crate::config::{LeaseOptions, Settings};
 use crate::node::MarkerConfig;
 use crate::protocol::TIMESTAMP_MIN;
 use crate::quorum::fencing::TokenProposer;
@@ -110,6 +110,15 @@ impl Environment {
             }
         }
         OwnerToken::stamped(&*self.entropy, &self.label, self.clock.wall_micros())
+    }
+
+    /// Returns a new random owner token for an attempt to acquire a lock with `options`.
+    pub fn token_for(&self, options: &LeaseOptions) -> OwnerToken {
+        if options.is_publisher {
+            let now = self.clock.wall_micros();
+            return OwnerToken::for_publisher(&*self.entropy, &self.label, now);
+        }
+        self.fresh_token()
     }
 
     /// Returns a uniformly random duration between zero and `max`.

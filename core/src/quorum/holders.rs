@@ -11,7 +11,7 @@ use crate::error::{FaultClass, NodeOutcome, NodeStatus};
 use crate::protocol::{Command, Reply, Request};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::{Round, Sent};
-use crate::types::{BreakNotice, Keys, Mode, OwnerToken, Ticket, placeholder_id};
+use crate::types::{BreakNotice, Keys, Mode, OwnerToken, Ticket, TicketId, placeholder_id};
 
 /// The maximum number of readers that `shared_inspect.lua` lists.
 const LISTED_READERS_MAX: usize = 1000;
@@ -210,6 +210,31 @@ pub async fn read_ticket_note(nodes: &NodeSet, holder: &Holder) -> Option<Ticket
         }
     }
     None
+}
+
+/// Returns true if a node shows that a broker has received the job of `holder`, which has published the lock `keys`.
+/// The evidence is the publisher's ticket note, or the mark that a worker leaves when it tries the ticket.
+pub async fn has_sent_job(nodes: &NodeSet, keys: &Keys, holder: &Holder) -> bool {
+    let Some(owner) = holder.owner() else {
+        return false;
+    };
+    // The note is read first. A worker deletes it only after it has written the mark.
+    if read_ticket_note(nodes, holder).await.is_some() {
+        return true;
+    }
+    let command = Command::CheckDone {
+        keys: keys.clone(),
+        mark: TicketId::published_by(owner),
+        owner: None,
+    };
+    let settings = &nodes.env.settings;
+    let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::DoneFor(Some(_))) = response.result {
+            return true;
+        }
+    }
+    false
 }
 
 /// Removes the nodes that replied from the `outcomes` of a read. An error would describe them as having granted a lock.

@@ -271,7 +271,7 @@ impl HeldLock {
     /// release still deletes the publisher's key.
     pub fn leave_job_undone(&mut self) {
         if let Some(ticket) = &mut self.ticket {
-            ticket.retention_ms = 0;
+            ticket.shorten(u64::MAX);
         }
     }
 
@@ -304,6 +304,7 @@ impl HeldLock {
             claim,
             from: self.token.clone(),
             ticket: spent.ticket.clone(),
+            job: spent.job_id(),
             retention_ms: spent.retention_ms,
             takes_free: false,
         })))

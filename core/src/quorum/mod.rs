@@ -48,7 +48,9 @@ mod round;
 mod runs;
 mod turn;
 
-pub use adopt::{AdoptFailReason, AdoptFailure, adopt, register_worker, release_worker_lock};
+pub use adopt::{
+    AdoptFailReason, AdoptFailure, adopt, completion_marks, register_worker, release_worker_lock,
+};
 pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
 pub use ballot::{Acquired, FailReason, VoteFailure, reserve_tokens};
 pub use breaking::{
@@ -63,7 +65,8 @@ pub use environment::{
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
 pub use holders::{
-    Holder, LockReading, ask_all, failures, read_lock, read_longest_wait, read_ticket_note,
+    Holder, LockReading, ask_all, failures, has_sent_job, read_lock, read_longest_wait,
+    read_ticket_note,
 };
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
 #[cfg(feature = "testing")]

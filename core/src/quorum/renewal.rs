@@ -328,6 +328,7 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
             claim: claim.clone(),
             from: spent.from.clone(),
             ticket: spent.ticket.clone(),
+            job: spent.job_id(),
             retention_ms: spent.retention_ms,
             takes_free: false,
         };

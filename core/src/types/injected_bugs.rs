@@ -258,6 +258,20 @@ injected_bugs! {
     BreakFreedBeforeRelease,
     /// Breaking a read/write lock does not stop the holder from restoring itself.
     BreakLeavesNoTombstone,
+    /// A publisher confirms its job before it sends the job.
+    ConfirmBeforeSend,
+    /// A publisher reports a duplicate while another publisher is still sending.
+    UnsentJobIsDuplicate,
+    /// A retry spends the previous ticket before the broker has the retry.
+    RetireBeforeSend,
+    /// Each attempt of a job has a separate completion mark.
+    MarkPerAttempt,
+    /// The worker of a run-once ticket does not record the job's name as done.
+    OnceTicketNotRecorded,
+    /// An adoption gives the keys the ticket's TTL instead of the worker's.
+    AdoptWithTicketTtl,
+    /// Failed adoptions keep renewing a minority of a ticket's keys after the ticket's TTL has passed.
+    OverdueTicketKept,
 }
 
 #[cfg(feature = "testing")]

@@ -16,6 +16,11 @@ use crate::types::{FencingToken, Keys, Mode, OwnerToken, PERMITS_MAX, TicketId, 
 const MUTEX_FORMAT: &str = "qlt1";
 /// The format tag of all other tickets. This format has a field for the lock type.
 const TYPED_FORMAT: &str = "qlt2";
+/// The lock types of that format. Any other type comes from a newer version.
+const TYPED_KINDS: [&str; 4] = ["multi", "semaphore", "rwlock", "once"];
+
+/// The tolerated difference between the clocks of a publisher and a worker.
+const CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 const NOT_A_TICKET: &str =
     "is not a Quorlock ticket. Pass the encoded ticket, such as the string from ticket.encode()";
@@ -58,6 +63,8 @@ pub(crate) enum TicketKind {
     Semaphore(u32, Vec<u32>),
     /// A read/write lock, held in this mode.
     RwLock(Mode),
+    /// The mutex of a run-once job, with the job's retention in milliseconds.
+    Once(u64),
 }
 
 impl Ticket {
@@ -94,6 +101,36 @@ impl Ticket {
         }
     }
 
+    /// Turns this into a ticket for a run-once job with this retention. `None` leaves the ticket unchanged.
+    pub(crate) fn with_once_retention(self, retention_ms: Option<u64>) -> Self {
+        Ticket {
+            kind: retention_ms.map_or(self.kind, TicketKind::Once),
+            ..self
+        }
+    }
+
+    /// Returns the retention of a run-once job in milliseconds, or `None` for other lock types.
+    pub(crate) fn once_retention_ms(&self) -> Option<u64> {
+        match self.kind {
+            TicketKind::Once(retention_ms) => Some(retention_ms),
+            _ => None,
+        }
+    }
+
+    /// Returns true if the ticket is for a [`Once`](crate::Once) job. Its worker records the job's name as done.
+    pub fn is_once(&self) -> bool {
+        self.once_retention_ms().is_some()
+    }
+
+    /// Returns how long the ticket should at least stay valid after the Unix time `now_ms`, or `None` if it may have
+    /// expired. If such a ticket is reported as expired, its wait in the job queue was not the cause.
+    #[doc(hidden)]
+    pub fn time_left(&self, now_ms: u64) -> Option<Duration> {
+        let age = self.token.age(now_ms.saturating_mul(1000))?;
+        let left = self.ttl().saturating_sub(age + CLOCK_SKEW);
+        (!left.is_zero()).then_some(left)
+    }
+
     /// Returns the mode of a read/write lock, or `None` for other lock types.
     pub(crate) fn mode(&self) -> Option<Mode> {
         match self.kind {
@@ -105,7 +142,7 @@ impl Ticket {
     /// Returns the keys of the ticket's lock under the key prefix `prefix`.
     pub(crate) fn keys(&self, prefix: &str) -> Result<Keys> {
         match &self.kind {
-            TicketKind::Mutex => Keys::new(prefix, &self.name),
+            TicketKind::Mutex | TicketKind::Once(_) => Keys::new(prefix, &self.name),
             TicketKind::RwLock(_) => Keys::rwlock(prefix, &self.name),
             TicketKind::Multi(names) => Keys::multi(prefix, names),
             TicketKind::Semaphore(limit, slots) => {
@@ -147,6 +184,10 @@ impl Ticket {
             TicketKind::Mutex => (MUTEX_FORMAT, encoded(&self.name)),
             TicketKind::RwLock(mode) => {
                 let target = format!("rwlock:{}:{}", encoded(&self.name), mode.name());
+                (TYPED_FORMAT, target)
+            }
+            TicketKind::Once(retention_ms) => {
+                let target = format!("once:{}:{retention_ms}", encoded(&self.name));
                 (TYPED_FORMAT, target)
             }
             TicketKind::Multi(names) => {
@@ -251,9 +292,10 @@ impl Ticket {
                     .ok_or_else(|| corrupted("has no valid semaphore permits"))?;
                 (decode_name(name)?, kind)
             }
-            (TYPED_FORMAT, [kind, ..]) if !["multi", "semaphore", "rwlock"].contains(kind) => {
-                return Err(newer());
+            (TYPED_FORMAT, ["once", name, retention_ms]) => {
+                (decode_name(name)?, TicketKind::Once(number(retention_ms)?))
             }
+            (TYPED_FORMAT, [kind, ..]) if !TYPED_KINDS.contains(kind) => return Err(newer()),
             _ => return Err(corrupted("has the wrong number of fields")),
         };
         Ok(Ticket {
@@ -310,7 +352,7 @@ fn checksum(body: &str) -> String {
 mod tests {
     use super::*;
 
-    fn tickets() -> [Ticket; 4] {
+    fn tickets() -> [Ticket; 5] {
         let names = vec!["in:voice/ü".to_owned(), "b,c".to_owned()];
         let multi = Ticket {
             name: names.join(", "),
@@ -322,7 +364,8 @@ mod tests {
             ..ticket()
         };
         let rwlock = ticket().with_rwlock_mode(Some(Mode::Upgradeable));
-        [ticket(), multi, semaphore, rwlock]
+        let once = ticket().with_once_retention(Some(60_000));
+        [ticket(), multi, semaphore, rwlock, once]
     }
 
     fn ticket() -> Ticket {

@@ -83,6 +83,8 @@ impl Ttl {
     pub(crate) const MINUTE: Ttl = Ttl(60 * 1000);
     /// Five minutes.
     pub(crate) const FIVE_MINUTES: Ttl = Ttl(5 * 60 * 1000);
+    /// Ten minutes.
+    pub(crate) const TEN_MINUTES: Ttl = Ttl(10 * 60 * 1000);
     /// The maximum TTL.
     pub const MAX: Ttl = Ttl(24 * 60 * 60 * 1000);
 

@@ -24,6 +24,9 @@ const STAMPED_RANDOM_BYTES: usize = 14;
 /// The bytes that precede the time in an ID. The IDs of older clients are random throughout.
 const TIME_MARK: [u8; 2] = [0xda, 0x7e];
 
+/// Replaces [`TIME_MARK`] in the ID of an owner that acquires a lock in order to publish a job.
+const PUBLISHER_MARK: [u8; 2] = [0xda, 0x7f];
+
 /// The unit of the time in an ID, in microseconds. The time wraps around after 13.6 years.
 const TIME_UNIT_MICROS: u64 = 100_000;
 
@@ -53,9 +56,18 @@ impl OwnerToken {
     /// Generates a random token with `label` that records the Unix time `wall_micros`. The time is part of the ID, so
     /// that older clients show the label unchanged.
     pub fn stamped(entropy: &dyn Entropy, label: &OwnerLabel, wall_micros: u64) -> Self {
+        Self::marked(entropy, label, wall_micros, TIME_MARK)
+    }
+
+    /// Generates a token like [`OwnerToken::stamped`], which also shows that its owner is about to publish a job.
+    pub fn for_publisher(entropy: &dyn Entropy, label: &OwnerLabel, wall_micros: u64) -> Self {
+        Self::marked(entropy, label, wall_micros, PUBLISHER_MARK)
+    }
+
+    fn marked(entropy: &dyn Entropy, label: &OwnerLabel, wall_micros: u64, kind: [u8; 2]) -> Self {
         let mut id = random_id(entropy);
-        let (mark, time) = id[STAMPED_RANDOM_BYTES..].split_at_mut(TIME_MARK.len());
-        mark.copy_from_slice(&TIME_MARK);
+        let (mark, time) = id[STAMPED_RANDOM_BYTES..].split_at_mut(kind.len());
+        mark.copy_from_slice(&kind);
         time.copy_from_slice(&time_units(wall_micros).to_be_bytes());
         Self::from_id(id, label)
     }
@@ -92,10 +104,21 @@ impl OwnerToken {
 
     /// Returns the time from the token's creation to the Unix time `wall_micros`, or `None` if the token has no time.
     pub fn age(&self, wall_micros: u64) -> Option<Duration> {
-        let stamp = u64::from_str_radix(&self.id()[2 * STAMPED_RANDOM_BYTES..], 16).ok()?;
-        let units = time_units(wall_micros).wrapping_sub(stamp as u32) as i32;
-        let has_time = stamp.to_be_bytes()[2..4] == TIME_MARK && AGE_RANGE.contains(&units);
+        let (mark, time) = self.stamp()?;
+        let units = time_units(wall_micros).wrapping_sub(time) as i32;
+        let has_time = [TIME_MARK, PUBLISHER_MARK].contains(&mark) && AGE_RANGE.contains(&units);
         has_time.then(|| Duration::from_micros(units.max(0) as u64 * TIME_UNIT_MICROS))
+    }
+
+    /// Returns true if this token comes from [`OwnerToken::for_publisher`].
+    pub fn is_publisher(&self) -> bool {
+        self.stamp().is_some_and(|(mark, _)| mark == PUBLISHER_MARK)
+    }
+
+    /// Returns the mark and the time at the end of the ID.
+    fn stamp(&self) -> Option<([u8; 2], u32)> {
+        let stamp = u64::from_str_radix(&self.id()[2 * STAMPED_RANDOM_BYTES..], 16).ok()?;
+        Some((((stamp >> 32) as u16).to_be_bytes(), stamp as u32))
     }
 
     /// Returns the value of the semaphore slots that this owner's poll reserves. It differs in the first digit.
@@ -213,8 +236,17 @@ fn push_hex(bytes: [u8; ID_BYTES], text: &mut String) {
 /// The ID that marks a run-once job (see `Once`) as done. It cannot collide with a random ID, which has 24 hex digits.
 const ONCE: &str = "once";
 
+/// The number of leading digits that the tickets of all attempts of one job share.
+const JOB_DIGITS: usize = 16;
+
+/// The remaining digits in the ticket of a job's first attempt.
+const FIRST_ATTEMPT: &str = "00000000";
+
 /// The unique ID of a ticket, which transfers a lock to another process. Servers record under this ID whether the
 /// ticket was used. It is not a secret.
+///
+/// Its first digits identify the job, and the others identify the attempt. The IDs of older clients are random
+/// throughout, and so look like a retry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TicketId(pub(super) String);
 
@@ -222,6 +254,35 @@ impl TicketId {
     /// Generates a random ID.
     pub fn random(entropy: &dyn Entropy) -> Self {
         TicketId(random_hex(entropy)[..24].to_owned())
+    }
+
+    /// Generates the ID for the first attempt of a new job.
+    pub fn first_attempt(entropy: &dyn Entropy) -> Self {
+        TicketId([&random_hex(entropy)[..JOB_DIGITS], FIRST_ATTEMPT].concat())
+    }
+
+    /// Returns the ID of the ticket with which `owner` publishes a new job. A client that reads the owner from a
+    /// lock key can therefore find out whether a worker has received that job.
+    pub fn published_by(owner: &OwnerToken) -> Self {
+        let digest = sha1_smol::Sha1::from(owner.id()).hexdigest();
+        TicketId([&digest[..JOB_DIGITS], FIRST_ATTEMPT].concat())
+    }
+
+    /// Generates the ID for another attempt of this ticket's job.
+    pub fn next_attempt(&self, entropy: &dyn Entropy) -> Self {
+        // The last digit keeps the ID from looking like a first attempt.
+        let random = &random_hex(entropy)[..FIRST_ATTEMPT.len() - 1];
+        TicketId([self.job().as_str(), random, "1"].concat())
+    }
+
+    /// Returns true if no earlier attempt of this ticket's job had a ticket.
+    pub fn is_first_attempt(&self) -> bool {
+        self.0.ends_with(FIRST_ATTEMPT)
+    }
+
+    /// Returns the ID under which all attempts of this ticket's job record that the job is done.
+    pub fn job(&self) -> Self {
+        TicketId(self.0.chars().take(JOB_DIGITS).collect())
     }
 
     /// Returns the fixed ID under which all clients record that a run-once job is done.

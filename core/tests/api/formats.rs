@@ -10,8 +10,8 @@ use quorlock::Ticket;
 use quorlock::testing::config::NodeAddress;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
-    Capabilities, Claim, ClientId, Command, HistoryChange, MarkerOp, MarkerUpdate, QueuePosition,
-    Release, Reply, SpentTicket, TurnAction, WaiterId, Wake,
+    Capabilities, Claim, ClientId, Command, HistoryChange, JobMark, MarkerOp, MarkerUpdate,
+    QueuePosition, Release, Reply, SpentTicket, TurnAction, WaiterId, Wake,
 };
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::{
@@ -109,6 +109,7 @@ impl Server {
             claim: claim(keys, to),
             from: owner(from),
             ticket: TicketId::random(&Same(9)),
+            job: None,
             retention_ms: 10_000,
             takes_free: false,
         });
@@ -190,6 +191,7 @@ fn stored(row: &Row) -> Value {
         ticket: TicketId::random(&Same(9)),
         from: owner(1),
         retention_ms: 10_000,
+        job: None,
     };
     let door = key("door");
     match text(row, "case") {
@@ -224,6 +226,27 @@ fn stored(row: &Row) -> Value {
             server.acquire(&door, 1);
             server.adopt(&door, 1, 2);
             server.release(&door, 2, 0, Some(work));
+        }
+        "a retry whose work is done" => {
+            let job = JobMark {
+                id: work.ticket.job(),
+                retention_ms: 10_000,
+            };
+            server.acquire(&door, 1);
+            server.adopt(&door, 1, 2);
+            let job = Some(job);
+            server.release(&door, 2, 0, Some(SpentTicket { job, ..work }));
+        }
+        "a published job that a worker has tried" => {
+            let label = OwnerLabel::new("host", 7, "rust", "me");
+            let token = OwnerToken::for_publisher(&Same(1), &label, NOW);
+            let mark = TicketId::published_by(&token);
+            server.run(Command::Acquire(Claim {
+                token,
+                ..claim(&door, 1)
+            }));
+            let (keys, ms) = (door, 10_000);
+            server.run(Command::MarkDone { keys, mark, ms });
         }
         "a job done once" => {
             server.acquire(&door, 1);

@@ -22,6 +22,8 @@ mod mutex;
 mod names;
 mod once;
 mod positions;
+#[cfg(feature = "testing")]
+mod publishing;
 mod reenter;
 mod refusals;
 mod relisting;

@@ -18,8 +18,13 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | ReadersAdmittedSingly
         | ChangedModeNotRestored
         | EagerStartOvertakes
-        | FiringMarkExpiresEarly => 1,
-        NoDrift | RenewFirstOfMulti | ClientClockForExpiry | SlowQueueNodeAlwaysLeft => 2,
+        | FiringMarkExpiresEarly
+        | RetireBeforeSend => 1,
+        NoDrift
+        | RenewFirstOfMulti
+        | ClientClockForExpiry
+        | SlowQueueNodeAlwaysLeft
+        | OverdueTicketKept => 2,
         GuardedNodeRenewsMissingKey | VotesByClientClock | BreakLeavesNoTombstone => 3,
         UnchangedCounterCounts | OwnKeyCountsAsHeld => 4,
         RelockChecksTooEarly | UnansweredCountsAsUnsent => 5,
@@ -30,7 +35,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | NoMarkBeforeStart => 6,
         ShortenedTooLate | WorkerLockNotRenewed => 7,
         WaitersOfHeldLockHidden | SentinelFailoverIgnored | FiringsInAnyOrder => 8,
-        LossNeverSignalled => 9,
+        LossNeverSignalled | MarkPerAttempt => 9,
         FirstWaiterNeverPolls => 14,
         BlankByMajority => 17,
         SlotsPickedPerNode | NotVotingAnswersCount => 19,
@@ -270,6 +275,13 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             patient: 1000,
             ..Scenario::broken_locks()
         },
+        ConfirmBeforeSend
+        | UnsentJobIsDuplicate
+        | RetireBeforeSend
+        | MarkPerAttempt
+        | OnceTicketNotRecorded
+        | AdoptWithTicketTtl => Scenario::calm_publishing(),
+        OverdueTicketKept => Scenario::publishing_with_failed_node(),
         // The swap must reach one node long before the others.
         BreakLeavesNoTombstone => Scenario {
             nodes: (3, 3),

@@ -1,15 +1,15 @@
 -- Transfers all locks of a ticket to a new owner, or none. Renews them and issues the next fencing token. If the new
 -- owner already has the locks, only registers it as the ticket's worker (see ticket.lua).
--- KEYS 1 fencing counters  2 ticket mark  3 new owner's tombstone  4 adopter  5 worker lock  from 6: locks
+-- KEYS 1 fencing counters  2 ticket mark  3 new owner's tombstone  4 adopter  5 worker lock  6 job mark  from 7: locks
 -- ARGV 1 old owner  2 new owner  3 ttl_ms  4 proposed fencing token, '' = no fencing  5 ticket retention in ms
 --      6 '1' = use the worker lock  7 '1' = also acquire free locks  from 8: distinct counter indexes
 -- -> {1, fencing token} transferred | {2, fencing token} already owned
 --    | {0, reason, remaining ms, 1 = already adopted, holder, lock index}
 local mark, worker_lock = redis.call('GET', KEYS[2]), ARGV[6] == '1' and KEYS[5]
-local n, mine, refused = #KEYS - 5, 0, ticket_refusal(mark, worker_lock, ARGV[2])
+local n, mine, refused = #KEYS - 6, 0, ticket_refusal(mark, KEYS[6], worker_lock, ARGV[2])
 for lock = 1, n do
   if refused then break end
-  local value = redis.call('GET', KEYS[5 + lock])
+  local value = redis.call('GET', KEYS[6 + lock])
   if value == ARGV[2] then
     mine = mine + 1
   elseif not value then
@@ -18,7 +18,7 @@ for lock = 1, n do
     -- The ticket was already adopted. Only a delayed command can have restored the old owner.
     refused = {0, 'missing', -1, -1, '', lock - 1}
   elseif value ~= ARGV[1] then
-    refused = refusal(KEYS[5 + lock], value, is_adopter(value, mark, KEYS[4]) and 1, value, lock - 1)
+    refused = refusal(KEYS[6 + lock], value, is_adopter(value, mark, KEYS[4]) and 1, value, lock - 1)
   end
 end
 if not refused and mine < n and redis.call('GET', KEYS[3]) then refused = {0, 'buried', -1, -1, ''} end
@@ -31,5 +31,5 @@ end
 local token = next_token(KEYS[1], ARGV, 8, ARGV[4])
 take_ticket(KEYS[2], KEYS[4], worker_lock, ARGV[2], ARGV[3], ARGV[5])
 if mine == n then return {2, token} end
-for lock = 1, n do redis.call('SET', KEYS[5 + lock], ARGV[2], 'PX', ARGV[3]) end
+for lock = 1, n do redis.call('SET', KEYS[6 + lock], ARGV[2], 'PX', ARGV[3]) end
 return {1, token}

@@ -1,11 +1,12 @@
 -- Releases n locks: deletes the keys that the caller still owns, and notifies the first waiters.
 -- KEYS 1 fencing counters  2 tombstone  3 ticket mark  n locks  q queues  q heartbeats;
---      with a ticket: q ticket notes  adopter, and for a semaphore the worker lock (see ticket.lua)
+--      with a ticket: q ticket notes  adopter, and for a semaphore the worker lock; last the job mark (see ticket.lua)
 -- ARGV 1 owner token  2 fencing token or '0'  3 tombstone ms or '0'
 --      4 notify: '0' = no, '1' = if the lock is free, '2' = always  5 ms to mark the ticket as spent, or '0'
 --      6 the caller's waiter or ''  7 its score  8 its heartbeat ms, '0' = leave the queue  9 channel prefix
 --      10 owner that created the ticket, or of the caller's reserved slots, or ''  11 n  12 q
---      13 1-based index of the waiter's queue  from 14: distinct counter indexes
+--      13 1-based index of the waiter's queue  14 ms to keep the job mark, or '0' = no such key
+--      from 15: distinct counter indexes
 -- -> 1 all deleted | 0 some are missing | 2 some have another owner
 local n, q = tonumber(ARGV[11]), tonumber(ARGV[12])
 local gone, taken, found = {}, {}, 1
@@ -26,9 +27,13 @@ if #gone > 0 then redis.call('DEL', unpack(gone)) end
 -- An unanswered acquire may still arrive on an old connection. Set the tombstone even if the key existed, because a
 -- retry on a new connection may have set it.
 if ARGV[3] ~= '0' then redis.call('SET', KEYS[2], '1', 'PX', ARGV[3]) end
-for counter = 14, ARGV[2] ~= '0' and #ARGV or 0 do raise(KEYS[1], ARGV[counter], tonumber(ARGV[2])) end
+for counter = 15, ARGV[2] ~= '0' and #ARGV or 0 do raise(KEYS[1], ARGV[counter], tonumber(ARGV[2])) end
 if ARGV[5] ~= '0' then redis.call('SET', KEYS[3], 'spent', 'PX', ARGV[5]) end
 local adopter, worker_lock = KEYS[4 + n + 3 * q], KEYS[5 + n + 3 * q]
+if ARGV[14] ~= '0' then
+  redis.call('SET', KEYS[#KEYS], 'spent', 'PX', ARGV[14])
+  if #KEYS == 5 + n + 3 * q then worker_lock = nil end
+end
 if adopter then redis.call('DEL', unpack(KEYS, 4 + n + 2 * q, 3 + n + 3 * q)) end
 if adopter and ARGV[5] ~= '0' then redis.call('DEL', adopter) end
 if worker_lock and redis.call('GET', worker_lock) == ARGV[1] then

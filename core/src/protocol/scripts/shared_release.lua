@@ -1,10 +1,10 @@
 -- Releases one holder of a read/write lock, and notifies the waiters that can now proceed.
 -- KEYS 1-7 see shared.lua  8 tombstone  9 ticket mark;
---      with a ticket: 10 adopter  11 worker lock (see ticket.lua)  12 ticket note
+--      with a ticket: 10 adopter  11 worker lock (see ticket.lua)  12 ticket note; optionally 13 job mark
 -- ARGV 1 owner token  2 mode  3 operation  4 fencing token or '0'  5 tombstone ms or '0'
 --      6 notify: '0' = no, '1' = yes, '2' = yes, and a writer has finished even if this node never granted it
 --      7 waiter to requeue or ''  8 its heartbeat ms  9 its score  10 ms to mark the ticket as spent, or '0'
---      11 owner that created the ticket, or ''  12 channel prefix  13 counter index
+--      11 owner that created the ticket, or ''  12 channel prefix  13 ms to keep the job mark  14 counter index
 -- -> 1 released | 0 was not held
 expire_readers()
 local found, had = 0, drop(ARGV[1])
@@ -17,6 +17,7 @@ end
 if ARGV[5] ~= '0' then redis.call('SET', KEYS[8], '1', 'PX', ARGV[5]) end
 if ARGV[4] ~= '0' then raise(fence, ARGV[#ARGV], tonumber(ARGV[4])) end
 if ARGV[10] ~= '0' then redis.call('SET', KEYS[9], 'spent', 'PX', ARGV[10]) end
+if KEYS[13] then redis.call('SET', KEYS[13], 'spent', 'PX', ARGV[13]) end
 if KEYS[10] and ARGV[10] ~= '0' then redis.call('DEL', KEYS[10]) end
 if KEYS[12] then redis.call('DEL', KEYS[12]) end
 if KEYS[11] and redis.call('GET', KEYS[11]) == ARGV[1] then

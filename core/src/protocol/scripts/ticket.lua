@@ -1,5 +1,6 @@
--- Helpers for the two adopt scripts. A ticket transfers a lock to a worker. Three keys describe it on a node:
---   mark         'seen' (adoption attempted), 'taken' (adopted) or 'spent' (job done)
+-- Helpers for the two adopt scripts. A ticket transfers a lock to a worker. Four keys describe it on a node:
+--   mark         'seen' (adoption attempted), 'taken' (adopted) or 'spent' (job done, or replaced by a retry)
+--   job mark     'spent' if another ticket for the same work has completed. Older clients ignore it.
 --   adopter      the ID of the owner that last adopted or relocked the ticket. Older clients do not write it.
 --   worker lock  the owner that runs the ticket's job now. Only semaphores and read/write locks use it, because they
 --                admit several holders. It is renewed and released with the lease.
@@ -7,7 +8,10 @@
 local function owner_id(owner) return string.sub(owner, 4, 43) end
 
 -- Returns a refusal if the ticket is spent, has a mark of a newer version, or has another worker.
-local function ticket_refusal(mark, worker_lock, owner)
+local function ticket_refusal(mark, job_key, worker_lock, owner)
+  -- Any value counts as done. Without a job mark, `job_key` is the ticket's own mark.
+  local job = redis.call('GET', job_key)
+  if job and job ~= mark then mark = 'spent' end
   if mark and mark ~= 'seen' and mark ~= 'taken' then return {0, mark == 'spent' and 'spent' or 'newer', -1, -1, ''} end
   local worker = worker_lock and redis.call('GET', worker_lock)
   if worker and worker ~= owner then return refusal(worker_lock, worker, 1, worker) end

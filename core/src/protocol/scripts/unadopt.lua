@@ -1,7 +1,8 @@
--- Rolls back an adoption that missed a majority. Restores the old owner and keeps the TTL. If the ticket is spent or
--- has a newer version's mark, deletes the locks instead.
+-- Rolls back an adoption that missed a majority. Restores the old owner with the ticket's TTL. If the ticket is spent
+-- or has a newer version's mark, deletes the locks instead.
 -- KEYS 1 ticket mark  2 new owner's tombstone  3 adopter  4 worker lock  from 5: locks
 -- ARGV 1 old owner  2 new owner  3 tombstone ms or '0'
+--      4 the ticket's ttl_ms, or '0' = the ticket cannot be adopted: delete the locks of both owners
 -- -> 1 all restored or deleted | 0 some are missing | 2 some have another owner
 local done, other = 0, false
 -- A copy of the adopt command may still arrive, even if one has already run.
@@ -13,11 +14,13 @@ for lock = 5, #KEYS do
   local value = redis.call('GET', KEYS[lock])
   if value == ARGV[2] then
     done = done + 1
-    if spent then
+    if spent or ARGV[4] == '0' then
       redis.call('DEL', KEYS[lock])
     else
-      redis.call('SET', KEYS[lock], ARGV[1], 'KEEPTTL')
+      redis.call('SET', KEYS[lock], ARGV[1], 'PX', ARGV[4])
     end
+  elseif value == ARGV[1] and ARGV[4] == '0' then
+    redis.call('DEL', KEYS[lock])
   elseif value then
     other = true
   end

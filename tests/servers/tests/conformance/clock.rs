@@ -46,6 +46,7 @@ fn everything_expires() {
         claim: long,
         from: owner(1),
         ticket: ticket(2),
+        job: None,
         retention_ms: BRIEF_MS,
         takes_free: false,
     })]);

@@ -1,7 +1,7 @@
 //! Random steps from a seed.
 
 use quorlock::testing::protocol::{
-    Claim, Command, QueuePosition, Release, Renewal, SpentTicket, Wake,
+    Claim, Command, JobMark, QueuePosition, Release, Renewal, SpentTicket, Wake,
 };
 use quorlock::testing::types::{FencingToken, Mode};
 use quorlock_test_support::Rng;
@@ -58,6 +58,7 @@ impl Random {
                 claim: self.claim(name, by),
                 from: owner(other),
                 ticket: self.ticket(),
+                job: Some(self.ticket()),
                 retention_ms: LONG_MS,
                 takes_free: false,
             })],
@@ -106,6 +107,7 @@ impl Random {
                 claim: self.claim(name, by),
                 from: owner(other),
                 ticket: self.ticket(),
+                job: Some(self.ticket()),
                 retention_ms: LONG_MS,
                 takes_free: false,
             }),
@@ -174,6 +176,10 @@ impl Random {
                 ticket: self.ticket(),
                 from: owner(self.number(OWNERS)),
                 retention_ms: self.mark_ms(),
+                job: self.one_in(3).then(|| JobMark {
+                    id: self.ticket(),
+                    retention_ms: self.mark_ms(),
+                }),
             }),
             wake: [
                 Wake::Skip,

@@ -180,6 +180,7 @@ pub(crate) fn spent(number: u8, from: u64, retention_ms: u64) -> SpentTicket {
         ticket: ticket(number),
         from: owner(from),
         retention_ms,
+        job: None,
     }
 }
 
@@ -189,6 +190,7 @@ pub(crate) fn adopt(name: &str, from: u64, to: u64, by_ticket: u8) -> Step {
         claim,
         from,
         ticket,
+        job: None,
         retention_ms: LONG_MS,
         takes_free: false,
     })
@@ -249,6 +251,7 @@ pub(crate) fn unadopt(name: &str, from: u64, to: u64, tombstone_ms: u64) -> Step
         from: owner(from),
         to: owner(to),
         ticket: ticket(1),
+        ticket_ttl: Ttl::from_millis(LONG_MS).ok(),
         tombstone_ms,
     })
 }

@@ -350,6 +350,7 @@ async fn adoption_swaps_and_swaps_back() {
             },
             from: old.clone(),
             ticket: ticket.clone(),
+            job: None,
             retention_ms: 60_000,
             takes_free: false,
         };
@@ -363,6 +364,7 @@ async fn adoption_swaps_and_swaps_back() {
             from: old.clone(),
             to: late.clone(),
             ticket: ticket.clone(),
+            ticket_ttl: Ttl::from_millis(60_000).ok(),
             tombstone_ms,
         };
         assert_eq!(
@@ -382,6 +384,7 @@ async fn adoption_swaps_and_swaps_back() {
             from: old.clone(),
             to: new.clone(),
             ticket: ticket.clone(),
+            ticket_ttl: Ttl::from_millis(60_000).ok(),
             tombstone_ms: 0,
         };
         assert_eq!(
@@ -397,6 +400,7 @@ async fn adoption_swaps_and_swaps_back() {
                 ticket: ticket.clone(),
                 from: token(),
                 retention_ms: 60_000,
+                job: None,
             }),
             ..release_of("t", &old)
         };

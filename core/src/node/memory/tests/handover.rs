@@ -7,6 +7,7 @@ fn adopt(from: u8, to: u8) -> Command {
         claim: claim(to),
         from: token(from),
         ticket: ticket("t"),
+        job: None,
         retention_ms: 5000,
         takes_free: false,
     }
@@ -18,6 +19,7 @@ fn unadopt(from: u8, to: u8, tombstone_ms: u64) -> Command {
         from: token(from),
         to: token(to),
         ticket: ticket("t"),
+        ticket_ttl: crate::types::Ttl::from_millis(60_000).ok(),
         tombstone_ms,
     }
 }
@@ -27,6 +29,7 @@ fn spent(retention_ms: u64) -> SpentTicket {
         ticket: ticket("t"),
         from: token(1),
         retention_ms,
+        job: None,
     }
 }
 
@@ -132,6 +135,7 @@ fn a_spent_ticket_is_refused_until_the_mark_ends() {
         claim: claim(3),
         from: token(9),
         ticket: ticket("u"),
+        job: None,
         retention_ms: 5000,
         takes_free: false,
     };

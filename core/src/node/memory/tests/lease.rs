@@ -80,6 +80,7 @@ fn filling_in_comes_too_late_once_the_ticket_was_seen() {
         claim: claim(2),
         from: token(1),
         ticket,
+        job: None,
         retention_ms: 5000,
         takes_free: false,
     };

@@ -101,6 +101,7 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
         claim: Claim { keys, ..claim(2) },
         from: token(1),
         ticket: ticket("t"),
+        job: None,
         retention_ms: 5000,
         takes_free: false,
     };
@@ -109,6 +110,7 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
         from: token(1),
         to: token(2),
         ticket: ticket("t"),
+        ticket_ttl: crate::types::Ttl::from_millis(60_000).ok(),
         tombstone_ms: 0,
     };
     for keys in [keys(), door()] {

@@ -1,0 +1,150 @@
+//! Passes a lease to a job in two steps, so that the nodes never show a queued job that the broker does not have.
+//!
+//! 1. *Offering* creates the ticket, without I/O. The lease keeps its own TTL and is still renewed, so it expires soon
+//!    if the publisher dies. A worker may adopt the ticket at any time, so the guard no longer holds the lock, and a
+//!    loss is not reported.
+//! 2. *Confirming* follows the send. It ends the lease, stores the ticket note, gives the keys the ticket's TTL, and
+//!    retires the ticket from which the lease came.
+//!
+//! After a failed send, the publisher abandons the lease instead. See "Publishing" in `docs/internals/proofs.md`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tracing::warn;
+
+use crate::config::PublishOptions;
+use crate::error::{Error, ErrorKind, NodeOutcome, Result};
+use crate::lease::Lease;
+use crate::lease::release::End;
+use crate::protocol::Renewal;
+use crate::quorum::{
+    LeaseStatus, LeaseVotes, Loss, RenewalRound, no_quorum_message, retry_on_slow_nodes,
+    store_ticket_note,
+};
+use crate::runtime::{CallStyle, Pending, locked};
+use crate::types::{BootTime, InjectedBug, Ticket, TicketId};
+
+/// The first sentence of every error from a confirmation.
+const UNCONFIRMED: &str = "the job was sent, but its lock may expire while the job is queued, and a duplicate can then \
+                           be published";
+
+impl Lease {
+    /// Returns true from the moment at which the holder has created a ticket to send.
+    pub(crate) fn is_offered(&self) -> bool {
+        self.is_offered.load(Ordering::Acquire)
+    }
+
+    /// Returns the ticket that [`Lease::offer`] has created.
+    pub(crate) fn offered_ticket(&self) -> Option<Ticket> {
+        locked(&self.state).offer.as_deref().cloned()
+    }
+
+    /// Creates the ticket for a job. Fails if the holder is no longer `holder_id`.
+    pub(crate) fn offer(&self, holder_id: u32, options: &PublishOptions) -> Result<Ticket> {
+        if self.options.firing_ms.is_some() {
+            let message = "belongs to a schedule's firing, which cannot be passed to a worker. Publish the job with \
+                           a separate lock";
+            return Err(Error::invalid("guard", message));
+        }
+        self.check_not_reentered("publishing it")?;
+        let once_retention_ms = self.options.once_retention_ms;
+        let ttl = options.resolve_ticket_ttl(self.ttl(), once_retention_ms.is_some())?;
+        let env = &self.context.nodes.env;
+        let id = match &self.held.ticket {
+            Some(spent) if !spent.ticket.is_once() => spent.ticket.next_attempt(&*env.entropy),
+            _ => TicketId::published_by(&self.held.token),
+        };
+        let fence = self.snapshot().1.fence;
+        let ticket = Ticket::new(id, &self.held.keys, &self.held.token, ttl, fence)
+            .with_rwlock_mode(self.mode())
+            .with_once_retention(once_retention_ms);
+        let mut state = locked(&self.state);
+        let is_only_holder = state.guards == 1 && state.handover.holder_id == holder_id;
+        if !is_only_holder || self.reported_status(&state) != LeaseStatus::Held {
+            drop(state);
+            return Err(self.ended_error());
+        }
+        state.offer = Some(Box::new(ticket.clone()));
+        self.is_offered.store(true, Ordering::Release);
+        let callbacks = std::mem::take(&mut state.on_lost);
+        drop(state);
+        // Dropping a callback can run user code, so the state must be unlocked.
+        drop(callbacks);
+        self.changed.notify_waiters();
+        if env.bugs.has(InjectedBug::RetireBeforeSend) {
+            self.retire_ticket();
+        }
+        Ok(ticket)
+    }
+
+    /// Records that the broker has the job of `ticket`, which this lease has offered.
+    ///
+    /// The lease ends before this returns, so that dropping the guard cannot release the lock of the queued job.
+    pub(crate) fn confirm_sent(self: &Arc<Self>, ticket: Ticket) -> Pending<()> {
+        let status = self.status();
+        let deadline = locked(&self.state).lease.deadline();
+        let ended = self.end(End::Detached(self.holder_id()));
+        let (lease, is_open) = (Arc::clone(self), ended.is_some());
+        let confirming = async move {
+            if is_open {
+                lease.finish_detach(&ticket.id);
+            }
+            let cause = match status {
+                LeaseStatus::Held if is_open => match lease.extend_to(&ticket, deadline).await {
+                    Ok(()) => return Ok(()),
+                    Err(outcomes) => {
+                        let nodes = lease.nodes().size();
+                        let cause = no_quorum_message("extend the lock", nodes, &outcomes);
+                        let message = format!("{UNCONFIRMED}: {cause}");
+                        Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(outcomes)
+                    }
+                },
+                // A worker has adopted the ticket.
+                LeaseStatus::Lost(Loss::Majority) => return Ok(()),
+                LeaseStatus::Lost(loss) => {
+                    Error::new(ErrorKind::LeaseLost, format!("{UNCONFIRMED}: {loss}"))
+                }
+                LeaseStatus::Held | LeaseStatus::Ended => Error::new(
+                    ErrorKind::NotHeld,
+                    format!("{UNCONFIRMED}: the lock was released while the job was being sent"),
+                ),
+            };
+            let error = lease.annotate("publish", cause);
+            warn!(target: "quorlock", %error, "unconfirmed job");
+            lease.context.events.failed(&lease.held.keys, &error);
+            Err(error)
+        };
+        let call = (CallStyle::Start, self.options.ttl);
+        self.context
+            .calls
+            .run_to_completion(call, Box::pin(confirming))
+    }
+
+    /// Gives the keys the TTL of `ticket`, unless a worker has adopted it. `deadline` is the end of the lease.
+    async fn extend_to(&self, ticket: &Ticket, deadline: BootTime) -> Result<(), Vec<NodeOutcome>> {
+        let (nodes, ttl) = (self.nodes(), self.ttl());
+        let round = || async {
+            // The note comes first. Other publishers would wait for a key that has a long TTL and no note.
+            store_ticket_note(&nodes, &self.held.keys, ticket);
+            let renewal = Renewal {
+                worker_lock: None,
+                ..self.renewal(&mut locked(&self.state), ticket.ttl)
+            };
+            // Only a valid lease may set missing keys. A node does not set them after a worker has tried the ticket.
+            let fill_in = (nodes.env.now() < deadline).then(|| ticket.id.clone());
+            let timeout = nodes.env.settings.node_timeout(ttl);
+            let mut round = RenewalRound::start(&nodes, vec![renewal], u32::MAX, fill_in, timeout);
+            let replies = round.finish().await;
+            // Keys that are gone before the deadline were adopted.
+            let is_settled = |votes: &LeaseVotes| {
+                votes.renewed >= votes.quorum || votes.is_lost() && nodes.env.now() < deadline
+            };
+            match replies.votes.iter().all(is_settled) {
+                true => Ok(()),
+                false => Err(replies.outcomes),
+            }
+        };
+        retry_on_slow_nodes(&nodes, ttl, round, |outcomes| Some(outcomes)).await
+    }
+}

@@ -1,0 +1,260 @@
+//! Publishes a job with a lock: acquires the lock, lets the caller send its ticket, and then confirms the job.
+//!
+//! The lock gets the ticket's long TTL only after the broker has the job. A publisher that dies at any point therefore
+//! leaves either a job, or a lock that expires soon and that other publishers wait for.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::acquire::{LockRequest, acquire_for_publishing};
+use crate::client::Client;
+use crate::config::{LeaseOptions, PublishOptions};
+use crate::engine::Engine;
+use crate::error::{Error, Result};
+use crate::guard::Guard;
+use crate::locks::lock::Lock;
+use crate::locks::once::{Once, granted_too_late, is_done};
+use crate::runtime::{CallStyle, Pending, forked_error};
+use crate::types::{InjectedBug, Ticket};
+
+impl<K> Lock<K> {
+    /// Acquires the lock, and passes it to a job that `send` delivers to a broker. Returns the result of `send`, or
+    /// `None` without calling `send` if the lock is held, for example by a queued or running job.
+    ///
+    /// `send` must store the ticket in the job, and return only after the broker has the job. The worker passes the
+    /// ticket to [`Client::adopt`]. If `send` fails or the future is dropped, the lock is released.
+    ///
+    /// If another publisher is still sending, this call waits for the outcome, and publishes if that send fails or its
+    /// process dies. To also reject work that is already done, use [`Once::publish`].
+    ///
+    /// ```
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    /// # runtime.block_on(async {
+    /// # use std::time::Duration;
+    /// use quorlock::{Client, Error, PublishOptions, Ticket};
+    ///
+    /// let client = Client::connect(["memory://publish-doc"])?;
+    /// let mut queue = Vec::new();
+    /// for _ in 0..2 {
+    ///     let options = PublishOptions::new().ticket_ttl(Duration::from_secs(600));
+    ///     let send = async |ticket: Ticket| Ok::<_, Error>(queue.push(ticket.encode()));
+    ///     client.mutex("invoice:42").publish(options, send).await?;
+    /// }
+    /// assert_eq!(queue.len(), 1);
+    /// # Ok::<(), quorlock::Error>(())
+    /// # }).unwrap();
+    /// ```
+    ///
+    /// # Errors
+    /// * The error of `send`.
+    /// * `Timeout` if another publisher has not sent its job within the `wait` option, or `Contended` if that option is
+    ///   zero. The job may not be queued, so publish it again later.
+    /// * The errors of [`Lock::try_acquire`].
+    ///
+    /// After `send` has succeeded, the call does not fail. If too few nodes then extend the lock, the client emits a
+    /// `failed` event, and the worker may have to acquire the lock again with `relock`.
+    pub async fn publish<T, E: From<Error>>(
+        &self,
+        options: impl Into<PublishOptions>,
+        send: impl AsyncFnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        send_if_acquired(self.start_publish(options.into()), send).await
+    }
+
+    /// Acquires the lock like [`Lock::publish`], and returns a guard that has offered its ticket. After sending
+    /// [`Guard::offered_ticket`], call [`Guard::start_confirm_sent`], or abandon the guard if the send failed.
+    #[doc(hidden)]
+    pub fn start_publish(&self, options: PublishOptions) -> Pending<Option<Guard>> {
+        let ready = self.request(options.acquire.clone());
+        start_publish(&self.client, self.name(), ready, options)
+    }
+}
+
+impl Once {
+    /// Passes the job to a worker, like [`Lock::publish`]. Returns `None` without calling `send` if the job is already
+    /// queued, running or done.
+    ///
+    /// The worker's release records the job as done. The job is then neither published nor run again during its
+    /// retention, even if a ticket expired and a second job was published. If the worker abandons its guard, the job
+    /// can be published again. The ticket is valid for 10 minutes by default.
+    ///
+    /// # Errors
+    /// Same as [`Lock::publish`].
+    pub async fn publish<T, E: From<Error>>(
+        &self,
+        options: impl Into<PublishOptions>,
+        send: impl AsyncFnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        send_if_acquired(self.start_publish(options.into()), send).await
+    }
+
+    /// Acquires the job's lock like [`Lock::start_publish`], unless the job is done.
+    #[doc(hidden)]
+    pub fn start_publish(&self, options: PublishOptions) -> Pending<Option<Guard>> {
+        let ready = self.request(options.acquire.clone());
+        let ready = ready.map(|(keys, lease_options)| (keys.into(), lease_options));
+        start_publish(&self.mutex.client, self.name(), ready, options)
+    }
+}
+
+impl Guard {
+    /// Passes this lock to a job that `send` delivers to a broker, and returns the result of `send`. The guard no
+    /// longer holds the lock afterwards. If `send` fails or the future is dropped, the lock is released.
+    ///
+    /// A worker uses this to retry its job. The previous ticket stays usable until `send` has succeeded, so a
+    /// redelivery can still run the job. Once any attempt completes the job, the tickets of all attempts are spent.
+    ///
+    /// For a new job, prefer [`Lock::publish`]. Other publishers cannot tell that this guard is publishing, so they
+    /// report a duplicate even if `send` fails later.
+    ///
+    /// # Errors
+    /// * The error of `send`.
+    /// * `InvalidArgument` if the ticket's TTL is out of range, or if the lock was re-entered or belongs to a schedule.
+    ///   The guard then still holds the lock.
+    /// * The errors of [`Guard::check`].
+    pub async fn publish<T, E: From<Error>>(
+        &self,
+        options: impl Into<PublishOptions>,
+        send: impl AsyncFnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.offer_ticket(&options.into())?;
+        self.send_offered(send).await
+    }
+
+    /// Returns the ticket for a job, and gives up the use of the lock. Does no I/O. Continue as after
+    /// [`Lock::start_publish`].
+    #[doc(hidden)]
+    pub fn offer_ticket(&self, options: &PublishOptions) -> Result<Ticket> {
+        if self.is_stale() {
+            return Err(forked_error());
+        }
+        // Read the ID before the check. If the check passes, the ID was still this guard's.
+        let holder_id = self.lease().holder_id();
+        self.check_for("publish")?;
+        let offered = self.lease().offer(holder_id, options);
+        offered.map_err(|error| self.lease().annotate("publish", error))
+    }
+
+    /// Returns the ticket that this guard has offered.
+    #[doc(hidden)]
+    pub fn offered_ticket(&self) -> Option<Ticket> {
+        self.require_offered_ticket().ok()
+    }
+
+    /// Records that the broker has the job with the offered ticket. Finishes even if the result is dropped.
+    ///
+    /// An error means that the job's lock may expire early. The job is sent, so report that only as a warning.
+    #[doc(hidden)]
+    pub fn start_confirm_sent(&self) -> Pending<()> {
+        match self.require_offered_ticket() {
+            Ok(ticket) => self.lease().confirm_sent(ticket),
+            Err(error) => Pending::ready(Err(error)),
+        }
+    }
+
+    pub(crate) fn require_offered_ticket(&self) -> Result<Ticket> {
+        if self.is_stale() {
+            return Err(forked_error());
+        }
+        let ticket = self.lease().offered_ticket();
+        ticket.ok_or_else(|| Error::invalid("guard", "has not offered a ticket"))
+    }
+
+    /// Confirms the job if it was sent, and releases the lock otherwise.
+    pub(crate) fn start_end_offer(&self, is_sent: bool) -> Pending<()> {
+        match is_sent {
+            true => self.start_confirm_sent(),
+            false => self.start_abandon(),
+        }
+    }
+
+    async fn send_offered<T, E: From<Error>>(
+        &self,
+        send: impl AsyncFnOnce(Ticket) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let ticket = self.require_offered_ticket()?;
+        // The guard may outlive this future. Abandoning has no effect after the confirmation.
+        let _unsent = AbandonOnDrop(self);
+        if self
+            .lease()
+            .context
+            .nodes
+            .env
+            .bugs
+            .has(InjectedBug::ConfirmBeforeSend)
+        {
+            let _ = self.start_confirm_sent().await;
+            return send(ticket).await;
+        }
+        let sent = send(ticket).await;
+        // The engine reports a failed confirmation. The job is sent, so the caller must not treat it as an error.
+        let _ = self.start_end_offer(sent.is_ok()).await;
+        sent
+    }
+}
+
+struct AbandonOnDrop<'a>(&'a Guard);
+
+impl Drop for AbandonOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.abandon();
+    }
+}
+
+async fn send_if_acquired<T, E: From<Error>>(
+    acquiring: Pending<Option<Guard>>,
+    send: impl AsyncFnOnce(Ticket) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    match acquiring.await? {
+        Some(guard) => guard.send_offered(send).await.map(Some),
+        None => Ok(None),
+    }
+}
+
+fn start_publish(
+    client: &Client,
+    name: &str,
+    ready: Result<(LockRequest, LeaseOptions)>,
+    options: PublishOptions,
+) -> Pending<Option<Guard>> {
+    let ready = ready.and_then(|(request, lease)| {
+        // Reject an invalid TTL before any I/O.
+        options.resolve_ticket_ttl(lease.ttl, lease.once_retention_ms.is_some())?;
+        Ok((request, lease))
+    });
+    let call = ("try_acquire", Some(name));
+    client.start_call(call, ready, |engine, (request, lease)| {
+        let calls = Arc::clone(&engine.calls);
+        let offering = Box::pin(acquire_and_offer(engine, request, lease, options));
+        calls.run_eager((CallStyle::Start, lease.ttl), offering)
+    })
+}
+
+async fn acquire_and_offer(
+    engine: Arc<Engine>,
+    request: LockRequest,
+    lease: LeaseOptions,
+    options: PublishOptions,
+) -> Result<Option<Guard>> {
+    let keys = request.keys.clone();
+    let Some(share) = acquire_for_publishing(Arc::clone(&engine), request, lease).await? else {
+        return Ok(None);
+    };
+    // From here on, dropping the guard releases the lock without recording the job.
+    let guard = Guard::new(&engine, share);
+    if lease.once_retention_ms.is_some() {
+        let call = ("publish", Instant::now());
+        match is_done(&engine, &keys, &lease.done_mark(), Some(&guard), call).await? {
+            Some(false) => {}
+            Some(true) => return guard.start_abandon().await.map(|()| None),
+            None => return Err(granted_too_late(&engine, &keys)),
+        }
+    }
+    if !guard.is_held() {
+        engine.calls.check_open()?;
+        return Err(granted_too_late(&engine, &keys));
+    }
+    guard.offer_ticket(&options)?;
+    Ok(Some(guard))
+}
