@@ -21,7 +21,10 @@ use crate::failure::Failure;
 use crate::link::Link;
 use crate::lock::NativeLock;
 use crate::option_value::count;
-use crate::options::{NativeClientOptions, NativeTerms, acquire_options, client_builder};
+use crate::options::{
+    NativeClientOptions, NativeTerms, NativeTicketOptions, acquire_options, client_builder,
+    publish_options,
+};
 use crate::report::ReportObject;
 use crate::schedule::NativeSchedule;
 
@@ -153,17 +156,37 @@ impl NativeClient {
         self.link.begin_checked(&env, id, pending, Answer::maybe);
     }
 
+    /// Acquires the lock for a job that is about to be sent. The guard has already offered its ticket.
+    #[napi]
+    pub fn publish(
+        &self,
+        env: Env,
+        id: i64,
+        lock: Either<String, NativeLock>,
+        ticket: NativeTicketOptions,
+        terms: Option<NativeTerms>,
+    ) {
+        let begin = || -> Result<_> {
+            let options = publish_options(ticket, terms)?;
+            Ok(self.lock(lock)?.start_publish(options))
+        };
+        self.link.begin_checked(&env, id, begin(), Answer::maybe);
+    }
+
     /// `lock` is the name of a mutex, which is faster to read than an object, or the description of any lock.
+    fn lock(&self, lock: Either<String, NativeLock>) -> Result<Lock> {
+        match lock {
+            Either::A(name) => Ok(self.client.mutex(name).into_any()),
+            Either::B(lock) => lock.of(&self.client),
+        }
+    }
+
     fn prepare(
         &self,
         lock: Either<String, NativeLock>,
         terms: Option<NativeTerms>,
     ) -> Result<(Lock, AcquireOptions)> {
-        let lock = match lock {
-            Either::A(name) => self.client.mutex(name).into_any(),
-            Either::B(lock) => lock.of(&self.client)?,
-        };
-        Ok((lock, acquire_options(terms)?))
+        Ok((self.lock(lock)?, acquire_options(terms)?))
     }
 
     #[napi]
@@ -188,6 +211,25 @@ impl NativeClient {
             let retention = span_from_ms("once.retention_ms", retention_ms)?;
             let options = acquire_options(terms)?;
             Ok(self.client.once(name, retention).start_begin(options))
+        };
+        self.link.begin_checked(&env, id, begin(), Answer::maybe);
+    }
+
+    /// Works like `publish`, for a run-once job.
+    #[napi]
+    pub fn publish_once(
+        &self,
+        env: Env,
+        id: i64,
+        name: String,
+        retention_ms: f64,
+        ticket: NativeTicketOptions,
+        terms: Option<NativeTerms>,
+    ) {
+        let begin = || -> Result<_> {
+            let retention = span_from_ms("once.retention_ms", retention_ms)?;
+            let options = publish_options(ticket, terms)?;
+            Ok(self.client.once(name, retention).start_publish(options))
         };
         self.link.begin_checked(&env, id, begin(), Answer::maybe);
     }

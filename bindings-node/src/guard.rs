@@ -4,13 +4,14 @@
 
 use napi::{Either, Env};
 use napi_derive::napi;
-use quorlock::{Guard, span_from_ms};
+use quorlock::{Error, Guard, span_from_ms};
 
 use crate::answer::{Answer, Delivery};
 use crate::bridge::Bridge;
 use crate::failure::Failure;
-use crate::options::{NativeTerms, acquire_options};
+use crate::options::{NativeTerms, NativeTicketOptions, acquire_options, publish_options};
 use crate::report::number_of;
+use crate::ticket::TicketReport;
 
 /// A held lock. It is released in the background when it is garbage-collected.
 #[napi]
@@ -213,6 +214,32 @@ impl NativeGuard {
         let ttl = ttl_ms.map(|ms| span_from_ms("detach.ttl_ms", ms));
         let pending = ttl.transpose().map(|ttl| self.guard.start_detach(ttl));
         bridge.link.begin_checked(&env, id, pending, Answer::Ticket);
+    }
+
+    /// Creates the ticket with which a worker may adopt this lock from now on.
+    #[napi]
+    pub fn offer_ticket(&self, options: NativeTicketOptions) -> Either<TicketReport, Failure> {
+        let offer = |options| self.guard.offer_ticket(&options);
+        match publish_options(options, None).and_then(offer) {
+            Ok(ticket) => Either::A(TicketReport::from(&ticket)),
+            Err(error) => Either::B(Failure::from(&error)),
+        }
+    }
+
+    /// Returns the ticket of a guard that was acquired for publishing.
+    #[napi]
+    pub fn offered_ticket(&self) -> Either<TicketReport, Failure> {
+        match self.guard.offered_ticket() {
+            Some(ticket) => Either::A(TicketReport::from(&ticket)),
+            None => Either::B(Failure::from(&Error::invalid("guard", "has no ticket"))),
+        }
+    }
+
+    /// Records that the queue has the job with the offered ticket.
+    #[napi]
+    pub fn confirm_sent(&self, env: Env, bridge: &Bridge, id: i64) {
+        let pending = self.guard.start_confirm_sent();
+        bridge.link.begin(&env, id, pending, |()| Answer::Nothing);
     }
 }
 

@@ -14,6 +14,7 @@ pub struct TicketReport {
     pub resource: String,
     pub ttl_ms: f64,
     pub fencing_token: Option<f64>,
+    pub is_once: bool,
     pub text: String,
 }
 
@@ -24,6 +25,7 @@ impl From<&Ticket> for TicketReport {
             resource: ticket.resource().to_owned(),
             ttl_ms: ticket.ttl().as_secs_f64() * 1e3,
             fencing_token: ticket.fencing_token().map(number_of),
+            is_once: ticket.is_once(),
             text: ticket.encode(),
         }
     }

@@ -52,8 +52,8 @@ export interface ChangeNodesOptions {
 
 const CHANGE_NODES_OPTIONS: ReadonlySet<string> = new Set(['waitMs', 'signal'])
 
-/** The minimum interval between warnings about the same failure of `credentials`, which is retried frequently. */
-const CREDENTIALS_WARNING_INTERVAL_MS = 60_000
+/** The minimum interval between warnings about a failure that can repeat frequently. */
+const WARNING_INTERVAL_MS = 60_000
 
 /**
  * A client for one or more independent Redis or Valkey servers ("nodes"), or for an in-process node (`memory://name`).
@@ -219,8 +219,8 @@ export class Client {
   }
 
   /**
-   * Takes over the lock of a ticket from {@link Guard.detach}. If several callers adopt the same ticket, only one
-   * succeeds.
+   * Takes over the lock of a ticket from {@link Lock.publish} or {@link Guard.detach}. If several callers adopt the same
+   * ticket, only one succeeds.
    *
    * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
    * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.
@@ -462,6 +462,15 @@ export class Client {
     return this.#observers?.has(owner) === true
   }
 
+  /** @internal Warns that a job was sent, but the nodes did not give its lock the ticket's TTL. */
+  warnOfUnconfirmedTicket(resource: string, error: unknown): void {
+    const code = 'QUORLOCK_TICKET_NOT_CONFIRMED'
+    const message =
+      `the job for ${JSON.stringify(resource)} was published, but its lock may expire before a worker starts it: ` +
+      (error as Error).message
+    this.#warnings.warn(code, code, message, WARNING_INTERVAL_MS)
+  }
+
   /** @internal Handles a lock event or a request for credentials from the engine. */
   handleEvent(event: unknown): void {
     if (event instanceof NativeAsked) {
@@ -469,12 +478,7 @@ export class Client {
       void provideCredentials(this.#credentials, event).then((reason) => {
         if (reason === null) return
         const message = `cannot get credentials for ${event.node()}: ${reason}`
-        this.#warnings.warn(
-          'QUORLOCK_NO_CREDENTIALS',
-          reason,
-          message,
-          CREDENTIALS_WARNING_INTERVAL_MS,
-        )
+        this.#warnings.warn('QUORLOCK_NO_CREDENTIALS', reason, message, WARNING_INTERVAL_MS)
       })
       return
     }

@@ -20,11 +20,17 @@ const FENCE_OPTIONS: ReadonlySet<string> = new Set(['dialect', 'done'])
 /** The number of errors that are read from a chain of causes. */
 const CAUSES_MAX = 5
 
-/** @internal Implements `Guard.fence()`. */
+/** The second lock of a job. */
+interface Fenced {
+  fence(execute: (sql: string) => unknown, options: FenceOptions): Promise<void>
+}
+
+/** @internal Implements `Guard.fence()`. `other` is checked first, and `done` is recorded only once. */
 export async function runFence(
   native: NativeGuard,
   execute: (sql: string) => unknown,
   options: FenceOptions | undefined,
+  other: Fenced | undefined,
 ): Promise<void> {
   input.callable('fence.execute', execute)
   const { dialect = 'postgresql', done } = input.options('fence', options, FENCE_OPTIONS)
@@ -33,6 +39,7 @@ export async function runFence(
     input.optionalString('fence.done', done),
   )
   if (!Array.isArray(statements)) throw errorOf(statements, { loss: native.loss() })
+  if (other !== undefined) await other.fence(execute, { dialect })
   for (const statement of statements) {
     let result: unknown
     try {

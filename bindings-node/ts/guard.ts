@@ -8,13 +8,14 @@
 import { AsyncResource } from 'node:async_hooks'
 import { inspect } from 'node:util'
 
-import type { NativeGuard, TicketReport } from '../native/index.js'
+import type { Failure, NativeGuard, TicketReport } from '../native/index.js'
 import { bridge, call, pin, pinned, unpin, listen, resolveNow, type Abortable } from './bridge.js'
 import type { Client } from './client.js'
 import { errorOf, invalid, type QuorlockError } from './errors.js'
 import { runFence, type FenceOptions } from './fence.js'
 import * as input from './input.js'
 import { EXPIRES_SOON_MS, keepAliveForListeners, waitUntilEnded } from './loss-signal.js'
+import { ticketTerms, type Send, type TicketOptions } from './publishing.js'
 import type { LossReason, Mode, Released } from './reports.js'
 import { Ticket, ticketOf } from './ticket.js'
 
@@ -58,21 +59,24 @@ export type TracedGuard = NativeGuard & { trace?: HoldTrace }
 
 type Outcome = 'released' | 'abandoned' | 'detached'
 
-/** The number of open guards of one lock. {@link Guard.reenter} creates more than one. */
-interface GuardCount {
+/** The state that all guards of one lock share. {@link Guard.reenter} creates more than one. */
+interface Shared {
+  /** The number of open guards. */
   guards: number
+  /** See {@link Guard.requireAlso}. */
+  other?: Guard
 }
 
 /** What the finalizer needs after a guard has been garbage-collected. */
 interface FinalizerData {
   readonly native: TracedGuard
   readonly resource: string
-  readonly count: GuardCount
+  readonly shared: Shared
 }
 
 /** Releases the lock of a guard that was garbage-collected while still open, and warns about the mistake. */
-const openGuards = new FinalizationRegistry<FinalizerData>(({ native, resource, count }) => {
-  const isLastGuard = native.isHeld() && --count.guards === 0
+const openGuards = new FinalizationRegistry<FinalizerData>(({ native, resource, shared }) => {
+  const isLastGuard = native.isHeld() && --shared.guards === 0
   native.trace?.end(native, 'abandoned')
   // A lost guard can be collected while work that has only its signal is still stopping.
   native.keepUntilDeadline()
@@ -118,7 +122,7 @@ export class Guard {
   readonly #client: Client
   /** The election that holds this lock, if any. It would resign if it were garbage-collected. */
   readonly #owner: object | undefined
-  readonly #count: GuardCount
+  readonly #shared: Shared
   #controller: AbortController | undefined
   /** The async context in which `signal` was first read. Abort listeners run in it, not in the dispatcher's context. */
   #context: AsyncResource | undefined
@@ -134,17 +138,17 @@ export class Guard {
     client: Client,
     resource: string,
     owner?: object,
-    count: GuardCount = { guards: 0 },
+    shared: Shared = { guards: 0 },
   ) {
     this.#native = native
     this.#client = client
     this.resource = resource
     this.#owner = owner
-    this.#count = count
+    this.#shared = shared
     // An election keeps its own lock, so dropping one of its guards is not a mistake.
     if (owner !== undefined) return
-    count.guards++
-    openGuards.register(this, { native, resource, count }, this)
+    shared.guards++
+    openGuards.register(this, { native, resource, shared }, this)
   }
 
   static {
@@ -243,9 +247,9 @@ export class Guard {
    * @throws {NotHeldError} if the lock was released or detached
    */
   check(): void {
-    if (this.isHeld) return
-    const error = this.#error()
+    const error = this.isHeld ? undefined : this.#error()
     if (error !== undefined) throw error
+    this.#shared.other?.check()
   }
 
   /**
@@ -268,7 +272,7 @@ export class Guard {
    * @throws {NotHeldError} if the lock was released or detached
    */
   async fence(execute: (sql: string) => unknown, options?: FenceOptions): Promise<void> {
-    await runFence(this.#native, execute, options)
+    await runFence(this.#native, execute, options, this.#shared.other)
   }
 
   /**
@@ -285,7 +289,7 @@ export class Guard {
     const native = this.#native.reenter()
     if ('code' in native) throw errorOf(native)
     this.#native.trace?.add(native)
-    return new Guard(native, this.#client, this.resource, this.#owner, this.#count)
+    return new Guard(native, this.#client, this.resource, this.#owner, this.#shared)
   }
 
   /**
@@ -459,8 +463,30 @@ export class Guard {
   }
 
   /**
+   * Calls `send` to publish a job that carries this lock to a worker, and returns the result of `send`. Works like
+   * {@link Lock.publish}. This guard is no longer valid once `send` is called. If `send` throws, the lock is released.
+   *
+   * If this guard was adopted, the new ticket is a retry of the same job. The previous ticket stays usable until `send`
+   * has finished.
+   *
+   * Other publishers cannot detect that this guard is about to publish. They get `null` even if `send` fails later, so
+   * prefer {@link Lock.publish} for a new job.
+   *
+   * @throws {LeaseLostError} if the lock was lost
+   * @throws {NotHeldError} if the lock was released or detached
+   * @throws {InvalidArgumentError} if an option is invalid. The guard still holds the lock.
+   */
+  publish<T>(send: Send<T>): Promise<T>
+  publish<T>(options: TicketOptions | undefined, send: Send<T>): Promise<T>
+  async publish<T>(first: TicketOptions | Send<T> | undefined, second?: Send<T>): Promise<T> {
+    const [options, send] = input.workOf<TicketOptions, Send<T>>('publish.send', first, second)
+    return this.#send(this.#native.offerTicket(ticketTerms(options, false)), send)
+  }
+
+  /**
    * Returns a ticket with which another process can take over the lock through {@link Client.adopt}. This guard is no
-   * longer valid afterwards. The lock is not renewed until the ticket is adopted.
+   * longer valid afterwards. The lock is not renewed until the ticket is adopted. To send the ticket through a job
+   * queue, use {@link Guard.publish} instead.
    *
    * @throws {LeaseLostError} if the lock was lost
    * @throws {NotHeldError} if the lock was released or detached
@@ -489,6 +515,16 @@ export class Guard {
     await this.#call((id) => {
       if (this.#native.giveUp(bridge, id)) resolveNow(id)
     })
+  }
+
+  /** @internal The second step of {@link Lock.publish}. */
+  sendOffered<T>(send: Send<T>): Promise<T> {
+    return this.#send(this.#native.offeredTicket(), send)
+  }
+
+  /** @internal Makes `check` and `fence` of this lock's guards also cover `other`, the second lock of a job. */
+  requireAlso(other: Guard): void {
+    this.#shared.other = other
   }
 
   /** @internal The value of the lock's key on the nodes. It is a secret. */
@@ -561,12 +597,34 @@ export class Guard {
     return `Guard ${inspect({ resource, isHeld, remainingMs, fencingToken })}`
   }
 
+  /** Calls `send` with the offered ticket, and then confirms the ticket or releases the lock. */
+  async #send<T>(offered: TicketReport | Failure, send: Send<T>): Promise<T> {
+    if ('code' in offered) throw errorOf(offered, { loss: this.loss })
+    let result: T
+    try {
+      result = await send(ticketOf(offered))
+    } catch (error) {
+      await this[Symbol.asyncDispose]().catch(() => undefined)
+      throw error
+    }
+    this.#end('detached')
+    try {
+      await this.#call((id) => {
+        this.#native.confirmSent(bridge, id)
+      })
+    } catch (error) {
+      // The job exists. An error would make the caller publish it again.
+      this.#client.warnOfUnconfirmedTicket(this.resource, error)
+    }
+    return result
+  }
+
   /** Marks the guard as ended, so that it can be garbage-collected without a warning. */
   #end(outcome: Outcome = 'released'): void {
     this.#native.trace?.end(this.#native, outcome)
     this.#isEnded = true
     unpin(this)
-    if (openGuards.unregister(this)) this.#count.guards--
+    if (openGuards.unregister(this)) this.#shared.guards--
   }
 
   #call<T>(start: (id: number) => void, abortable?: Abortable): Promise<T> {

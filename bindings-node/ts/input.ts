@@ -68,6 +68,21 @@ export function callable<F>(field: string, value: F | undefined): F {
   throw invalid(field, mustBe('a function', value))
 }
 
+/**
+ * Returns the options and the function of a call with the arguments `(work)` or `(options, work)`. Throws for
+ * `(work, options)`, because those options would be silently ignored.
+ */
+export function workOf<O extends object, W extends (...args: never[]) => unknown>(
+  field: string,
+  first: O | W | undefined,
+  second: W | undefined,
+): [O | undefined, W] {
+  if (typeof first !== 'function') return [first, callable(field, second)]
+  if (second !== undefined)
+    throw invalid(field, 'must be the last argument. Pass the options before it.')
+  return [undefined, first]
+}
+
 /** The current name and the error field for each deprecated alias. Acquire options use the client's aliases. */
 const ALIASES = new Map<string, { readonly name: string; readonly field: string }>([
   ...CLIENT_SPECS.flatMap((spec) =>

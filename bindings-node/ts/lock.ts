@@ -4,10 +4,10 @@ import type { NativeClient, NativeGuard, NativeLock } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { Result } from './deferred-results.js'
-import { invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { acquireCall, type AcquireCall, type AcquireOptions } from './options.js'
+import { ticketTerms, type PublishingOptions, type Send } from './publishing.js'
 import { warnOnce } from './warnings.js'
 
 /** Options of calls that run a function under a lock. */
@@ -35,21 +35,6 @@ export function splitInspectOption<O extends object>(
 
 /** A function that runs under a lock. `signal` is aborted if the lock is lost. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>
-
-/**
- * Returns the options and the function of a call with the arguments `(work)` or `(options, work)`. Throws for
- * `(work, options)`, because those options would be silently ignored.
- */
-export function workOf<O extends AcquireOptions, W extends (...args: never[]) => unknown>(
-  field: string,
-  first: O | W | undefined,
-  second: W | undefined,
-): [O | undefined, W] {
-  if (typeof first !== 'function') return [first, input.callable(field, second)]
-  if (second !== undefined)
-    throw invalid(field, 'must be the last argument. Pass the options before it.')
-  return [undefined, first]
-}
 
 /**
  * The base class of {@link Mutex}, {@link Multi}, {@link Semaphore} and {@link ModeLock}.
@@ -107,7 +92,7 @@ export abstract class Lock<Options extends AcquireOptions> {
     if ((terms?.waitMs ?? 0) > 0) {
       warnOnce(
         'QUORLOCK_OPTION_IGNORED',
-        "waitMs is ignored by tryAcquire(), addLocked() and @Locked({ whenHeld: 'skip' }), which never wait. " +
+        "waitMs is ignored by tryAcquire() and @Locked({ whenHeld: 'skip' }), which never wait. " +
           'Remove waitMs. To wait for the lock, call acquire({ waitMs }) and catch LockTimeoutError.',
       )
     }
@@ -146,11 +131,63 @@ export abstract class Lock<Options extends AcquireOptions> {
     first: (Options & InspectOptions) | Work<T> | undefined,
     second?: Work<T>,
   ): Promise<T> {
-    const [given, work] = workOf<Options & InspectOptions, Work<T>>('using.work', first, second)
+    const [given, work] = input.workOf<Options & InspectOptions, Work<T>>(
+      'using.work',
+      first,
+      second,
+    )
     const [options, inspectResult] = splitInspectOption('using', given)
     const native = await this.#acquire('using', options)
     const guard = guardOf(native, this.#client, this.#resource)
     return hold(guard, () => work(guard, guard.signal), { inspectResult })
+  }
+
+  /**
+   * Acquires the lock, and calls `send` to publish a job that carries the lock to a worker. The worker takes over the
+   * lock with {@link Client.adopt}.
+   *
+   * The lock gets the ticket's TTL only after `send` has finished. If this process crashes earlier, the lock expires
+   * after its ordinary TTL, and the job can be published again. If `send` throws, the lock is released and the error is
+   * passed through.
+   *
+   * If another publisher is still sending, the call waits for that outcome, for up to `acquire.waitMs`.
+   *
+   * ```ts
+   * await client.mutex('invoice:42').publish({ ttlMs: 60_000 }, (ticket) => queue.send({ ticket: ticket.encode() }))
+   * ```
+   *
+   * @returns the result of `send`, or `null` without calling `send` if the lock is held
+   * @throws {LockTimeoutError} if another publisher is still sending after `acquire.waitMs`
+   * @throws {LockContendedError} if another publisher is still sending and `acquire.waitMs` is 0
+   * @throws {QuorumUnavailableError | AbortError | InvalidArgumentError | ConfigError | ClientClosedError}
+   */
+  publish<T>(send: Send<T>): Promise<T | null>
+  publish<T>(options: PublishingOptions<Options> | undefined, send: Send<T>): Promise<T | null>
+  async publish<T>(
+    first: PublishingOptions<Options> | Send<T> | undefined,
+    second?: Send<T>,
+  ): Promise<T | null> {
+    const [options, send] = input.workOf<PublishingOptions<Options>, Send<T>>(
+      'publish.send',
+      first,
+      second,
+    )
+    const guard = await this.acquireToPublish(options)
+    return guard === null ? null : guard.sendOffered(send)
+  }
+
+  /** @internal The first step of `publish`. Call {@link Guard.sendOffered} on the result. */
+  async acquireToPublish(options: PublishingOptions<Options> | undefined): Promise<Guard | null> {
+    const ticket = ticketTerms(options, true)
+    const { terms, signal } = this.read(options?.acquire)
+    const guard = await callToAcquire<NativeGuard | undefined>(
+      this.#client,
+      (id) => {
+        this.#native.publish(id, this.#lock, ticket, terms)
+      },
+      { signal, operation: 'publish', resource: this.#resource },
+    )
+    return guard === undefined ? null : guardOf(guard, this.#client, this.#resource)
   }
 
   /** @internal Acquires like `acquire`, but does not count in `stats().waiting` or as a timeout. */

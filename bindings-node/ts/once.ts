@@ -5,8 +5,10 @@ import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion } from './deferred-results.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
-import { splitInspectOption, workOf, type InspectOptions, type Work } from './lock.js'
+import * as input from './input.js'
+import { splitInspectOption, type InspectOptions, type Work } from './lock.js'
 import { acquireCall, type AcquireOptions } from './options.js'
+import { ticketTerms, type PublishingOptions, type Send } from './publishing.js'
 
 /**
  * A job that completes once per retention period, across all processes that use the same nodes and name. Create one
@@ -72,7 +74,7 @@ export class Once {
     second?: Work<unknown>,
   ): Promise<boolean> {
     const field = 'run.work'
-    const [given, work] = workOf<AcquireOptions & InspectOptions, Work<unknown>>(
+    const [given, work] = input.workOf<AcquireOptions & InspectOptions, Work<unknown>>(
       field,
       first,
       second,
@@ -90,6 +92,42 @@ export class Once {
       await guard[Symbol.asyncDispose]().catch(() => undefined)
       throw error
     }
+  }
+
+  /**
+   * Publishes the job through `send`, unless it is queued, running or already done. Works like {@link Lock.publish}.
+   * The worker that adopts the ticket records the job as done when it releases its guard.
+   *
+   * ```ts
+   * await client.once('payment:42', 604_800_000).publish((ticket) => queue.send({ ticket: ticket.encode() }))
+   * ```
+   *
+   * @returns the result of `send`, or `null` if `send` was not called
+   * @throws the same errors as {@link Lock.publish}
+   */
+  publish<T>(send: Send<T>): Promise<T | null>
+  publish<T>(options: PublishingOptions | undefined, send: Send<T>): Promise<T | null>
+  async publish<T>(
+    first: PublishingOptions | Send<T> | undefined,
+    second?: Send<T>,
+  ): Promise<T | null> {
+    const [options, send] = input.workOf<PublishingOptions, Send<T>>('publish.send', first, second)
+    const guard = await this.acquireToPublish(options)
+    return guard === null ? null : guard.sendOffered(send)
+  }
+
+  /** @internal The first step of `publish`. Call {@link Guard.sendOffered} on the result. */
+  async acquireToPublish(options: PublishingOptions | undefined): Promise<Guard | null> {
+    const ticket = ticketTerms(options, true)
+    const { terms, signal } = acquireCall(options?.acquire)
+    const guard = await callToAcquire<NativeGuard | undefined>(
+      this.#client,
+      (id) => {
+        this.#native.publishOnce(id, this.name, this.retentionMs, ticket, terms)
+      },
+      { signal, operation: 'publish', resource: this.name },
+    )
+    return guard === undefined ? null : guardOf(guard, this.#client, this.name)
   }
 
   /**

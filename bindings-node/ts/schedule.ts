@@ -9,7 +9,7 @@ import { rejectGeneratorFunction, runToCompletion, type ResultOptions } from './
 import { errorOf, InternalError, invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
-import { workOf, type InspectOptions } from './lock.js'
+import type { InspectOptions } from './lock.js'
 import { ACQUIRE_OPTIONS, acquireCall, type AcquireCall, type AcquireOptions } from './options.js'
 import type { Warnings } from './warnings.js'
 
@@ -323,7 +323,7 @@ function runCall<T>(
   second: Work<T> | undefined,
 ): RunCall<T> {
   const field = `${operation}.work`
-  const [given, work] = workOf<RunOptions, Work<T>>(field, first, second)
+  const [given, work] = input.workOf<RunOptions, Work<T>>(field, first, second)
   rejectGeneratorFunction(field, work)
   const options = input.options(operation, given, names)
   const inspectResult = input.optionalBoolean(`${operation}.inspect_result`, options.inspectResult)

@@ -11,15 +11,14 @@ let make: (report: TicketReport) => Ticket
 let isWarned = false
 
 /**
- * A token with which another process can take over a held lock. `guard.detach()` creates it, and `client.adopt()` takes
- * over the lock.
+ * A token with which another process can take over a held lock. `publish()` and `guard.detach()` create it,
+ * and `client.adopt()` takes over the lock.
  *
  * Send the string from {@link Ticket.encode} to the other process. Anyone who has that string can take the lock, so
  * treat it like a password. `console.log` and `JSON.stringify` show only the resource and the id.
  *
  * ```ts
- * const ticket = await guard.detach({ ttlMs: 60_000 })
- * await queue.send({ ticket: ticket.encode() })
+ * await client.mutex('invoice:42').publish({ ttlMs: 60_000 }, (ticket) => queue.send({ ticket: ticket.encode() }))
  * ```
  */
 export class Ticket {
@@ -69,6 +68,11 @@ export class Ticket {
    */
   get fencingToken(): number | null {
     return this.#report.fencingToken
+  }
+
+  /** Whether the ticket belongs to a run-once job. Completing its work records the job's name as done. */
+  get isOnce(): boolean {
+    return this.#report.isOnce
   }
 
   /** Returns the ticket as printable ASCII without spaces or quotes. The string is a secret. */
