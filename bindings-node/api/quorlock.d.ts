@@ -46,7 +46,8 @@ export declare function unpin(listener: Listener): void;
  */
 export { giveBack, giveBackRemoved } from './removed-jobs.js';
 export type { JobLock, Locked } from './locked-data.js';
-export { lockedProcessor, type LockedProcessor, type LockedProcessorOptions, type LockedWork, type UnlockedProcessorOptions, } from './processor.js';
+export type { LockedProcessorOptions, UnlockedProcessorOptions } from './processor-options.js';
+export { lockedProcessor, type LockedProcessor, type LockedWork } from './processor.js';
 export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from './publish.js';
 
 // bullmq/locked-data.d.ts
@@ -60,7 +61,7 @@ import type { Guard } from '../guard.js';
 import type { Lock } from '../lock.js';
 import type { AcquireOptions } from '../options.js';
 import type { Mode } from '../reports.js';
-/** How long a delayed or retried job keeps its lock after its delay ends. Used if the publisher set no `ttlMs`. */
+/** How long a delayed job keeps its mutex after its delay ends, if the publisher set no `ttlMs`. */
 export declare const DEFAULT_QUEUE_WAIT_MS = 10000;
 /** The lock that a job carries in `job.data.quorlock`. */
 export interface JobLock {
@@ -68,7 +69,7 @@ export interface JobLock {
     readonly resource: string;
     /**
      * The ticket with which a worker takes over the lock. Treat it as a secret. `null` if the lock was released before
-     * the work completed. The next worker then acquires the lock by name.
+     * the work completed. The next worker then acquires the lock by name. A job with a run-once lock always has a ticket.
      */
     readonly ticket: string | null;
     /**
@@ -84,7 +85,7 @@ export interface JobLock {
     readonly id?: string;
     /**
      * The `ttlMs` option that the publisher passed, in milliseconds. After any delay has ended, the job keeps its lock
-     * for this long while it waits for a worker.
+     * for this long while it waits for a worker. If the publisher passed none, the first retry stores the default.
      */
     readonly ttlMs?: number;
     /**
@@ -112,11 +113,8 @@ export type Locked<T> = T & {
 };
 /** Returns true if `data` has a `quorlock` field. */
 export declare function isLocked(data: unknown): data is Locked<object>;
-/**
- * Returns a copy of `data` that contains `ticket`. Pass `true` as `failed` when you store the ticket for a retry after
- * a failed attempt.
- */
-export declare function withTicket<T>(data: Locked<T>, ticket: string | null, failed?: boolean): Locked<T>;
+/** Returns a copy of `lock` with `ticket`. Pass `true` as `failed` when you store the ticket after a failed attempt. */
+export declare function withTicket(lock: JobLock, ticket: string | null, failed?: boolean): JobLock;
 /** Returns the fields that describe the type of `guard`'s lock. */
 export declare function kindOf({ resources, mode, slots }: Guard): LockKind;
 /**
@@ -125,26 +123,16 @@ export declare function kindOf({ resources, mode, slots }: Guard): LockKind;
  */
 export declare function lockFromData(client: Client, { resource, resources, mode, permits }: JobLock): Lock<AcquireOptions>;
 
-// bullmq/processor.d.ts
-/**
- * Runs BullMQ jobs under their locks.
- *
- * The publisher acquires a lock and stores a ticket in `job.data.quorlock`. A ticket is a string with which another
- * process can take over ("adopt") the lock. Releasing an adopted lock marks its ticket as spent on the Redis nodes, so
- * a second delivery of the job can detect that the work is complete.
- *
- * Invariant: a job never holds a spent ticket unless its work succeeded. After a failure, the ticket is therefore
- * removed from the job's data before the lock is released or detached.
- */
-import { type Job } from 'bullmq';
-import type { Client } from '../client.js';
-import type { Guard } from '../guard.js';
+// bullmq/processor-options.d.ts
+/** Defines and checks the options of `lockedProcessor`. */
+import type { Job } from 'bullmq';
+import type { Once } from '../once.js';
 import type { AcquireOptions } from '../options.js';
-import { type Locked } from './locked-data.js';
-/** The function that processes a job. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
-export type LockedWork<T, R, G extends Guard | null = Guard> = (job: Job<Locked<T>, R>, guard: G, signal: AbortSignal) => Promise<R>;
-/** Options of {@link lockedProcessor}. If `limit` is a function, use `LockedProcessorOptions<(job: Job) => number>`. */
-export interface LockedProcessorOptions<Limit extends number | ((job: Job) => number) = number> {
+/**
+ * Options of {@link lockedProcessor}. If `limit` is a function, use `LockedProcessorOptions<(job: Job) => number>`. If
+ * `key` returns a run-once lock, use `LockedProcessorOptions<number, Once>`.
+ */
+export interface LockedProcessorOptions<Limit extends number | ((job: Job) => number) = number, Key extends string | Once | undefined = string> {
     /**
      * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
      * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
@@ -181,11 +169,17 @@ export interface LockedProcessorOptions<Limit extends number | ((job: Job) => nu
      */
     readonly whenUnlocked?: 'lock' | 'fail' | undefined;
     /**
-     * Returns the lock name for a job. Use the same name as the code that publishes the job. If a job was published
-     * without a lock, the worker acquires the lock with this name. If a job updates its data so that `key` returns
-     * another name, the job's next attempt acquires the lock with the new name.
+     * Returns the lock that the worker acquires for a job: the name of a mutex, or `client.once(name, retentionMs)`. A
+     * job whose run-once lock is already done is skipped.
+     *
+     * If the job was published with a lock of another name, the job holds both locks. `work` receives the guard of the
+     * published lock, whose `fence()` and `check()` cover both. If `key` throws or returns no valid name for such a job,
+     * the job holds only the published lock.
+     *
+     * If `key` returned the name of the published mutex, and the job updates its data so that `key` returns another
+     * name, the job's next attempt acquires only the new lock.
      */
-    readonly key?: ((job: Job) => string) | undefined;
+    readonly key?: ((job: Job) => Key) | undefined;
     /**
      * The maximum number of jobs with the same `key` that run concurrently, from 1 to 1,000. Each job holds one permit of
      * `client.semaphore(key, limit)`, so the limit applies across workers, queues and languages. If no permit is free,
@@ -193,8 +187,7 @@ export interface LockedProcessorOptions<Limit extends number | ((job: Job) => nu
      *
      * For limits that differ between keys, pass a function. It must return the same limit for all jobs with the same key.
      *
-     * A job that was published with a lock holds both that lock and a permit. `work` receives the guard of the published
-     * lock, and its `signal` is aborted if the lock or the permit is lost.
+     * A job that was published with a lock holds both that lock and a permit. With `limit`, `key` must return a string.
      */
     readonly limit?: Limit | undefined;
 }
@@ -203,6 +196,18 @@ export interface UnlockedProcessorOptions extends Omit<LockedProcessorOptions, '
     /** Runs jobs that were published without a lock, and passes `null` as their guard. */
     readonly whenUnlocked: 'run';
 }
+/** The options of {@link lockedProcessor}, with every supported type of `limit` and `key`. */
+export type AnyProcessorOptions = LockedProcessorOptions<number | ((job: Job) => number), string | Once | undefined>;
+
+// bullmq/processor.d.ts
+/** Defines `lockedProcessor`, which connects BullMQ's workers to the rules in `job-rules.ts`. */
+import { type Job } from 'bullmq';
+import type { Client } from '../client.js';
+import type { Guard } from '../guard.js';
+import type { Locked } from './locked-data.js';
+import { type AnyProcessorOptions, type UnlockedProcessorOptions } from './processor-options.js';
+/** The function that processes a job. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
+export type LockedWork<T, R, G extends Guard | null = Guard> = (job: Job<Locked<T>, R>, guard: G, signal: AbortSignal) => Promise<R>;
 /** A BullMQ processor. BullMQ passes `signal` only to a function that declares all three parameters. */
 export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, signal?: AbortSignal) => Promise<R | undefined>;
 /**
@@ -221,8 +226,8 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  *
  * Before `work` runs:
  *
- * - If an earlier delivery completed the job, `work` is skipped and the job's log records that. The job completes with
- *   its earlier result if BullMQ still has it, and with `undefined` otherwise.
+ * - If an earlier delivery completed the job, or its run-once lock is done, `work` is skipped and the job's log records
+ *   that. The job completes with its earlier result if BullMQ still has it, and with `undefined` otherwise.
  * - If another worker holds the lock, the job is requeued with a delay. If the worker sets `maxStartedAttempts`, the
  *   job waits in the worker instead, because BullMQ would count each requeue as a start.
  * - If `limit` jobs with the same key are running, the job is requeued in the same way.
@@ -243,29 +248,31 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  *
  * @throws {InvalidArgumentError} if an argument or option is unknown or invalid
  */
-export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R>, options?: LockedProcessorOptions<number | ((job: Job) => number)>): LockedProcessor<T, R>;
+export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R>, options?: AnyProcessorOptions): LockedProcessor<T, R>;
 export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R, Guard | null>, options: UnlockedProcessorOptions): LockedProcessor<T, R>;
 
 // bullmq/publish.d.ts
 /**
  * Publishes BullMQ jobs that carry a lock.
  *
- * The publisher detaches its lock into a ticket (a string with which a worker takes over the lock) and stores the
- * ticket in `job.data.quorlock`. If the job is not added, the lock is released.
+ * The publisher stores a ticket (a string with which a worker takes over the lock) in `job.data.quorlock`. The lock
+ * gets the ticket's TTL only after BullMQ has the job. If the job is not added, the lock is released.
  */
 import type { Job, JobsOptions } from 'bullmq';
 import type { Guard } from '../guard.js';
 import type { AcquireOptions } from '../options.js';
 import type { Mutex } from '../mutex.js';
+import type { Once } from '../once.js';
 import { type Locked } from './locked-data.js';
 /** Options of {@link addLocked} and {@link addWithGuard}. */
 export interface PublishOptions {
     /**
      * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
-     * total of 24 h. Default: the lock's TTL (10 s unless you set another TTL), or 10 s for a delayed job.
+     * total of 24 h. Default: ten minutes for a run-once lock. For a mutex, the default is the lock's TTL (10 s unless you
+     * set another TTL), or 10 s for a delayed job.
      *
-     * Set it higher than the longest wait in your queue. If the lock expires while the job is still queued, a duplicate
-     * job can be published. The two jobs then both run, one after the other.
+     * If the lock expires while the job is still queued, a duplicate job can be published. With a run-once lock, the
+     * duplicate is skipped. With a mutex, both jobs run, so set `ttlMs` higher than the longest wait in your queue.
      */
     readonly ttlMs?: number | undefined;
     /** The job options to pass to BullMQ's `queue.add`. */
@@ -281,35 +288,41 @@ export interface LockedQueue<T> {
     } | undefined>;
 }
 /**
- * Acquires `mutex` without waiting, and publishes a job that carries the lock to its worker. The resource stays locked
- * until the job finishes, provided that a worker starts it within `ttlMs`.
+ * Acquires `lock`, and publishes a job that carries the lock to its worker. The resource stays locked until the job
+ * finishes, provided that a worker starts it within `ttlMs`. With a run-once lock, completed work is neither published
+ * nor run again during the lock's retention.
  *
- * In addition to the {@link PublishOptions}, `options.acquire` has the options to pass to `mutex.tryAcquire`.
+ * In addition to the {@link PublishOptions}, `options.acquire` has the options for acquiring the lock. The call waits
+ * only if another publisher is still adding a job with this lock, for up to `acquire.waitMs`.
  *
  * ```ts
- * const job = await addLocked(queue, client.mutex(`payment:${order.id}`), 'charge', order, { ttlMs: 600_000 })
- * if (job === null) console.log('already queued or running')
+ * const job = await addLocked(queue, client.once(`payment:${order.id}`, 604_800_000), 'charge', order)
+ * if (job === null) console.log('already queued, running or done')
  * ```
  *
  * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. For other ways of
- * removing jobs, see {@link giveBack}. If the publisher crashes, the lock expires after its TTL.
+ * removing jobs, see {@link giveBack}. If the publisher crashes during this call, the lock expires after its ordinary
+ * TTL, and the job can be published again.
  *
  * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
  *
- * @returns the job, or `null` if nothing was published. That happens if the lock is held, or if BullMQ already has a
- *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their ids
- *   also prevent a new job from being added.
+ * @returns the job, or `null` if nothing was published. That happens if the lock is held or done, or if BullMQ already
+ *   has a job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their
+ *   ids also prevent a new job from being added.
+ * @throws {LockTimeoutError | LockContendedError} if another publisher is still adding its job after `acquire.waitMs`
  * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
-export declare function addLocked<T extends object>(queue: LockedQueue<T>, mutex: Mutex, name: string, data: T, options?: PublishOptions & {
+export declare function addLocked<T extends object>(queue: LockedQueue<T>, lock: Mutex | Once, name: string, data: T, options?: PublishOptions & {
     readonly acquire?: AcquireOptions | undefined;
 }): Promise<Job<Locked<T>> | null>;
 /**
  * Publishes a job that carries a lock that you already hold. Do not use `guard` afterwards: the lock passes to the job,
  * or is released if publishing fails.
  *
+ * Prefer {@link addLocked} if you can. While you hold the guard, other publishers get `null`, even if this call fails.
+ *
  * @returns the job, or `null` if BullMQ already has a job with the same `jobId` or `deduplication` id
- * @throws {InvalidArgumentError | LeaseLostError | NotHeldError | QuorumUnavailableError}
+ * @throws {InvalidArgumentError | LeaseLostError | NotHeldError}
  */
 export declare function addWithGuard<T extends object>(queue: LockedQueue<T>, guard: Guard, name: string, data: T, options?: PublishOptions): Promise<Job<Locked<T>> | null>;
 
@@ -462,8 +475,8 @@ export declare class Client {
      */
     elect(name: string, options?: ElectOptions): Election;
     /**
-     * Takes over the lock of a ticket from {@link Guard.detach}. If several callers adopt the same ticket, only one
-     * succeeds.
+     * Takes over the lock of a ticket from {@link Lock.publish} or {@link Guard.detach}. If several callers adopt the same
+     * ticket, only one succeeds.
      *
      * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
      * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.
@@ -872,6 +885,7 @@ import { inspect } from 'node:util';
 import type { NativeGuard } from '../native/index.js';
 import type { Client } from './client.js';
 import { type FenceOptions } from './fence.js';
+import { type Send, type TicketOptions } from './publishing.js';
 import type { LossReason, Mode, Released } from './reports.js';
 import { Ticket } from './ticket.js';
 /** Options of {@link Guard.detach}. */
@@ -1085,8 +1099,25 @@ export declare class Guard {
      */
     abandon(): void;
     /**
+     * Calls `send` to publish a job that carries this lock to a worker, and returns the result of `send`. Works like
+     * {@link Lock.publish}. This guard is no longer valid once `send` is called. If `send` throws, the lock is released.
+     *
+     * If this guard was adopted, the new ticket is a retry of the same job. The previous ticket stays usable until `send`
+     * has finished.
+     *
+     * Other publishers cannot detect that this guard is about to publish. They get `null` even if `send` fails later, so
+     * prefer {@link Lock.publish} for a new job.
+     *
+     * @throws {LeaseLostError} if the lock was lost
+     * @throws {NotHeldError} if the lock was released or detached
+     * @throws {InvalidArgumentError} if an option is invalid. The guard still holds the lock.
+     */
+    publish<T>(send: Send<T>): Promise<T>;
+    publish<T>(options: TicketOptions | undefined, send: Send<T>): Promise<T>;
+    /**
      * Returns a ticket with which another process can take over the lock through {@link Client.adopt}. This guard is no
-     * longer valid afterwards. The lock is not renewed until the ticket is adopted.
+     * longer valid afterwards. The lock is not renewed until the ticket is adopted. To send the ticket through a job
+     * queue, use {@link Guard.publish} instead.
      *
      * @throws {LeaseLostError} if the lock was lost
      * @throws {NotHeldError} if the lock was released or detached
@@ -1128,6 +1159,7 @@ export { Mutex } from './mutex.js';
 export { Once } from './once.js';
 export type { BreakLockOptions, LocksOptions } from './operator-options.js';
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js';
+export type { PublishingOptions, Send, TicketOptions } from './publishing.js';
 export type { BreakReport, Fault, FaultClass, Health, HealthWarning, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockEvent, LossReason, Mode, NodeHealth, NodeOutcome, NodeStatus, NodeView, Released, Sharer, Stats, } from './reports.js';
 export { ModeLock, RwLock } from './rwlock.js';
 export { Schedule, type FiringOptions, type ScheduledWork, type ScheduleOptions, type ScheduleRun, } from './schedule.js';
@@ -1138,6 +1170,7 @@ export { Ticket } from './ticket.js';
 /** Defines `Lock`, the base class with `acquire`, `tryAcquire` and `using` for every lock type. */
 import { type Guard } from './guard.js';
 import { type AcquireOptions } from './options.js';
+import { type PublishingOptions, type Send } from './publishing.js';
 /** Options of calls that run a function under a lock. */
 export interface InspectOptions {
     /**
@@ -1150,11 +1183,6 @@ export interface InspectOptions {
 export declare function splitInspectOption<O extends object>(field: string, given: (O & InspectOptions) | undefined): [options: O | undefined, inspectResult: boolean | undefined];
 /** A function that runs under a lock. `signal` is aborted if the lock is lost. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>;
-/**
- * Returns the options and the function of a call with the arguments `(work)` or `(options, work)`. Throws for
- * `(work, options)`, because those options would be silently ignored.
- */
-export declare function workOf<O extends AcquireOptions, W extends (...args: never[]) => unknown>(field: string, first: O | W | undefined, second: W | undefined): [O | undefined, W];
 /**
  * The base class of {@link Mutex}, {@link Multi}, {@link Semaphore} and {@link ModeLock}.
  *
@@ -1210,6 +1238,27 @@ export declare abstract class Lock<Options extends AcquireOptions> {
      */
     using<T>(work: Work<T>): Promise<T>;
     using<T>(options: (Options & InspectOptions) | undefined, work: Work<T>): Promise<T>;
+    /**
+     * Acquires the lock, and calls `send` to publish a job that carries the lock to a worker. The worker takes over the
+     * lock with {@link Client.adopt}.
+     *
+     * The lock gets the ticket's TTL only after `send` has finished. If this process crashes earlier, the lock expires
+     * after its ordinary TTL, and the job can be published again. If `send` throws, the lock is released and the error is
+     * passed through.
+     *
+     * If another publisher is still sending, the call waits for that outcome, for up to `acquire.waitMs`.
+     *
+     * ```ts
+     * await client.mutex('invoice:42').publish({ ttlMs: 60_000 }, (ticket) => queue.send({ ticket: ticket.encode() }))
+     * ```
+     *
+     * @returns the result of `send`, or `null` without calling `send` if the lock is held
+     * @throws {LockTimeoutError} if another publisher is still sending after `acquire.waitMs`
+     * @throws {LockContendedError} if another publisher is still sending and `acquire.waitMs` is 0
+     * @throws {QuorumUnavailableError | AbortError | InvalidArgumentError | ConfigError | ClientClosedError}
+     */
+    publish<T>(send: Send<T>): Promise<T | null>;
+    publish<T>(options: PublishingOptions<Options> | undefined, send: Send<T>): Promise<T | null>;
 }
 /** Options of {@link hold}. */
 interface HoldOptions extends InspectOptions {
@@ -1302,7 +1351,7 @@ import 'reflect-metadata';
 import { WorkerHost } from '@nestjs/bullmq';
 import { type OnModuleDestroy } from '@nestjs/common';
 import type { Job } from 'bullmq';
-import { type LockedProcessorOptions, type UnlockedProcessorOptions } from '../bullmq/processor.js';
+import type { AnyProcessorOptions, UnlockedProcessorOptions } from '../bullmq/processor-options.js';
 import type { Locked } from '../bullmq/locked-data.js';
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
@@ -1346,7 +1395,7 @@ export declare abstract class LockedWorkerHost<T extends object, R> extends Work
      * @param options the options of {@link lockedProcessor}. With `whenUnlocked: 'run'`, {@link work} receives `null` as
      *   the guard of a job without a lock.
      */
-    constructor(client?: Client, options?: LockedProcessorOptions<number | ((job: Job) => number)> | UnlockedProcessorOptions);
+    constructor(client?: Client, options?: AnyProcessorOptions | UnlockedProcessorOptions);
     /** Processes one job while its lock is held. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
     protected abstract work(job: Job<Locked<T>, R>, guard: Guard, signal: AbortSignal): Promise<R>;
     /** Acquires the job's lock and calls {@link work}. BullMQ calls this method for each delivery. */
@@ -1803,6 +1852,7 @@ export declare function InjectQuorlock(name?: string): PropertyDecorator & Param
 import { type Guard } from './guard.js';
 import { type InspectOptions, type Work } from './lock.js';
 import { type AcquireOptions } from './options.js';
+import { type PublishingOptions, type Send } from './publishing.js';
 /**
  * A job that completes once per retention period, across all processes that use the same nodes and name. Create one
  * with {@link Client.once}.
@@ -1849,6 +1899,19 @@ export declare class Once {
      */
     run(work: Work<unknown>): Promise<boolean>;
     run(options: (AcquireOptions & InspectOptions) | undefined, work: Work<unknown>): Promise<boolean>;
+    /**
+     * Publishes the job through `send`, unless it is queued, running or already done. Works like {@link Lock.publish}.
+     * The worker that adopts the ticket records the job as done when it releases its guard.
+     *
+     * ```ts
+     * await client.once('payment:42', 604_800_000).publish((ticket) => queue.send({ ticket: ticket.encode() }))
+     * ```
+     *
+     * @returns the result of `send`, or `null` if `send` was not called
+     * @throws the same errors as {@link Lock.publish}
+     */
+    publish<T>(send: Send<T>): Promise<T | null>;
+    publish<T>(options: PublishingOptions | undefined, send: Send<T>): Promise<T | null>;
     /**
      * Returns whether the job is done. A result of `false` can be outdated immediately, because another caller may start
      * the job at any time.
@@ -2169,6 +2232,28 @@ export interface PrometheusOptions extends MetricsOptions {
  * @throws {InvalidArgumentError} if an argument is invalid, or the registry already records this client
  */
 export declare function instrument(client: Client, options?: PrometheusOptions): Instrumentation;
+
+// publishing.d.ts
+/** Defines the options of the `publish` methods, and prepares them for the engine. */
+import type { AcquireOptions } from './options.js';
+import type { Ticket } from './ticket.js';
+/** Options of the ticket that `publish` creates. */
+export interface TicketOptions {
+    /**
+     * How long the job keeps its lock while it waits for a worker, in milliseconds, from 10 ms to 24 h. Default: the
+     * lock's TTL, or ten minutes for a run-once lock. A value below the lock's TTL is raised to that TTL.
+     */
+    readonly ttlMs?: number | undefined;
+    /** How long the queue delays the job, in milliseconds. It is added to `ttlMs`, up to a total of 24 h. Default: 0. */
+    readonly delayMs?: number | undefined;
+}
+/** Options of a `publish` call that also acquires the lock. */
+export interface PublishingOptions<Options = AcquireOptions> extends TicketOptions {
+    /** The options for acquiring the lock. `waitMs` limits only the wait for another publisher that is still sending. */
+    readonly acquire?: Options | undefined;
+}
+/** A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job. */
+export type Send<T> = (ticket: Ticket) => T | PromiseLike<T>;
 
 // redlock/arguments.d.ts
 /** Settings of a `Redlock`, or of one call. */
@@ -2955,7 +3040,7 @@ export declare class ModeLock extends Lock<AcquireOptions> {
 // schedule.d.ts
 /** Exposes schedules: jobs that every replica's timer starts, and that run on one replica for each firing. */
 import { type Guard } from './guard.js';
-import { type InspectOptions } from './lock.js';
+import type { InspectOptions } from './lock.js';
 import { type AcquireOptions } from './options.js';
 /** Options of {@link Client.schedule}. Use the same values on every replica. */
 export interface ScheduleOptions {
@@ -3178,15 +3263,14 @@ export declare function testClient(context: TestContext, options?: ClientOptions
 import { inspect } from 'node:util';
 import { type TicketReport } from '../native/index.js';
 /**
- * A token with which another process can take over a held lock. `guard.detach()` creates it, and `client.adopt()` takes
- * over the lock.
+ * A token with which another process can take over a held lock. `publish()` and `guard.detach()` create it,
+ * and `client.adopt()` takes over the lock.
  *
  * Send the string from {@link Ticket.encode} to the other process. Anyone who has that string can take the lock, so
  * treat it like a password. `console.log` and `JSON.stringify` show only the resource and the id.
  *
  * ```ts
- * const ticket = await guard.detach({ ttlMs: 60_000 })
- * await queue.send({ ticket: ticket.encode() })
+ * await client.mutex('invoice:42').publish({ ttlMs: 60_000 }, (ticket) => queue.send({ ticket: ticket.encode() }))
  * ```
  */
 export declare class Ticket {
@@ -3209,6 +3293,8 @@ export declare class Ticket {
      * that takes over the lock with this ticket gets a new, larger token.
      */
     get fencingToken(): number | null;
+    /** Whether the ticket belongs to a run-once job. Completing its work records the job's name as done. */
+    get isOnce(): boolean;
     /** Returns the ticket as printable ASCII without spaces or quotes. The string is a secret. */
     encode(): string;
     /**

@@ -155,14 +155,6 @@ test('a job whose worker crashed after updating its data acquires the new lock',
   assert.equal(await lockName(job), undefined, 'a duplicate delivery does nothing')
 })
 
-test('a published lock that key() never named is kept, with a warning', async (t) => {
-  const warnings = captureWarnings(t, 'QUORLOCK_KEY_MISMATCH')
-  const [queue] = open(t, lockName)
-  const job = await addLocked(queue, client.mutex('invoice:1'), 'pay', { account: 'other' })
-  assert.equal(await outcome(queue, job), 'invoice:1')
-  assert.equal(warnings().length, 1)
-})
-
 test('a job with a semaphore or a write lock survives its worker', async (t) => {
   const [queue] = open(t)
   const resume = lockedProcessor<Transfer, unknown>(client, () => Promise.resolve('done'))

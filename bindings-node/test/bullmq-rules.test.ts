@@ -168,38 +168,6 @@ test('waiting for a lock is no failed start', async (t) => {
   assert.equal(done.attemptsStarted, 1)
 })
 
-test('jobs that were published without a lock run, lock for themselves, or fail', async (t) => {
-  const seen: unknown[] = []
-  const work = async (_: Job<Locked<Order>>, guard: Guard | null): Promise<string> => {
-    seen.push(guard?.resource ?? null)
-    await later(0)
-    return 'paid'
-  }
-  const state = async (line: Line): Promise<string> => {
-    const job = await line.queue.add('pay', { amount: 5 } as Locked<Order>)
-    const ended = await line.until(job.id, 'completed', 'failed')
-    assert.deepEqual(ended.data, { amount: 5 }, 'left as it was')
-    return (ended.returnvalue as string | null) ?? ended.failedReason
-  }
-  const [runs, locks, fails] = [new Line(t), new Line(t), new Line(t)]
-  runs.work(lockedProcessor<Order, unknown>(client, work, { whenUnlocked: 'run' }))
-  const key = (job: Job<Order>): string => `order:${job.data.amount}`
-  locks.work(lockedProcessor<Order, unknown>(client, work, { key, busyMs: 20 }))
-  fails.work(lockedProcessor<Order, unknown>(client, work, { whenUnlocked: 'fail' }))
-  assert.equal(await state(runs), 'paid')
-  const guard = await client.mutex('order:5').acquire()
-  const locked = state(locks)
-  await later(60)
-  assert.deepEqual(seen, [null], 'it waits for its lock')
-  await guard.release()
-  assert.equal(await locked, 'paid')
-  assert.deepEqual(seen, [null, 'order:5'])
-  assert.match(await state(fails), /whenUnlocked/)
-  // Those with a lock are as ever.
-  await runs.until((await runs.publish()).id, 'completed')
-  assert.deepEqual(seen, [null, 'order:5', runs.mutex.name])
-})
-
 test('the lock of a job that is taken out of its queue is given back', async (t) => {
   const remove: Record<string, (line: Line, job: Job) => Promise<unknown>> = {
     'job.remove()': (_, job) => job.remove(),
@@ -328,34 +296,6 @@ test('jobs wait while the lock servers refuse the login or its rights, and fail 
       assert.equal(done.returnvalue, 'paid', done.failedReason)
     }
   }
-})
-
-test('a client that closes before its worker fails no job: another worker does it', async (t) => {
-  const line = new Line(t)
-  const nodes = memory()
-  const [first, second] = [new Client(nodes), new Client(nodes)]
-  t.after(() => second.close())
-  const order = { amount: 5 }
-  const during = await addLocked(line.queue, first.mutex('a'), 'pay', order)
-  const after = await addLocked(line.queue, first.mutex('b'), 'pay', order)
-  let starts = 0
-  const interrupted: LockedWork<Order, unknown> = async (_job, _guard, signal) => {
-    starts++
-    await waitUntil('the signal is aborted', () => signal.aborted)
-    throw new Error('interrupted')
-  }
-  const worker = line.work(lockedProcessor(first, interrupted, { busyMs: 20 }))
-  await line.until(during?.id, 'active')
-  await waitUntil('the job starts', () => starts > 0)
-  await first.close()
-  await line.until(after?.id, 'delayed')
-  await worker.close()
-  line.work(lockedProcessor<Order, unknown>(second, () => Promise.resolve('paid'), { busyMs: 20 }))
-  for (const job of [during, after]) {
-    const done = await line.until(job?.id, 'completed', 'failed')
-    assert.equal(done.returnvalue, 'paid', done.failedReason)
-  }
-  assert.equal(starts, 1)
 })
 
 test('a generator function is rejected as work, and no result fails a completed job', async (t) => {

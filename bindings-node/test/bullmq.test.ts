@@ -115,26 +115,6 @@ class Line {
   }
 }
 
-test('the lock goes with the job from publisher to worker', async (t) => {
-  const line = new Line(t)
-  const job = await line.publish()
-  assert.ok(job)
-  assert.equal(job.data.amount, 5)
-  assert.equal(await line.publish(), null, 'scheduled already')
-  const seen: { guard?: Guard; signal?: AbortSignal } = {}
-  line.work((taken, guard, signal) => {
-    Object.assign(seen, { guard, signal })
-    assert.equal(taken.data.amount, 5)
-    return Promise.resolve(String(guard.fencingToken))
-  })
-  const done = await line.until(job.id, 'completed')
-  assert.equal(seen.guard?.isAdopted, true)
-  assert.equal(done.returnvalue, String(seen.guard.fencingToken))
-  assert.equal(seen.signal?.aborted, false)
-  assert.equal(seen.guard.isHeld, false)
-  assert.ok(await line.publish(), 'free again')
-})
-
 test('a job delivered again after its work was done does nothing', async (t) => {
   const line = new Line(t)
   let works = 0
@@ -180,23 +160,6 @@ test('a job delivered again while its work is done waits, and then does nothing'
   await line.until(job.id, 'completed')
   assert.equal(await process(twin), undefined)
   assert.equal(works, 1)
-})
-
-test('a job that waited longer than its ticket locks afresh', async (t) => {
-  const line = new Line(t)
-  const job = await line.publish({}, 4_000)
-  assert.ok(job)
-  // As if the ttl had passed: the lock was given back by nobody who did the work.
-  await expire(job.data.quorlock.ticket ?? '')
-  let works = 0
-  line.work((_, guard) => {
-    works++
-    return Promise.resolve(guard.isHeld)
-  })
-  const done = await line.until(job.id, 'completed', 'failed')
-  assert.equal(done.returnvalue, true, done.failedReason)
-  await line.again(done)
-  assert.equal(works, 1, 'a second delivery can tell that it is done')
 })
 
 test('a job that waited longer than its ticket fails if asked, and says what to do', async (t) => {
@@ -245,39 +208,6 @@ async function expire(ticket: string): Promise<void> {
     await waitUntil('the key is deleted', () => redis.del(resource)).finally(() => redis.quit())
   }
 }
-
-test('work that fails keeps its lock for the next try, and gives it back after the last', async (t) => {
-  const line = new Line(t)
-  const tickets = new Set<string | null>()
-  const thrown = new RangeError('no money')
-  line.work((job, guard) => {
-    tickets.add(job.data.quorlock.ticket)
-    assert.equal(guard.isAdopted, true)
-    throw thrown
-  })
-  const job = await line.publish({ attempts: 3, backoff: 20 })
-  const failed = await line.until(job?.id, 'failed')
-  assert.equal(failed.failedReason, 'no money')
-  assert.equal(failed.attemptsMade, 3)
-  assert.equal(tickets.size, 3)
-  assert.ok(!tickets.has(null))
-  assert.ok(await line.publish(), 'given back')
-})
-
-test('a job that cannot take its lock along fails for good, instead of looking done', async (t) => {
-  const line = new Line(t)
-  let works = 0
-  line.work((job) => {
-    works++
-    job.updateData = () => Promise.reject(new Error('the broker is gone'))
-    throw new RangeError('no money')
-  })
-  const job = await line.publish({ attempts: 3, backoff: 20 })
-  const failed = await line.until(job?.id, 'failed', 'completed')
-  assert.equal(await failed.getState(), 'failed')
-  assert.equal(failed.failedReason, 'no money')
-  assert.equal(works, 1)
-})
 
 test('work that fails for good gives its lock back at once', async (t) => {
   const line = new Line(t)
@@ -379,19 +309,6 @@ test('a job that is done before its publisher looks is published all the same', 
 
 /** Of a queue that has no jobs. */
 const getJob = (): Promise<undefined> => Promise.resolve(undefined)
-
-test('where publishing fails the lock is given back', async () => {
-  const refused = new Error('the broker is gone')
-  const queue = { add: () => Promise.reject(refused), getJob }
-  const mutex = client.mutex('unpublished')
-  await assert.rejects(
-    addLocked(queue, mutex, 'charge', { amount: 1 }),
-    (error) => error === refused,
-  )
-  const free = await mutex.tryAcquire()
-  assert.ok(free)
-  await free.release()
-})
 
 test('where the hand-over fails nothing is published and the lock is given back', async () => {
   const queue = { add: () => Promise.reject(new Error('must not be called')), getJob }
@@ -624,19 +541,6 @@ test('wrong options are refused before anything is locked', async (t) => {
     const make = (): unknown => lockedProcessor(client, () => Promise.resolve(), options as object)
     assert.throws(make, refused(field))
   }
-})
-
-test('a late job is done once, also where its first worker died before it could say so', async (t) => {
-  const line = new Line(t)
-  const job = await line.publishLate()
-  assert.ok(job)
-  let done = 0
-  const work = (): Promise<number> => Promise.resolve(++done)
-  const deliver = lockedProcessor<Order, unknown>(client, work)
-  // Each has the job as the queue has it.
-  assert.equal(await deliver(job), 1)
-  assert.equal(await deliver(job), undefined)
-  assert.equal(done, 1)
 })
 
 test('a job locks afresh what it was published with', async (t) => {

@@ -6,4 +6,11 @@ An entry whose test passes is an error. Empty both lists after a release.
 
 PYTHON: dict[str, str] = {}
 
-NODE: dict[str, str] = {}
+NODE: dict[str, str] = {
+    "bullmq.test.ts::a job that cannot take its lock along fails for good, instead of looking done": (
+        "The job's ticket now stays usable if the broker rejects the update, so BullMQ can retry the job."
+    ),
+    "bullmq-deliveries.test.ts::a published lock that key() never named is kept, with a warning": (
+        "The job still holds its published lock. It now holds the key's lock too, so nothing is ignored."
+    ),
+}

@@ -25,7 +25,18 @@ const ENTRIES = [
 const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */
-const MEANT = new Map()
+const MEANT = new Map([
+  ['quorlock/bullmq addLocked() takes 1', 'It also accepts a run-once lock.'],
+  [
+    'quorlock/bullmq LockedProcessorOptions.key',
+    'Its result is a type parameter whose default is string.',
+  ],
+  ['quorlock/bullmq lockedProcessor() takes 2', '`key` may also return a run-once lock.'],
+  [
+    'new quorlock/nestjs-bullmq LockedWorkerHost() takes 1',
+    '`key` may also return a run-once lock.',
+  ],
+])
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */
 const PLANTED = [
@@ -64,6 +75,8 @@ function unpack(text, to) {
       .replace(/^\s*(?:#private|private .*);$/gm, '')
       .replace(/\bprotected /g, '')
       .replace(WORDS, 'string')
+      // An older class can stand for the present one, but not for a union that contains it.
+      .replace('lock: Mutex | Once', 'lock: Mutex')
     write(`${to}/${path}`, open)
   }
   return files

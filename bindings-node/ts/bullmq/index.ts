@@ -8,11 +8,6 @@
  */
 export { giveBack, giveBackRemoved } from './removed-jobs.js'
 export type { JobLock, Locked } from './locked-data.js'
-export {
-  lockedProcessor,
-  type LockedProcessor,
-  type LockedProcessorOptions,
-  type LockedWork,
-  type UnlockedProcessorOptions,
-} from './processor.js'
+export type { LockedProcessorOptions, UnlockedProcessorOptions } from './processor-options.js'
+export { lockedProcessor, type LockedProcessor, type LockedWork } from './processor.js'
 export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from './publish.js'

@@ -11,7 +11,7 @@ import type { Lock } from '../lock.js'
 import type { AcquireOptions } from '../options.js'
 import type { Mode } from '../reports.js'
 
-/** How long a delayed or retried job keeps its lock after its delay ends. Used if the publisher set no `ttlMs`. */
+/** How long a delayed job keeps its mutex after its delay ends, if the publisher set no `ttlMs`. */
 export const DEFAULT_QUEUE_WAIT_MS = 10_000
 
 /** The lock that a job carries in `job.data.quorlock`. */
@@ -20,7 +20,7 @@ export interface JobLock {
   readonly resource: string
   /**
    * The ticket with which a worker takes over the lock. Treat it as a secret. `null` if the lock was released before
-   * the work completed. The next worker then acquires the lock by name.
+   * the work completed. The next worker then acquires the lock by name. A job with a run-once lock always has a ticket.
    */
   readonly ticket: string | null
   /**
@@ -36,7 +36,7 @@ export interface JobLock {
   readonly id?: string
   /**
    * The `ttlMs` option that the publisher passed, in milliseconds. After any delay has ended, the job keeps its lock
-   * for this long while it waits for a worker.
+   * for this long while it waits for a worker. If the publisher passed none, the first retry stores the default.
    */
   readonly ttlMs?: number
   /**
@@ -68,13 +68,10 @@ export function isLocked(data: unknown): data is Locked<object> {
   return typeof data === 'object' && data !== null && 'quorlock' in data
 }
 
-/**
- * Returns a copy of `data` that contains `ticket`. Pass `true` as `failed` when you store the ticket for a retry after
- * a failed attempt.
- */
-export function withTicket<T>(data: Locked<T>, ticket: string | null, failed = false): Locked<T> {
-  const { failed: _, ...lock } = data.quorlock
-  return { ...data, quorlock: { ...lock, ticket, ...(failed ? { failed } : {}) } }
+/** Returns a copy of `lock` with `ticket`. Pass `true` as `failed` when you store the ticket after a failed attempt. */
+export function withTicket(lock: JobLock, ticket: string | null, failed = false): JobLock {
+  const { failed: _, ...rest } = lock
+  return { ...rest, ticket, ...(failed ? { failed } : {}) }
 }
 
 /** Returns the fields that describe the type of `guard`'s lock. */

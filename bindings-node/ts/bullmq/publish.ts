@@ -1,8 +1,8 @@
 /**
  * Publishes BullMQ jobs that carry a lock.
  *
- * The publisher detaches its lock into a ticket (a string with which a worker takes over the lock) and stores the
- * ticket in `job.data.quorlock`. If the job is not added, the lock is released.
+ * The publisher stores a ticket (a string with which a worker takes over the lock) in `job.data.quorlock`. The lock
+ * gets the ticket's TTL only after BullMQ has the job. If the job is not added, the lock is released.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -15,9 +15,13 @@ import * as input from '../input.js'
 import { TTL_MAX_MS } from '../option-types.js'
 import type { AcquireOptions } from '../options.js'
 import type { Mutex } from '../mutex.js'
+import type { Once } from '../once.js'
+import type { TicketOptions } from '../publishing.js'
 import type { Ticket } from '../ticket.js'
 import { checkMethods } from './arguments.js'
-import { releaseTicket, trackPublished } from './removed-jobs.js'
+import { isOnce } from './key.js'
+import { isOlderCopy, publishGuard } from './older-copies.js'
+import { trackPublished } from './removed-jobs.js'
 import { kindOf, DEFAULT_QUEUE_WAIT_MS, type Locked } from './locked-data.js'
 import { recordOwner, markedOptions } from './ownership.js'
 
@@ -25,10 +29,11 @@ import { recordOwner, markedOptions } from './ownership.js'
 export interface PublishOptions {
   /**
    * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
-   * total of 24 h. Default: the lock's TTL (10 s unless you set another TTL), or 10 s for a delayed job.
+   * total of 24 h. Default: ten minutes for a run-once lock. For a mutex, the default is the lock's TTL (10 s unless you
+   * set another TTL), or 10 s for a delayed job.
    *
-   * Set it higher than the longest wait in your queue. If the lock expires while the job is still queued, a duplicate
-   * job can be published. The two jobs then both run, one after the other.
+   * If the lock expires while the job is still queued, a duplicate job can be published. With a run-once lock, the
+   * duplicate is skipped. With a mutex, both jobs run, so set `ttlMs` higher than the longest wait in your queue.
    */
   readonly ttlMs?: number | undefined
   /** The job options to pass to BullMQ's `queue.add`. */
@@ -46,46 +51,64 @@ export interface LockedQueue<T> {
 }
 
 /**
- * Acquires `mutex` without waiting, and publishes a job that carries the lock to its worker. The resource stays locked
- * until the job finishes, provided that a worker starts it within `ttlMs`.
+ * Acquires `lock`, and publishes a job that carries the lock to its worker. The resource stays locked until the job
+ * finishes, provided that a worker starts it within `ttlMs`. With a run-once lock, completed work is neither published
+ * nor run again during the lock's retention.
  *
- * In addition to the {@link PublishOptions}, `options.acquire` has the options to pass to `mutex.tryAcquire`.
+ * In addition to the {@link PublishOptions}, `options.acquire` has the options for acquiring the lock. The call waits
+ * only if another publisher is still adding a job with this lock, for up to `acquire.waitMs`.
  *
  * ```ts
- * const job = await addLocked(queue, client.mutex(`payment:${order.id}`), 'charge', order, { ttlMs: 600_000 })
- * if (job === null) console.log('already queued or running')
+ * const job = await addLocked(queue, client.once(`payment:${order.id}`, 604_800_000), 'charge', order)
+ * if (job === null) console.log('already queued, running or done')
  * ```
  *
  * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. For other ways of
- * removing jobs, see {@link giveBack}. If the publisher crashes, the lock expires after its TTL.
+ * removing jobs, see {@link giveBack}. If the publisher crashes during this call, the lock expires after its ordinary
+ * TTL, and the job can be published again.
  *
  * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
  *
- * @returns the job, or `null` if nothing was published. That happens if the lock is held, or if BullMQ already has a
- *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their ids
- *   also prevent a new job from being added.
+ * @returns the job, or `null` if nothing was published. That happens if the lock is held or done, or if BullMQ already
+ *   has a job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their
+ *   ids also prevent a new job from being added.
+ * @throws {LockTimeoutError | LockContendedError} if another publisher is still adding its job after `acquire.waitMs`
  * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
 export async function addLocked<T extends object>(
   queue: LockedQueue<T>,
-  mutex: Mutex,
+  lock: Mutex | Once,
   name: string,
   data: T,
   options: PublishOptions & { readonly acquire?: AcquireOptions | undefined } = {},
 ): Promise<Job<Locked<T>> | null> {
-  checkMethods('mutex', mutex, ['tryAcquire'], 'a lock such as client.mutex(name)')
+  const expected = 'a lock such as client.once(name, retentionMs) or client.mutex(name)'
+  checkMethods('mutex', lock, [isOnce(lock) ? 'publish' : 'tryAcquire'], expected)
   checkJob(queue, name, data)
   checkOptions(options)
-  const guard = await mutex.tryAcquire(options.acquire)
-  return guard === null ? null : addWithGuard(queue, guard, name, data, options)
+  const { acquire } = options
+  if (isOlderCopy(lock)) {
+    const held = await (lock as Mutex).tryAcquire(acquire)
+    return held === null ? null : addWithGuard(queue, held, name, data, options)
+  }
+  const guard = await lock.acquireToPublish({
+    ...ticketOptions(queue, options, isOnce(lock)),
+    acquire,
+  })
+  if (guard === null) return null
+  const send = (ticket: Ticket): Promise<Job<Locked<T>>> =>
+    add(queue, guard, ticket, name, data, options)
+  return guard.sendOffered(send).catch(nullIfIgnored)
 }
 
 /**
  * Publishes a job that carries a lock that you already hold. Do not use `guard` afterwards: the lock passes to the job,
  * or is released if publishing fails.
  *
+ * Prefer {@link addLocked} if you can. While you hold the guard, other publishers get `null`, even if this call fails.
+ *
  * @returns the job, or `null` if BullMQ already has a job with the same `jobId` or `deduplication` id
- * @throws {InvalidArgumentError | LeaseLostError | NotHeldError | QuorumUnavailableError}
+ * @throws {InvalidArgumentError | LeaseLostError | NotHeldError}
  */
 export async function addWithGuard<T extends object>(
   queue: LockedQueue<T>,
@@ -95,10 +118,36 @@ export async function addWithGuard<T extends object>(
   options: PublishOptions = {},
 ): Promise<Job<Locked<T>> | null> {
   checkMethods('guard', guard, ['detach'], 'the Guard of a held lock')
-  const kind = kindOf(guard)
-  const ticket = await detachOrRelease(guard, queue, options, () => {
+  try {
     checkJob(queue, name, data)
-  })
+    checkOptions(options)
+  } catch (error) {
+    // The caller no longer owns the guard. Without a release, the lock would be renewed until `holdMaxMs`.
+    await guard[Symbol.asyncDispose]().catch(() => undefined)
+    throw error
+  }
+  const send = (ticket: Ticket): Promise<Job<Locked<T>>> =>
+    add(queue, guard, ticket, name, data, options)
+  return publishGuard(guard, ticketOptions(queue, options, guard.isOnce), send).catch(nullIfIgnored)
+}
+
+/** Makes `publish` release the lock of a job that BullMQ ignored as a duplicate. */
+class IgnoredError extends Error {}
+
+function nullIfIgnored(error: unknown): null {
+  if (error instanceof IgnoredError) return null
+  throw error
+}
+
+/** Adds a job that carries `ticket` to the queue. */
+async function add<T extends object>(
+  queue: LockedQueue<T>,
+  guard: Guard,
+  ticket: Ticket,
+  name: string,
+  data: T,
+  options: PublishOptions,
+): Promise<Job<Locked<T>>> {
   const publication = randomUUID()
   const ttlField = options.ttlMs === undefined ? {} : { ttlMs: options.ttlMs }
   const queueField = queueOf(queue)
@@ -108,25 +157,28 @@ export async function addWithGuard<T extends object>(
     publication,
     ...queueField,
     ...ttlField,
-    ...kind,
+    ...kindOf(guard),
   }
   const jobOptions =
     queueField === undefined ? options.job : markedOptions(options.job, publication)
-  try {
-    const job = await queue.add(name, { ...data, quorlock: lock }, jobOptions)
+  const job = await queue.add(name, { ...data, quorlock: lock }, jobOptions)
+  if (mayBeIgnored(job)) {
     // `add` also returns a job if it ignored a duplicate, so read the job back. A missing job has already finished.
     const stored = await queue.getJob(job.id ?? '')
-    if (stored === undefined || stored.data.quorlock?.publication === publication) {
-      trackPublished(queue, job.id ?? '', guard.client, ticket)
-      if (queueField !== undefined) recordOwner(job)
-      return job
-    }
-  } catch (error) {
-    await releaseUnpublished(guard, ticket)
-    throw error
+    if (stored !== undefined && stored.data.quorlock?.publication !== publication)
+      throw new IgnoredError()
   }
-  await releaseUnpublished(guard, ticket)
-  return null
+  trackPublished(queue, job.id ?? '', guard.client, ticket)
+  if (queueField !== undefined) recordOwner(job)
+  return job
+}
+
+/** The options with which BullMQ can ignore a job. `debounce` is the name of `deduplication` in early BullMQ 5. */
+const ID_OPTIONS = ['jobId', 'deduplication', 'debounce']
+
+/** Reads the options from the added job, because the queue's defaults or a wrapper of the queue may have set an ID. */
+function mayBeIgnored({ opts }: Partial<Job>): boolean {
+  return opts === undefined || ID_OPTIONS.some((name) => Reflect.get(opts, name) !== undefined)
 }
 
 /** Returns the name of a real BullMQ queue. A wrapper may have a different name, or may not pass on unknown options. */
@@ -154,37 +206,17 @@ function checkOptions(options: PublishOptions): void {
   }
 }
 
-/** Validates the arguments and detaches `guard` into a ticket. Releases the lock if either step fails. */
-async function detachOrRelease(
-  guard: Guard,
+/** Returns the options for the job's ticket, which also lasts for the job's delay. */
+function ticketOptions(
   { defaultJobOptions }: Pick<LockedQueue<never>, 'defaultJobOptions'>,
-  options: PublishOptions,
-  validate: () => void,
-): Promise<Ticket> {
-  try {
-    validate()
-    checkOptions(options)
-    const delay = options.job?.delay ?? defaultJobOptions?.delay ?? 0
-    return await guard.detach({ ttlMs: ticketTtlMs(delay, options.ttlMs) })
-  } catch (error) {
-    // The caller no longer owns the guard. Without a release, the lock would be renewed until `holdMaxMs`.
-    await guard.release().catch(() => undefined)
-    throw error
-  }
-}
-
-/** Returns the ticket TTL for a job that is delayed by `delay` milliseconds. */
-function ticketTtlMs(delay: number, ttlMs: number | undefined): number | undefined {
-  if (!(delay > 0)) return ttlMs
-  const wait = ttlMs ?? DEFAULT_QUEUE_WAIT_MS
+  { job, ttlMs }: PublishOptions,
+  isOnce: boolean,
+): TicketOptions {
+  const delay = job?.delay ?? defaultJobOptions?.delay ?? 0
+  if (!(delay > 0)) return { ttlMs }
+  const delayMs = Math.min(Math.ceil(delay), TTL_MAX_MS)
+  if (isOnce) return { ttlMs, delayMs }
+  const waitMs = ttlMs ?? DEFAULT_QUEUE_WAIT_MS
   // Do not clamp a `ttlMs` that is too large without the delay: the engine must reject it.
-  return Math.max(wait, Math.min(Math.ceil(delay) + wait, TTL_MAX_MS))
-}
-
-/**
- * Releases the lock of a job that was not published. If that fails too, the lock expires. The job may have reached the
- * queue despite the error, so its work is not marked as complete.
- */
-async function releaseUnpublished(guard: Guard, ticket: Ticket): Promise<void> {
-  await releaseTicket(guard.client, ticket).catch(() => false)
+  return { ttlMs: Math.max(waitMs, Math.min(delayMs + waitMs, TTL_MAX_MS)) }
 }

@@ -11,13 +11,8 @@ import type { Job, Worker } from 'bullmq'
 
 import { checkClient } from '../bullmq/arguments.js'
 import { waitForPromotions } from '../bullmq/backlog.js'
-import {
-  lockedProcessor,
-  type LockedProcessor,
-  type LockedProcessorOptions,
-  type LockedWork,
-  type UnlockedProcessorOptions,
-} from '../bullmq/processor.js'
+import type { AnyProcessorOptions, UnlockedProcessorOptions } from '../bullmq/processor-options.js'
+import { lockedProcessor, type LockedProcessor, type LockedWork } from '../bullmq/processor.js'
 import type { Locked } from '../bullmq/locked-data.js'
 import type { Client } from '../client.js'
 import { rejectGeneratorFunction } from '../deferred-results.js'
@@ -71,8 +66,7 @@ export abstract class LockedWorkerHost<T extends object, R>
   implements OnModuleDestroy
 {
   readonly #client: Client | undefined
-  readonly #options:
-    LockedProcessorOptions<number | ((job: Job) => number)> | UnlockedProcessorOptions | undefined
+  readonly #options: AnyProcessorOptions | UnlockedProcessorOptions | undefined
   #process: LockedProcessor<T, R> | undefined
 
   /**
@@ -82,10 +76,7 @@ export abstract class LockedWorkerHost<T extends object, R>
    * @param options the options of {@link lockedProcessor}. With `whenUnlocked: 'run'`, {@link work} receives `null` as
    *   the guard of a job without a lock.
    */
-  constructor(
-    client?: Client,
-    options?: LockedProcessorOptions<number | ((job: Job) => number)> | UnlockedProcessorOptions,
-  ) {
+  constructor(client?: Client, options?: AnyProcessorOptions | UnlockedProcessorOptions) {
     super()
     if (client !== undefined) checkClient(client)
     this.#client = client
@@ -177,7 +168,7 @@ export abstract class LockedWorkerHost<T extends object, R>
         return holder.within(holder.withFrameName(run))
       })
     }
-    return lockedProcessor(client, work, this.#options as LockedProcessorOptions)
+    return lockedProcessor(client, work, this.#options as AnyProcessorOptions)
   }
 
   /** Returns the BullMQ worker, or `undefined` if it was never started, as in unit tests. */

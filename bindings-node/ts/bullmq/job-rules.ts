@@ -1,0 +1,498 @@
+/**
+ * Decides what happens to a job's locks before, during and after its work. `queued-job.ts` has the parts that are
+ * specific to the queue. `tests/vectors/jobs.json` lists the situations and outcomes that all queues share.
+ *
+ * A job can have two locks. The publisher's lock arrives as a ticket, which the worker adopts. The processor's `key`
+ * selects a lock that the worker acquires itself. Releasing an adopted lock marks its ticket as spent, so that a second
+ * delivery can detect that the work is complete.
+ *
+ * Invariant: the job's stored ticket is spent only if its work succeeded. A retry's ticket is therefore stored before
+ * the previous ticket is retired.
+ */
+
+import { Client } from '../client.js'
+import { runToCompletion } from '../deferred-results.js'
+import {
+  AlreadyDoneError,
+  ClientClosedError,
+  ConfigError,
+  InvalidArgumentError,
+  invalid,
+  LockContendedError,
+  LockTimeoutError,
+  NotHeldError,
+  QuorumUnavailableError,
+} from '../errors.js'
+import type { Guard } from '../guard.js'
+import { hold, type Lock } from '../lock.js'
+import { waitUntilFreed } from '../loss-signal.js'
+import type { Once } from '../once.js'
+import { TTL_MAX_MS } from '../option-types.js'
+import type { AcquireOptions } from '../options.js'
+import { Ticket } from '../ticket.js'
+import { jobSignal } from './job-signal.js'
+import {
+  EXPIRED_ADVICE,
+  UNKNOWN_LOCK_ADVICE,
+  warnOfExpiredTicket,
+  warnOfInvalidKey,
+  warnOfRequeue,
+  warnOfUnknownLock,
+} from './job-warnings.js'
+import { isOnce, keyOf, type Key } from './key.js'
+import { limitFor, rejectPublishedPermit } from './limit.js'
+import { DEFAULT_QUEUE_WAIT_MS, lockFromData, withTicket, type JobLock } from './locked-data.js'
+import { isOlderCopy, publishGuard } from './older-copies.js'
+import type { Settings } from './processor-options.js'
+import type { QueuedJob } from './queued-job.js'
+import { releaseTicket } from './removed-jobs.js'
+import { lockIdOf } from './reservation.js'
+
+/** The tolerated difference between the clocks of the publisher and the worker. */
+const CLOCK_SKEW_MS = 1_000
+
+/** The result of one attempt to acquire a lock: its guard, or the reason why the job must not run now. */
+type Attempt<G = Guard> = G | 'busy' | 'done'
+
+/** The locks under which a job runs. */
+interface Held {
+  /** The guard that the work receives. */
+  readonly guard: Guard
+  /** The lock that the job was published with, if `guard` holds it. */
+  readonly published?: JobLock
+  /** The lock or permit from `key`, if the job holds it in addition to the published lock. */
+  readonly second?: Guard | undefined
+}
+
+type Work<R> = (guard: Guard | null, signal: AbortSignal) => Promise<R>
+
+/** Applies the rules to one delivery of a job. */
+export class JobRules<T, R> {
+  constructor(
+    private readonly client: Client,
+    private readonly queued: QueuedJob<T, R>,
+    private readonly settings: Settings,
+  ) {}
+
+  /** Acquires the job's locks, runs `work`, and releases the locks or keeps the published lock for a retry. */
+  async run(work: Work<R>): Promise<R | undefined> {
+    const { queued, settings } = this
+    for (;;) {
+      const hasLock = this.#hasLock()
+      if (!hasLock && settings.whenUnlocked === 'run') {
+        if (queued.ownership === 'dropped') throw queued.missingLock()
+        return this.#call(work, null, queued.signal ?? new AbortController().signal)
+      }
+      let held: Attempt<Held>
+      try {
+        held = await (hasLock ? this.#tryPublishedJob() : this.#tryPlainJob())
+      } catch (error) {
+        if (!this.#requeuesAfter(error)) throw error
+        held = 'busy'
+      }
+      if (held === 'busy') await queued.waitForLock(settings.busyMs)
+      else if (held !== 'done') return this.#runLocked(work, held)
+      // If the ticket turned out to be copied from another job, start over as a job without a lock.
+      else if (this.#hasLock() === hasLock)
+        return queued.skip('an earlier delivery has already completed this job')
+    }
+  }
+
+  // Before the work.
+
+  /**
+   * Returns true if the job can use the lock in its data. A lock copied from a failed job has no ticket, so it is safe
+   * to acquire by name, unless `key` chooses the name.
+   */
+  #hasLock(): boolean {
+    const { ownership } = this.queued
+    if (ownership !== 'copied') return ownership === 'own'
+    return this.settings.key === undefined && this.queued.lock.ticket === null
+  }
+
+  /** Returns true, and warns, if another worker can take the job or the nodes will recover from `error`. */
+  #requeuesAfter(error: unknown): boolean {
+    const { client, queued } = this
+    if (!queued.canRequeue) return false
+    if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
+      warnOfRequeue(client, 'that need a newer version of Quorlock on the worker', error)
+      return true
+    }
+    const isClosed = error instanceof ClientClosedError
+    if (!isClosed && !isNodeFailure(error)) return false
+    if (!isClosed || !queued.isWorkerClosing)
+      warnOfRequeue(client, 'because their locks cannot be acquired', error)
+    return true
+  }
+
+  /** Makes one attempt to acquire the lock of a job that was published without one. */
+  async #tryPlainJob(): Promise<Attempt<Held>> {
+    const { queued, settings } = this
+    if (settings.key === undefined) throw queued.missingLock()
+    const guard = await this.#unlessCompleted(await this.#tryKey(keyOf(settings.key(queued.job))))
+    return typeof guard === 'string' ? guard : { guard }
+  }
+
+  /** Makes one attempt to acquire the published lock, and the lock from `key` if that is a different one. */
+  async #tryPublishedJob(): Promise<Attempt<Held>> {
+    const { client, queued, settings } = this
+    const { lock } = queued
+    if (settings.limit !== undefined) {
+      const key = keyOf(settings.key?.(queued.job))
+      await rejectPublishedPermit(client, queued.job, key.name)
+      return this.#tryBoth(key)
+    }
+    if (this.#hasKeyChanged()) return this.#trySwitching(keyOf(settings.key?.(queued.job)))
+    const key = this.#optionalKey()
+    if (key === undefined) return this.#tryOnly(undefined)
+    if (!(lock.resources ?? [lock.resource]).includes(key.name)) return this.#tryBoth(key)
+    if (key.once === undefined) return this.#tryOnly(key)
+    // A run-once lock uses the mutex of its name, which is separate from a semaphore or a read/write lock.
+    if (lock.permits !== undefined || lock.mode !== undefined) return this.#tryBoth(key)
+    if (lock.resources !== undefined) {
+      const problem = "returned a run-once lock whose name is part of the job's multi-resource lock"
+      throw queued.permanent(invalid('processor.key', `${problem}. Use another name`))
+    }
+    const isMutexTicket = lock.ticket !== null && !Ticket.decode(lock.ticket).isOnce
+    return isMutexTicket ? this.#trySwitching(key) : this.#tryOnly(key)
+  }
+
+  /** Returns the key of a published job, if it has one. The `key` function may be written only for other jobs. */
+  #optionalKey(): Key | undefined {
+    const { client, queued } = this
+    const result = this.#callKey()
+    try {
+      return result === undefined ? undefined : keyOf(result)
+    } catch (error) {
+      const { resource } = queued.lock
+      if (result === resource) return { name: resource }
+      queued.log(warnOfInvalidKey(client, resource, error as Error))
+      return undefined
+    }
+  }
+
+  #callKey(): unknown {
+    try {
+      return this.settings.key?.(this.queued.job)
+    } catch {
+      return undefined
+    }
+  }
+
+  /** Returns true if `key` returned the name of the published lock in an earlier attempt, and no longer does. */
+  #hasKeyChanged(): boolean {
+    const { key, limit } = this.settings
+    const { keyed, resource } = this.queued.lock
+    if (keyed !== true || key === undefined || limit !== undefined) return false
+    const result = this.#callKey()
+    return (isOnce(result) ? result.name : result) !== resource
+  }
+
+  /** Acquires only the published lock. `key`, if given, has the same name. */
+  async #tryOnly(key: Key | undefined): Promise<Attempt<Held>> {
+    const { queued } = this
+    const guard = await this.#tryPublishedLock(key?.once)
+    if (typeof guard === 'string') return guard
+    // A run-once lock identifies the job, so the job never switches to another one.
+    if (key !== undefined && !guard.isOnce && queued.lock.resources === undefined)
+      queued.lock = { ...queued.lock, keyed: true }
+    return { guard, published: queued.lock }
+  }
+
+  /** Acquires the lock from `key` first, so that a job that must wait returns to the queue with its ticket unused. */
+  async #tryBoth(key: Key): Promise<Attempt<Held>> {
+    const second = await this.#tryKey(key)
+    const { ticket } = this.queued.lock
+    if (second === 'done' && ticket !== null) await releaseTicket(this.client, ticket)
+    if (typeof second === 'string') return second
+    let guard: Attempt = 'busy'
+    try {
+      guard = await this.#tryPublishedLock(undefined)
+      if (typeof guard === 'string') return guard
+      if (!isOlderCopy(guard)) guard.requireAlso(second)
+      return { guard, published: this.queued.lock, second }
+    } finally {
+      if (typeof guard === 'string') await second[Symbol.asyncDispose]()
+    }
+  }
+
+  /** Replaces the published lock with the lock from `key`. */
+  async #trySwitching(key: Key): Promise<Attempt<Held>> {
+    const { queued } = this
+    // Only the old ticket shows whether an earlier attempt has completed or is still running.
+    const old = queued.lock.ticket === null ? undefined : await this.#tryPublishedLock(undefined)
+    if (typeof old === 'string') return old
+    try {
+      await queued.store({ ...withTicket(queued.lock, null), resource: key.name })
+    } finally {
+      await old?.[Symbol.asyncDispose]()
+    }
+    return this.#tryOnly(key)
+  }
+
+  /** Acquires the mutex or the run-once lock that `key` selects, or a permit if `limit` is set. */
+  async #tryKey({ name, once }: Key): Promise<Attempt> {
+    const { client, queued } = this
+    const { acquire, busyMs } = this.settings
+    const limit = limitFor(queued.job, this.settings.limit)
+    if (once !== undefined) {
+      if (limit === undefined) return this.#tryLock(once)
+      const problem = 'returned a run-once lock, but must return a string if limit is set'
+      throw invalid('processor.key', `${problem}. Pass the run-once lock to addLocked() instead`)
+    }
+    const lock = limit === undefined ? client.mutex(name) : client.semaphore(name, limit)
+    if (busyMs !== undefined || (acquire?.waitMs ?? 0) !== 0 || !queued.canBeWoken)
+      return this.#tryLock(lock)
+    const keyLock = { client, id: lockIdOf(name, limit), lock, options: acquire }
+    return (await queued.acquireOrWakeLater(keyLock)) ?? 'busy'
+  }
+
+  /** Acquires `lock`, waiting in the worker for up to `acquire.waitMs`. */
+  async #tryLock(lock: Lock<AcquireOptions> | Once): Promise<Attempt> {
+    const { acquire } = this.settings
+    const options = { ...acquire, waitMs: acquire?.waitMs ?? 0, signal: this.queued.signal }
+    try {
+      if (isOnce(lock)) return (await lock.begin(options)) ?? 'done'
+      return (
+        (await (options.waitMs === 0 ? lock.tryAcquire(acquire) : lock.acquire(options))) ?? 'busy'
+      )
+    } catch (error) {
+      if (isBusy(error)) return 'busy'
+      throw error
+    }
+  }
+
+  /** Releases a lock that was acquired without a ticket, if another worker has completed the job in the meantime. */
+  async #unlessCompleted(guard: Attempt): Promise<Attempt> {
+    if (typeof guard === 'string') return guard
+    let isNeeded = false
+    try {
+      isNeeded = !(await this.queued.isCompletedElsewhere())
+      return isNeeded ? guard : 'done'
+    } finally {
+      if (!isNeeded) await guard[Symbol.asyncDispose]()
+    }
+  }
+
+  /** Acquires the lock in the job's data. If the job has no ticket, `once` replaces the mutex of the same name. */
+  async #tryPublishedLock(once: Once | undefined): Promise<Attempt> {
+    const { queued } = this
+    if (queued.lock.ticket === null) {
+      const guard = await this.#unlessCompleted(await this.#tryByName(once))
+      if (typeof guard === 'string') return guard
+      await this.#storeNewTicket(guard)
+    }
+    const { lock } = queued
+    const ticket = Ticket.decode(lock.ticket ?? '')
+    let guard: Guard
+    try {
+      guard = await this.#adopt(ticket)
+    } catch (error) {
+      if (isBusy(error)) return 'busy'
+      if (!(error instanceof NotHeldError)) throw error
+      if (error.ticketState === 'adopted') return 'busy'
+      if (error.ticketState !== 'spent') {
+        const note = this.#shouldBeValid(ticket) ? `. Note that ${UNKNOWN_LOCK_ADVICE}` : ''
+        // A retry would find the same expired ticket.
+        throw queued.permanent(error, EXPIRED_ADVICE + note)
+      }
+      // A stalled worker may have failed and retired this ticket after this delivery read the job.
+      if (await queued.loadNewerTicket()) return this.#tryPublishedLock(once)
+      // Only another job can have spent a new job's ticket, unless its run-once lock is done.
+      if (lock.queue === undefined && queued.isFirstDelivery && !ticket.isOnce)
+        await queued.markAsCopied()
+      return 'done'
+    }
+    queued.recordOwner()
+    try {
+      // Clear the `failed` flag: from now on, this attempt may complete the work or crash partway.
+      if (lock.failed === true) await queued.store(withTicket(queued.lock, lock.ticket))
+      return guard
+    } catch (error) {
+      guard.abandon()
+      throw error
+    }
+  }
+
+  async #tryByName(once: Once | undefined): Promise<Attempt> {
+    try {
+      return await this.#tryLock(once ?? lockFromData(this.client, this.queued.lock))
+    } catch (error) {
+      throw error instanceof InvalidArgumentError ? this.queued.permanent(error) : error
+    }
+  }
+
+  /** Gives a job without a ticket a new one, so that a second delivery can detect that the job is complete. */
+  async #storeNewTicket(guard: Guard): Promise<void> {
+    const { queued } = this
+    queued.recordOwner()
+    const { keyed: _, ...unkeyed } = queued.lock
+    const lock = guard.isOnce ? unkeyed : queued.lock
+    await publishGuard(guard, {}, (ticket) => queued.store(withTicket(lock, ticket.encode())))
+  }
+
+  /** Adopts `ticket`. If it has expired, acquires the lock again, unless `whenExpired` is `'fail'`. */
+  async #adopt(ticket: Ticket): Promise<Guard> {
+    const { client, queued, settings } = this
+    const isRetry = queued.lock.failed === true
+    // A client from another copy of this package must decode the ticket itself.
+    const given = client instanceof Client ? ticket : ticket.encode()
+    const adopt = (relock: boolean): Promise<Guard> =>
+      client.adopt(given, {
+        waitMs: 0,
+        ...settings.acquire,
+        redeliveryMs: queued.redeliveryMs,
+        relock,
+      })
+    if (!isRetry && settings.whenExpired === 'fail') return adopt(false)
+    if (this.#shouldBeValid(ticket)) {
+      try {
+        return await adopt(false)
+      } catch (error) {
+        if (!(error instanceof NotHeldError) || error.ticketState !== 'expired') throw error
+        queued.log(UNKNOWN_LOCK_ADVICE)
+        warnOfUnknownLock(client)
+      }
+    }
+    const guard = await adopt(true)
+    const isLate =
+      !guard.isAdopted && !isRetry && queued.isFirstAttempt && this.#leftMs(ticket) <= 0
+    if (isLate && !ticket.isOnce) warnOfExpiredTicket(queued.queueName)
+    return guard
+  }
+
+  /** Returns true if the nodes should still know `ticket`. After a delivery, it may have expired with its worker. */
+  #shouldBeValid(ticket: Ticket): boolean {
+    return this.queued.isFirstDelivery && this.#leftMs(ticket) > 0
+  }
+
+  /** Returns a lower bound of the time until the publisher's ticket expires, in milliseconds. */
+  #leftMs(ticket: Ticket): number {
+    return this.queued.publishedAt + ticket.ttlMs - CLOCK_SKEW_MS - Date.now()
+  }
+
+  // During the work.
+
+  async #runLocked(work: Work<R>, { guard, published, second }: Held): Promise<R | undefined> {
+    const { queued } = this
+    const losses = second === undefined ? [guard.signal] : [guard.signal, second.signal]
+    const { signal, close } = jobSignal(losses, queued.signal, () => {
+      queued.log(`the lock was lost: ${guard.loss ?? second?.loss ?? 'unknown'}`)
+    })
+    const run = async (): Promise<R | undefined> => {
+      try {
+        // The second lock may have been lost while the worker waited for the published lock.
+        second?.check()
+        const result = await this.#call(work, guard, signal)
+        if (guard.loss !== null) guard.check()
+        second?.check()
+        // Record the key first. A redelivery that finds a spent ticket would not record it.
+        if (second?.isOnce === true) await second.release()
+        return result
+      } catch (error) {
+        const isClosed = guard.loss === 'closed' || second?.loss === 'closed'
+        // The client was closed during the work, as in a shutdown. Another worker takes the job.
+        const requeues = isClosed && queued.isOrdinaryFailure(error) && queued.canRequeue
+        if (published !== undefined) await this.#afterFailure(guard, published, error, requeues)
+        if (requeues) await queued.requeue(this.settings.busyMs)
+        throw error
+      } finally {
+        close()
+      }
+    }
+    try {
+      return await hold(guard, run, { inspectResult: false })
+    } finally {
+      if (second !== undefined && !second.isEnded) {
+        // Work that outlives a failed job keeps the job's lock, and needs the second lock for just as long.
+        if (guard.msToDeadline > 0) second.retainUntil(waitUntilFreed(guard))
+        await second[Symbol.asyncDispose]().catch(() => undefined)
+      }
+    }
+  }
+
+  /** Calls `work`, and waits for unfinished work that it returns. `AlreadyDoneError` completes the job. */
+  #call(work: Work<R>, guard: Guard | null, signal: AbortSignal): Promise<R | undefined> {
+    const unlessDone = async (): Promise<R | undefined> => {
+      try {
+        return await work(guard, signal)
+      } catch (error) {
+        if (!(error instanceof AlreadyDoneError)) throw error
+        return this.queued.skip(`the job's work is already done: ${error.message}`)
+      }
+    }
+    const { inspectResult } = this.settings
+    return runToCompletion(guard, unlessDone, { field: 'work', inspectResult })
+  }
+
+  // After a failure.
+
+  /** Stores the ticket for the job's next attempt, and keeps the published lock if a retry follows. */
+  async #afterFailure(
+    guard: Guard,
+    published: JobLock,
+    error: unknown,
+    isRequeued: boolean,
+  ): Promise<void> {
+    const { queued } = this
+    if (!queued.restore(published)) return
+    const lock = { ...queued.lock, ttlMs: this.#queueWaitMs(published) }
+    // Only the ticket records a run-once lock and a semaphore's limit. Without it, a worker would acquire a mutex.
+    const needsTicket = guard.isOnce || (lock.permits !== undefined && !guard.isEnded)
+    if (guard.isEnded && !needsTicket) {
+      // The work has released the lock itself, so the ticket is spent. A retry that carried it would be skipped.
+      await queued.store(withTicket(lock, null)).catch(() => {
+        throw queued.permanent(error)
+      })
+      return
+    }
+    const isSwitching = this.#hasKeyChanged()
+    const delayMs = isSwitching ? null : isRequeued ? 0 : await queued.retryDelayMs(error)
+    if (delayMs !== null && guard.isHeld && (await this.#sendRetry(guard, lock, delayMs))) return
+    const isKept = delayMs !== null || needsTicket
+    // If the job cannot be updated, it still has its unspent ticket, with which the next attempt acquires the lock.
+    await queued
+      .store(withTicket(lock, isKept ? published.ticket : null, isKept))
+      .catch(() => undefined)
+  }
+
+  /** Passes the lock to the job's retry. Returns false if that failed, and the previous ticket is still usable. */
+  async #sendRetry(
+    guard: Guard,
+    lock: JobLock & { ttlMs: number },
+    delayMs: number,
+  ): Promise<boolean> {
+    const { queued } = this
+    const ttlMs = Math.min(Math.ceil(delayMs) + lock.ttlMs, TTL_MAX_MS)
+    // An older copy spends the previous ticket before the new one is stored.
+    const spendsFirst = isOlderCopy(guard)
+    try {
+      if (spendsFirst) await queued.store(withTicket(lock, null))
+      await publishGuard(guard, { ttlMs }, (ticket) =>
+        queued.store(withTicket(lock, ticket.encode(), true)),
+      )
+      return true
+    } catch {
+      return spendsFirst
+    }
+  }
+
+  /** Returns how long each retry keeps the lock after its delay. It is the same for all attempts of the job. */
+  #queueWaitMs({ ttlMs, ticket }: JobLock): number {
+    const waitMs = ttlMs ?? Ticket.decode(ticket ?? '').ttlMs - this.queued.publishedDelayMs
+    return Math.max(Math.ceil(waitMs), DEFAULT_QUEUE_WAIT_MS)
+  }
+}
+
+function isBusy(error: unknown): boolean {
+  return error instanceof LockContendedError || error instanceof LockTimeoutError
+}
+
+/**
+ * Returns true if the nodes were unreachable or rejected the request. Rejected credentials and ACL permissions count as
+ * temporary, so that a password rotation does not fail every job in the queue.
+ */
+function isNodeFailure(error: unknown): error is QuorumUnavailableError | ConfigError {
+  if (error instanceof QuorumUnavailableError) return true
+  return error instanceof ConfigError && error.outcomes.length > 0
+}

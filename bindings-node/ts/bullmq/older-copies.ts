@@ -1,0 +1,30 @@
+/** Publishes with the guard of any copy of this package. An older copy can only detach first and send afterwards. */
+
+import type { Guard } from '../guard.js'
+import type { Send, TicketOptions } from '../publishing.js'
+import { releaseTicket } from './removed-jobs.js'
+
+/** Returns true if `value` is a lock or a guard from a copy of this package that has no `publish` methods. */
+export function isOlderCopy(value: object): boolean {
+  return !('publish' in value)
+}
+
+/** Works like `guard.publish`, but releases the lock after any error. */
+export async function publishGuard<T>(
+  guard: Guard,
+  options: TicketOptions,
+  send: Send<T>,
+): Promise<T> {
+  let ticket: string | undefined
+  try {
+    if (!isOlderCopy(guard)) return await guard.publish(options, send)
+    const detached = await guard.detach({ ttlMs: options.ttlMs })
+    ticket = detached.encode()
+    return await send(detached)
+  } catch (error) {
+    const released =
+      ticket === undefined ? guard[Symbol.asyncDispose]() : releaseTicket(guard.client, ticket)
+    await released.catch(() => undefined)
+    throw error
+  }
+}

@@ -1,0 +1,124 @@
+/** Defines and checks the options of `lockedProcessor`. */
+
+import type { Job } from 'bullmq'
+
+import { invalid } from '../errors.js'
+import * as input from '../input.js'
+import type { Once } from '../once.js'
+import type { AcquireOptions } from '../options.js'
+import { checkLimit } from './limit.js'
+
+/**
+ * Options of {@link lockedProcessor}. If `limit` is a function, use `LockedProcessorOptions<(job: Job) => number>`. If
+ * `key` returns a run-once lock, use `LockedProcessorOptions<number, Once>`.
+ */
+export interface LockedProcessorOptions<
+  Limit extends number | ((job: Job) => number) = number,
+  Key extends string | Once | undefined = string,
+> {
+  /**
+   * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
+   * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
+   * jobs get the lock in the order in which the jobs started. By default, jobs do not wait in the worker.
+   */
+  readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined
+  /**
+   * What to do if the job's lock has expired, because the job waited longer than the publisher's `ttlMs` or its
+   * previous worker crashed.
+   *
+   * - `'acquire'` (default): acquire the lock again and run the job.
+   * - `'fail'`: fail the job without retries, with an `UnrecoverableError` whose `cause` is the `NotHeldError`.
+   */
+  readonly whenExpired?: 'acquire' | 'fail' | undefined
+  /**
+   * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, a job that waits for the
+   * lock from `key` is woken as soon as the lock is free. For other jobs, the default delay
+   * starts at about 50 ms, doubles up to about 1 s, and has random jitter.
+   */
+  readonly busyMs?: number | undefined
+  /**
+   * Whether the job waits for unfinished work that `work` returns, such as a child process. If `false`, the job waits
+   * only for `work` itself and for the promises passed to `guard.keepUntil`. Default: `true`.
+   */
+  readonly inspectResult?: boolean | undefined
+  /**
+   * What to do with a job that was published without a lock, such as a scheduled job or one that predates your use of
+   * locks.
+   *
+   * - `'lock'`: acquire the lock that `key` returns. This is the default if `key` is set.
+   * - `'fail'`: fail the job. This is the default otherwise.
+   *
+   * To run such jobs without a lock, see {@link UnlockedProcessorOptions}.
+   */
+  readonly whenUnlocked?: 'lock' | 'fail' | undefined
+  /**
+   * Returns the lock that the worker acquires for a job: the name of a mutex, or `client.once(name, retentionMs)`. A
+   * job whose run-once lock is already done is skipped.
+   *
+   * If the job was published with a lock of another name, the job holds both locks. `work` receives the guard of the
+   * published lock, whose `fence()` and `check()` cover both. If `key` throws or returns no valid name for such a job,
+   * the job holds only the published lock.
+   *
+   * If `key` returned the name of the published mutex, and the job updates its data so that `key` returns another
+   * name, the job's next attempt acquires only the new lock.
+   */
+  readonly key?: ((job: Job) => Key) | undefined
+  /**
+   * The maximum number of jobs with the same `key` that run concurrently, from 1 to 1,000. Each job holds one permit of
+   * `client.semaphore(key, limit)`, so the limit applies across workers, queues and languages. If no permit is free,
+   * the job is requeued without consuming an attempt. Default: none, and `key` names a mutex.
+   *
+   * For limits that differ between keys, pass a function. It must return the same limit for all jobs with the same key.
+   *
+   * A job that was published with a lock holds both that lock and a permit. With `limit`, `key` must return a string.
+   */
+  readonly limit?: Limit | undefined
+}
+
+/** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
+export interface UnlockedProcessorOptions extends Omit<
+  LockedProcessorOptions,
+  'whenUnlocked' | 'key' | 'limit'
+> {
+  /** Runs jobs that were published without a lock, and passes `null` as their guard. */
+  readonly whenUnlocked: 'run'
+}
+
+/** The options of {@link lockedProcessor}, with every supported type of `limit` and `key`. */
+export type AnyProcessorOptions = LockedProcessorOptions<
+  number | ((job: Job) => number),
+  string | Once | undefined
+>
+
+/** @internal The options as the job rules read them. */
+export type Settings = Omit<AnyProcessorOptions, 'whenUnlocked'> & {
+  readonly whenUnlocked?: 'lock' | 'fail' | 'run' | undefined
+}
+
+const PROCESSOR_OPTIONS: ReadonlySet<string> = new Set([
+  'acquire',
+  'whenExpired',
+  'busyMs',
+  'inspectResult',
+  'whenUnlocked',
+  'key',
+  'limit',
+])
+
+/** @internal Throws `InvalidArgumentError` if an option is unknown or invalid. */
+export function checkOptions(options: Settings): void {
+  checkLimit(input.options<object>('processor', options, PROCESSOR_OPTIONS))
+  const { whenExpired = 'acquire', busyMs, key } = options
+  const { whenUnlocked = key === undefined ? 'fail' : 'lock' } = options
+  input.optionalNumber('processor.busy_ms', busyMs)
+  input.optionalBoolean('processor.inspect_result', options.inspectResult)
+  if (!['acquire', 'fail'].includes(whenExpired)) {
+    throw invalid('processor.when_expired', "must be 'acquire' or 'fail'")
+  }
+  if (!['run', 'lock', 'fail'].includes(whenUnlocked)) {
+    throw invalid('processor.when_unlocked', "must be 'run', 'lock' or 'fail'")
+  }
+  if (whenUnlocked === 'lock') input.callable('processor.key', key)
+  else if (key !== undefined)
+    throw invalid('processor.key', "can only be used with whenUnlocked: 'lock'")
+}

@@ -1,0 +1,222 @@
+/**
+ * Describes one delivery of a BullMQ job to the rules in `job-rules.ts`: where the ticket is stored, how to requeue the
+ * job, and whether a retry follows. It decides nothing about locks.
+ */
+
+import { setTimeout as later } from 'node:timers/promises'
+
+import { UnrecoverableError, type Job } from 'bullmq'
+
+import { LockContendedError } from '../errors.js'
+import type { Guard } from '../guard.js'
+import { acquireForJob, canPark, park, type KeyLock } from './backlog.js'
+import { isRedelivered, saveData } from './delivery.js'
+import { isLocked, type JobLock, type Locked } from './locked-data.js'
+import { logToJob } from './log.js'
+import {
+  isCopied,
+  isFirstDelivery,
+  isLockDropped,
+  markAsCopied,
+  missingLockError,
+  recordOwner,
+} from './ownership.js'
+import { refundDelivery } from './rate-limiter.js'
+import { canRequeue, requeue, retryDelayMs } from './requeue.js'
+import {
+  countsStarts,
+  isClosing,
+  isOnlyDelivery,
+  isOrdinaryError,
+  redeliveryMsOf,
+  retryBackoffMs,
+  storedData,
+} from './retry.js'
+
+/** One delivery of a job, with the token and the signal that BullMQ passed to the processor. */
+export class QueuedJob<T, R> {
+  readonly #deliveredAt = performance.now()
+  /** How many times this delivery has waited inside its worker. */
+  #waits = 0
+  /** The lock from `key`, if it was busy and the job can be woken for it. */
+  #busy: KeyLock | undefined
+
+  constructor(
+    readonly job: Job<Locked<T>, R>,
+    readonly token: string | undefined,
+    readonly signal: AbortSignal | undefined,
+  ) {}
+
+  // Where the ticket is stored.
+
+  /** Whether the job's data has a lock that belongs to this job, a copy of another job's lock, or no lock. */
+  get ownership(): 'own' | 'copied' | 'dropped' | 'none' {
+    if (isLocked(this.job.data)) return isCopied(this.job) ? 'copied' : 'own'
+    return isLockDropped(this.job) ? 'dropped' : 'none'
+  }
+
+  /** The lock in the job's data. Throws if it is missing or malformed. */
+  get lock(): JobLock {
+    if (!isWellFormed(this.job.data)) throw this.missingLock()
+    return this.job.data.quorlock
+  }
+
+  /** Replaces the lock in memory. It is stored with the next update of the job's data. */
+  set lock(lock: JobLock) {
+    this.job.data = { ...this.job.data, quorlock: lock }
+  }
+
+  /** Stores `lock` in the job's data. For a retry, this is how its ticket is sent. */
+  store(lock: JobLock): Promise<void> {
+    return saveData(this.job, { ...this.job.data, quorlock: lock })
+  }
+
+  /** Puts `lock` back if the work has replaced the job's data. Returns false if the new data cannot contain a lock. */
+  restore(lock: JobLock): boolean {
+    if (isWellFormed(this.job.data) && !isCopied(this.job)) return true
+    if (typeof this.job.data !== 'object' || Array.isArray(this.job.data)) return false
+    this.lock = lock
+    return true
+  }
+
+  /** Loads the job's data if another delivery has stored a different ticket. Returns true in that case. */
+  async loadNewerTicket(): Promise<boolean> {
+    const data = await storedData(this.job)
+    if (!isWellFormed(data) || data.quorlock.ticket === this.lock.ticket) return false
+    this.job.data = data as Locked<T>
+    return true
+  }
+
+  recordOwner(): void {
+    recordOwner(this.job)
+  }
+
+  markAsCopied(): Promise<void> {
+    return markAsCopied(this.job)
+  }
+
+  missingLock(): Error {
+    return missingLockError(this.job)
+  }
+
+  // What has happened to the job.
+
+  get queueName(): string {
+    return this.job.queueName
+  }
+
+  /** When the job was published, in Unix milliseconds. */
+  get publishedAt(): number {
+    return this.job.timestamp
+  }
+
+  /** The delay with which the job was published, in milliseconds. */
+  get publishedDelayMs(): number {
+    return (this.job as Partial<Job>).opts?.delay ?? 0
+  }
+
+  get isFirstDelivery(): boolean {
+    return isFirstDelivery(this.job)
+  }
+
+  /** True if no worker has run the job yet. It may have been requeued because a lock was busy. */
+  get isFirstAttempt(): boolean {
+    return this.job.attemptsMade === 0 && !isRedelivered(this.job)
+  }
+
+  get redeliveryMs(): number {
+    return redeliveryMsOf(this.job)
+  }
+
+  /** Returns true if this worker has stalled, and another worker has completed the job in the meantime. */
+  async isCompletedElsewhere(): Promise<boolean> {
+    // A sandboxed job has no `isCompleted`.
+    return !isOnlyDelivery(this.job) && (await (this.job as Partial<Job>).isCompleted?.()) === true
+  }
+
+  /** Writes `reason` to the job's log, and returns the result of an earlier delivery if BullMQ still has it. */
+  skip(reason: string): R | undefined {
+    this.log(`skipped, because ${reason}`)
+    // A sandboxed job has no `isCompleted`, and its `returnvalue` is still a JSON string.
+    const isInProcess = (this.job as Partial<Job>).isCompleted !== undefined
+    return isInProcess ? (this.job.returnvalue ?? undefined) : undefined
+  }
+
+  log(line: string): void {
+    logToJob(this.job, line)
+  }
+
+  // How to requeue the job.
+
+  get canRequeue(): boolean {
+    return canRequeue(this.job)
+  }
+
+  get isWorkerClosing(): boolean {
+    return isClosing(this.job)
+  }
+
+  /** True if the worker can wake this job when the lock from its `key` becomes free. */
+  get canBeWoken(): boolean {
+    return canPark(this.job)
+  }
+
+  /** Acquires `key`, or takes over its reservation. If the lock is busy, {@link waitForLock} wakes the job for it. */
+  async acquireOrWakeLater(key: KeyLock): Promise<Guard | null> {
+    const guard = await acquireForJob(this.job, key, this.signal)
+    if (guard === null) this.#busy = key
+    return guard
+  }
+
+  /** Ends this delivery without consuming an attempt, by throwing `DelayedError`. */
+  requeue(busyMs: number | undefined): Promise<never> {
+    return requeue(this.job, this.token, retryDelayMs(this.job, busyMs, this.#waits))
+  }
+
+  /** Requeues the job because a lock is unavailable. If BullMQ would count that as a start, waits in the worker. */
+  async waitForLock(busyMs: number | undefined): Promise<void> {
+    const { job, signal } = this
+    if (!this.canRequeue) {
+      throw new LockContendedError(
+        "the job's lock is held, and the job cannot be requeued because it has no moveToDelayed()",
+      )
+    }
+    const busy = this.#busy
+    this.#busy = undefined
+    if (!countsStarts(job) || isClosing(job)) {
+      // A failed refund only leaves the rate lower than allowed.
+      await refundDelivery(job, this.#deliveredAt).catch(() => undefined)
+      if (busy !== undefined) await park(job, this.token, busy)
+      await this.requeue(busyMs)
+    }
+    const delayMs = retryDelayMs(job, busyMs, this.#waits++)
+    await later(busy === undefined ? delayMs : 0, undefined, { signal })
+    // A stalled worker that still runs the job may have changed its data.
+    job.data = ((await storedData(job)) as Locked<T> | undefined) ?? job.data
+  }
+
+  // Whether a retry follows.
+
+  /** Returns the delay before BullMQ retries the job after `error`, in milliseconds, or `null` if it will not. */
+  retryDelayMs(error: unknown): Promise<number | null> {
+    // A backoff strategy that throws here will also throw for BullMQ, which then redelivers the job as stalled.
+    return retryBackoffMs(this.job, error).catch(() => 0)
+  }
+
+  /** Returns true unless `error` itself instructs BullMQ to requeue the job or to fail it without retries. */
+  isOrdinaryFailure(error: unknown): boolean {
+    return isOrdinaryError(error)
+  }
+
+  /** Wraps `error` so that BullMQ does not retry the job. `advice` is appended to the message. */
+  permanent(error: unknown, advice = ''): Error {
+    const message = error instanceof Error ? error.message : String(error)
+    const wrapped = new UnrecoverableError(message + advice)
+    wrapped.cause = error
+    return wrapped
+  }
+}
+
+function isWellFormed(data: unknown): data is Locked<object> {
+  return isLocked(data) && typeof (data.quorlock as Partial<JobLock> | null)?.resource === 'string'
+}
