@@ -9,7 +9,7 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDelta, PyDict, PyFloat, PyInt, PyString};
 use quorlock::option_schema::{OptionKind, OptionSpec, OptionValue};
-use quorlock::{AcquireOptions, ClientBuilder, Error, Result, span_from_seconds};
+use quorlock::{AcquireOptions, ClientBuilder, Error, PublishOptions, Result, span_from_seconds};
 
 use crate::errors::Raising;
 
@@ -132,6 +132,25 @@ pub(crate) fn acquire_options(given: Option<&Bound<'_, PyDict>>) -> Result<Acqui
         for_each_option(given, |name, value| {
             options.set(name, |option| convert(option, value))
         })?;
+    }
+    Ok(options)
+}
+
+/// Converts the arguments that decide the TTL of a published ticket.
+pub(crate) fn publish_options(
+    ticket_ttl: Option<&Bound<'_, PyAny>>,
+    delay: Option<&Bound<'_, PyAny>>,
+    expires: Option<&Bound<'_, PyAny>>,
+) -> Result<PublishOptions> {
+    let mut options = PublishOptions::new();
+    if let Some(ticket_ttl) = ticket_ttl {
+        options = options.ticket_ttl(span("detach.ttl_ms", ticket_ttl)?);
+    }
+    if let Some(delay) = delay {
+        options = options.delay(span("delay", delay)?);
+    }
+    if let Some(expires) = expires {
+        options = options.expires(span("expires", expires)?);
     }
     Ok(options)
 }

@@ -7,13 +7,14 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::{ErrorKind, Guard, Mode};
 
-use crate::arguments::{acquire_options, span, text};
+use crate::arguments::{acquire_options, publish_options, span, text};
 use crate::bridge::NativeBridge;
 use crate::call::NativeCall;
 use crate::client::NativeClient;
 use crate::errors::{Raising, exception};
 use crate::exit::Detached;
 use crate::outbox::Delivery;
+use crate::ticket::NativeTicket;
 
 /// How long a thread waits for a loss before it checks for signals.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -211,6 +212,26 @@ impl NativeGuard {
     fn detach(&self, ttl: Option<&Bound<'_, PyAny>>) -> Raising<NativeCall> {
         let ttl = ttl.map(|ttl| span("detach.ttl_ms", ttl)).transpose()?;
         Ok(NativeCall::new(self.guard.start_detach(ttl)))
+    }
+
+    /// Returns the ticket that this guard has offered to a worker.
+    fn offered_ticket(&self) -> Option<NativeTicket> {
+        self.guard.offered_ticket().map(NativeTicket::new)
+    }
+
+    #[pyo3(signature = (ticket_ttl, delay, expires))]
+    fn offer_ticket(
+        &self,
+        ticket_ttl: Option<&Bound<'_, PyAny>>,
+        delay: Option<&Bound<'_, PyAny>>,
+        expires: Option<&Bound<'_, PyAny>>,
+    ) -> Raising<NativeTicket> {
+        let options = publish_options(ticket_ttl, delay, expires)?;
+        Ok(NativeTicket::new(self.guard.offer_ticket(&options)?))
+    }
+
+    fn confirm_sent(&self) -> NativeCall {
+        NativeCall::new(self.guard.start_confirm_sent())
     }
 
     /// Reports a loss to `bridge` with `key`. If that bridge has closed, reports it to the client's latest loop.

@@ -4,7 +4,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::{Lock, RwLock};
 
-use crate::arguments::acquire_options;
+use crate::arguments::{acquire_options, publish_options};
 use crate::call::NativeCall;
 use crate::errors::Raising;
 
@@ -37,6 +37,20 @@ impl NativeLock {
     fn try_acquire(&self, options: Option<&Bound<'_, PyDict>>) -> Raising<NativeCall> {
         let options = acquire_options(options)?;
         Ok(NativeCall::start(|| self.lock.start_try_acquire(options)))
+    }
+
+    /// The result is a guard that has offered its ticket, or `None` for a duplicate.
+    #[pyo3(signature = (ticket_ttl, delay, expires, **options))]
+    fn publish(
+        &self,
+        ticket_ttl: Option<&Bound<'_, PyAny>>,
+        delay: Option<&Bound<'_, PyAny>>,
+        expires: Option<&Bound<'_, PyAny>>,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> Raising<NativeCall> {
+        let options =
+            publish_options(ticket_ttl, delay, expires)?.acquire(acquire_options(options)?);
+        Ok(NativeCall::start(|| self.lock.start_publish(options)))
     }
 
     /// The result is a guard, or the tuple `(turn, delay in seconds)`.

@@ -4,7 +4,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::Once;
 
-use crate::arguments::acquire_options;
+use crate::arguments::{acquire_options, publish_options};
 use crate::call::NativeCall;
 use crate::errors::Raising;
 
@@ -20,6 +20,20 @@ impl NativeOnce {
     fn begin(&self, options: Option<&Bound<'_, PyDict>>) -> Raising<NativeCall> {
         let pending = self.once.start_begin(acquire_options(options)?);
         Ok(NativeCall::new(pending))
+    }
+
+    /// The result is a guard that has offered its ticket, or `None` for a duplicate.
+    #[pyo3(signature = (ticket_ttl, delay, expires, **options))]
+    fn publish(
+        &self,
+        ticket_ttl: Option<&Bound<'_, PyAny>>,
+        delay: Option<&Bound<'_, PyAny>>,
+        expires: Option<&Bound<'_, PyAny>>,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> Raising<NativeCall> {
+        let options =
+            publish_options(ticket_ttl, delay, expires)?.acquire(acquire_options(options)?);
+        Ok(NativeCall::start(|| self.once.start_publish(options)))
     }
 
     fn is_done(&self) -> NativeCall {

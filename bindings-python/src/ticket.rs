@@ -47,6 +47,16 @@ impl NativeTicket {
     }
 
     #[getter]
+    fn is_once(&self) -> bool {
+        self.ticket.is_once()
+    }
+
+    /// Returns whether the ticket's TTL has certainly not elapsed at the Unix time `unix_ms`.
+    fn has_time_left(&self, unix_ms: u64) -> bool {
+        self.ticket.time_left(unix_ms).is_some()
+    }
+
+    #[getter]
     fn fencing_token(&self) -> Option<u64> {
         self.ticket.fencing_token().map(|token| token.get())
     }

@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from quorlock import _holders, _running, _scopes
 from quorlock._events import logger, register_listener, run_callback
 from quorlock._retention import Hold, Retention
+from quorlock._sending import naming_ticket_ttl
 from quorlock.errors import invalid
+from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,6 +24,7 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
     from quorlock._quorlock import NativeGuard
+    from quorlock.options import Span
     from quorlock.reports import LossReason, Mode
 
 
@@ -180,6 +183,22 @@ class Holding:
         """Keeps the lock until the returned hold is finished."""
         retention: Retention = vars(self).setdefault("_retention", Retention())
         return retention.add(self)
+
+    def _offer(
+        self, ticket_ttl: Span | None, delay: Span | None = None, expires: Span | None = None
+    ) -> Ticket:
+        """Returns a ticket that a worker can adopt from now on. Confirm or abandon it afterwards."""
+        with naming_ticket_ttl():
+            self._native.offer_ticket(ticket_ttl, delay, expires)
+        self._is_detached = True
+        self._wake_waiters()
+        return self._offered_ticket()
+
+    def _offered_ticket(self) -> Ticket:
+        """Returns the ticket of a guard that was acquired for publishing, or that has offered one."""
+        native = self._native.offered_ticket()
+        assert native is not None
+        return Ticket(native)
 
     def _mark_detached(self) -> None:
         """Records that `detach` has succeeded, and ends the lock's span if it is traced."""

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any
+import inspect
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 from weakref import WeakMethod
 
 from quorlock import _fence, _holders
 from quorlock._base_guard import Holding
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
-from quorlock.errors import ForkedProcessError
+from quorlock._sending import check_send, warn_of_short_ticket
+from quorlock.errors import ForkedProcessError, QuorlockError
 from quorlock.guard import lost_in_block
 from quorlock.reports import Released
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
     from types import TracebackType
 
     from typing_extensions import Self
@@ -28,6 +30,8 @@ if TYPE_CHECKING:
     from quorlock.reports import LossReason
 
 __all__ = ["AsyncGuard", "AsyncLostEvent"]
+
+_T = TypeVar("_T")
 
 # Seconds within which the engine has certainly processed a cancellation. That takes microseconds.
 _SETTLED_AFTER = 1.0
@@ -218,6 +222,60 @@ class AsyncGuard(Holding):
         ticket = Ticket(await self._end_by(self._native.detach(ttl)))
         self._mark_detached()
         return ticket
+
+    async def publish(
+        self,
+        send: Callable[[Ticket], Awaitable[_T]],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+    ) -> _T:
+        """Passes this lock to a job: calls `send` with a ticket, and returns the result of `send`.
+
+        The guard no longer holds the lock once `send` is called. If `send` raises, the lock is
+        released. If this guard was adopted from a ticket, the new ticket is a retry of the same job.
+        The previous ticket then stays usable until `send` has returned.
+
+        Prefer `AsyncLock.publish` for a new job. While this method sends, another publisher sees an
+        ordinary holder and reports a duplicate, even if `send` then fails.
+
+        See `Lock.publish` for the arguments.
+
+        Raises:
+            InvalidArgumentError: An argument is invalid. This guard still holds the lock.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was already released or detached.
+            ForkedProcessError: This is a forked child.
+        """
+        check_send(send)
+        self._client._ready()
+        self._offer(ticket_ttl, delay, expires)
+        return await self._send(send)
+
+    async def _send(self, send: Callable[[Ticket], Awaitable[_T] | _T]) -> _T:
+        """Passes the offered ticket to `send`, and then confirms or abandons the offer."""
+        try:
+            sent = send(self._offered_ticket())
+            # A `send` that returns no awaitable has sent the job too, so it must not count as failed.
+            result = cast("_T", await sent if inspect.isawaitable(sent) else sent)
+        except BaseException:
+            await self._abandon_and_wait()
+            raise
+        try:
+            await self._end_by(self._native.confirm_sent())
+        except QuorlockError as error:
+            warn_of_short_ticket(error)
+        finally:
+            self._mark_detached()
+        return result
+
+    async def _abandon_and_wait(self) -> None:
+        """Like `abandon`, but waits for the release, so that the caller can exit or lock again."""
+        self._is_abandoned = True
+        self._fail_kept_work()
+        with contextlib.suppress(QuorlockError):
+            await self._end_by(self._native.abandon())
 
     async def _end_by(self, call: NativeCall) -> Any:
         """Awaits a call that ends the hold, and wakes waiters. A failed call may also have ended it."""

@@ -4,24 +4,28 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from quorlock._base_lock import Described
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._parentheses import requires_parentheses
+from quorlock._sending import check_send, naming_ticket_ttl
 from quorlock._using import AsyncUsing
 from quorlock._with_blocks import Entered, enter, leave
 from quorlock.async_guard import AsyncGuard
 from quorlock.options import callback_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
     from types import TracebackType
 
     from quorlock.async_client import AsyncClient
     from quorlock.options import Span
+    from quorlock.ticket import Ticket
 
 __all__ = ["AsyncLock", "AsyncMulti", "AsyncMutex"]
+
+_T = TypeVar("_T")
 
 
 class AsyncLock(Described):
@@ -102,6 +106,28 @@ class AsyncLock(Described):
             self,
         )
         return None if native is None else AsyncGuard(self._client, native, on_lost)
+
+    async def publish(
+        self,
+        send: Callable[[Ticket], Awaitable[_T]],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+        wait: Span | None = None,
+    ) -> _T | None:
+        """Acquires the lock, and passes it to a job that the coroutine function `send` queues.
+
+        Returns the result of `send`, or `None` if a queued job or another holder has the lock. If
+        `send` raises or is cancelled, the lock is released. See `Lock.publish` for the arguments and
+        errors.
+        """
+        check_send(send)
+        bridge = self._client._ready()
+        with naming_ticket_ttl():
+            call = self._native.publish(ticket_ttl, delay, expires, wait=wait)
+            native = await bridge.run(call, self._client._tracer, self)
+        return None if native is None else await AsyncGuard(self._client, native)._send(send)
 
     @requires_parentheses
     def using(

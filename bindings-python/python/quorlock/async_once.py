@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from quorlock._mistakes import warn_of_milliseconds
+from quorlock._sending import check_send, naming_ticket_ttl
 from quorlock.async_guard import AsyncGuard
 from quorlock.options import callback_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from quorlock.async_client import AsyncClient
     from quorlock.options import Span
+    from quorlock.ticket import Ticket
 
 __all__ = ["AsyncOnce"]
+
+_T = TypeVar("_T")
 
 
 class AsyncOnce:
@@ -67,6 +71,32 @@ class AsyncOnce:
             self,
         )
         return None if native is None else AsyncGuard(self._client, native, on_lost)
+
+    async def publish(
+        self,
+        send: Callable[[Ticket], Awaitable[_T]],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+        wait: Span | None = None,
+    ) -> _T | None:
+        """Passes the job's lock to a queued job, unless the job is done, queued or running.
+
+        The worker's guard marks the job as done. After that, the job is neither published nor run
+        again for `retention`, even if a ticket has expired. A job that failed can be published again.
+
+        `ticket_ttl` defaults to ten minutes. See `Lock.publish` for the arguments and errors.
+
+        Returns:
+            The result of `send`, or `None` if the job is done or its lock is held.
+        """
+        check_send(send)
+        bridge = self._client._ready()
+        with naming_ticket_ttl():
+            call = self._native.publish(ticket_ttl, delay, expires, wait=wait)
+            native = await bridge.run(call, self._client._tracer, self)
+        return None if native is None else await AsyncGuard(self._client, native)._send(send)
 
     async def is_done(self) -> bool:
         """Returns whether the job is done.

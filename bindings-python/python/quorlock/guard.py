@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from quorlock import _fence, _holders
 from quorlock._base_guard import Holding
 from quorlock._greenlets import until_readable
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
+from quorlock._sending import check_send, reject_awaitable, warn_of_short_ticket
 from quorlock.errors import ForkedProcessError, LeaseLostError, NodeOutcome, QuorlockError
 from quorlock.reports import Released
 from quorlock.ticket import Ticket
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from quorlock.reports import LossReason
 
 __all__ = ["Guard", "LostEvent"]
+
+_T = TypeVar("_T")
 
 # The interval at which a greenlet polls for a lost lock. A thread is woken instead.
 _POLL_SECONDS = 0.05
@@ -219,6 +222,56 @@ class Guard(Holding):
         ticket = Ticket(self._run(self._native.detach, ttl))
         self._mark_detached()
         return ticket
+
+    def publish(
+        self,
+        send: Callable[[Ticket], _T],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+    ) -> _T:
+        """Passes this lock to a job: calls `send` with a ticket, and returns the result of `send`.
+
+        The guard no longer holds the lock once `send` is called. If `send` raises, the lock is
+        released. If this guard was adopted from a ticket, the new ticket is a retry of the same job.
+        The previous ticket then stays usable until `send` has returned.
+
+        Prefer `Lock.publish` for a new job. While this method sends, another publisher sees an
+        ordinary holder and reports a duplicate, even if `send` then fails.
+
+        See `Lock.publish` for the arguments.
+
+        Raises:
+            InvalidArgumentError: An argument is invalid. This guard still holds the lock.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was already released or detached.
+            ForkedProcessError: This is a forked child.
+        """
+        check_send(send)
+        self._client._ready()
+        self._offer(ticket_ttl, delay, expires)
+        return self._send(send)
+
+    def _send(self, send: Callable[[Ticket], _T]) -> _T:
+        """Passes the offered ticket to `send`, and then confirms or abandons the offer."""
+        try:
+            result = send(self._offered_ticket())
+            reject_awaitable(result)
+        except BaseException:
+            self.abandon()
+            raise
+        self._confirm_sent()
+        return result
+
+    def _confirm_sent(self) -> None:
+        """Records that the broker has the job of the offered ticket."""
+        try:
+            self._run(self._native.confirm_sent)
+        except QuorlockError as error:
+            warn_of_short_ticket(error)
+        finally:
+            self._mark_detached()
 
     def _run(self, begin: Callable[..., NativeCall], *arguments: Any, **options: Any) -> Any:
         return self._client._run(begin, *arguments, **options)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import threading
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from quorlock._base_lock import Described
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._parentheses import requires_parentheses
+from quorlock._sending import check_send, naming_ticket_ttl
 from quorlock._using import Using
 from quorlock._with_blocks import Entered, enter, leave
 from quorlock.guard import Guard
@@ -20,8 +21,11 @@ if TYPE_CHECKING:
 
     from quorlock.client import Client
     from quorlock.options import Span
+    from quorlock.ticket import Ticket
 
 __all__ = ["Lock", "Multi", "Mutex"]
+
+_T = TypeVar("_T")
 
 
 class Lock(Described):
@@ -105,6 +109,57 @@ class Lock(Described):
             self._native.try_acquire, subject=self, ttl=ttl, renew=renew, hold_max=hold_max
         )
         return None if native is None else Guard(self._client, native, on_lost)
+
+    def publish(
+        self,
+        send: Callable[[Ticket], _T],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+        wait: Span | None = None,
+    ) -> _T | None:
+        """Acquires the lock, and passes it to a job that `send` puts into a queue.
+
+        The lock counts as queued only after `send` has returned. If `send` raises, the lock is
+        released. If the process dies during `send`, the lock expires after its ordinary TTL.
+
+        Args:
+            send: A function that sends the job with `ticket.encode()` in it. The worker passes the
+                ticket to `Client.adopt`, possibly before `send` has returned. Return a value other
+                than `None`, so that you can recognize a duplicate.
+            ticket_ttl: How long the lock stays held while the job is queued, in seconds. Default: the
+                lock's TTL. A shorter value is raised to the lock's TTL.
+            delay: Seconds before the job may start. Added to `ticket_ttl`, up to 24 h in total.
+            expires: Seconds after which the queue drops the job. The ticket lasts no longer than this.
+            wait: The maximum time to wait for another publisher that is still sending, in seconds.
+
+        Returns:
+            The result of `send`, or `None` if a queued job or another holder has the lock.
+
+        Raises:
+            LockTimeoutError: Another publisher was still sending after `wait`.
+            LockContendedError: Another publisher is still sending, and `wait` is zero.
+            QuorumUnavailableError: Too few nodes responded. The job was not sent.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
+            ClientClosedError: The client was closed.
+
+        Examples:
+            >>> from quorlock import Client
+            >>> queue = []
+            >>> def send(ticket):
+            ...     queue.append(ticket.encode())
+            ...     return "sent"
+            >>> with Client(["memory://publish-doc"]) as client:
+            ...     [client.mutex("invoice:42").publish(send, ticket_ttl=600) for _ in range(2)]
+            ['sent', None]
+        """
+        check_send(send)
+        with naming_ticket_ttl():
+            native = self._client._run(
+                self._native.publish, ticket_ttl, delay, expires, subject=self, wait=wait
+            )
+        return None if native is None else Guard(self._client, native)._send(send)
 
     @requires_parentheses
     def using(

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from quorlock._mistakes import warn_of_milliseconds
+from quorlock._sending import check_send, naming_ticket_ttl
 from quorlock.guard import Guard
 from quorlock.options import callback_of
 
@@ -13,8 +14,11 @@ if TYPE_CHECKING:
 
     from quorlock.client import Client
     from quorlock.options import Span
+    from quorlock.ticket import Ticket
 
 __all__ = ["Once"]
+
+_T = TypeVar("_T")
 
 
 class Once:
@@ -97,6 +101,32 @@ class Once:
             hold_max=hold_max,
         )
         return None if native is None else Guard(self._client, native, on_lost)
+
+    def publish(
+        self,
+        send: Callable[[Ticket], _T],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+        wait: Span | None = None,
+    ) -> _T | None:
+        """Passes the job's lock to a queued job, unless the job is done, queued or running.
+
+        The worker's guard marks the job as done. After that, the job is neither published nor run
+        again for `retention`, even if a ticket has expired. A job that failed can be published again.
+
+        `ticket_ttl` defaults to ten minutes. See `Lock.publish` for the arguments and errors.
+
+        Returns:
+            The result of `send`, or `None` if the job is done or its lock is held.
+        """
+        check_send(send)
+        with naming_ticket_ttl():
+            native = self._client._run(
+                self._native.publish, ticket_ttl, delay, expires, subject=self, wait=wait
+            )
+        return None if native is None else Guard(self._client, native)._send(send)
 
     def is_done(self) -> bool:
         """Returns whether the job is done.

@@ -11,7 +11,7 @@ __all__ = ["Ticket"]
 
 @final
 class Ticket:
-    """The right to take over a held lock. `Guard.detach` creates it, and `Client.adopt` uses it.
+    """The right to take over a held lock. `publish` or `detach` creates it, and `Client.adopt` uses it.
 
     Store the result of `encode` in the job. Any process that has this string or a pickled ticket can
     take over the lock, so treat both like a password. `str` and `repr` show only the resource and
@@ -58,6 +58,11 @@ class Ticket:
     def ttl(self) -> float:
         """How long the ticket can wait to be adopted, in seconds, counted from its creation."""
         return self._native.ttl
+
+    @property
+    def is_once(self) -> bool:
+        """Whether the ticket is for a run-once job, whose name is recorded when the job completes."""
+        return self._native.is_once
 
     @property
     def fencing_token(self) -> int | None:

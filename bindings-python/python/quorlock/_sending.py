@@ -1,0 +1,59 @@
+"""Checks and messages that the `publish` methods of locks and guards share."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from typing import TYPE_CHECKING
+
+from quorlock._events import logger
+from quorlock.errors import InvalidArgumentError, invalid
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+    from quorlock.errors import QuorlockError
+
+
+def check_send(send: object) -> None:
+    """Rejects a `send` argument that is not a function."""
+    is_function = callable(send)
+    if not is_function:
+        raise invalid("send", f"must be a function that sends the job, but is a {type(send).__name__}")
+
+
+def reject_awaitable(result: object) -> None:
+    """Rejects the result of an asynchronous `send` in a blocking call, which has sent nothing."""
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise invalid(
+            "send",
+            "is asynchronous, so it sends no job in a blocking call. "
+            "Use AsyncClient and `await lock.publish(...)`",
+        )
+
+
+def warn_of_short_ticket(error: QuorlockError) -> None:
+    """Logs a failed confirmation. Raising it would make the caller send the job again."""
+    logger.warning("%s", error)
+
+
+@contextlib.contextmanager
+def naming(field: str, argument: str) -> Generator[None]:
+    """Makes an `InvalidArgumentError` for `field` name `argument`. Its `field` does not change."""
+    try:
+        yield
+    except InvalidArgumentError as error:
+        if error.field == field and error.argument is not None:
+            # Search from the end, because the resource at the start can contain the same word.
+            context, message, rest = str(error).rpartition(error.message)
+            context = argument.join(context.rsplit(error.argument, 1))
+            error.args = (context + message + rest,)
+            error.argument = argument
+        raise
+
+
+def naming_ticket_ttl() -> contextlib.AbstractContextManager[None]:
+    """Makes an error for the ticket's TTL name `ticket_ttl`, and not the `ttl` of `detach`."""
+    return naming("detach.ttl_ms", "ticket_ttl")
