@@ -23,14 +23,15 @@ from polling import wait_until
 from quorlock import (
     AsyncClient,
     Client,
+    Guard,
     InvalidArgumentError,
     LeaseLostError,
     LockContendedError,
     LockTimeoutError,
 )
 from quorlock.integrations import arq, rq
+from quorlock.integrations._acquiring import acquire, run_blocking
 from quorlock.integrations._jobs import Delivery, Policy
-from quorlock.integrations._permits import adopt_with_permit
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
 from quorlock.opentelemetry import Instrumentation, instrument
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 
 HELD = ["acquire acquired", "hold released"]
 HANDED_OVER = ["acquire acquired", "hold detached", "adopt adopted", "hold released"]
+# The job runs inside the publisher's call.
+RUN_INLINE = ["acquire acquired", "adopt adopted", "hold released", "hold detached"]
 # RQ imports its jobs by name, so the job and its client are global.
 RQ_CLIENT = Client(["memory://tracing-rq"])
 
@@ -249,7 +252,7 @@ def test_celery_tasks_are_traced(traces: Traces, client: Client) -> None:
     task = app.task(base=locked_task(client, key="a"), name="traced")(nothing)
     with traces.expect(*HELD):
         task.delay().get()
-    with traces.expect(*HANDED_OVER):
+    with traces.expect(*RUN_INLINE):
         task.lock_and_apply("a").get()
 
 
@@ -261,11 +264,11 @@ def test_rq_jobs_are_traced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rq, "flush_events", lambda: flushed.append(traces.outcomes))
     with traces.expect(*HELD):
         queue.enqueue(rq_job)
-    with traces.expect(*HANDED_OVER):
+    with traces.expect(*RUN_INLINE):
         rq.enqueue_locked(queue, RQ_CLIENT, "a", rq_job)
     instrumentation.uninstrument()
     # Metrics are flushed after the release, because RQ's child process exits without cleaning up.
-    assert flushed == [HELD, HANDED_OVER]
+    assert flushed == [HELD, RUN_INLINE[:-1]]
 
 
 def test_arq_jobs_are_traced(traces: Traces, async_client: AsyncClient) -> None:
@@ -301,7 +304,9 @@ def test_a_job_with_a_ticket_and_a_permit_has_spans_for_both(traces: Traces, cli
     ticket = client.mutex("a").acquire().detach().encode()
     policy = Policy.of("wait", None, "relock", None, "b", True, 2, None)
     traces.exporter.clear()
-    with adopt_with_permit(ticket, client.semaphore("b", 2), policy, Delivery()):
+    guard = run_blocking(acquire(client, ticket, client.semaphore("b", 2), policy, Delivery()))
+    assert isinstance(guard, Guard)
+    with guard:
         assert sorted(traces.outcomes) == ["acquire acquired", "adopt adopted"]
     assert traces.outcomes[2:] == ["hold released"] * 2
 

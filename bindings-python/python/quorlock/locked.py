@@ -33,8 +33,8 @@ class Locking(NamedTuple):
     """The arguments of `Client.locked` or `AsyncClient.locked`, and the decorators built from them."""
 
     client: Any
-    kind: type
-    """The base class of the client's locks: `Lock` or `AsyncLock`."""
+    kind: type | tuple[type, ...]
+    """The classes of the locks that `key` can be or return, such as `Lock` or `AsyncLock`."""
     key: Any
     when_held: WhenHeld
     options: dict[str, Any]

@@ -86,7 +86,8 @@ def check_key_limit(limit: Any, key: Any) -> None:
         raise invalid("limit", f"must be an integer from 1 to {_LIMIT_MAX}, but is {limit!r}")
     if key is None:
         raise invalid("limit", 'requires a key that names what is limited, such as "customer:{id}"')
-    if isinstance(key, Described):
+    # `Once` and `AsyncOnce` import this module, so recognize them by a method.
+    if isinstance(key, Described) or hasattr(key, "is_done"):
         raise invalid(
             "limit",
             f"requires a key that is a name, but the key is the lock {key!r}. Use the name as the "

@@ -29,26 +29,16 @@ async def job(ctx: dict[str, Any], kind: str) -> None:
 
 
 @locked_job(client)
-async def relocking(ctx: dict[str, Any], kind: str) -> None:
-    await asyncio.to_thread(deeds.work, kind, AsyncGuard.current())
-
-
-@locked_job(client)
 async def nested(ctx: dict[str, Any], depth: str) -> None:
     deeds.tell(f"begun nested {depth} under {AsyncGuard.current().resource}")
     if depth == "1":
         await nested(ctx, "2")
 
 
-@locked_job(client, unlocked="run")
-async def plain(ctx: dict[str, Any]) -> None:
-    deeds.tell("plain")
-
-
 class WorkerSettings:
     """What `arq` runs."""
 
-    functions: ClassVar[list[Any]] = [job, relocking, nested, plain]
+    functions: ClassVar[list[Any]] = [job, nested]
     redis_settings = RedisSettings.from_dsn(deeds.BROKER)
     poll_delay = 0.05
     max_tries = 20

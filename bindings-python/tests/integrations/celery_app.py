@@ -53,8 +53,3 @@ def nested(depth: int) -> None:
     deeds.tell(f"begun nested {depth} under {Guard.current().resource}")
     if depth < 2:
         nested(depth + 1)
-
-
-@app.task(base=locked_task(client, unlocked="run"))
-def plain() -> None:
-    deeds.tell("plain")

@@ -59,12 +59,6 @@ class Stage:
             raise AssertionError(f"{error}: {self.told()}") from None
         return found()
 
-    def run_out(self, key: str) -> str:
-        """A ticket whose lock is gone, though nobody did its work."""
-        ticket = self.client.mutex(key).acquire().detach()
-        self.client.adopt(ticket).abandon()
-        return ticket.encode()
-
     def is_free(self, key: str, within: float = 10) -> None:
         """Waits until the lock is free; long before the ttl of any ticket."""
         self.client.mutex(key).acquire(timeout=within).release()

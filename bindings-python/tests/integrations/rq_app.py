@@ -18,11 +18,6 @@ def job(kind: str) -> None:
 
 
 @locked_job(client)
-def relocking(kind: str) -> None:
-    deeds.work(kind, Guard.current())
-
-
-@locked_job(client)
 def asking(kind: str) -> Retry | None:
     deeds.tell(f"begun {kind} adopted={Guard.current().is_adopted}")
     if deeds.broker.incr(f"tries:{kind}") < 3:
@@ -48,11 +43,6 @@ def nested(depth: int) -> None:
     deeds.tell(f"begun nested {depth} under {Guard.current().resource}")
     if depth < 2:
         nested(depth + 1)
-
-
-@locked_job(client, unlocked="run")
-def plain() -> None:
-    deeds.tell("plain")
 
 
 @locked_job(client)

@@ -14,9 +14,7 @@ from arq.worker import Retry, Worker, func
 from quorlock import (
     AsyncClient,
     AsyncGuard,
-    InvalidArgumentError,
     NotHeldError,
-    QuorumUnavailableError,
     Ticket,
 )
 from quorlock.integrations.arq import enqueue_locked, give_back, locked_job
@@ -112,22 +110,15 @@ def test_delivered_twice_it_runs_once(stage: Stage) -> None:
     assert len(stage.heard("begun slow:twice")) == 1
 
 
-def test_the_lock_is_kept_for_the_next_try(stage: Stage) -> None:
-    enqueue(stage, "flaky")
-    stage.heard("done flaky")
-    assert len(stage.heard("begun flaky adopted=True", times=2)) == 2
-    stage.is_free("flaky")
-
-
 def test_a_next_try_comes_whatever_becomes_of_the_lock(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def detach(*_: object) -> None:
-        raise QuorumUnavailableError("too few nodes answered")
+    def offer(*_: object) -> None:
+        raise NotHeldError("the lock cannot be passed on")
 
     async def work(tries: int) -> None:
         if tries == 1:
-            monkeypatch.setattr(AsyncGuard, "detach", detach)
+            monkeypatch.setattr(AsyncGuard, "_offer", offer)
             raise Retry
 
     assert run_here(stage, work, "unkept") == [True, False]
@@ -182,21 +173,6 @@ def test_waiting_for_a_busy_lock_uses_up_no_try(stage: Stage) -> None:
     assert tries == [1]
 
 
-def test_a_job_that_fails_for_good_gives_the_lock_back(stage: Stage) -> None:
-    enqueue(stage, "broken", ttl=600)
-    stage.heard("begun broken")
-    stage.is_free("broken")
-
-
-def test_a_ticket_that_has_run_out(stage: Stage) -> None:
-    for function in ("job", "relocking"):
-        kind = f"late:{function}"
-        deliver(stage, stage.run_out(kind), kind, function)
-    stage.heard("begun late:relocking adopted=False")
-    time.sleep(0.5)
-    assert not [word for word in stage.told() if "late:job" in word]
-
-
 def test_a_loss_is_told_to_the_job(stage: Stage) -> None:
     enqueue(stage, "robbed", ttl=15)
     stage.heard("lost robbed majority")
@@ -217,16 +193,6 @@ def test_a_job_may_call_itself(stage: Stage) -> None:
     assert enqueue(stage, "1", "nested")
     stage.heard("begun nested 2 under 1")
     stage.is_free("1")
-
-
-def test_a_job_without_a_lock_may_be_let_run(stage: Stage) -> None:
-    async def main() -> None:
-        pool = await create_pool(RedisSettings.from_dsn(stage.broker))
-        await pool.enqueue_job("plain")
-        await pool.aclose()
-
-    asyncio.run(main())
-    stage.heard("plain")
 
 
 @pytest.mark.parametrize("how", ["_defer_by", "_defer_until"])
@@ -340,26 +306,6 @@ def test_a_job_that_does_not_come_again_gives_the_lock_back(why: str, stage: Sta
     play(stage, name, plays)
 
 
-def test_an_ordinary_job_locks_when_it_runs(stage: Stage, name: str) -> None:
-    async def plays(pool: ArqRedis, client: AsyncClient) -> None:
-        @locked_job(client, key=name + ":{day}", when_held="skip")
-        async def job(ctx: dict[str, Any], day: str) -> str:
-            return AsyncGuard.current().resource
-
-        left, other = (
-            await pool.enqueue_job("job", "monday"),
-            await pool.enqueue_job("job", day="friday"),
-        )
-        assert left is not None
-        assert other is not None
-        async with client.mutex(f"{name}:monday"):
-            await work(pool, job)
-        assert await left.result(timeout=1) is None
-        assert await other.result(timeout=1) == f"{name}:friday"
-
-    play(stage, name, plays)
-
-
 def test_done_work_is_remembered_until_arq_cannot_bring_it_again(
     stage: Stage, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -384,24 +330,6 @@ def test_done_work_is_remembered_until_arq_cannot_bring_it_again(
     play(stage, name, plays)
     # And for as long as it may run it has its lock.
     assert asked == [(pytest.approx(90_070, abs=2), pytest.approx(90_070, abs=2))]
-
-
-def test_a_job_does_not_run_under_another_key_than_its_own(stage: Stage, name: str) -> None:
-    async def plays(pool: ArqRedis, client: AsyncClient) -> None:
-        @locked_job(client, key="order:{number}")
-        async def job(ctx: dict[str, Any], number: int) -> None: ...
-
-        wrong = await enqueue_locked(pool, client, f"{name}:7", "job", 7, ticket_ttl=600)
-        right = await enqueue_locked(pool, client, "order:7", "job", 7, ticket_ttl=600)
-        assert wrong is not None
-        assert right is not None
-        await work(pool, job)
-        with pytest.raises(InvalidArgumentError, match=f"'{name}:7'.*'order:7'"):
-            await wrong.result(timeout=1)
-        assert await right.result(timeout=1) is None
-        await (await client.mutex(f"{name}:7").acquire(timeout=0)).release()
-
-    play(stage, name, plays)
 
 
 def test_a_function_that_is_not_decorated_leaves_its_lock_to_the_next(stage: Stage, name: str) -> None:

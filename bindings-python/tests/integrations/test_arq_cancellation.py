@@ -165,15 +165,14 @@ def test_a_timeout_before_the_ticket_is_adopted_releases_the_lock(
 def test_a_timeout_while_the_lock_is_kept_for_a_retry_releases_the_lock(
     broker: str, memory: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    detach = AsyncGuard.detach
+    send = AsyncGuard._send
 
-    async def slow_detach(guard: AsyncGuard, ttl: float) -> object:
-        ticket = await detach(guard, ttl)
+    async def slow_send(guard: AsyncGuard, store: Any) -> None:
+        await send(guard, store)
         await asyncio.sleep(0.6)
-        return ticket
 
     async def job() -> None:
-        monkeypatch.setattr(AsyncGuard, "detach", slow_detach)
+        monkeypatch.setattr(AsyncGuard, "_send", slow_send)
         raise Retry
 
     async def main() -> None:

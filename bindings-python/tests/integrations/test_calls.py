@@ -9,14 +9,15 @@ from typing import TYPE_CHECKING, Any
 import dramatiq
 import fakeredis
 import pytest
+from acquiring import acquire_for_job, adopt_ticket
 from celery import Celery
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from holders import held_elsewhere
 from quorlock import AsyncClient, AsyncGuard, Client, Guard, LockTimeoutError, NotHeldError
 from quorlock.integrations import arq, rq
-from quorlock.integrations._calls import covers
-from quorlock.integrations._jobs import JobRejected, Policy, acquire_for_job, adopt_ticket
+from quorlock.integrations._jobs import JobRejected, Policy
+from quorlock.integrations._pairs import covers
 from quorlock.integrations._requeue import BACKOFF, requeue_count, requeue_delay
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
@@ -166,13 +167,13 @@ def test_dramatiq_locks_the_arguments_whatever_the_ticket(ticket_key: str) -> No
     middleware = QuorlockMiddleware(CLIENT)
     broker = StubBroker(middleware=[middleware])
     actor = dramatiq.actor(broker=broker, actor_name="debit", lock_key=KEY)(
-        lambda account: Guard.current().resource
+        lambda account: set(Guard.current().resources)
     )
     ticket = CLIENT.mutex(ticket_key).acquire().detach().encode()
     message = MessageProxy(actor.message("7").copy(options={"quorlock_ticket": ticket}))
     middleware.before_process_message(broker, message)
     try:
-        assert actor("7") == "account:7"
+        assert actor("7") == {"account:7", ticket_key}
     finally:
         middleware.after_process_message(broker, message)
 
@@ -210,7 +211,7 @@ def test_a_redelivered_job_outlasts_its_dead_worker(kind: str, how: str, memory:
     if how == "ticket":
         ticket = lock.acquire().detach()
         dead = client.adopt(ticket, ttl=0.4, renew=False)
-        adopt_ticket(client, ticket.encode(), policy, lock=lock).release()
+        adopt_ticket(client, ticket.encode(), policy, key=lock).release()
     else:
         dead = lock.acquire(ttl=0.4, renew=False)
     if how == "key":

@@ -16,7 +16,6 @@ from quorlock import (
     InvalidArgumentError,
     LockTimeoutError,
     NotHeldError,
-    QuorumUnavailableError,
     Ticket,
 )
 from quorlock.integrations.celery import LockedTask, locked_task, purge_locked
@@ -94,20 +93,18 @@ def test_the_lock_is_kept_for_the_next_try(task: str, stage: Stage, app: Any) ->
     stage.is_free(kind)
 
 
-@pytest.mark.parametrize("nodes", ["answer", "do not answer"])
-def test_a_next_try_comes_whatever_becomes_of_the_lock(
-    nodes: str, memory: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("is_reentered", [False, True])
+def test_a_next_try_comes_whatever_becomes_of_the_lock(is_reentered: bool, memory: list[str]) -> None:
     adopted = []
-
-    def detach(*_: object) -> None:
-        raise QuorumUnavailableError("too few nodes answered")
+    others: list[Guard] = []
 
     def work(self: LockedTask) -> None:
         adopted.append(Guard.current().is_adopted)
         if len(adopted) == 1:
-            if nodes == "do not answer":
-                monkeypatch.setattr(Guard, "detach", detach)
+            if is_reentered:
+                # A re-entered lock cannot be passed on.
+                others.append(Guard.current().reenter())
+                self.on_retry = lambda *_: others.pop().abandon()
             # With what is added to it, longer than any ticket is good.
             raise self.retry(countdown=86_400)
 
@@ -115,9 +112,9 @@ def test_a_next_try_comes_whatever_becomes_of_the_lock(
     app = Celery(broker="memory://", set_as_current=False)
     app.conf.task_always_eager = True
     base = locked_task(Client(memory), busy="skip", expired="skip")
-    task = app.task(work, base=base, bind=True)
+    task = app.task(work, base=base, bind=True, shared=False)
     assert task.lock_and_apply("a").successful()
-    assert adopted == [True, nodes == "answer"]
+    assert adopted == [True, not is_reentered]
 
 
 def test_a_helper_with_a_lock_of_its_own_may_ask_for_the_next_try(stage: Stage, app: Any) -> None:
@@ -126,22 +123,6 @@ def test_a_helper_with_a_lock_of_its_own_may_ask_for_the_next_try(stage: Stage, 
     assert len(stage.heard("begun audited under invoice", times=2)) == 2
     stage.is_free("invoice")
     stage.is_free("audit")
-
-
-def test_a_task_that_fails_for_good_gives_the_lock_back(stage: Stage, app: Any) -> None:
-    app.job.lock_and_apply("broken", args=("broken",), ticket_ttl=600)
-    stage.heard("begun broken")
-    stage.is_free("broken")
-
-
-def test_a_ticket_that_has_run_out(stage: Stage, app: Any) -> None:
-    for task in (app.job, app.relocking):
-        kind = f"late:{task.name}"
-        task.apply_async((kind,), headers={"quorlock_ticket": stage.run_out(kind)})
-    stage.heard("done late:celery_app.relocking")
-    stage.heard("begun late:celery_app.relocking adopted=False")
-    time.sleep(0.5)
-    assert not [word for word in stage.told() if "late:celery_app.job" in word]
 
 
 def test_a_loss_is_told_to_the_task(stage: Stage, app: Any) -> None:
@@ -170,13 +151,6 @@ def test_the_next_try_has_the_headers_it_is_given(memory: list[str]) -> None:
     assert seen == ["first", "second"]
 
 
-def test_a_task_that_was_published_without_a_lock_fails(stage: Stage, app: Any) -> None:
-    app.job.delay("unlocked")
-    app.job.lock_and_apply("after", args=("after",))
-    stage.heard("done after")
-    assert not [word for word in stage.told() if "unlocked" in word]
-
-
 def test_a_direct_call_needs_no_lock(memory: list[str]) -> None:
     def work() -> str:
         return "ran"
@@ -189,11 +163,6 @@ def test_a_direct_call_needs_no_lock(memory: list[str]) -> None:
     assert isinstance(failed.result, NotHeldError)
     assert "publish it with lock_and_apply(), not delay()" in str(failed.result)
     assert task.apply().get() == "ran"
-
-
-def test_a_task_without_a_lock_may_be_let_run(stage: Stage, app: Any) -> None:
-    app.plain.delay()
-    stage.heard("plain")
 
 
 @pytest.mark.parametrize("how", ["countdown", "eta", "naive eta", "text"])
@@ -217,34 +186,8 @@ def test_a_delay_makes_the_ticket_good_for_longer(
     assert ticket.ttl == pytest.approx(105, abs=1)
 
 
-def test_the_lock_is_kept_until_the_next_try_is_due(
-    memory: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    kept: list[float] = []
-
-    def detach(guard: Guard, ttl: float | None = None) -> Ticket:
-        kept.append(ttl or 0)
-        return detached(guard, ttl)
-
-    def work(self: LockedTask) -> None:
-        if not self.request.retries:
-            raise self.retry(eta=self.app.now() + timedelta(seconds=1000))
-
-    detached = Guard.detach
-    monkeypatch.setattr(Guard, "detach", detach)
-    app = Celery(broker="memory://", set_as_current=False)
-    app.conf.task_always_eager = True
-    task = app.task(work, base=locked_task(Client(memory), busy_delay=5), bind=True)
-    assert task.lock_and_apply("a").successful()
-    assert kept == [0, pytest.approx(1005, abs=1)]
-
-
 def ran(*_: object) -> str:
     return "ran"
-
-
-def named(number: int, day: str) -> str:
-    return f"{Guard.current().resource} {number}"
 
 
 def before_start(*_: object) -> None:
@@ -257,9 +200,6 @@ def local() -> Iterator[Celery]:
     app = Celery(broker="memory://", backend="cache+memory://", set_as_current=False)
     app.conf.broker_transport_options = {"polling_interval": 0.01}
     with Client(["memory://celery"]) as client:
-        for how in ("skip", "retry"):
-            base = locked_task(client, key="report:{day}", when_held=how, busy_delay=0.05)
-            app.task(named, base=base, name=how)
         app.task(ran, base=locked_task(client), name="ran")
         app.task(ran, base=locked_task(client), name="never begins", before_start=before_start)
         app.task(ran, base=locked_task(client, key="kept", busy_delay=0.05), name="kept")
@@ -332,16 +272,6 @@ def test_done_work_is_remembered_until_the_broker_cannot_bring_it_again(
     assert asked == [(pytest.approx(seconds + 60, abs=1), 100_060)]
 
 
-def test_an_ordinary_task_is_left_out_or_put_back_while_others_work(local: Celery) -> None:
-    skips, comes = local.tasks["skip"], local.tasks["retry"]
-    with skips.quorlock_client.mutex("report:monday").acquire():
-        later = comes.delay(1, "monday")
-        assert skips.delay(2, day="monday").get(timeout=10) is None
-        assert skips.delay(3, "friday").get(timeout=10) == "report:friday 3"
-        assert not later.ready()
-    assert later.get(timeout=10) == "report:monday 1"
-
-
 def test_a_task_that_the_broker_does_not_take_back_waits_in_its_worker(
     local: Celery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -386,14 +316,6 @@ def test_a_key_that_names_no_argument_is_refused_where_the_task_is_defined(clien
     app = Celery(broker="memory://", set_as_current=False)
     with pytest.raises(InvalidArgumentError, match="invoice"):
         app.task(work, base=locked_task(client, key="invoice:{invoice}"), lazy=False)
-
-
-@pytest.mark.parametrize("key", ["report", "report:friday"])
-def test_a_task_is_not_sent_under_another_key_than_its_own(key: str, local: Celery) -> None:
-    task = local.tasks["skip"]
-    with pytest.raises(InvalidArgumentError, match=f"'{key}'.*'report:monday'"):
-        task.lock_and_apply(key, args=(1, "monday"))
-    assert task.lock_and_apply(f"report:{key}", kwargs={"number": 1, "day": key})
 
 
 @pytest.mark.parametrize("redelivered", [True, False])

@@ -15,7 +15,7 @@ from celery.backends.cache import CacheBackend
 from celery.contrib.testing.worker import start_worker
 from holders import held_elsewhere
 from polling import wait_until
-from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
+from quorlock import Client, Guard, LockTimeoutError, NotHeldError
 from quorlock.integrations.celery import locked_task
 
 if TYPE_CHECKING:
@@ -199,7 +199,7 @@ def test_a_body_in_this_process_holds_its_lock(way: str, options: Any, locks: Cl
 
 
 def test_a_batch_waits_for_longer_than_the_clients_wait(worker: Celery, locks: Client) -> None:
-    delay = mock.patch("quorlock.integrations.celery.requeue_delay", return_value=0.05)
+    delay = mock.patch("quorlock.integrations._attempts.requeue_delay", return_value=0.05)
     with locks.mutex("account:busy"), delay as delayed:
         result = worker.tasks["debit"].map(["free", "busy"]).delay()
         wait_until("the job is delayed three times", lambda: delayed.call_count >= 3, 30)
@@ -257,18 +257,23 @@ def test_a_retry_with_another_key_releases_the_old_lock(locks: Client) -> None:
     assert not is_locked
 
 
-@pytest.mark.parametrize("kind", ["mutex", "semaphore"])
-def test_a_ticket_for_another_lock_is_replaced(
-    kind: str, worker: Celery, locks: Client, account: str
+@pytest.mark.parametrize(
+    ("key", "expected"),
+    [("account:{account}", ["payment", "account:new"]), ("payment", ["payment"])],
+    ids=["another lock", "the same name"],
+)
+def test_a_retry_with_other_arguments_keeps_a_run_once_ticket(
+    key: str, expected: list[str], client: Client
 ) -> None:
-    # Workers of earlier releases send such messages.
-    other = locks.mutex("other") if kind == "mutex" else locks.semaphore(f"account:{account}", 1)
-    headers = {"quorlock_ticket": other.acquire().detach(600).encode()}
-    with locks.mutex(f"account:{account}"):
-        result = worker.tasks["debit"].apply_async((account,), headers=headers)
-        other.acquire(wait=30).release()
-        assert not locks_of(account)
-    assert result_of(result) == f"account:{account}"
+    def work(self: Any, account: str) -> Any:
+        if account == "old":
+            raise self.retry(args=("new",))
+        return list(Guard.current().resources)
+
+    task = new_app().task(work, base=locked_task(client, key=key), bind=True, shared=False)
+    payment = client.once("payment", 60)
+    assert task.apply(("old",), lock_key=payment).get() == expected
+    assert payment.is_done()
 
 
 def in_context(account: str) -> tuple[str | None, str | None]:
@@ -386,8 +391,8 @@ def test_a_task_without_a_key_can_be_tested(locks: Client) -> None:
             call()
     with pytest.raises(KeyError):
         app.task(look_up, base=locked_task(locks), shared=False)()
-    with pytest.raises(InvalidArgumentError, match="lock_key"):
-        app.task(debit, base=locked_task(locks, key=KEY), shared=False).apply(("7",), lock_key="a")
+    once = locks.once("invoice:43", 60)
+    assert [task.apply(lock_key=once).get() for _ in range(2)] == ["invoice:43", None]
 
 
 def test_run_can_be_mocked(locks: Client) -> None:

@@ -229,6 +229,7 @@ def test_option_still_locks_a_dramatiq_message_with_another_ticket(client: Clien
     message = MessageProxy(actor.message().copy(options={"quorlock_ticket": ticket}))
     middleware.before_process_message(broker, message)
     try:
-        assert [actor(), actor()] == [True, False]
+        assert actor()
     finally:
         middleware.after_process_message(broker, message)
+    assert not actor()

@@ -97,13 +97,6 @@ def test_delivered_twice_it_runs_once(stage: Stage, send: Any) -> None:
     assert len(stage.heard("begun slow:twice")) == 1
 
 
-def test_the_lock_is_kept_for_the_next_try(stage: Stage, send: Any) -> None:
-    send("flaky")
-    stage.heard("done flaky")
-    assert len(stage.heard("begun flaky adopted=True", times=2)) == 2
-    stage.is_free("flaky")
-
-
 def test_a_message_that_another_middleware_skips_gives_the_lock_back(memory: list[str]) -> None:
     class Skips(Middleware):
         def before_process_message(self, broker: Any, message: Any) -> None:
@@ -146,12 +139,6 @@ def test_a_redelivery_to_the_same_process_leaves_no_lock(memory: list[str]) -> N
         client.mutex("a").acquire(timeout=1).release()
 
 
-def test_a_message_that_fails_for_good_gives_the_lock_back(stage: Stage, send: Any) -> None:
-    send("broken")
-    stage.heard("begun broken", times=3)
-    stage.is_free("broken")
-
-
 @pytest.mark.parametrize("tries", [[Retries(max_retries=0)], []], ids=["with retries", "without"])
 def test_a_message_that_failed_for_good_is_not_done(tries: list[Middleware], memory: list[str]) -> None:
     with (
@@ -174,12 +161,6 @@ def test_a_message_that_failed_for_good_is_not_done(tries: list[Middleware], mem
         broker.enqueue(broker.dead_letters[0].copy() if tries else message)
         broker.join("default", fail_fast=False)
         assert len(ran) == 2
-
-
-def test_a_ticket_that_has_run_out_is_locked_afresh(stage: Stage, send: Any) -> None:
-    again(stage.run_out("late"), "late")
-    stage.heard("begun late adopted=False")
-    stage.heard("done late")
 
 
 def test_a_ticket_that_has_run_out_fails_each_try(memory: list[str]) -> None:
@@ -326,35 +307,6 @@ def test_a_flushed_message_gives_the_lock_back(client: Client) -> None:
         client.mutex("a").acquire(timeout=0).release()
     with pytest.raises(InvalidArgumentError, match="was sent without a lock"):
         give_back(client, actor.message())
-
-
-def test_an_ordinary_message_locks_when_it_runs(client: Client) -> None:
-    told: list[str] = []
-
-    def work(day: str) -> None:
-        told.append(Guard.current().resource)
-
-    with stub(QuorlockMiddleware(client, busy_delay=0.05)) as broker:
-        options: dict[str, Any] = {"broker": broker, "lock_key": "report:{day}"}
-        skips = dramatiq.actor(actor_name="skips", when_held="skip", **options)(work)
-        comes = dramatiq.actor(actor_name="comes", **options)(work)
-        with client.mutex("report:monday").acquire():
-            skips.send("monday")
-            skips.send(day="friday")
-            comes.send("monday")
-            wait_until("the first job runs", lambda: told == ["report:friday"])
-            time.sleep(0.1)
-        wait_until("the second job runs", lambda: told == ["report:friday", "report:monday"])
-        broker.join("default")
-
-
-def test_a_message_is_not_sent_under_another_key_than_its_own(client: Client) -> None:
-    with stub(QuorlockMiddleware(client)) as broker:
-        actor = dramatiq.actor(broker=broker, actor_name="own", lock_key="order:{number}")
-        sent = actor(lambda number: None)
-        with pytest.raises(InvalidArgumentError, match=r"'invoice:7'.*'order:7'"):
-            send_locked(client, "invoice:7", sent.message(7))
-        assert send_locked(client, "order:7", sent.message(number=7))
 
 
 def test_a_message_that_the_broker_does_not_take_back_waits_for_its_lock(

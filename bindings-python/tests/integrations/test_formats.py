@@ -101,6 +101,10 @@ def test_a_job_has_its_lock_where_every_release_looks_for_it(queue: str, memory:
     assert MORE.get(queue) == row.get("more")
 
 
+def test_a_retry_stores_its_first_ttl_under_the_documented_name() -> None:
+    assert _jobs.FIRST_TTL == "quorlock_ticket_ttl"
+
+
 @pytest.mark.parametrize("row", TABLES["tickets"], ids=lambda row: row["case"])
 def test_tickets_are_written_as_they_were(row: dict[str, str]) -> None:
     assert Ticket.decode(row["text"]).encode() == row["text"]

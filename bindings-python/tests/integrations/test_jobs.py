@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from acquiring import acquire_for_job, adopt_ticket
 from quorlock import (
     AsyncClient,
     Client,
@@ -19,17 +20,9 @@ from quorlock import (
     Ticket,
 )
 from quorlock.integrations import arq, celery, dramatiq, rq
-from quorlock.integrations._jobs import (
-    Delivery,
-    JobRejected,
-    Policy,
-    abandon,
-    acquire_for_job,
-    adopt_ticket,
-    adopt_ticket_async,
-    check_ticket,
-    publish,
-)
+from quorlock.integrations._acquiring import abandon, acquire
+from quorlock.integrations._jobs import Delivery, JobRejected, Policy
+from quorlock.integrations._publishing import publish
 from quorlock.lock import Lock
 from servers import Server
 
@@ -70,7 +63,7 @@ def test_a_job_that_a_newer_version_published_is_put_back(
 
     async def on_a_loop() -> None:
         async with AsyncClient(memory) as client:
-            await adopt_ticket_async(client, newer, Policy(when_held))
+            await acquire(client, newer, None, Policy(when_held), Delivery())
 
     for taking in (
         lambda: adopt_ticket(client, newer, Policy(when_held)),
@@ -79,8 +72,6 @@ def test_a_job_that_a_newer_version_published_is_put_back(
         with pytest.raises(JobRejected) as refused:
             taking()
         assert refused.value.requeue
-    # Whether it has the lock of its own key is for a worker to say that can read it.
-    check_ticket(newer, lambda: client.mutex("b"))
     with pytest.raises(InvalidArgumentError, match="newer version") as error:
         adopt_ticket(client, newer, Policy(when_held).without_queue())
     assert error.value.ticket_state == "newer"
@@ -104,33 +95,11 @@ def test_a_late_job_is_done_once_however_often_it_is_delivered(client: Client) -
     refused(False, client, text)
 
 
-def test_a_late_job_waits_for_whoever_has_its_lock_now(client: Client) -> None:
-    text = late_ticket(client)
-    with client.mutex("a").acquire():
-        refused(True, client, text)
-    adopt_ticket(client, text, Policy()).abandon()
-    with adopt_ticket(client, text, Policy()):
-        pass
-
-
 def test_a_late_job_that_fails_names_the_option(client: Client) -> None:
     with pytest.raises(NotHeldError, match='expired="relock"') as error:
         adopt_ticket(client, late_ticket(client), Policy(expired="fail"))
     assert 'expired="relock"' in error.value.message
     assert error.value.outcomes
-
-
-def test_the_same_on_a_loop(client: Client, memory: list[str]) -> None:
-    text = late_ticket(client)
-
-    async def deliveries() -> None:
-        async with AsyncClient(memory) as other:
-            async with await adopt_ticket_async(other, text, Policy()):
-                pass
-            with pytest.raises(JobRejected):
-                await adopt_ticket_async(other, text, Policy())
-
-    asyncio.run(deliveries())
 
 
 @pytest.mark.parametrize("when_held", ["skip", "retry", "fail"])
@@ -269,7 +238,7 @@ def test_a_job_is_put_back_while_its_login_is_refused(rules: tuple[str, str]) ->
     async def take_later(text: str) -> None:
         async with AsyncClient([url], node_timeout=1) as client:
             with pytest.raises(JobRejected) as error:
-                await adopt_ticket_async(client, text, Policy())
+                await acquire(client, text, None, Policy(), Delivery())
         assert error.value.requeue
 
     allow(">first", "+@all")

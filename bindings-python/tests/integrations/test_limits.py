@@ -14,7 +14,7 @@ from dramatiq.brokers.stub import StubBroker
 from limit_workers import LIMIT, WORKERS
 from polling import wait_until
 from quorlock import AsyncClient, Client, InvalidArgumentError
-from quorlock.integrations import _jobs, arq, rq
+from quorlock.integrations import _acquiring, arq, rq
 from quorlock.integrations._jobs import Delivery
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
@@ -70,7 +70,7 @@ def test_a_backlog_stays_within_its_limit_and_delays_no_other_key(queue: str, ur
         mock.patch.object(
             Delivery, "turn_options", autospec=True, side_effect=Delivery.turn_options
         ) as attempts,
-        mock.patch.object(_jobs, "Turn", wraps=_jobs.Turn) as turns,  # type: ignore[attr-defined]
+        mock.patch.object(_acquiring, "Turn", wraps=_acquiring.Turn) as turns,  # type: ignore[attr-defined]
         Client([url], node_timeout=5) as client,
         WORKERS[queue](url, [url], journal.work) as publish,
     ):

@@ -1,9 +1,12 @@
-"""Jobs that hold both a ticket's lock and a permit, and retries of jobs with a limit."""
+"""Jobs that hold both a ticket's lock and a key or permit, and retries of jobs with a limit."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import sqlite3
+import subprocess
+import sys
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 from unittest import mock
@@ -11,15 +14,25 @@ from unittest import mock
 import dramatiq
 import pytest
 import redis
+from acquiring import adopt_ticket
 from celery import Celery, Task
 from celery.exceptions import Retry
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import Retries
 from polling import wait_until
-from quorlock import AsyncClient, Client, Guard, LeaseLostError, Ticket
+from quorlock import (
+    AsyncClient,
+    AsyncGuard,
+    Client,
+    Guard,
+    InvalidArgumentError,
+    LeaseLostError,
+    Ticket,
+)
+from quorlock.integrations._acquiring import acquire
 from quorlock.integrations._jobs import FIELD, Delivery, JobRejected, JobSkipped, Policy, WhenHeld
-from quorlock.integrations._permits import adopt_with_permit, adopt_with_permit_async
+from quorlock.integrations._pairs import covers
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
 from servers import Servers
@@ -41,7 +54,7 @@ def ticket_for(client: Client, name: str = "invoice") -> str:
 
 
 def adopt(client: Client, ticket: str, when_held: WhenHeld = "retry", key: str = "customer") -> Guard:
-    return adopt_with_permit(ticket, client.semaphore(key, 1), Policy(when_held), Delivery())
+    return adopt_ticket(client, ticket, Policy(when_held), key=client.semaphore(key, 1))
 
 
 def is_permit_free(client: Client) -> bool:
@@ -99,7 +112,8 @@ def test_losing_either_lock_wakes_an_asyncio_job(pattern: str, nodes: list[str])
         async with AsyncClient(nodes, node_timeout=5) as client:
             ticket = await (await client.mutex(f"{name}-invoice").acquire()).detach(600)
             semaphore = client.semaphore(f"{name}-customer", 1)
-            guard = await adopt_with_permit_async(ticket.encode(), semaphore, Policy(), Delivery())
+            guard = await acquire(client, ticket.encode(), semaphore, Policy(), Delivery())
+            assert isinstance(guard, AsyncGuard)
             lost = asyncio.ensure_future(guard.lost.wait())
             await asyncio.sleep(0)
             delete(nodes, pattern.format(name))
@@ -196,3 +210,50 @@ def test_a_nested_call_shares_the_permit_of_its_job(client: Client) -> None:
     assert task.apply((1,)).get() is False
     assert task.apply((1,), lock_key="invoice").get() is False
     assert is_permit_free(client)
+
+
+@pytest.mark.parametrize("stale", ["invoice", "account"])
+def test_the_fence_rejects_a_stale_token_of_either_lock(stale: str, client: Client) -> None:
+    schema = [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"]
+    with contextlib.closing(sqlite3.connect(":memory:")) as db:
+        db.executescript(subprocess.check_output(schema, text=True))
+        with client.mutex(stale) as other, db:
+            other.fence(db.execute, dialect="sqlite")
+            # As if a later holder had already written.
+            db.execute("UPDATE quorlock_fences SET token = token * 2")
+        guard = adopt_ticket(client, ticket_for(client), Policy(), key=client.mutex("account"))
+        with pytest.raises(LeaseLostError) as error, guard, db:
+            guard.fence(db.execute, dialect="sqlite", done="debit")
+        assert error.value.resource == stale
+        assert db.execute("SELECT * FROM quorlock_done").fetchall() == []
+
+
+def test_a_ticket_for_part_of_a_multi_resource_key_does_not_block_the_job(client: Client) -> None:
+    key = client.multi(["invoice", "account"])
+    with adopt_ticket(client, ticket_for(client), Policy("fail"), key=key) as guard:
+        assert guard.is_adopted
+        assert covers(guard, key)
+        assert client.mutex("account").locked()
+
+
+def test_a_celery_retry_does_not_find_its_key_held_by_the_previous_attempt(client: Client) -> None:
+    app = Celery(broker="memory://", set_as_current=False)
+
+    @app.task(base=locked_task(client, key="account"), bind=True, shared=False, lazy=False)  # type: ignore[untyped-decorator]
+    def task(self: Any) -> None:
+        raise self.retry(countdown=0)
+
+    held: list[bool] = []
+
+    def send(*_: object, **__: object) -> None:
+        held.extend(client.mutex(name).locked() for name in ("invoice", "account"))
+
+    task.push_request(id="1", called_directly=False, args=(), headers={FIELD: ticket_for(client)})
+    with mock.patch.object(Task, "apply_async", send), pytest.raises(Retry):
+        task()
+    assert held == [True, False]
+
+
+def test_a_run_once_key_cannot_have_a_limit(client: Client) -> None:
+    with pytest.raises(InvalidArgumentError, match="limit"):
+        locked_task(client, key=client.once("invoice", 60), limit=2)

@@ -78,33 +78,11 @@ def test_delivered_twice_it_runs_once(stage: Stage, queue: Queue, jobs: Any) -> 
     assert len(stage.heard("begun slow:twice")) == 1
 
 
-def test_the_lock_is_kept_for_the_next_try(stage: Stage, queue: Queue, jobs: Any) -> None:
-    enqueue_locked(
-        *(queue, stage.client, "flaky", jobs.job, "flaky"), ticket_ttl=60, retry=Retry(max=2)
-    )
-    stage.heard("done flaky")
-    assert len(stage.heard("begun flaky adopted=True", times=2)) == 2
-    stage.is_free("flaky")
-
-
 def test_a_job_may_ask_for_another_try(stage: Stage, queue: Queue, jobs: Any) -> None:
     enqueue_locked(queue, stage.client, "asking", jobs.asking, "asking", ticket_ttl=60)
     stage.heard("done asking")
     assert len(stage.heard("begun asking adopted=True", times=3)) == 3
     stage.is_free("asking")
-
-
-def test_a_next_try_later_than_the_lock_is_kept(stage: Stage, queue: Queue, jobs: Any) -> None:
-    kind = "flaky:late"
-    job = enqueue_locked(
-        *(queue, stage.client, kind, jobs.job, kind), ticket_ttl=60, retry=Retry(max=1, interval=2)
-    )
-    assert job is not None
-    wait_until("the job is scheduled", lambda: job.get_status() == "scheduled", 60)
-    for node in stage.nodes.servers:
-        node.command("DEL", kind)
-    stage.heard(f"done {kind}")
-    assert len(stage.heard(f"begun {kind} adopted=False")) == 1
 
 
 def test_a_job_that_asks_once_too_often_gives_the_lock_back(
@@ -157,23 +135,6 @@ def test_a_job_may_be_put_off_as_often_as_it_takes(counted: int, own: Queue, job
             assert job.number_of_retries == (tries or 0)
 
 
-def test_a_job_that_fails_for_good_gives_the_lock_back(stage: Stage, queue: Queue, jobs: Any) -> None:
-    enqueue_locked(
-        *(queue, stage.client, "broken", jobs.job, "broken"), ticket_ttl=600, retry=Retry(max=1)
-    )
-    stage.heard("begun broken", times=2)
-    stage.is_free("broken")
-
-
-def test_a_ticket_that_has_run_out(stage: Stage, queue: Queue, jobs: Any) -> None:
-    for function in (jobs.job, jobs.relocking):
-        kind = f"late:{function.__name__}"
-        queue.enqueue(function, kind, meta={"quorlock_ticket": stage.run_out(kind)})
-    stage.heard("begun late:relocking adopted=False")
-    time.sleep(0.5)
-    assert not [word for word in stage.told() if "late:job" in word]
-
-
 def test_a_loss_is_told_to_the_job(stage: Stage, queue: Queue, jobs: Any) -> None:
     enqueue_locked(queue, stage.client, "robbed", jobs.job, "robbed", ticket_ttl=15)
     stage.heard("lost robbed majority")
@@ -209,11 +170,6 @@ def test_a_function_that_is_not_decorated_is_not_published(
     stage.is_free("plain")
 
 
-def test_a_job_without_a_lock_may_be_let_run(stage: Stage, queue: Queue, jobs: Any) -> None:
-    queue.enqueue(jobs.plain)
-    stage.heard("plain")
-
-
 @pytest.mark.parametrize("how", ["cancelled", "deleted", "emptied"])
 def test_a_job_that_never_runs_gives_its_lock_to_the_next(
     how: str, own: Queue, stage: Stage, jobs: Any, name: str
@@ -246,16 +202,6 @@ def test_each_run_of_a_repeated_job_has_the_lock(
     work(own)
     assert len({result.return_value for result in job.results()}) == 3
     stage.client.mutex(name).acquire(timeout=0).release()
-
-
-def test_an_ordinary_job_locks_when_it_runs(own: Queue, stage: Stage, jobs: Any) -> None:
-    with stage.client.mutex("report:monday").acquire():
-        left, later = own.enqueue(jobs.report, "monday"), own.enqueue(jobs.patient_report, "monday")
-        other = own.enqueue(jobs.report, day="friday")
-        work(own)
-    assert (left.get_status(), left.return_value()) == ("finished", None)
-    assert later.get_status() == "scheduled"
-    assert other.return_value() == "report:friday"
 
 
 def test_a_queue_that_runs_its_jobs_itself_waits_for_the_lock(stage: Stage, jobs: Any) -> None:
@@ -333,17 +279,3 @@ def test_a_ticket_ends_when_its_job_expires(
     enqueue_locked(own, stage.client, name, jobs.job, name, ticket_ttl=600, ttl=ttl)
     (job,) = own.get_jobs()
     assert Ticket.decode(job.meta["quorlock_ticket"]).ttl == pytest.approx(60, abs=1)
-
-
-def test_a_job_does_not_run_under_another_key_than_its_own(own: Queue, stage: Stage, jobs: Any) -> None:
-    with pytest.raises(InvalidArgumentError, match=r"'report:friday'.*'report:monday'"):
-        enqueue_locked(own, stage.client, "report:friday", jobs.report, "monday")
-    # Of a name nothing is known before the job runs.
-    named: Any = "rq_app.report"
-    job = enqueue_locked(own, stage.client, "other", named, "monday", ticket_ttl=600)
-    assert job is not None
-    work(own)
-    assert job.is_failed
-    stage.client.mutex("other").acquire(timeout=0).release()
-    kwargs = {"day": "monday"}
-    assert enqueue_locked(own, stage.client, "report:monday", jobs.report, kwargs=kwargs)

@@ -18,7 +18,7 @@ from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import SkipMessage
 from kombu.entity import Queue
 from quorlock import AsyncClient, Client, QuorumUnavailableError
-from quorlock.integrations import _jobs, arq, celery, rq
+from quorlock.integrations import _acquiring, _celery_messages, _jobs, arq, celery, rq
 from quorlock.integrations import dramatiq as dramatiq_adapter
 from quorlock.integrations._jobs import Delivery
 from quorlock.integrations._requeue import Turn, stored_turn
@@ -141,7 +141,7 @@ def test_a_job_keeps_its_turn_until_it_has_its_lock(queue: str, memory: list[str
         return {**turn_options(delivery), "wait": 0}
 
     with mock.patch.object(Delivery, "turn_options", record):
-        later = mock.patch.object(_jobs, "Turn", side_effect=turns)
+        later = mock.patch.object(_acquiring, "Turn", side_effect=turns)
         with Client(memory) as client, client.mutex("a"), later:
             # Celery's delay stays below the visibility timeout.
             assert [job.deliver(), job.deliver()] == [7, 200 if queue == "celery" else 240]
@@ -176,19 +176,14 @@ def test_a_job_that_cannot_be_requeued_sleeps_briefly_and_keeps_its_turn(
     sleep = mock.AsyncMock() if queue == "arq" else mock.Mock()
     patch = mock.patch.object
     batch = mock.Mock(is_eager=False, timelimit=None, delivery_info={})
-    celery_sleep = patch(celery, "time", sleep=sleep)
     patches: dict[str, list[Any]] = {
-        "celery": [celery_sleep, patch(celery.LockedTask, "_requeue", return_value=False)],
+        "celery": [patch(_celery_messages.Message, "requeue", return_value=False)],
         "celery batch": [
-            celery_sleep,
             patch(celery, "batch_request", return_value=batch),
             patch(celery.LockedTask, "_is_message", return_value=False),
         ],
-        "arq": [patch(arq, "asyncio", wraps=asyncio, sleep=sleep), patch(arq._Run, "retries", False)],
-        "dramatiq": [
-            patch(dramatiq_adapter, "time", sleep=sleep),
-            patch(QuorlockMiddleware, "_requeue", return_value=False),
-        ],
+        "arq": [patch(arq._Run, "retries", False)],
+        "dramatiq": [patch(dramatiq_adapter._Attempt, "requeue", return_value=False)],
     }
     passed: list[int | None] = []
     turns, turn_options = [Turn(40, 240.0), Turn(41, 0.5)], Delivery.turn_options
@@ -200,6 +195,7 @@ def test_a_job_that_cannot_be_requeued_sleeps_briefly_and_keeps_its_turn(
         return turn_options(delivery)
 
     with contextlib.ExitStack() as stack:
+        stack.enter_context(patch(_acquiring, "asyncio" if queue == "arq" else "time", sleep=sleep))
         for each in (*patches[queue], patch(Delivery, "turn_options", reject_twice)):
             stack.enter_context(each)
         assert job.deliver() is None
@@ -213,7 +209,10 @@ def test_a_damaged_turn_counts_as_none() -> None:
 
 def test_a_quorum_queue_gets_delays_in_whole_seconds(memory: list[str], client: Client) -> None:
     paced, fixed = in_celery(memory, "quorum"), in_celery(memory, "quorum", busy_delay=1.2)
-    with client.mutex("a"), mock.patch.object(_jobs, "Turn", side_effect=[Turn(1, 0.1), Turn(1, 2.9)]):
+    with (
+        client.mutex("a"),
+        mock.patch.object(_acquiring, "Turn", side_effect=[Turn(1, 0.1), Turn(1, 2.9)]),
+    ):
         assert [paced.deliver(), paced.deliver(), fixed.deliver()] == [1, 2, 2]
 
 

@@ -5,35 +5,38 @@ Each module requires its queue library. A job gets its lock in one of two ways:
 * **When it is published.** The publisher acquires the lock and stores a *ticket* in the job. The worker
   adopts the ticket, renews the lock while the job runs, and releases it at the end.
 * **When it runs.** Give the adapter a `key`, such as `"invoice:{invoice}"`. The function then acquires
-  that lock whenever it runs: as a job, as a callback, or in a direct call. If the queue redelivers such
-  a job, the job runs again, because Quorlock records completion only for jobs that have a ticket.
+  that lock whenever it runs: as a job, as a callback, or in a direct call.
 
-A ticket is valid for `ticket_ttl` plus the job's delay. If the job is still queued after that time, its
-lock expires. A duplicate job can then be published, and both jobs run, one after the other. Set
-`ticket_ttl` higher than the maximum queue time, and let the job check whether its work is already done.
+In both places, the lock can be a run-once lock from `client.once(name, retention)`. Completed work is
+then neither published nor run again within `retention`. With a mutex, a job with a key runs again if
+the queue redelivers it, and a job whose ticket expires in the queue can be published a second time.
 
 All queues behave in the same way:
 
 | Situation | Behaviour |
 |---|---|
-| The lock is held when publishing | Publishing returns `None`. |
+| The lock is held or the run-once job is done | Publishing returns `None`. |
+| Another publisher is still sending the job | Publishing waits for the outcome of that send. |
 | Publishing fails | The lock is released immediately. |
 | The job has no ticket | The `unlocked` option decides: `"lock"`, `"fail"` or `"run"`. |
 | The job runs | `Guard.current()` returns its guard. |
 | The job succeeds | The lock is released and the ticket is consumed, before any callbacks run. |
 | The job returns a future, thread or process | It keeps the lock, unless `inspect_result=False`. |
-| The job will be retried | A new ticket keeps the lock. Without a valid one, the retry reacquires it. |
+| A job with a ticket will be retried | A new ticket keeps the lock, for the first ticket's TTL. |
+| A job with only a key will be retried | Celery keeps the key. Other queues release it in between. |
 | The job fails permanently | The lock is released. |
 | A completed job is redelivered | The job does nothing, and its result is kept. |
 | The job raises `AlreadyDoneError` | It succeeds without a retry. A direct call raises the error. |
 | The lock is held at the start | `when_held` decides: `"retry"`, `"skip"`, `"wait"` or `"fail"`. |
 | The job is requeued for its key | It returns when its turn is due, unless `busy_delay` is set. |
 | The job is requeued for another reason | The delay grows to 5 s, unless `busy_delay` is set. |
+| The ticket and the key name different locks | The job holds both, and `fence()` checks both. |
 | The job has a `limit` | It needs a permit of the semaphore `key`, in addition to any ticket. |
 | A function with a `key` is called directly | It acquires or re-enters the lock. `"retry"` waits. |
 | A direct call has no `key`, or `lock_direct_calls=False` | It runs without a lock. |
 | The ticket has expired | The `expired` option decides: `"relock"`, `"fail"` or `"skip"`. |
 | There is no quorum, or credentials are rejected | The job is requeued, unless `when_held="fail"`. |
+| The client is closed | The job is requeued for another worker. |
 | The ticket is from a newer version | The job is requeued for an upgraded worker. |
 | The job runs for a long time | It keeps the lock until its time limit, or else `hold_max` (1 hour). |
 | The lock is lost during the job | `check()` raises `LeaseLostError`, and so does the job on return. |

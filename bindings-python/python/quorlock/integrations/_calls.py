@@ -5,94 +5,67 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import traceback
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from quorlock import _holders, _scopes
 from quorlock._base_guard import Holding
 from quorlock._deferred_results import follow
 from quorlock._loop import blocked_loops
-from quorlock.async_semaphore import AsyncSemaphore
-from quorlock.integrations._jobs import (
-    Delivery,
-    JobSkipped,
-    Policy,
-    acquire_for_job,
-    acquire_for_job_async,
-    job_scope,
-)
-from quorlock.integrations._permits import held_locks
-from quorlock.semaphore import Semaphore
+from quorlock.integrations._acquiring import acquire, run_blocking
+from quorlock.integrations._jobs import Delivery, JobRejected, Policy, job_scope
+from quorlock.integrations._pairs import covers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from quorlock._quorlock import NativeGuard
     from quorlock.async_guard import AsyncGuard
-    from quorlock.async_lock import AsyncLock
     from quorlock.guard import Guard
-    from quorlock.lock import Lock
+    from quorlock.integrations._acquiring import AnyGuard
+    from quorlock.integrations._keys import Key
 
 T = TypeVar("T")
 
-_MODE_STRENGTH = {"read": 1, "upgradeable": 2, "write": 3}
 
-
-def covers(guard: Holding, lock: Lock | AsyncLock) -> bool:
-    """Returns True if holding `guard` excludes every caller that holding `lock` would exclude."""
-    return any(_covers(held, lock) for held in held_locks(guard))
-
-
-def _covers(guard: NativeGuard, lock: Lock | AsyncLock) -> bool:
-    if not set(lock.names) <= set(guard.resources):
-        return False
-    mode = getattr(lock, "mode", None)
-    if mode is not None:
-        return _MODE_STRENGTH.get(guard.mode or "", 0) >= _MODE_STRENGTH[mode]
-    return guard.mode is None and bool(guard.slots) == isinstance(lock, (Semaphore, AsyncSemaphore))
-
-
-def _can_reenter(guard: Holding, lock: Lock | AsyncLock) -> bool:
+def _can_reenter(guard: Holding, lock: Key) -> bool:
     """Returns True for a lost guard too, so that re-entering it raises `LeaseLostError`."""
     is_released = not guard.is_held and guard.loss is None
     return guard._client is lock._client and not is_released and covers(guard, lock)
 
 
-def enclosing_guard(lock: Lock | AsyncLock) -> Any:
+def enclosing_guard(lock: Key) -> AnyGuard | None:
     """Returns the guard of an enclosing job or locked function that covers `lock`, or `None`."""
     scope = _scopes._innermost.get()
     while scope is not None:
         if _can_reenter(scope.guard, lock):
-            return scope.guard
+            guard: AnyGuard = scope.guard
+            return guard
         scope = scope.outer
     return None
 
 
-def reenter_enclosing(lock: Lock | AsyncLock) -> Any:
+def reenter_enclosing(lock: Key) -> AnyGuard | None:
     """Re-enters `lock` if the caller or an enclosing job holds it, else returns `None`."""
     held = (guard for guard in _holders.own() if _can_reenter(guard, lock))
     guard = enclosing_guard(lock) or next(held, None)
     return None if guard is None else guard.reenter()
 
 
-def acquire_for_call(lock: Lock, policy: Policy, delivery: Delivery | None = None) -> Guard | None:
-    """Acquires or re-enters `lock`. Returns `None` if the call must be skipped."""
-    reentered: Guard | None = reenter_enclosing(lock)
-    if reentered is not None:
-        return reentered
-    try:
-        return acquire_for_job(lock, policy.without_queue(), delivery or Delivery())
-    except JobSkipped:
-        return None
+def acquire_for_call(lock: Key, policy: Policy, delivery: Delivery | None = None) -> Guard | None:
+    """Acquires or re-enters a blocking `lock`. Returns `None` if the call must be skipped."""
+    return cast("Guard | None", run_blocking(_acquire_for_call(lock, policy, delivery or Delivery())))
 
 
-async def acquire_for_call_async(lock: AsyncLock, policy: Policy) -> AsyncGuard | None:
-    """Acquires or re-enters `lock`. Returns `None` if the call must be skipped."""
-    reentered: AsyncGuard | None = reenter_enclosing(lock)
-    if reentered is not None:
+async def acquire_for_call_async(lock: Key, policy: Policy) -> AsyncGuard | None:
+    """The asyncio version of `acquire_for_call`."""
+    return cast("AsyncGuard | None", await _acquire_for_call(lock, policy, Delivery()))
+
+
+async def _acquire_for_call(lock: Key, policy: Policy, delivery: Delivery) -> AnyGuard | None:
+    if (reentered := reenter_enclosing(lock)) is not None:
         return reentered
     try:
-        return await acquire_for_job_async(lock, policy.without_queue())
-    except JobSkipped:
+        return await acquire(lock._client, None, lock, policy.without_queue(), delivery)
+    except JobRejected:
         return None
 
 
@@ -110,7 +83,7 @@ def allow_blocking() -> Generator[None, None, None]:
 
 
 @allow_blocking()
-def call_locked(lock: Lock, policy: Policy, call: Callable[[], T]) -> T | None:
+def call_locked(lock: Key, policy: Policy, call: Callable[[], T]) -> T | None:
     """Runs `call` under `lock`. Returns `None` if the call is skipped."""
     guard = acquire_for_call(lock, policy)
     if guard is None:

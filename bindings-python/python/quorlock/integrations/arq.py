@@ -8,8 +8,8 @@ Examples:
     ... async def charge(ctx: dict[str, object], invoice: int) -> None:
     ...     AsyncGuard.current().check()
 
-    Publish the job with `await enqueue_locked(pool, client, "invoice:42", "charge", 42)`. The call
-    returns `None` if the lock is held or the job ID already exists.
+    Publish the job with `await enqueue_locked(pool, client, payment, "charge", 42)`, where `payment` is
+    `client.once("invoice:42", week)`. The call returns `None` if the job is queued, running or done.
 
     A job with a `key` acquires its lock when it runs, even if a plain `enqueue_job()` or cron started
         it:
@@ -24,11 +24,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import itertools
 import math
 import sys
 import time
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from arq.constants import in_progress_key_prefix, job_key_prefix, retry_key_prefix
@@ -36,11 +35,15 @@ from arq.jobs import Job
 from arq.worker import Retry, RetryJob, Worker
 from redis.exceptions import RedisError
 
+from quorlock._events import logger
 from quorlock._mistakes import warn_of_old_version
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
+from quorlock.async_guard import AsyncGuard
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.integrations._acquiring import abandon_ticket
 from quorlock.integrations._already_done import SkipIfDone
+from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._calls import acquire_for_call_async, explain_missing_guard, for_caller
 from quorlock.integrations._jobs import (
     FIELD,
@@ -52,26 +55,14 @@ from quorlock.integrations._jobs import (
     Policy,
     Unlocked,
     WhenHeld,
-    abandon_async,
-    acquire_for_job_async,
-    adopt_ticket_async,
     check_client,
-    check_ticket,
-    detach_for_retry_async,
     inspect_returned,
     is_current_job,
     job_scope,
-    lock_of,
-    publish_async,
 )
-from quorlock.integrations._permits import adopt_with_permit_async
-from quorlock.integrations._requeue import (
-    BACKOFF,
-    check_delay,
-    requeue_delay,
-    stored_turn,
-    worker_pause,
-)
+from quorlock.integrations._keys import key_of, name_of
+from quorlock.integrations._publishing import RETRY_TTL, RetryTtl, first_ttl, offer_retry, publish_async
+from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay, stored_turn
 from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
 
@@ -81,8 +72,10 @@ if TYPE_CHECKING:
 
     from arq.connections import ArqRedis
 
-    from quorlock.async_guard import AsyncGuard
     from quorlock.async_lock import AsyncLock
+    from quorlock.async_once import AsyncOnce
+    from quorlock.integrations._keys import Key
+    from quorlock.integrations._requeue import Turn
     from quorlock.options import Span
 
 __all__ = ["enqueue_locked", "give_back", "locked_job"]
@@ -112,7 +105,7 @@ class _NotEnqueued(Exception):
 async def enqueue_locked(
     pool: ArqRedis,
     client: AsyncClient,
-    key: str,
+    key: str | AsyncOnce,
     function: str,
     *args: Any,
     ticket_ttl: Span | None = None,
@@ -125,20 +118,24 @@ async def enqueue_locked(
     Args:
         pool: The arq connection.
         client: Acquires the lock.
-        key: The resource to lock. If the function's `locked_job` decorator has a `key` and no `limit`,
-            both must produce the same lock name for this job's arguments. Otherwise the job fails in
-            the worker.
+        key: A run-once lock from `AsyncClient.once`, or the name of a mutex. If the `key` of
+            `locked_job` produces another lock, the job holds both while it runs.
         function: The name of a function that is decorated with `locked_job`. An undecorated function
             fails in the worker on the unexpected argument `quorlock_ticket`. Its lock then stays held
             until the ticket expires or the same work is enqueued again.
         *args: Passed to the function.
-        ticket_ttl: How long the lock stays held while the job is queued, in seconds. Default: the
-            client's `ttl`. The job's delay is added to this time, up to 24 h in total. If the job's
-            `_expires` is earlier, the lock expires then.
+        ticket_ttl: How long the lock stays held while the job is queued, in seconds. Default: ten
+            minutes for a run-once lock, and the client's `ttl` for a mutex. The job's delay is added to
+            this time, up to 24 h in total. If the job's `_expires` is earlier, the lock expires then.
         **options: Passed to `pool.enqueue_job`.
 
     Returns:
-        The job, or `None` if the lock is held or a job with this `_job_id` exists.
+        The job, or `None` if the lock is held, the run-once job is done, or a job with this `_job_id`
+        exists.
+
+    Raises:
+        LockTimeoutError: Another publisher was still sending this job after the client's `wait`.
+        QuorumUnavailableError: Too few nodes responded. The job was not enqueued.
     """
 
     async def send(ticket: str) -> Job:
@@ -156,7 +153,7 @@ async def enqueue_locked(
     seconds = None if expires is None else seconds_of("_expires", expires)
     try:
         job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
-        if job is None and await _release_orphan(pool, client, key):
+        if job is None and await _release_orphan(pool, client, name_of(key)):
             job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
     except _NotEnqueued:
         return None
@@ -182,7 +179,7 @@ async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool
     """
     job_id = job if isinstance(job, str) else job.job_id
     stored = await pool.hget(_ticket_key(job_id), "ticket")
-    return stored is not None and await abandon_async(client, _text(stored))
+    return stored is not None and await abandon_ticket(client, _text(stored))
 
 
 async def _store_ticket(redis: ArqRedis, job_id: str, text: str, queue: str | None = None) -> None:
@@ -239,14 +236,14 @@ def _delay_of(
 def locked_job(
     client: AsyncClient,
     *,
-    key: str | AsyncLock | Callable[..., str | AsyncLock] | None = None,
+    key: str | AsyncLock | AsyncOnce | Callable[..., str | AsyncLock | AsyncOnce] | None = None,
     limit: int | None = None,
     when_held: WhenHeld | None = None,
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
     unlocked: Unlocked | None = None,
     busy_delay: float = BACKOFF,
-    retry_ttl: float = 600.0,
+    retry_ttl: float = RETRY_TTL,
     inspect_result: bool = True,
     lock_direct_calls: bool = True,
 ) -> Callable[[Callable[..., Coroutine[Any, Any, Any]]], Callable[..., Coroutine[Any, Any, Any]]]:
@@ -254,9 +251,9 @@ def locked_job(
 
     Args:
         client: Acquires and adopts the locks.
-        key: The lock that the function acquires whenever it runs without a ticket, also in a direct
-            call: a format string such as `"invoice:{invoice}"`, a lock or a callable, as for
-            `AsyncClient.locked`.
+        key: The lock that the function holds whenever it runs, also in a direct call: a format string
+            such as `"invoice:{invoice}"`, a lock or a callable, as for `AsyncClient.locked`. With a
+            run-once lock from `AsyncClient.once`, the function is skipped once it has succeeded.
         limit: The maximum number of jobs that run concurrently for each key, from 1 to 1,000. The key
             then names a semaphore instead of a mutex. A job with a ticket also needs a permit, and its
             ticket can be for any lock name. See `docs/guides/limits.md`.
@@ -273,8 +270,8 @@ def locked_job(
             returns at about the time when the key will be free for it. Requeuing a job does not count
             towards its retry limit. With `retry_jobs=False`, the job waits in the worker instead.
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
-            for the retry's delay plus `busy_delay`. If the retry starts after that time, it acquires
-            the lock again.
+            for the TTL of the job's first ticket plus the retry's delay. That time is limited only if
+            you set this option. If the retry starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
         lock_direct_calls: If true (default), a direct call of the function acquires `key`, or shares
@@ -282,7 +279,7 @@ def locked_job(
     """
     check_client(client, AsyncClient)
     delay = check_delay(busy_delay)
-    longest = seconds_of("retry_ttl", retry_ttl)
+    retry_bounds = RetryTtl.of(retry_ttl, is_minimum=False)
     policy = Policy.of(
         when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay, lock_direct_calls
     )
@@ -292,33 +289,7 @@ def locked_job(
     ) -> Callable[..., Coroutine[Any, Any, Any]]:
         if _is_plain(function):
             raise invalid("function", "must be a coroutine function for arq. Make it `async def`")
-        lock = None if key is None else lock_of(client, key, function, limit)
-        takes_turns = lock is not None and policy.takes_turns
-
-        async def acquire(
-            ctx: dict[str, Any], first: str | None, call: Any, turn: int | None
-        ) -> AsyncGuard:
-            """Adopts the job's newest ticket, or acquires the job's key if it has no ticket."""
-            # arq does not distinguish a redelivery from a retry.
-            job_policy = policy.with_redelivery(ctx.get("job_try", 1) > 1)
-            delivery = await _delivery(ctx)
-            if takes_turns:
-                delivery = replace(delivery, soft_limit=_run_of(ctx).timeout, turn=turn)
-            if first is None and lock is not None:
-                return await acquire_for_job_async(lock(*call), job_policy, delivery)
-            ticket = await _newest_ticket(ctx, first or "")
-            tried = job_policy.after_attempts(ctx["job_try"] - 1)
-            if lock is not None and limit is not None:
-                try:
-                    return await adopt_with_permit_async(ticket, lock(*call), tried, delivery)
-                except JobRejected:
-                    raise
-                except Exception:
-                    # arq does not retry a failed job, so no worker will adopt the ticket.
-                    with contextlib.suppress(QuorlockError):
-                        await abandon_async(client, ticket)
-                    raise
-            return await adopt_ticket_async(client, ticket, tried, delivery)
+        lock = None if key is None else key_of(client, key, function, limit)
 
         async def call_directly(ctx: Any, args: Any, kwargs: Any) -> Any:
             """Runs a call that is not a worker's job: a hook, a test, or a call from another job."""
@@ -351,65 +322,113 @@ def locked_job(
                     "or give locked_job() a key"
                 )
                 return await run_job(ctx, args, kwargs)
-            if first is not None and lock is not None and limit is None:
-                declared_lock = functools.partial(lock, (ctx, *args), kwargs)
-                await _check_ticket(client, first, declared_lock)
+            job_key = None if lock is None else functools.partial(lock, (ctx, *args), kwargs)
+
+            async def run(guard: AsyncGuard) -> Any:
+                result = await run_job(ctx, args, kwargs)
+                inspect_returned(result, guard, policy, function)
+                return result
+
             try:
-                return await run_locked(ctx, first, args, kwargs)
+                attempt = await _Attempt.of(ctx, first, client, policy, delay, retry_bounds)
+                return await attempt.run(run, job_key)
             except asyncio.CancelledError as error:
                 # A timeout or an abort can arrive before the ticket is adopted, or after the lock was
-                # detached for a retry. No guard releases the lock in those cases.
+                # passed to a retry. No guard releases the lock in those cases.
                 if first is not None and not _run_of(ctx).will_retry(error):
                     with contextlib.suppress(QuorlockError, RedisError):
-                        await abandon_async(client, await _newest_ticket(ctx, first))
+                        await abandon_ticket(client, await _stored_ticket(ctx, first) or first)
                 raise
-
-        async def run_locked(ctx: dict[str, Any], first: str | None, args: Any, kwargs: Any) -> Any:
-            attempts = itertools.count()
-            turn = await _pop_turn(ctx) if takes_turns else None
-            while True:
-                try:
-                    guard = await acquire(ctx, first, ((ctx, *args), kwargs), turn)
-                    break
-                except JobRejected as rejection:
-                    if not rejection.requeue:
-                        return await _result_of(ctx)
-                    turn = rejection.turn_number
-                    if _run_of(ctx).retries:
-                        defer = requeue_delay(delay, await _count_requeue(ctx), rejection.turn)
-                        if turn is not None:
-                            await ctx["redis"].set(_turn_key(ctx), turn, ex=int(defer) + _TURN_SECONDS)
-                        # A requeue must not consume the try that arq has counted.
-                        await ctx["redis"].decr(retry_key_prefix + ctx["job_id"])
-                        raise Retry(defer=defer) from None
-                    pause = requeue_delay(delay, next(attempts), rejection.turn)
-                await asyncio.sleep(worker_pause(delay, pause))
-            async with guard:
-                with job_scope(guard, ctx["job_id"]):
-                    try:
-                        result = await run_job(ctx, args, kwargs)
-                    except (Retry, RetryJob, asyncio.CancelledError) as error:
-                        if first is not None and _run_of(ctx).will_retry(error):
-                            defer = (getattr(error, "defer_score", None) or 0) / 1000
-                            await _finish(_keep(ctx, guard, first, min(defer + delay, longest)))
-                        raise
-                    inspect_returned(result, guard, policy, function)
-                    return result
 
         return under_lock
 
     return decorated
 
 
-async def _check_ticket(
-    client: AsyncClient, ticket: str, declared_lock: Callable[[], AsyncLock]
-) -> None:
-    """Fails a job whose ticket does not match its declared key, and releases the ticket's lock."""
-    try:
-        check_ticket(ticket, declared_lock)
-    except Exception:
-        await abandon_async(client, ticket)
-        raise
+@dataclass
+class _Attempt(Attempt[AsyncGuard]):
+    """One attempt of an arq job. Its arguments store the first ticket, and a Redis key later ones."""
+
+    ctx: dict[str, Any]
+    first: str | None
+    retry_ttl: RetryTtl
+    defer: float = 0.0
+    """The delay in seconds that `requeue` has chosen."""
+
+    @staticmethod
+    async def of(
+        ctx: dict[str, Any],
+        first: str | None,
+        client: AsyncClient,
+        policy: Policy,
+        busy_delay: float,
+        retry_ttl: RetryTtl,
+    ) -> _Attempt:
+        delivery = await _delivery(ctx)
+        if policy.unlocked == "lock" and policy.takes_turns:
+            delivery = replace(delivery, soft_limit=_run_of(ctx).timeout, turn=await _pop_turn(ctx))
+        stored = None if first is None else await _stored_ticket(ctx, first)
+        # arq does not distinguish a redelivery from a retry.
+        tries = ctx.get("job_try", 1) - 1
+        policy = policy.with_redelivery(tries > 0).after_attempts(tries or stored is not None)
+        return _Attempt(client, stored or first, policy, delivery, busy_delay, ctx, first, retry_ttl)
+
+    def can_requeue(self) -> bool:
+        return _run_of(self.ctx).retries
+
+    async def requeue(self, turn: Turn | None) -> bool:
+        ctx, redis = self.ctx, self.ctx["redis"]
+        self.defer = requeue_delay(self.busy_delay, await _count_requeue(ctx), turn)
+        if turn is not None:
+            await redis.set(_turn_key(ctx), turn.number, ex=int(self.defer) + _TURN_SECONDS)
+        if self.first is not None and self.policy.has_started:
+            await redis.set(_retry_ticket_key(ctx, self.first), self.ticket, ex=_KEPT_SECONDS, nx=True)
+        # A requeue must not consume the try that arq has counted.
+        await redis.decr(retry_key_prefix + ctx["job_id"])
+        return True
+
+    def retries_failures(self) -> bool:
+        return False
+
+    async def run(
+        self, call: Callable[[AsyncGuard], Awaitable[Any]], key: Callable[[], Key] | None
+    ) -> Any:
+        """Runs the job under its locks, and returns its result."""
+        try:
+            guard = await self.start(key)
+        except JobRejected as rejection:
+            if rejection.requeue:
+                raise Retry(defer=self.defer) from None
+            return await _result_of(self.ctx)
+        try:
+            async with guard:
+                with job_scope(guard, self.ctx["job_id"]):
+                    try:
+                        return await call(guard)
+                    except (Retry, RetryJob, asyncio.CancelledError) as error:
+                        if self.first is not None and _run_of(self.ctx).will_retry(error):
+                            defer = (getattr(error, "defer_score", None) or 0) / 1000
+                            await _finish(self._keep_lock(guard, self.first, defer))
+                        raise
+        except (Retry, RetryJob):
+            raise
+        except Exception:
+            if await self.requeue_if_closed(guard):
+                raise Retry(defer=self.defer) from None
+            raise
+
+    async def _keep_lock(self, guard: AsyncGuard, first: str, delay: float) -> None:
+        """Passes the lock to the job's next attempt, which starts after `delay` seconds."""
+        ttl = self.retry_ttl.after(max(first_ttl(None, first), self.busy_delay), delay)
+        if (ticket := offer_retry(guard, ttl)) is None:
+            return
+        redis, job_id, name = self.ctx["redis"], self.ctx["job_id"], _retry_ticket_key(self.ctx, first)
+        try:
+            await guard._send(lambda _: redis.set(name, ticket, ex=_KEPT_SECONDS))
+            await _store_ticket(redis, job_id, ticket)
+        except RedisError as error:
+            # This error must not replace the job's request for a retry. Both tickets are this job's.
+            logger.warning("job %s could not store the ticket for its next attempt: %s", job_id, error)
 
 
 async def _count_requeue(ctx: dict[str, Any]) -> int:
@@ -448,9 +467,10 @@ def _retry_ticket_key(ctx: dict[str, Any], first: str) -> str:
     return f"arq:{FIELD}:{ctx['job_id']}:{first}"
 
 
-async def _newest_ticket(ctx: dict[str, Any], first: str) -> str:
-    """Returns the ticket that an earlier attempt stored, or else the job's first ticket."""
-    return _text(await _cancellable(ctx["redis"].get(_retry_ticket_key(ctx, first))) or first)
+async def _stored_ticket(ctx: dict[str, Any], first: str) -> str | None:
+    """Returns the ticket that an earlier attempt stored, if there is one."""
+    stored = await _cancellable(ctx["redis"].get(_retry_ticket_key(ctx, first)))
+    return _text(stored) if stored else None
 
 
 async def _cancellable(command: Awaitable[Any]) -> Any:
@@ -469,14 +489,6 @@ async def _finish(step: Coroutine[Any, Any, None]) -> None:
     except asyncio.CancelledError:
         await task
         raise
-
-
-async def _keep(ctx: dict[str, Any], guard: AsyncGuard, first: str, retry_ttl: float) -> None:
-    ticket = await detach_for_retry_async(guard, retry_ttl)
-    if ticket is not None:
-        await ctx["redis"].set(_retry_ticket_key(ctx, first), ticket, ex=_KEPT_SECONDS)
-        with contextlib.suppress(RedisError):
-            await _store_ticket(ctx["redis"], ctx["job_id"], ticket)
 
 
 async def _result_of(ctx: dict[str, Any]) -> Any:

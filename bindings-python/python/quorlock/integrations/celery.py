@@ -9,7 +9,8 @@ Examples:
     >>> @app.task(base=locked_task(client), acks_late=True, reject_on_worker_lost=True)
     ... def charge(invoice: int) -> None:
     ...     Guard.current().check()
-    >>> result = charge.lock_and_apply("invoice:42", args=(42,))  # None if already scheduled
+    >>> payment = client.once("invoice:42", retention=7 * 24 * 3600)
+    >>> result = charge.lock_and_apply(payment, args=(42,))  # None if queued, running or done
 
     With these two options, Celery redelivers the task if its worker dies.
 
@@ -31,29 +32,28 @@ Examples:
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
-import itertools
-import math
-import time
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
-from celery import Task, signals
+from celery import Task, signals, states
 from celery.backends.base import BaseKeyValueStoreBackend
-from celery.exceptions import Ignore
-from celery.utils.time import maybe_iso8601, maybe_make_aware
+from celery.exceptions import Ignore, Retry, TaskPredicate
+from celery.result import EagerResult
+from celery.utils import uuid
 
 from quorlock._events import logger
 from quorlock._mistakes import warn_of_old_version
 from quorlock.client import Client
 from quorlock.errors import QuorlockError, invalid
+from quorlock.integrations._acquiring import abandon, run_blocking
 from quorlock.integrations._already_done import SkipIfDone, is_already_done
 from quorlock.integrations._calls import (
     acquire_for_call,
     allow_blocking,
-    covers,
     enclosing_guard,
     explain_missing_guard,
     for_caller,
@@ -70,37 +70,35 @@ from quorlock.integrations._celery_calls import (
     is_error_callback,
     without_wrappers,
 )
-from quorlock.integrations._celery_rabbitmq import has_quorum_queue, is_dead_letter_header, source_queue
+from quorlock.integrations._celery_messages import (
+    BatchItem,
+    Message,
+    delay_of,
+    delivery_of,
+    expires_after,
+    header,
+    headers_with,
+    is_redelivered,
+    ticket_of,
+)
 from quorlock.integrations._jobs import (
     FIELD,
+    FIRST_TTL,
     REQUEUES,
-    TURN,
-    Delivery,
     Expired,
     JobRejected,
     Policy,
     Unlocked,
     WhenHeld,
-    abandon,
-    acquire_for_job,
-    adopt_ticket,
     check_client,
-    check_key,
-    detach_for_retry,
     inspect_returned,
     job_scope,
-    lock_of,
-    publish,
 )
-from quorlock.integrations._permits import adopt_with_permit, is_permit_ticket
-from quorlock.integrations._requeue import (
-    BACKOFF,
-    check_delay,
-    requeue_count,
-    requeue_delay,
-    stored_turn,
-    worker_pause,
-)
+from quorlock.integrations._keys import key_of
+from quorlock.integrations._pairs import covers, is_pair
+from quorlock.integrations._publishing import RetryTtl, first_ttl, offer_retry, publish
+from quorlock.integrations._requeue import BACKOFF, check_delay
+from quorlock.once import Once
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -109,22 +107,13 @@ if TYPE_CHECKING:
     from celery.result import AsyncResult
 
     from quorlock.guard import Guard
+    from quorlock.integrations._keys import Key
     from quorlock.lock import Lock
     from quorlock.options import Span
 
 __all__ = ["LockedTask", "PersistentScheduler", "Scheduler", "locked_task", "purge_locked"]
 
 warn_of_old_version("celery", "5.4")
-
-# The default time after which a broker redelivers an unacknowledged task. Redis takes an hour, SQS half
-# an hour, and RabbitMQ at most half an hour.
-_VISIBILITY_SECONDS = 3600.0
-# With Redis, workers poll for such tasks. These are the defaults of the polling interval and throttle.
-_RESTORE_INTERVAL_SECONDS, _RESTORE_THROTTLE = 10.0, 10.0
-
-# Without quorum queues, a worker keeps the delayed tasks that it has fetched and times them precisely.
-# A longer wait for a turn would only hold up tasks that an idle worker could run.
-_TURN_WAIT_SECONDS = 0.45
 
 # Marks an eager task that was sent, for example by `delay()`, and not called by `apply()`.
 _SENT = f"{FIELD}_sent"
@@ -183,20 +172,16 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             text = "task %s: limit has no effect in app.task(). Pass it to locked_task() instead"
             logger.warning(text, cls.name)
         if cls.quorlock_key is not None and cls.run is not Task.run:
-            lock_of(cls.quorlock_client, cls.quorlock_key, without_wrappers(cls.__new__(cls).run))
+            key_of(cls.quorlock_client, cls.quorlock_key, without_wrappers(cls.__new__(cls).run))
 
-    def _lock_for(self, args: Any, kwargs: Any) -> Lock | None:
-        """Returns the lock for these arguments, or `None` if the task has no key."""
-        if self.quorlock_key is None:
-            return None
-        run = without_wrappers(self.run)
-        lock_for = lock_of(self.quorlock_client, self.quorlock_key, run, self.quorlock_policy.limit)
-        lock: Lock = lock_for(tuple(args), kwargs)
-        return lock
+    def _lock_for(self, args: Any, kwargs: Any) -> Key:
+        """Returns the lock that the task's key produces for these arguments."""
+        run, limit = without_wrappers(self.run), self.quorlock_policy.limit
+        return key_of(self.quorlock_client, self.quorlock_key, run, limit)(args, kwargs)
 
     def lock_and_apply(
         self,
-        key: str,
+        key: str | Once,
         args: tuple[Any, ...] = (),
         kwargs: dict[str, Any] | None = None,
         *,
@@ -206,24 +191,26 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         """Acquires the lock `key` and sends the task with its ticket.
 
         Args:
-            key: The resource to lock. If you also passed a `key` without a `limit` to `locked_task`,
-                both must produce the same lock name for this task's arguments.
+            key: A run-once lock from `Client.once`, or the name of a mutex. If the `key` of
+                `locked_task` produces another lock, the task holds both while it runs.
             args: The task's positional arguments.
             kwargs: The task's keyword arguments.
-            ticket_ttl: How long the lock stays held while the task is queued, in seconds. Default: the
-                client's `ttl`. The task's delay is added to this time, up to 24 h in total. If the
-                task's `expires` is earlier, the lock expires then.
+            ticket_ttl: How long the lock stays held while the task is queued, in seconds. Default: ten
+                minutes for a run-once lock, and the client's `ttl` for a mutex. The task's delay is
+                added to this time, up to 24 h in total. If the task's `expires` is earlier, the lock
+                expires then.
             **options: Passed to `apply_async`.
 
         Returns:
-            The task's result, or `None` if the lock is held.
+            The task's result, or `None` if the lock is held or the run-once job is done.
 
         Raises:
-            InvalidArgumentError: `key` differs from the task's declared key.
+            LockTimeoutError: Another publisher was still sending this task after the client's `wait`.
+            QuorumUnavailableError: Too few nodes responded. The task was not sent.
         """
-        lock = self._lock_for(args or (), kwargs or {})
-        if lock is not None and self.quorlock_policy.limit is None:
-            check_key(key, lock)
+        if self.quorlock_key is not None:
+            # Report arguments that produce no valid key here, and not in the worker.
+            self._lock_for(args or (), kwargs or {})
 
         def send(ticket: str) -> AsyncResult:
             headers = {**(options.pop("headers", None) or {}), FIELD: ticket}
@@ -231,7 +218,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             self._store_ticket(sent, ticket)
             return sent
 
-        delay, expires = self._delay_of(options), self._expires_after(options)
+        delay, expires = delay_of(self.app, options), expires_after(self, options)
         return publish(self.quorlock_client, key, ticket_ttl, send, delay, expires)
 
     def give_back(self, task: AsyncResult | str | Mapping[str, Any]) -> bool:
@@ -282,41 +269,6 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         ticket = self.backend.get(self.backend.get_key_for_task(task_id, f"-{FIELD}"))
         return ticket.decode() if isinstance(ticket, bytes) else ticket
 
-    def _delay_of(self, options: dict[str, Any]) -> float:
-        """Returns the seconds before Celery lets a task with these options start."""
-        if options.get("countdown"):
-            return float(options["countdown"])
-        return self._seconds_until(options.get("eta")) or 0.0
-
-    def _expires_after(self, options: dict[str, Any]) -> float | None:
-        """Returns the seconds after which Celery or the broker discards a task with these options."""
-        limits = [options.get("expires", self.expires), options.get("expiration")]
-        found = [self._seconds_until(limit) for limit in limits]
-        return min((seconds for seconds in found if seconds is not None), default=None)
-
-    def _seconds_until(self, moment: Any) -> float | None:
-        """Converts a datetime or ISO 8601 string to seconds from now. Numbers are unchanged."""
-        if moment is None or isinstance(moment, (int, float)):
-            return moment
-        # Apply the time zone in the same way as the worker.
-        at: Any = maybe_iso8601(moment)
-        at = maybe_make_aware(at, self.app.conf.timezone)
-        return float((at - self.app.now()).total_seconds())
-
-    def _delivery(self, request: Any) -> Delivery:
-        """Returns the broker's redelivery time and the time limit of `request`."""
-        options = self.app.conf.broker_transport_options or {}
-        poll_delay = float(options.get("unacked_restore_interval") or _RESTORE_INTERVAL_SECONDS)
-        poll_delay *= float(options.get("unacked_restore_throttle") or _RESTORE_THROTTLE)
-        hard, soft = request.timelimit or (None, None)
-        soft = soft or self.soft_time_limit
-        limit = hard or self.time_limit or soft
-        return Delivery(self._visibility_timeout() + poll_delay, limit, soft)
-
-    def _visibility_timeout(self) -> float:
-        options = self.app.conf.broker_transport_options or {}
-        return float(options.get("visibility_timeout") or _VISIBILITY_SECONDS)
-
     def apply_async(self, *args: Any, **options: Any) -> Any:
         """Sends the task, like Celery's `apply_async`.
 
@@ -326,34 +278,29 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             options["headers"] = {**(options.get("headers") or {}), _SENT: True}
         return super().apply_async(*args, **options)
 
-    def apply(self, *args: Any, lock_key: str | None = None, **options: Any) -> Any:
+    def apply(self, *args: Any, lock_key: str | Once | None = None, **options: Any) -> Any:
         """Runs the task in this process, like Celery's `apply`.
 
         Args:
             *args: Passed to Celery's `apply`.
-            lock_key: The resource to lock, for a task that is normally sent with `lock_and_apply`.
+            lock_key: The lock to pass to a task that is normally sent with `lock_and_apply`. If it is
+                a run-once job that is done, the task does not run and its result is `None`.
             **options: Passed to Celery's `apply`.
 
         Raises:
-            InvalidArgumentError: `lock_key` is given, but the task has its own key and no `limit`.
             LockTimeoutError: `lock_key` was held for longer than the client's `wait`.
         """
+        apply = functools.partial(super().apply, *args, **options)
         if lock_key is None:
-            return super().apply(*args, **options)
-        if self.quorlock_key is not None and self.quorlock_policy.limit is None:
-            raise invalid(
-                "lock_key",
-                "is only for tasks without a key. This task already has a key from "
-                "locked_task(key=...), so omit lock_key",
-            )
-        with self.quorlock_client.mutex(lock_key).acquire() as guard:
-            ticket = guard.detach().encode()
-        options["headers"] = {**(options.get("headers") or {}), FIELD: ticket}
-        try:
-            return super().apply(*args, **options)
-        except BaseException:
-            _release_unrun(self, ticket)
-            raise
+            return apply()
+        if isinstance(lock_key, Once):
+            guard = lock_key.begin()
+        else:
+            guard = self.quorlock_client.mutex(lock_key).acquire()
+        if guard is None:
+            return EagerResult(options.get("task_id") or uuid(), None, states.SUCCESS)
+        headers = options.get("headers") or {}
+        return guard.publish(lambda ticket: apply(headers={**headers, FIELD: ticket.encode()}))
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Runs the task under its lock.
@@ -390,22 +337,25 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         """Acquires the lock for one call of the task, and runs `body`."""
         request, outer, is_message = self.request, current_call(self), self._is_message()
         needs_lock = is_message or self.quorlock_policy.lock_direct_calls or self._is_called_by_celery()
-        lock = self._lock_for(args, kwargs) if needs_lock else None
-        guard = None
-        message_guard = None if is_message or outer is None else outer.message_guard
-        has_ticket = is_message and _ticket_of(request) is not None
+        has_key = needs_lock and self.quorlock_key is not None
+        lock = self._lock_for(args, kwargs) if has_key else None
+        guard = message = None
+        has_ticket = is_message and ticket_of(request) is not None
         if lock is None and not has_ticket:
             self._check_unlocked(is_message)
         else:
             is_nested = request.is_eager and lock is not None and enclosing_guard(lock) is not None
             if lock is None or has_ticket or (is_message and not is_nested):
-                guard = message_guard = self._acquire_for_message(lock)
+                message = Message.of(self)
+                guard = self._start(message, lock)
             else:
                 guard = self._acquire_for_call(lock)
             if guard is None:
                 return None
         if is_message:
             _started.add(request)
+        inherited = None if is_message or outer is None else outer.message_guard
+        message_guard = inherited if message is None else guard
         call = Call(request.id, guard, message_guard, (args, kwargs) if is_run else None)
         is_job = is_message or (outer is None and batch_request(self) is not None)
 
@@ -417,12 +367,20 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if guard is None:
             with calling(self, call), explain_missing_guard(_TEST_ADVICE):
                 return run()
-        with guard, job_scope(guard), calling(self, call):
-            result = run()
-            if not is_job:
-                return for_caller(result, guard, self.quorlock_policy)
-            inspect_returned(result, guard, self.quorlock_policy, self.run)
-            return result
+        try:
+            with guard, job_scope(guard), calling(self, call):
+                result = run()
+                if not is_job:
+                    return for_caller(result, guard, self.quorlock_policy)
+                inspect_returned(result, guard, self.quorlock_policy, self.run)
+                return result
+        except TaskPredicate:
+            # The task has already decided what happens to its message, for example by a retry.
+            raise
+        except Exception:
+            if message is not None and run_blocking(message.requeue_if_closed(guard)):
+                raise Ignore from None
+            raise
 
     def _is_called_by_celery(self) -> bool:
         """Returns True for an item of a batch and for an error callback, which have no message."""
@@ -444,100 +402,34 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 "lock to a task. Give locked_task() a key, so that the worker acquires the lock"
             )
 
-    def _acquire_for_call(self, lock: Lock) -> Guard | None:
+    def _acquire_for_call(self, lock: Key) -> Guard | None:
         """Returns the guard for a call that has no message, or `None` to skip the call."""
         batch = batch_request(self) if current_call(self) is None else None
         if batch is None or batch.is_eager:
-            return acquire_for_call(lock, self.quorlock_policy, self._delivery(self.request))
-        # Requeueing a batch would repeat its completed items, so the item retries in the worker.
-        policy = self.quorlock_policy.with_redelivery(_is_redelivered(batch))
-        attempts, delivery = itertools.count(), self._delivery(batch)
-        while True:
-            try:
-                return acquire_for_job(lock, policy, delivery)
-            except JobRejected as rejection:
-                if not rejection.requeue:
-                    return None
-                delivery = replace(delivery, turn=rejection.turn_number)
-                delay = requeue_delay(self.quorlock_busy_delay, next(attempts), rejection.turn)
-            time.sleep(worker_pause(self.quorlock_busy_delay, delay))
+            return acquire_for_call(lock, self.quorlock_policy, delivery_of(self, self.request))
+        try:
+            return run_blocking(BatchItem.of(self, batch).start(lambda: lock))
+        except JobRejected:
+            return None
 
-    def _acquire_for_message(self, lock: Lock | None) -> Guard | None:
+    def _start(self, message: Message, lock: Key | None) -> Guard | None:
         """Returns the guard for the current request, or `None` to skip the task.
 
         Raises:
             Ignore: The task was requeued, or another delivery provides its result.
         """
-        request, client = self.request, self.quorlock_client
-        ticket, delivery = (
-            _ticket_of(request),
-            replace(self._delivery(request), turn=_pop_turn(request)),
-        )
-        if delivery.turn is not None and (due_in := self._seconds_until(request.eta)) is not None:
-            delivery = replace(delivery, ready_at=time.time() + due_in)
-            if not has_quorum_queue(self.app):
-                delivery = replace(delivery, turn_wait=_TURN_WAIT_SECONDS)
-        requeues = requeue_count(_header(request, REQUEUES))
-        # Neither a requeue nor `retry_on_worker_lost` keeps the broker's redelivery flag.
-        was_resent = requeues > 0 or (request.retries and getattr(self, "retry_on_worker_lost", False))
-        policy = self.quorlock_policy.after_attempts(request.retries)
-        if request.is_eager:
-            policy = policy.without_queue()
-        else:
-            policy = policy.with_redelivery(_is_redelivered(request) or bool(was_resent))
-        # A retry already has its permit if it was queued while the task's key was a semaphore object.
-        needs_permit = policy.limit is not None and not is_permit_ticket(ticket or "")
-        while True:
-            try:
-                if ticket is not None and lock is not None and needs_permit:
-                    return adopt_with_permit(ticket, lock, policy, delivery)
-                if ticket is not None:
-                    guard = adopt_ticket(client, ticket, policy, delivery, lock)
-                    if lock is None or covers(guard, lock):
-                        return guard
-                    # The ticket was issued for other arguments.
-                    guard.abandon()
-                    ticket = None
-                assert lock is not None
-                return acquire_for_job(lock, policy, delivery)
-            except JobRejected as rejection:
-                if not rejection.requeue:
-                    if ticket is None and not _is_redelivered(request):
-                        return None
-                    raise Ignore from None
-                delivery = replace(delivery, turn=rejection.turn_number)
-                delay = requeue_delay(self.quorlock_busy_delay, requeues, rejection.turn)
-            if delivery.turn is not None:
-                # The broker would deliver a second copy of a task that is delayed for longer.
-                delay = min(delay, self._visibility_timeout() / 2)
-            if has_quorum_queue(self.app):
-                # A turn should not be late, and `busy_delay` must not be shortened.
-                delay = math.ceil(delay) if delivery.turn is None else max(math.floor(delay), 1)
-            requeues += 1
-            changes = {FIELD: ticket, REQUEUES: requeues, TURN: delivery.turn}
-            if self._requeue(delay, _headers(request, changes)):
-                raise Ignore
-            time.sleep(worker_pause(self.quorlock_busy_delay, delay))
-
-    def _requeue(self, delay: float, headers: dict[str, Any]) -> bool:
-        """Resends the current task without counting a retry. Returns False if the broker fails."""
-        queue = source_queue(self.app, self.request) if has_quorum_queue(self.app) else None
-        same: Any = self.signature_from_request(
-            queue=queue, countdown=delay, retries=self.request.retries, headers=headers
-        )
         try:
-            same.apply_async()
-        except Exception as error:
-            text = "task %s could not be requeued and waits for its lock in the worker: %s"
-            logger.warning(text, self.request.id, error)
-            return False
-        return True
+            return run_blocking(message.start(None if lock is None else lambda: lock))
+        except JobRejected as rejection:
+            if rejection.requeue or message.ticket is not None or is_redelivered(self.request):
+                raise Ignore from None
+            return None
 
     def retry(self, *args: Any, **options: Any) -> Any:
         """Retries the task, and keeps the lock for the next attempt.
 
         If new `args` or `kwargs` change the task's key, the next attempt acquires its own lock.
-        A task with a `limit` does not keep its permit, so that other tasks can run in the meantime.
+        A permit, or a key in addition to the ticket's lock, is released until the next attempt.
         If `exc` is an `AlreadyDoneError`, raises that error instead of retrying, and the task succeeds.
         """
         call, request = current_call(self), self.request
@@ -549,25 +441,41 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         is_last = limit is not None and request.retries >= limit
         if guard is None or not guard.is_held or is_last or request.called_directly:
             return super().retry(*args, **options)
-        ticket = None
-        if self._keeps_key(guard, given.get("args"), given.get("kwargs")):
-            has_delay = given.get("eta") or given.get("countdown") is not None
-            delay = max(0.0, self._delay_of(given)) if has_delay else self.default_retry_delay
-            ticket = detach_for_retry(guard, delay + self.quorlock_busy_delay)
-            if ticket is None:
-                ticket = _ticket_of(request)
-            else:
-                self._store_ticket(request, ticket)
-        changes = {**(options.get("headers") or {}), FIELD: ticket, REQUEUES: None}
-        return super().retry(*args, **{**options, "headers": _headers(request, changes)})
+        retry = super().retry
 
-    def _keeps_key(self, guard: Guard, args: Any, kwargs: Any) -> bool:
-        """Returns True if `guard` covers a retry with these arguments."""
-        if self.quorlock_policy.limit is not None:
-            return _ticket_of(self.request) is not None
-        if args is None and kwargs is None:
-            return True
+        def send(changes: dict[str, Any]) -> Any:
+            changes = {**(options.get("headers") or {}), **changes, REQUEUES: None}
+            return retry(*args, **{**options, "headers": headers_with(request, changes)})
+
+        if not self._keeps_lock(guard, given.get("args"), given.get("kwargs")):
+            return send({FIELD: None, FIRST_TTL: None})
+        has_delay = given.get("eta") or given.get("countdown") is not None
+        delay = delay_of(self.app, given) if has_delay else self.default_retry_delay
+        first = first_ttl(header(request, FIRST_TTL), ticket_of(request))
+        ticket = offer_retry(guard, RetryTtl().after(max(first, self.quorlock_busy_delay), delay))
+        if ticket is None:
+            return send({FIELD: ticket_of(request)})
+
+        def send_with_ticket(_: object) -> tuple[Retry, bool]:
+            self._store_ticket(request, ticket)
+            try:
+                return send({FIELD: ticket, FIRST_TTL: first}), False
+            except Retry as sent:
+                # Celery reports a retry that the broker has accepted by raising it.
+                return sent, True
+
+        sent, is_raised = guard._send(send_with_ticket)
+        if is_raised:
+            raise sent
+        return sent
+
+    def _keeps_lock(self, guard: Guard, args: Any, kwargs: Any) -> bool:
+        """Returns True if a retry with these arguments needs the lock that `guard` can pass on."""
         request = self.request
+        if self.quorlock_policy.limit is not None:
+            return ticket_of(request) is not None
+        if self.quorlock_key is None or is_pair(guard) or (args is None and kwargs is None):
+            return True
         try:
             lock = self._lock_for(
                 request.args if args is None else args, request.kwargs if kwargs is None else kwargs
@@ -575,13 +483,14 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         except Exception:
             # The next attempt computes the key from the final arguments, and reports any error.
             return False
-        return lock is None or covers(guard, lock)
+        # A run-once lock that the key did not produce identifies the job, whatever its arguments.
+        return covers(guard, lock) or (guard.is_once and not isinstance(lock, Once))
 
 
 def locked_task(
     client: Client,
     *,
-    key: str | Lock | Callable[..., str | Lock] | None = None,
+    key: str | Lock | Once | Callable[..., str | Lock | Once] | None = None,
     limit: int | None = None,
     when_held: WhenHeld | None = None,
     busy: WhenHeld | None = None,
@@ -597,8 +506,9 @@ def locked_task(
 
     Args:
         client: Acquires and adopts the locks.
-        key: The lock that the task acquires whenever its body runs without a ticket: a format string
-            such as `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`.
+        key: The lock that the task holds whenever it runs, also in a direct call: a format string
+            such as `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`. With a
+            run-once lock from `Client.once`, the task is skipped once it has succeeded.
         limit: The maximum number of tasks that run concurrently for each key, from 1 to 1,000. The key
             then names a semaphore instead of a mutex. A task with a ticket also needs a permit, and its
             ticket can be for any lock name. See `docs/guides/limits.md`.
@@ -664,13 +574,13 @@ def purge_locked(app: Celery, *queues: str) -> int:
 
 def _revoked(sender: Any = None, request: Any = None, **_: object) -> None:
     """Releases the lock of a revoked or expired task that a worker has discarded."""
-    _release_unrun(sender, _ticket_of(request))
+    _release_unrun(sender, ticket_of(request))
 
 
 def _failed(sender: Any = None, **_: object) -> None:
     """Releases the lock of a task that failed before it adopted its ticket, as in `before_start`."""
     if isinstance(sender, LockedTask) and sender.request not in _started:
-        _release_unrun(sender, _ticket_of(sender.request))
+        _release_unrun(sender, ticket_of(sender.request))
 
 
 signals.task_revoked.connect(_revoked)
@@ -682,33 +592,3 @@ def _release_unrun(task: Any, ticket: str | None) -> None:
     if isinstance(task, LockedTask) and ticket is not None:
         with contextlib.suppress(QuorlockError):
             abandon(task.quorlock_client, ticket)
-
-
-def _ticket_of(request: Any) -> str | None:
-    ticket: str | None = _header(request, FIELD)
-    return ticket
-
-
-def _pop_turn(request: Any) -> int | None:
-    """Returns the task's turn and removes it, so that a retry or a copy does not inherit it."""
-    attribute = vars(request).pop(TURN, None)
-    return stored_turn((request.headers or {}).pop(TURN, attribute))
-
-
-def _header(request: Any, name: str) -> Any:
-    """Returns a custom header, which Celery stores in `headers` or as an attribute."""
-    return (request.headers or {}).get(name) or request.get(name)
-
-
-def _headers(request: Any, changes: dict[str, Any]) -> dict[str, Any]:
-    """Returns the headers for resending `request`. `None` removes a Quorlock header."""
-    headers = {**(request.as_execution_options().get("headers") or {}), **changes}
-    return {
-        name: value
-        for name, value in headers.items()
-        if (value is not None or not name.startswith(FIELD)) and not is_dead_letter_header(name)
-    }
-
-
-def _is_redelivered(request: Any) -> bool:
-    return bool((request.delivery_info or {}).get("redelivered"))

@@ -12,7 +12,8 @@ Examples:
     >>> @dramatiq.actor(unlocked="fail")
     ... def charge(invoice: int) -> None:
     ...     Guard.current().check()
-    >>> sent = send_locked(client, "invoice:42", charge.message(42))  # None if the lock is held
+    >>> payment = client.once("invoice:42", retention=7 * 24 * 3600)
+    >>> sent = send_locked(client, payment, charge.message(42))  # None if queued, running or done
 
     The middleware applies to all actors of the broker. `unlocked="fail"` makes this actor require a
     lock, so `charge.send(42)` raises `NotLockedError`. By default, that message would run unlocked.
@@ -35,8 +36,9 @@ import gc
 import inspect
 import math
 import time
+from dataclasses import dataclass
 from threading import get_ident
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 from weakref import WeakKeyDictionary, WeakSet
 
 import dramatiq
@@ -54,13 +56,16 @@ from dramatiq.middleware import (
 from quorlock import _scopes
 from quorlock._events import logger
 from quorlock._mistakes import warn_of_old_version
-from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.guard import Guard
+from quorlock.integrations._acquiring import abandon, run_blocking
 from quorlock.integrations._already_done import SkipIfDone
-from quorlock.integrations._calls import call_locked, covers
+from quorlock.integrations._attempts import Attempt
+from quorlock.integrations._calls import call_locked
 from quorlock.integrations._jobs import (
     FIELD,
+    FIRST_TTL,
     REQUEUES,
     TRIED,
     TURN,
@@ -69,24 +74,18 @@ from quorlock.integrations._jobs import (
     JobRejected,
     Policy,
     WhenHeld,
-    abandon,
-    acquire_for_job,
-    adopt_ticket,
     check_client,
-    check_key,
-    detach_for_retry,
     inspect_returned,
-    lock_of,
-    publish,
 )
-from quorlock.integrations._permits import adopt_with_permit
+from quorlock.integrations._keys import key_of
+from quorlock.integrations._pairs import abandon_key, covers
+from quorlock.integrations._publishing import RETRY_TTL, RetryTtl, first_ttl, offer_retry, publish
 from quorlock.integrations._requeue import (
     BACKOFF,
     check_delay,
     requeue_count,
     requeue_delay,
     stored_turn,
-    worker_pause,
 )
 
 if TYPE_CHECKING:
@@ -95,7 +94,8 @@ if TYPE_CHECKING:
     from dramatiq import Actor, Broker
     from dramatiq.broker import MessageProxy
 
-    from quorlock.guard import Guard
+    from quorlock.integrations._requeue import Turn
+    from quorlock.once import Once
     from quorlock.options import Span
 
 __all__ = ["NotLockedError", "QuorlockMiddleware", "flush_locked", "give_back", "send_locked"]
@@ -123,7 +123,7 @@ _POLL_FACTOR, _CHANCE_SCALE = 7, 1_000_000
 
 def send_locked(
     client: Client,
-    key: str,
+    key: str | Once,
     message: Message[Any],
     *,
     ticket_ttl: Span | None = None,
@@ -134,21 +134,24 @@ def send_locked(
 
     Args:
         client: Acquires the lock.
-        key: The resource to lock. If the actor has a `lock_key` and no `limit`, both must produce the
-            same lock name for this message's arguments.
+        key: A run-once lock from `Client.once`, or the name of a mutex. If the actor's `lock_key`
+            produces another lock, the message holds both while it runs.
         message: The result of `actor.message(...)`.
-        ticket_ttl: How long the lock stays held while the message is queued, in seconds. Default: the
-            client's `ttl`. `delay` is added to this time, up to 24 h in total. If the message reaches
-            its `max_age` earlier, the lock expires then.
+        ticket_ttl: How long the lock stays held while the message is queued, in seconds. Default: ten
+            minutes for a run-once lock, and the client's `ttl` for a mutex. `delay` is added to this
+            time, up to 24 h in total. If the message reaches its `max_age` earlier, the lock expires
+            then.
         delay: Milliseconds before the message may run, as for `broker.enqueue`.
         broker: The broker to send to. Default: the actor's broker, or else Dramatiq's global broker.
 
     Returns:
-        The enqueued message, or `None` if the lock is held.
+        The enqueued message, or `None` if the lock is held or the run-once job is done.
 
     Raises:
-        InvalidArgumentError: The broker has no `QuorlockMiddleware`, several brokers have an actor of
-            this name, or `key` differs from the actor's `lock_key`.
+        InvalidArgumentError: The broker has no `QuorlockMiddleware`, or several brokers have an actor
+            of this name.
+        LockTimeoutError: Another publisher was still sending this message after the client's `wait`.
+        QuorumUnavailableError: Too few nodes responded. The message was not sent.
     """
     target = broker or _broker_of(message)
     if not _has(target, QuorlockMiddleware):
@@ -158,9 +161,9 @@ def send_locked(
             "Call broker.add_middleware(QuorlockMiddleware(client), after=Retries)",
         )
     actor = target.actors.get(message.actor_name)
-    if actor is not None and actor.options.get("lock_key") is not None and _key_limit(actor) is None:
-        declared_lock = lock_of(client, actor.options["lock_key"], _body(actor))
-        check_key(key, declared_lock(message.args, message.kwargs))
+    if actor is not None and actor.options.get("lock_key") is not None:
+        # Report arguments that produce no valid key here, and not in the worker.
+        key_of(client, actor.options["lock_key"], _body(actor))(message.args, message.kwargs)
 
     def send(ticket: str) -> Message[Any]:
         return target.enqueue(message.copy(options={FIELD: ticket}), delay=delay)
@@ -240,7 +243,7 @@ class QuorlockMiddleware(Middleware):
         busy: WhenHeld | None = None,
         expired: Expired = "relock",
         busy_delay: float = BACKOFF,
-        retry_ttl: Span = 600.0,
+        retry_ttl: Span = RETRY_TTL,
         inspect_result: bool = True,
         lock_direct_calls: bool = True,
     ) -> None:
@@ -257,7 +260,8 @@ class QuorlockMiddleware(Middleware):
             busy_delay: A fixed delay in seconds for requeued messages. By default, a message whose key
                 is held returns at about the time when the key will be free for it.
             retry_ttl: How long a failed message keeps its lock for the next attempt, in seconds, up to
-                24 h. If the retry starts after that time, it acquires the lock again.
+                24 h. By default, it keeps the lock for the TTL of its first ticket plus the retry's
+                delay, and for at least 600 s. If the retry starts later, it acquires the lock again.
             inspect_result: If true (default), unfinished work in an actor's result, such as a future,
                 keeps the lock until it finishes. An actor can override this option.
             lock_direct_calls: If true (default), a direct call of an actor acquires its `lock_key`, or
@@ -270,18 +274,21 @@ class QuorlockMiddleware(Middleware):
             when_held, busy, expired, inspect_result=inspect_result, lock_direct_calls=lock_direct_calls
         )
         self._busy_delay = check_delay(busy_delay)
-        self._retry_seconds = seconds_of("retry_ttl", retry_ttl)
+        self._retry_ttl = RetryTtl.of(retry_ttl, is_minimum=True)
         # The key includes the thread, because a message can be redelivered while it is running.
         self._running: dict[tuple[int, str], tuple[Guard, Token[Any]]] = {}
         # Each message that has its guard, until the actor's function is called.
-        self._starting: WeakKeyDictionary[Guard, MessageProxy] = WeakKeyDictionary()
+        self._starting: WeakKeyDictionary[Guard, _Attempt] = WeakKeyDictionary()
+        # The guards of failed messages, until `Retries` has sent their retry or has decided against it.
+        self._failed: dict[tuple[int, str], Guard] = {}
 
     @property
     def actor_options(self) -> set[str]:
         """The options that this middleware adds to `@dramatiq.actor`.
 
-        * `lock_key`: the lock that a message without a ticket acquires. It is a format string such as
-          `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`.
+        * `lock_key`: the lock that the actor holds whenever it runs. It is a format string such as
+          `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`. With a run-once lock from
+          `Client.once`, the actor is skipped once it has succeeded.
         * `limit`: the maximum number of messages that run concurrently for each `lock_key`, from 1 to
           1,000. The key then names a semaphore instead of a mutex. See `docs/guides/limits.md`.
         * `unlocked`: what happens to a message without a ticket. `"lock"` acquires `lock_key`,
@@ -296,7 +303,7 @@ class QuorlockMiddleware(Middleware):
         try:
             self._policy_of(actor)
             if actor.options.get("lock_key") is not None:
-                lock_of(self._client, actor.options["lock_key"], _body(actor))
+                key_of(self._client, actor.options["lock_key"], _body(actor))
         except InvalidArgumentError as error:
             field = "lock_key" if error.field == "key" else error.field
             text = f"{field}: {error.message}"
@@ -314,7 +321,7 @@ class QuorlockMiddleware(Middleware):
     def _lock_body(self, actor: Actor[..., Any]) -> None:
         """Wraps the actor's function, so that no call runs without the lock for its arguments."""
         body, policy = _body(actor), self._policy_of(actor)
-        lock_for = lock_of(self._client, actor.options["lock_key"], body, policy.limit)
+        lock_for = key_of(self._client, actor.options["lock_key"], body, policy.limit)
 
         def locked_body(*args: Any, **kwargs: Any) -> Any:
             guard, lock = _scopes.current(), lock_for(args, kwargs)
@@ -332,12 +339,19 @@ class QuorlockMiddleware(Middleware):
         @functools.wraps(body)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
             guard = _scopes.current()
-            message = None if guard is None else self._starting.get(guard)
-            if guard is None or message is None or message.actor_name != actor.actor_name:
+            attempt = None if guard is None else self._starting.get(guard)
+            if guard is None or attempt is None or attempt.message.actor_name != actor.actor_name:
                 return for_direct_call(*args, **kwargs)
             del self._starting[guard]
-            with SkipIfDone(message.message_id):
-                return for_message(*args, **kwargs)
+            try:
+                with SkipIfDone(attempt.message.message_id):
+                    return for_message(*args, **kwargs)
+            except SkipMessage:
+                raise
+            except Exception:
+                if run_blocking(attempt.requeue_if_closed(guard)):
+                    _skip(attempt.message)
+                raise
             return None
 
         # For an async actor, `fn.__wrapped__` must remain the coroutine function.
@@ -349,12 +363,27 @@ class QuorlockMiddleware(Middleware):
             actor.fn = wrapper
 
     def before_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
-        """Rejects a message without a ticket if its actor has `unlocked="fail"`."""
+        """Rejects a message that needs a ticket and has none. Gives a retry its new ticket."""
         if FIELD not in message.options:
             _check_unlocked(broker, message.actor_name)
         # Dramatiq enqueues a delayed message again when its delay has ended.
         if TURN in message.options and delay is None:
             message.options[_READY_AT] = time.time()
+        guard = self._failed.get((get_ident(), message.message_id))
+        # The RabbitMQ broker calls this hook again if it has to reconnect.
+        if guard is not None and not guard._is_detached and FIELD in message.options:
+            first = first_ttl(message.options.get(FIRST_TTL), message.options[FIELD])
+            ticket = offer_retry(guard, self._retry_ttl.after(first, (delay or 0) / 1000))
+            if ticket is not None:
+                message.options.update({FIELD: ticket, FIRST_TTL: first})
+
+    def after_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
+        """Passes the lock of a failed message to its retry, which the broker now has."""
+        guard = self._failed.pop((get_ident(), message.message_id), None)
+        if guard is not None and guard._is_detached:
+            guard._confirm_sent()
+        elif guard is not None:
+            guard.abandon()
 
     def before_process_message(self, broker: Broker, message: MessageProxy) -> None:
         """Adopts or acquires the message's lock. Requeues or skips the message if it must not run."""
@@ -370,29 +399,23 @@ class QuorlockMiddleware(Middleware):
             body = _body(actor)
             if body == _function(actor) and inspect.isroutine(body):
                 self._wrap_body(actor, body, body)
-        while True:
-            try:
-                guard = self._acquire(broker, message, actor)
-                break
-            except JobRejected as rejection:
-                if rejection.requeue:
-                    requeues = requeue_count(message.options.get(REQUEUES))
-                    message.options[REQUEUES] = requeues + 1
-                    if rejection.turn is not None:
-                        message.options[TURN] = rejection.turn.number
-                    delay = requeue_delay(self._busy_delay, requeues, rejection.turn)
-                    if not self._requeue(broker, message, delay):
-                        time.sleep(worker_pause(self._busy_delay, delay))
-                        continue
-                message.options[_SKIPPED] = True
-                # Otherwise `Results` would overwrite the result of another delivery with `None`.
-                message.options["store_results"] = False
-                raise SkipMessage from None
-            except Exception as error:
-                # Dramatiq logs any other exception from this hook and runs the message anyway.
-                raise NotLockedError(str(error)) from error
+        try:
+            attempt = _Attempt.of(
+                broker, message, self._client, self._policy_of(actor), self._busy_delay
+            )
+            key = None
+            if actor is not None and actor.options.get("lock_key") is not None:
+                limit = attempt.policy.limit
+                lock_for = key_of(self._client, actor.options["lock_key"], _body(actor), limit)
+                key = functools.partial(lock_for, message.args, message.kwargs)
+            guard = run_blocking(attempt.start(key))
+        except JobRejected:
+            _skip(message)
+        except Exception as error:
+            # Dramatiq logs any other exception from this hook and runs the message anyway.
+            raise NotLockedError(str(error)) from error
         message.options.pop(REQUEUES, None)
-        self._starting[guard] = message
+        self._starting[guard] = attempt
         self._running[get_ident(), message.message_id] = (guard, _scopes.begin(guard))
 
     def _policy_of(self, actor: Actor[..., Any] | None) -> Policy:
@@ -416,37 +439,6 @@ class QuorlockMiddleware(Middleware):
             lock_direct_calls,
         )
 
-    def _acquire(self, broker: Broker, message: MessageProxy, actor: Actor[..., Any] | None) -> Guard:
-        # Only RabbitMQ flags a redelivery, and a requeue drops the flag. Redis redelivers after its
-        # heartbeat timeout, when the dead worker's lease has normally expired.
-        is_redelivery = getattr(message, "redelivered", False) or REQUEUES in message.options
-        policy = self._policy_of(actor).with_redelivery(is_redelivery)
-        policy = policy.after_attempts(message.options.get(TRIED, 0))
-        # Remove the turn, so that a retry does not inherit it.
-        turn = stored_turn(message.options.pop(TURN, None))
-        stored = message.options.pop(_READY_AT, None)
-        ready_at = stored if isinstance(stored, float) else None
-        delivery = Delivery(
-            _redelivery(broker), _limit_of(broker, message), turn=turn, ready_at=ready_at
-        )
-        if actor is None or (FIELD in message.options and policy.limit is None):
-            return adopt_ticket(self._client, message.options[FIELD], policy, delivery)
-        lock_for = lock_of(self._client, actor.options["lock_key"], _body(actor), policy.limit)
-        lock = lock_for(message.args, message.kwargs)
-        if FIELD in message.options:
-            return adopt_with_permit(message.options[FIELD], lock, policy, delivery)
-        return acquire_for_job(lock, policy, delivery)
-
-    def _requeue(self, broker: Broker, message: MessageProxy, delay: float) -> bool:
-        """Resends the message after `delay` seconds. Returns False if the broker fails."""
-        try:
-            broker.enqueue(message.copy(), delay=int(delay * 1000))
-        except Exception as error:
-            text = "message %s could not be requeued and waits for its lock in the worker: %s"
-            logger.warning(text, message.message_id, error)
-            return False
-        return True
-
     def after_process_message(
         self,
         broker: Broker,
@@ -463,13 +455,10 @@ class QuorlockMiddleware(Middleware):
             # This raises if the lock was lost. The message has run, so Dramatiq only logs that error.
             self._complete(guard, broker.actors.get(message.actor_name), message, result)
         elif FIELD in message.options and _has(broker, Retries):
-            # `Retries` decides after this hook. If it does not retry, `after_nack` releases the lock.
+            # `Retries` decides after this hook. The message is then enqueued, acknowledged or rejected.
             message.options[TRIED] = True
-            ticket = detach_for_retry(guard, self._retry_seconds)
-            if ticket is not None:
-                message.options[FIELD] = ticket
-            # Releases the permit of an actor with a `limit`. The detached lock stays held.
-            guard.abandon()
+            self._failed[get_ident(), message.message_id] = guard
+            abandon_key(guard)
         else:
             guard.abandon()
 
@@ -504,9 +493,69 @@ class QuorlockMiddleware(Middleware):
             _scopes.end(scope_token)
         return guard
 
+    def before_ack(self, broker: Broker, message: MessageProxy) -> None:
+        """Releases the lock of a failed message whose retry the broker did not accept."""
+        if (guard := self._failed.pop((get_ident(), message.message_id), None)) is not None:
+            guard.abandon()
+
+    def before_nack(self, broker: Broker, message: MessageProxy) -> None:
+        """Releases the lock of a message that has run and failed permanently."""
+        self.before_ack(broker, message)
+
     def after_nack(self, broker: Broker, message: MessageProxy) -> None:
-        """Releases the lock of a message that has failed permanently."""
+        """Releases the lock of a message that has failed permanently before it could run."""
         _release_unrun(self._client, message)
+
+
+@dataclass
+class _Attempt(Attempt[Guard]):
+    """One attempt of a message. The message's options store its ticket."""
+
+    broker: Broker
+    message: MessageProxy
+
+    @staticmethod
+    def of(
+        broker: Broker, message: MessageProxy, client: Client, policy: Policy, busy_delay: float
+    ) -> _Attempt:
+        options = message.options
+        # Only RabbitMQ flags a redelivery, and a requeue drops the flag. Redis redelivers after its
+        # heartbeat timeout, when the dead worker's lease has normally expired.
+        is_redelivery = getattr(message, "redelivered", False) or REQUEUES in options
+        policy = policy.with_redelivery(is_redelivery).after_attempts(options.get(TRIED, 0))
+        # Remove the turn, so that a retry does not inherit it.
+        turn, stored = stored_turn(options.pop(TURN, None)), options.pop(_READY_AT, None)
+        ready_at = stored if isinstance(stored, float) else None
+        limit = _limit_of(broker, message)
+        delivery = Delivery(_redelivery(broker), limit, turn=turn, ready_at=ready_at)
+        return _Attempt(client, options.get(FIELD), policy, delivery, busy_delay, broker, message)
+
+    def requeue(self, turn: Turn | None) -> bool:
+        options = self.message.options
+        requeues = requeue_count(options.get(REQUEUES))
+        options[REQUEUES] = requeues + 1
+        if self.policy.has_started:
+            options[TRIED] = True
+        same = self.message.copy(options={} if turn is None else {TURN: turn.number})
+        try:
+            self.broker.enqueue(same, delay=int(requeue_delay(self.busy_delay, requeues, turn) * 1000))
+        except Exception as error:
+            text = "message %s could not be requeued and waits for its lock in the worker: %s"
+            logger.warning(text, self.message.message_id, error)
+            return False
+        return True
+
+    def retries_failures(self) -> bool:
+        # `Retries` decides later. If it does not retry, `after_nack` releases the lock.
+        return _has(self.broker, Retries)
+
+
+def _skip(message: MessageProxy) -> NoReturn:
+    """Ends a message that was requeued or must not run."""
+    message.options[_SKIPPED] = True
+    # Otherwise `Results` would overwrite the result of another delivery with `None`.
+    message.options["store_results"] = False
+    raise SkipMessage from None
 
 
 def _release_unrun(client: Client, message: MessageProxy) -> None:

@@ -8,8 +8,8 @@ Examples:
     ... def charge(invoice: int) -> None:
     ...     Guard.current().check()
 
-    Publish the job with `enqueue_locked(queue, client, "invoice:42", charge, 42)`. The call returns
-    `None` if the lock is held.
+    Publish the job with `enqueue_locked(queue, client, client.once("invoice:42", week), charge, 42)`.
+    The call returns `None` if the job is queued, running or done.
 
     A job with a `key` acquires its lock when it runs, even if you publish it with a plain
         `queue.enqueue()`:
@@ -29,6 +29,7 @@ import contextlib
 import functools
 import inspect
 import math
+from dataclasses import dataclass
 from datetime import timezone
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
@@ -42,10 +43,12 @@ from rq.utils import parse_timeout
 from quorlock._events import logger
 from quorlock._mistakes import warn_of_old_version
 from quorlock._process import flush_events
-from quorlock._quorlock import seconds_of
 from quorlock.client import Client
-from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.errors import InvalidArgumentError, invalid
+from quorlock.guard import Guard
+from quorlock.integrations._acquiring import abandon, run_blocking
 from quorlock.integrations._already_done import SkipIfDone
+from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._calls import (
     acquire_for_call,
     call_locked,
@@ -55,6 +58,7 @@ from quorlock.integrations._calls import (
 )
 from quorlock.integrations._jobs import (
     FIELD,
+    FIRST_TTL,
     REQUEUES,
     TRIED,
     TURN,
@@ -64,20 +68,13 @@ from quorlock.integrations._jobs import (
     Policy,
     Unlocked,
     WhenHeld,
-    abandon,
-    acquire_for_job,
-    adopt_ticket,
     check_client,
-    check_key,
-    check_ticket,
-    detach_for_retry,
     inspect_returned,
     is_current_job,
     job_scope,
-    lock_of,
-    publish,
 )
-from quorlock.integrations._permits import adopt_with_permit
+from quorlock.integrations._keys import key_of, name_of
+from quorlock.integrations._publishing import RETRY_TTL, RetryTtl, first_ttl, offer_retry, publish
 from quorlock.integrations._requeue import (
     BACKOFF_WHOLE_SECONDS,
     check_delay,
@@ -88,14 +85,15 @@ from quorlock.integrations._requeue import (
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from redis import Redis
     from rq import Queue
 
-    from quorlock.guard import Guard
+    from quorlock.integrations._keys import Key, KeyOfCall
     from quorlock.integrations._requeue import Turn
     from quorlock.lock import Lock
+    from quorlock.once import Once
     from quorlock.options import Span
 
 __all__ = ["enqueue_locked", "give_back", "locked_job"]
@@ -108,8 +106,7 @@ R = TypeVar("R")
 # The attribute of a decorated function that holds the original function.
 _LOCKED = "quorlock_locked"
 
-# The attribute of a decorated function that maps arguments to the lock that its ticket must be for.
-# It is `None` if the ticket can be for any lock.
+# The attribute of a decorated function that maps arguments to the lock of its key, or is `None`.
 _LOCK_FOR = "quorlock_own"
 
 # The `meta` field that saves a job's retry count while the job is requeued for its lock.
@@ -136,7 +133,7 @@ _TEST_ADVICE = (
 def enqueue_locked(
     queue: Queue,
     client: Client,
-    key: str,
+    key: str | Once,
     function: Callable[..., object],
     *args: Any,
     ticket_ttl: Span | None = None,
@@ -150,27 +147,30 @@ def enqueue_locked(
     Args:
         queue: The queue for the job.
         client: Acquires the lock.
-        key: The resource to lock. If the function's `locked_job` decorator has a `key` and no `limit`,
-            both must produce the same lock name for this job's arguments.
+        key: A run-once lock from `Client.once`, or the name of a mutex. If the `key` of `locked_job`
+            produces another lock, the job holds both while it runs.
         function: A function that is decorated with `locked_job`.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued or waits for its dependencies,
-            in seconds. Default: the client's `ttl`. If the job's RQ `ttl` is shorter, the lock expires
-            after that `ttl`.
+            in seconds. Default: ten minutes for a run-once lock, and the client's `ttl` for a mutex.
+            If the job's RQ `ttl` is shorter, the lock expires after that `ttl`.
         kwargs: Passed to the function.
         **options: Passed to `queue.enqueue`.
 
     Returns:
-        The job, or `None` if the lock is held.
+        The job, or `None` if the lock is held or the run-once job is done.
 
     Raises:
-        InvalidArgumentError: The function is not decorated, or `key` differs from its declared key.
+        InvalidArgumentError: The function is not decorated.
+        LockTimeoutError: Another publisher was still sending this job after the client's `wait`.
+        QuorumUnavailableError: Too few nodes responded. The job was not enqueued.
     """
     if callable(function) and not hasattr(function, _LOCKED):
         raise invalid("function", "is not decorated with locked_job, so no worker would adopt its lock")
     if (declared_lock := getattr(function, _LOCK_FOR, None)) is not None:
         owner = (function.__self__,) if inspect.ismethod(function) else ()
-        check_key(key, declared_lock((*owner, *args), kwargs or {}))
+        # Report arguments that produce no valid key here, and not in the worker.
+        declared_lock((*owner, *args), kwargs or {})
     meta = options.pop("meta", None) or {}
     expires = parse_timeout(options.get("ttl"))
 
@@ -187,7 +187,7 @@ def enqueue_locked(
         return publish(client, key, ticket_ttl, send, expires=expires)
 
     job = enqueue()
-    if job is None and _release_orphan(queue, client, key):
+    if job is None and _release_orphan(queue, client, name_of(key)):
         job = enqueue()
     return job
 
@@ -249,14 +249,14 @@ def _release_orphan(queue: Queue, client: Client, key: str) -> bool:
 def locked_job(
     client: Client,
     *,
-    key: str | Lock | Callable[..., str | Lock] | None = None,
+    key: str | Lock | Once | Callable[..., str | Lock | Once] | None = None,
     limit: int | None = None,
     when_held: WhenHeld | None = None,
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
     unlocked: Unlocked | None = None,
     busy_delay: int = BACKOFF_WHOLE_SECONDS,
-    retry_ttl: Span = 600.0,
+    retry_ttl: Span = RETRY_TTL,
     inspect_result: bool = True,
     lock_direct_calls: bool = True,
 ) -> Callable[[Callable[P, R]], Callable[P, R | Retry | None]]:
@@ -264,9 +264,9 @@ def locked_job(
 
     Args:
         client: Acquires and adopts the locks.
-        key: The lock that the function acquires whenever it runs without a ticket, also in a direct
-            call or as a callback: a format string such as `"invoice:{invoice}"`, a lock or a callable,
-            as for `Client.locked`.
+        key: The lock that the function holds whenever it runs, also in a direct call: a format string
+            such as `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`. With a
+            run-once lock from `Client.once`, the function is skipped once it has succeeded.
         limit: The maximum number of jobs that run concurrently for each key, from 1 to 1,000. The key
             then names a semaphore instead of a mutex. A job with a ticket also needs a permit, and its
             ticket can be for any lock name. See `docs/guides/limits.md`.
@@ -282,8 +282,9 @@ def locked_job(
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
         busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. By default, a job whose key
             is held returns at about the time when the key will be free for it.
-        retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. If the retry
-            starts after that time, it acquires the lock again.
+        retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. By default,
+            it keeps the lock for the TTL of its first ticket plus the retry's delay, and for at least
+            600 s. If the retry starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
         lock_direct_calls: If true (default), a direct call of the function acquires `key`, or shares
@@ -294,22 +295,10 @@ def locked_job(
     declared = Policy.of(
         when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay, lock_direct_calls
     )
-    retry_seconds = seconds_of("retry_ttl", retry_ttl)
-
-    def keep(job: Job, guard: Guard, ticket: str) -> None:
-        """Stores a ticket for the job's next attempt.
-
-        This works even if the job's own code has overwritten `job.meta`.
-        """
-        newer = detach_for_retry(guard, retry_seconds)
-        job.meta.update({TRIED: True, FIELD: newer or ticket})
-        if newer is not None:
-            with contextlib.suppress(RedisError):
-                _store_ticket(job.connection, job.id, newer)
-        job.save_meta()  # type: ignore[no-untyped-call]
+    retry_bounds = RetryTtl.of(retry_ttl, is_minimum=True)
 
     def decorated(function: Callable[P, R]) -> Callable[P, R | Retry | None]:
-        lock = None if key is None else lock_of(client, key, function, limit)
+        lock: KeyOfCall | None = None if key is None else key_of(client, key, function, limit)
 
         def call_directly(args: Any, kwargs: Any) -> Any:
             """Runs a call that is not the current job: a callback, or a call from other code."""
@@ -336,75 +325,120 @@ def locked_job(
             if ticket is None and not _is_job_of(job, function):
                 # The job's function, or its class, calls this function.
                 return cast("R | None", call_directly(args, kwargs))
-            # A queue with is_async=False runs each job inline, and cannot requeue it.
-            is_inline = getattr(job, "worker_name", None) == "sync"
-            policy = declared.without_queue() if is_inline else declared
-            policy = policy.with_redelivery(job.meta.get(_BEGUN, False))
             _restore_retry_count(job)
-            policy = policy.after_attempts(job.meta.get(TRIED, 0))
-            delivery = _delivery(job, _pop_turn(job))
-            try:
-                if ticket is not None and lock is not None and limit is not None:
-                    guard = adopt_with_permit(ticket, lock(args, kwargs), policy, delivery)
-                elif ticket is not None:
-                    if lock is not None:
-                        # A publisher that enqueues by name cannot check the key, so check it here.
-                        _check_ticket(client, ticket, functools.partial(lock, args, kwargs))
-                    guard = adopt_ticket(client, ticket, policy, delivery)
-                elif lock is None:
-                    policy.check_unlocked(
-                        "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
-                        "or give locked_job() a key"
-                    )
-                    return _unless_done(job, lambda: function(*args, **kwargs))
-                else:
-                    guard = acquire_for_job(lock(args, kwargs), policy, delivery)
-            except JobRejected as rejection:
-                if rejection.requeue:
-                    return _requeue(job, delay, rejection.turn)
-                # RQ stores the return value, so keep the result of the delivery that completed the job.
-                done: R | None = job.return_value()
-                return done
-            except Exception:
-                if ticket is not None and limit is not None and (is_inline or not job.retries_left):
-                    # RQ will not retry the job, so no worker will adopt the ticket.
-                    with contextlib.suppress(QuorlockError):
-                        abandon(client, ticket)
-                raise
-            with _flushing_metrics(), guard, job_scope(guard, job.id):
-                if job.meta.pop(REQUEUES, None) is not None:
-                    job.save_meta()  # type: ignore[no-untyped-call]
-                if policy.when_held == "skip" and not policy.is_redelivery:
-                    job.meta[_BEGUN] = True
-                    job.save_meta()  # type: ignore[no-untyped-call]
-
-                def run() -> R:
-                    return _final_result(function(*args, **kwargs), guard, policy, function)
-
-                if ticket is None:
-                    return _unless_done(job, run)
-                try:
-                    result = _unless_done(job, run)
-                except Exception:
-                    if job.retries_left:
-                        keep(job, guard, ticket)
-                    raise
-                if isinstance(result, Retry):
-                    if (job.number_of_retries or 0) < result.max:
-                        keep(job, guard, ticket)
-                    else:
-                        # The retries are exhausted, so RQ fails the job.
-                        guard.abandon()
-                elif getattr(job, "repeats_left", None):
-                    # Each repetition needs a new ticket, or it would be skipped as a redelivery.
-                    keep(job, guard, ticket)
-                return result
+            call = functools.partial(function, *args, **kwargs)
+            if ticket is None and lock is None:
+                declared.check_unlocked(
+                    "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
+                    "or give locked_job() a key"
+                )
+                return _unless_done(job, call)
+            attempt = _Attempt.of(job, client, declared, delay, retry_bounds)
+            return attempt.run(call, None if lock is None else functools.partial(lock, args, kwargs))
 
         setattr(under_lock, _LOCKED, function)
-        setattr(under_lock, _LOCK_FOR, lock if limit is None else None)
+        setattr(under_lock, _LOCK_FOR, lock)
         return under_lock
 
     return decorated
+
+
+@dataclass
+class _Attempt(Attempt[Guard]):
+    """One attempt of an RQ job. The job's `meta` stores its ticket."""
+
+    job: Job
+    first_ttl: object
+    retry_ttl: RetryTtl
+    requeued: Retry | None = None
+    """The value that the job must return, after `requeue`."""
+
+    @staticmethod
+    def of(
+        job: Job, client: Client, policy: Policy, busy_delay: float, retry_ttl: RetryTtl
+    ) -> _Attempt:
+        # A queue with is_async=False runs each job inline, and cannot requeue it.
+        if getattr(job, "worker_name", None) == "sync":
+            policy = policy.without_queue()
+        meta = job.meta
+        policy = policy.with_redelivery(meta.get(_BEGUN, False)).after_attempts(meta.get(TRIED, 0))
+        delivery = _delivery(job, _pop_turn(job))
+        ticket, stored_ttl = meta.get(FIELD), meta.get(FIRST_TTL)
+        return _Attempt(client, ticket, policy, delivery, busy_delay, job, stored_ttl, retry_ttl)
+
+    def requeue(self, turn: Turn | None) -> bool:
+        if self.ticket is not None and self.policy.has_started:
+            # The job's own code may have overwritten `job.meta`.
+            self.job.meta.update({TRIED: True, FIELD: self.ticket})
+        self.requeued = _requeue(self.job, self.busy_delay, turn)
+        return True
+
+    def retries_failures(self) -> bool:
+        return self.policy.has_queue and bool(self.job.retries_left)
+
+    def run(self, call: functools.partial[R], key: Callable[[], Key] | None) -> R | Retry | None:
+        """Runs the job under its locks, and returns the value for RQ."""
+        try:
+            guard = run_blocking(self.start(key))
+        except JobRejected as rejection:
+            # RQ stores the return value, so keep the result of the delivery that completed the job.
+            return self.requeued if rejection.requeue else cast("R | None", self.job.return_value())
+        try:
+            with _flushing_metrics(), guard, job_scope(guard, self.job.id):
+                return self._run_locked(call, guard)
+        except Exception:
+            if run_blocking(self.requeue_if_closed(guard)):
+                return self.requeued
+            raise
+
+    def _run_locked(self, call: functools.partial[R], guard: Guard) -> R | None:
+        job, policy = self.job, self.policy
+        if job.meta.pop(REQUEUES, None) is not None:
+            job.save_meta()  # type: ignore[no-untyped-call]
+        if policy.when_held == "skip" and not policy.is_redelivery:
+            job.meta[_BEGUN] = True
+            job.save_meta()  # type: ignore[no-untyped-call]
+        try:
+            result = _unless_done(job, lambda: _final_result(call(), guard, policy, call.func))
+        except Exception:
+            if job.retries_left:
+                self._keep_lock(guard, getattr(job, "retry_intervals", None))
+            raise
+        if isinstance(result, Retry):
+            if (job.number_of_retries or 0) < result.max:
+                self._keep_lock(guard, result.intervals)
+            else:
+                # The retries are exhausted, so RQ fails the job.
+                guard.abandon()
+        elif getattr(job, "repeats_left", None) and self.ticket is not None:
+            # Each repetition needs a new ticket, or it would be skipped as a redelivery.
+            self._keep_lock(guard, job.repeat_intervals)
+        return result
+
+    def _keep_lock(self, guard: Guard, intervals: Iterable[int] | None) -> None:
+        """Passes the lock to the job's next attempt, which starts after one of the `intervals`."""
+        job = self.job
+        if self.ticket is None:
+            # The next attempt acquires the key again, and must not find a run-once key done.
+            guard.abandon()
+            return
+        first = first_ttl(self.first_ttl, self.ticket)
+        offered = offer_retry(guard, self.retry_ttl.after(first, max(intervals or [0])))
+
+        def store(ticket: str | None) -> None:
+            # The job's own code may have overwritten `job.meta`, so set every field.
+            job.meta.update({TRIED: True, FIELD: ticket, FIRST_TTL: first})
+            job.save_meta()  # type: ignore[no-untyped-call]
+
+        try:
+            if offered is None:
+                store(self.ticket)
+            else:
+                guard._send(lambda _: store(offered))
+                _store_ticket(job.connection, job.id, offered)
+        except RedisError as error:
+            # This error must not replace the job's own outcome. Both tickets belong to the same job.
+            logger.warning("job %s could not store the ticket for its next attempt: %s", job.id, error)
 
 
 @contextlib.contextmanager
@@ -422,18 +456,10 @@ def _is_job_of(job: Job, function: Any) -> bool:
     return getattr(job, "func_name", None) == name or getattr(job.func, _LOCKED, None) is function
 
 
-def _check_ticket(client: Client, ticket: str, declared_lock: Callable[[], Lock]) -> None:
-    """Fails a job whose ticket does not match its declared key, and releases the ticket's lock."""
-    try:
-        check_ticket(ticket, declared_lock)
-    except Exception:
-        abandon(client, ticket)
-        raise
-
-
-async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Any]) -> Any:
+async def _await_locked(lock: Key, policy: Policy, call: Callable[[], Any]) -> Any:
     """Awaits `call` under `lock`. The blocking client's I/O runs outside the event loop."""
-    guard = reenter_enclosing(lock) or await asyncio.to_thread(acquire_for_call, lock, policy)
+    reentered = cast("Guard | None", reenter_enclosing(lock))
+    guard = reentered or await asyncio.to_thread(acquire_for_call, lock, policy)
     if guard is None:
         return None
     try:

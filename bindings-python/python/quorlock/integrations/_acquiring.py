@@ -1,0 +1,389 @@
+"""Decides whether one delivery of a job runs, and acquires its locks.
+
+The rules are written once, as coroutines. With a blocking client they never suspend, and
+`run_blocking` runs them without an event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, TypeVar, cast
+from weakref import WeakKeyDictionary
+
+from quorlock._events import logger
+from quorlock._option_types import DEFAULT_TTL_SECONDS
+from quorlock._quorlock import seconds_of
+from quorlock.async_client import AsyncClient
+from quorlock.async_guard import AsyncGuard
+from quorlock.async_lock import AsyncLock
+from quorlock.async_once import AsyncOnce
+from quorlock.errors import (
+    ClientClosedError,
+    ConfigError,
+    InvalidArgumentError,
+    LockContendedError,
+    NotHeldError,
+    QuorlockError,
+    QuorumUnavailableError,
+)
+from quorlock.guard import Guard
+from quorlock.integrations._jobs import JobRejected, JobSkipped, LockHeld
+from quorlock.integrations._keys import Extent
+from quorlock.integrations._pairs import pair
+from quorlock.integrations._requeue import Turn
+from quorlock.once import Once
+from quorlock.ticket import Ticket
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine, Generator
+
+    from quorlock._quorlock import NativeGuard
+    from quorlock.client import Client
+    from quorlock.integrations._jobs import Delivery, Policy
+    from quorlock.integrations._keys import AnyClient, Key
+    from quorlock.lock import Lock
+    from quorlock.reports import Inspection
+
+T = TypeVar("T")
+
+AnyGuard: TypeAlias = Guard | AsyncGuard
+
+# A lease that outlives both this and the client's TTL belongs to a queued job, not to a dead worker.
+_DEAD_SECONDS_MAX = 60.0
+_MARGIN_SECONDS = 0.05
+_POLL_SECONDS = 0.25
+
+_UNKNOWN_LOCK = (
+    "the job's ticket has not expired, but the nodes have no record of its lock. Check that the worker "
+    "uses the same nodes and key_prefix as the publisher. If the settings match, the lock was "
+    "released, its holder died, or the nodes lost their data"
+)
+_EXPIRED_IN_QUEUE = (
+    "the job's ticket expired before the job could run, so a duplicate of the job can be published "
+    "and run too. Publish the job with client.once(name, retention), or increase ticket_ttl"
+)
+
+_warned: WeakKeyDictionary[AnyClient, set[str]] = WeakKeyDictionary()
+
+
+def run_blocking(rule: Coroutine[object, None, T]) -> T:
+    """Returns the result of a coroutine that was given a blocking client."""
+    try:
+        rule.send(None)
+    except StopIteration as finished:
+        result: T = finished.value
+        return result
+    rule.close()
+    raise RuntimeError("a blocking queue adapter was given an asynchronous client or lock")
+
+
+async def settled(value: Awaitable[T] | T) -> T:
+    """Returns the result of a call on a blocking or an asyncio object."""
+    return cast("T", await value if inspect.isawaitable(value) else value)
+
+
+async def pause(client: AnyClient, seconds: float) -> None:
+    """Sleeps in the way that suits `client`."""
+    if isinstance(client, AsyncClient):
+        await asyncio.sleep(seconds)
+    else:
+        time.sleep(seconds)  # noqa: ASYNC251 - `run_blocking` runs this without an event loop.
+
+
+async def acquire(
+    client: AnyClient,
+    ticket: str | None,
+    key: Key | None,
+    policy: Policy,
+    delivery: Delivery,
+) -> AnyGuard:
+    """Returns one guard for the locks of a job that has a ticket, a key, or both.
+
+    Raises:
+        JobRejected: The job must not run now.
+        NotHeldError: The ticket has expired, and `policy` fails such jobs.
+    """
+    with _requeue_on_outage(policy):
+        if ticket is None:
+            assert key is not None
+            return await _acquire_key(key, policy, delivery)
+        decoded = _decode(ticket, policy)
+        if key is None:
+            return await _adopt(client, decoded, policy, delivery)
+        carried, wanted = Extent.of_ticket(decoded), Extent.of_key(key)
+        if carried.covers(wanted):
+            return await _adopt(client, decoded, policy, delivery, key)
+        if not carried.overlaps(wanted):
+            return await _adopt_with_key(client, decoded, key, policy, delivery)
+        if wanted.family == "mutex" and (other_names := wanted.names - carried.names):
+            rest = client.multi(sorted(other_names))
+            return await _adopt_with_key(client, decoded, rest, policy, delivery)
+        # The key is a stronger form of the ticket's lock, such as a run-once lock, and replaces it.
+        # An earlier delivery may have released the ticket here, which is not an expiry.
+        ticket_policy = policy.after_attempts(1) if _has_time_left(decoded) else policy
+        await _abandon_guard(await _adopt(client, decoded, ticket_policy, delivery))
+        return await _acquire_key(key, policy, delivery)
+
+
+async def abandon_ticket(client: AnyClient, text: str) -> bool:
+    """Releases the lock of a job that will not run. Returns `False` if the ticket does not hold it.
+
+    A worker that has adopted the ticket keeps the lock, and a consumed ticket stays consumed.
+    """
+    try:
+        guard: AnyGuard = await settled(client.adopt(Ticket.decode(text), wait=0))
+    except (NotHeldError, LockContendedError):
+        return False
+    await _abandon_guard(guard)
+    return True
+
+
+def abandon(client: Client, text: str) -> bool:
+    """The blocking version of `abandon_ticket`."""
+    return run_blocking(abandon_ticket(client, text))
+
+
+async def _abandon_guard(guard: AnyGuard) -> None:
+    if isinstance(guard, AsyncGuard):
+        await guard._abandon_and_wait()
+    else:
+        guard.abandon()
+
+
+def _decode(text: str, policy: Policy) -> Ticket:
+    """Decodes a job's ticket. If the ticket is from a newer version, requests a requeue."""
+    try:
+        return Ticket.decode(text)
+    except InvalidArgumentError as error:
+        if error.ticket_state != "newer" or not policy.has_queue:
+            raise
+        logger.warning("requeued a job for a worker with a newer version of Quorlock: %s", error)
+        raise JobRejected(requeue=True) from error
+
+
+async def _adopt_with_key(
+    client: AnyClient, ticket: Ticket, key: Key, policy: Policy, delivery: Delivery
+) -> AnyGuard:
+    """Acquires `key` and then adopts `ticket`, so that a requeued job keeps a valid ticket."""
+    # The holder of the ticket's lock may need the key, so do not wait for that lock with the key.
+    impatient = replace(policy, when_held="retry") if policy.when_held == "wait" else policy
+    while True:
+        try:
+            keyed = await _acquire_key(key, policy, delivery)
+        except JobRejected as rejection:
+            if not rejection.requeue:
+                with contextlib.suppress(QuorlockError):
+                    await abandon_ticket(client, ticket.encode())
+            raise
+        try:
+            adopted = await _adopt(client, ticket, impatient, delivery)
+        except BaseException as error:
+            await _abandon_guard(keyed)
+            if not isinstance(error, LockHeld) or policy.when_held != "wait":
+                raise
+            await _wait_until_free(client.mutex(ticket.resource))
+            continue
+        guard = pair(adopted, keyed)
+        if keyed.is_held:
+            return guard
+        await _abandon_guard(guard)
+
+
+async def _adopt(
+    client: AnyClient, ticket: Ticket, policy: Policy, delivery: Delivery, key: Key | None = None
+) -> AnyGuard:
+    """Adopts `ticket`. If the ticket is for the job's `key`, a wait for the lock uses that key."""
+    options = delivery.acquire_options(ticket)
+    lock = client.mutex(ticket.resource) if key is None else _lock_under(key)
+
+    async def attempt() -> AnyGuard:
+        try:
+            return await settled(client.adopt(ticket, **options))
+        except NotHeldError as error:
+            _reject_unless_expired(error, policy)
+            _apply_expired(client, ticket, error, policy)
+        try:
+            return await settled(client.adopt(ticket, wait=0, relock=True, **options))
+        except LockContendedError as error:
+            _reject_held(error, policy)
+        except NotHeldError as error:
+            # Another delivery of the job adopted the ticket first.
+            _reject_unless_expired(error, policy)
+            raise
+
+    while True:
+        try:
+            return await _outlast_dead_worker(attempt, lock, policy)
+        except LockHeld:
+            if policy.when_held != "wait":
+                raise
+        # After the wait, the ticket shows whether another delivery completed the job.
+        await _wait_until_free(lock)
+
+
+async def _wait_until_free(lock: Lock | AsyncLock) -> None:
+    guard: AnyGuard = await settled(lock.acquire())
+    await _abandon_guard(guard)
+    if Extent.of_key(lock).family != "mutex":
+        # A shared lock can be available while the other delivery is still running.
+        await pause(lock._client, _POLL_SECONDS)
+
+
+def _lock_under(key: Key) -> Lock | AsyncLock:
+    """Returns the lock that the holder of `key` holds. A run-once job holds the mutex of its name."""
+    return key._client.mutex(key.name) if isinstance(key, (Once, AsyncOnce)) else key
+
+
+def _reject_unless_expired(error: NotHeldError, policy: Policy) -> None:
+    if error.ticket_state == "spent":
+        raise JobRejected(requeue=False) from error
+    if error.ticket_state == "adopted":
+        _reject_held(error, policy)
+
+
+def _apply_expired(client: AnyClient, ticket: Ticket, error: NotHeldError, policy: Policy) -> None:
+    """Applies the `expired` option to a ticket whose lock is gone. Returns if the job relocks."""
+    if policy.has_started:
+        return
+    is_early = _has_time_left(ticket)
+    if is_early and not policy.is_redelivery:
+        _warn_once(client, ticket, _UNKNOWN_LOCK)
+    elif not is_early and not ticket.is_once:
+        _warn_once(client, ticket, _EXPIRED_IN_QUEUE)
+    if policy.expired == "fail":
+        cause = _UNKNOWN_LOCK if is_early else "the ticket expired while the job was queued"
+        remedy = "To run such jobs," if is_early else "Increase ticket_ttl, or"
+        hint = f'{cause}. {remedy} set expired="relock"'
+        late = NotHeldError(f"{error}; {hint}")
+        late.__dict__.update(error.__dict__, message=f"{error.message}; {hint}")
+        raise late from error
+    # "skip" is for jobs that waited too long, not for those whose publisher or worker died.
+    if policy.expired == "skip" and not is_early:
+        raise JobRejected(requeue=False) from error
+
+
+def _has_time_left(ticket: Ticket) -> bool:
+    return ticket._native.has_time_left(int(time.time() * 1000))
+
+
+def _warn_once(client: AnyClient, ticket: Ticket, message: str) -> None:
+    logged = _warned.setdefault(client, set())
+    if message not in logged:
+        logged.add(message)
+        logger.warning("lock %r: %s", ticket.resource, message)
+
+
+async def _acquire_key(key: Key, policy: Policy, delivery: Delivery) -> AnyGuard:
+    """Acquires the lock that a job's key produces."""
+    options = delivery.acquire_options()
+    if policy.when_held != "wait":
+        options["wait"] = 0
+
+    async def attempt() -> AnyGuard:
+        guard: AnyGuard | None
+        try:
+            if isinstance(key, (Once, AsyncOnce)):
+                guard = await settled(key.begin(**options))
+            elif policy.takes_turns:
+                guard = await _acquire_in_turn(key, delivery)
+            else:
+                guard = await settled(key.acquire(**options))
+        except LockContendedError as error:
+            if policy.when_held == "wait":
+                raise
+            _reject_held(error, policy)
+        if guard is None:
+            raise JobRejected(requeue=False)
+        return guard
+
+    return await _outlast_dead_worker(attempt, _lock_under(key), policy)
+
+
+async def _acquire_in_turn(lock: Lock | AsyncLock, delivery: Delivery) -> AnyGuard:
+    """Acquires `lock`, or requests a requeue until the job's turn."""
+    begin, options = lock._native.acquire_in_turn, delivery.turn_options()
+    outcome: NativeGuard | tuple[int, float]
+    if isinstance(lock, AsyncLock):
+        bridge = lock._client._ready()
+        outcome = await bridge.run(begin(delivery.turn, **options), lock._client._tracer, lock)
+    else:
+        outcome = lock._client._run(begin, delivery.turn, subject=lock, **options)
+    if isinstance(outcome, tuple):
+        raise LockHeld(requeue=True, turn=Turn(*outcome))
+    return (AsyncGuard if isinstance(lock, AsyncLock) else Guard)(lock._client, outcome)
+
+
+def _reject_held(error: QuorlockError, policy: Policy) -> NoReturn:
+    """Raises the exception that `when_held` specifies for a job whose lock is held."""
+    if policy.when_held == "fail":
+        # Like `locked`, report contention even if the holder is another delivery of this job.
+        contended = LockContendedError(str(error))
+        contended.__dict__.update(error.__dict__)
+        raise contended from error
+    if policy.when_held == "skip":
+        raise JobSkipped(requeue=False) from error
+    raise LockHeld(requeue=True) from error
+
+
+@contextlib.contextmanager
+def _requeue_on_outage(policy: Policy) -> Generator[None]:
+    """Requests a requeue if there is no quorum. Otherwise an outage could fail the job permanently.
+
+    Rejected credentials and ACL errors are treated alike, so that a mistake in a password rotation does
+    not fail every queued job. A closed client means that this worker is shutting down.
+    """
+    try:
+        yield
+    except ClientClosedError as error:
+        if not policy.has_queue:
+            raise
+        raise JobRejected(requeue=True) from error
+    except (QuorumUnavailableError, ConfigError) as error:
+        is_node_error = isinstance(error, QuorumUnavailableError) or bool(error.outcomes)
+        if not is_node_error or policy.when_held == "fail" or not policy.has_queue:
+            raise
+        logger.warning("requeued a job because the lock servers are unavailable: %s", error)
+        raise JobRejected(requeue=True) from error
+
+
+async def _outlast_dead_worker(
+    attempt: Callable[[], Coroutine[Any, Any, AnyGuard]], lock: Lock | AsyncLock, policy: Policy
+) -> AnyGuard:
+    """Repeats `attempt` for a redelivered job until the lease of its previous worker has expired.
+
+    Otherwise `when_held="skip"` would drop the job because its own dead worker holds the lock. A
+    live holder renews its lease in the meantime, and the job is skipped.
+    """
+    deadline = None
+    while True:
+        is_last = not policy.is_redelivery or (deadline is not None and time.monotonic() >= deadline)
+        try:
+            return await attempt()
+        except JobSkipped:
+            if is_last:
+                raise
+        if deadline is None:
+            inspection: Inspection = await settled(lock._client.inspect(lock.names[0]))
+            deadline = _expiry(lock, inspection)
+        await pause(lock._client, min(max(deadline - time.monotonic(), 0.0), _POLL_SECONDS))
+
+
+def _expiry(lock: Lock | AsyncLock, inspection: Inspection) -> float:
+    """Returns the monotonic time by which a dead worker's lease on `lock` has expired."""
+    option = lock._client._reporter.ttl
+    ttl = DEFAULT_TTL_SECONDS if option is None else seconds_of("ttl", option)
+    family = Extent.of_key(lock).family
+    if family == "semaphore":
+        # An inspection does not show when permits expire. Workers acquire them with the client's TTL.
+        leases = [ttl]
+    elif family == "rwlock":
+        leases = [sharer.remaining for node in inspection.nodes for sharer in node.sharers]
+    else:
+        leases = [node.remaining or 0.0 for node in inspection.nodes]
+    longest = max(ttl, _DEAD_SECONDS_MAX)
+    left = max((lease for lease in leases if lease <= longest), default=0.0)
+    return time.monotonic() + left + _MARGIN_SECONDS

@@ -1,0 +1,130 @@
+"""Sends a job with its lock, for the first attempt and for retries.
+
+The broker gets the job first, and the lock counts as queued only afterwards. A process that dies in
+between therefore never leaves a lock that claims a job which does not exist.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, TypeVar
+
+from quorlock._option_types import TTL_MAX_SECONDS
+from quorlock._quorlock import seconds_of
+from quorlock._sending import naming, naming_ticket_ttl
+from quorlock.async_guard import AsyncGuard
+from quorlock.async_once import AsyncOnce
+from quorlock.errors import QuorlockError
+from quorlock.guard import Guard
+from quorlock.integrations._pairs import abandon_key_lock
+from quorlock.once import Once
+from quorlock.ticket import Ticket
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from quorlock.async_client import AsyncClient
+    from quorlock.client import Client
+    from quorlock.options import Span
+
+T = TypeVar("T")
+
+
+def publish(
+    client: Client,
+    key: str | Once,
+    ttl: Span | None,
+    send: Callable[[str], T],
+    delay: float = 0.0,
+    expires: float | None = None,
+) -> T | None:
+    """Locks `key` and passes the encoded ticket to `send`. Returns `None` for a duplicate.
+
+    `delay` and `expires` are those of `Lock.publish`, but may be in the past.
+    """
+    # `send` can run the job, whose errors must keep their argument names.
+    with naming("name", "key"), naming_ticket_ttl():
+        lock = key if isinstance(key, Once) else client.mutex(key)
+        native = lock._client._run(lock._native.publish, ttl, *_clamped(delay, expires), subject=lock)
+    if native is None:
+        return None
+    return Guard(lock._client, native)._send(lambda ticket: send(ticket.encode()))
+
+
+async def publish_async(
+    client: AsyncClient,
+    key: str | AsyncOnce,
+    ttl: Span | None,
+    send: Callable[[str], Awaitable[T]],
+    delay: float = 0.0,
+    expires: float | None = None,
+) -> T | None:
+    """The asyncio version of `publish`."""
+    with naming("name", "key"), naming_ticket_ttl():
+        lock = key if isinstance(key, AsyncOnce) else client.mutex(key)
+        bridge = lock._client._ready()
+        call = lock._native.publish(ttl, *_clamped(delay, expires))
+        native = await bridge.run(call, lock._client._tracer, lock)
+    if native is None:
+        return None
+    return await AsyncGuard(lock._client, native)._send(lambda ticket: send(ticket.encode()))
+
+
+def _clamped(delay: float, expires: float | None) -> tuple[float, float | None]:
+    def clamp(seconds: float) -> float:
+        return min(max(seconds, 0.0), TTL_MAX_SECONDS)
+
+    return clamp(delay), None if expires is None else clamp(expires)
+
+
+class _DefaultRetryTtl(float):
+    """Marks the default `retry_ttl`, which does not limit a retry's ticket."""
+
+
+RETRY_TTL: float = _DefaultRetryTtl(600)
+
+
+@dataclass(frozen=True)
+class RetryTtl:
+    """The bounds in seconds of how long a retry's ticket lasts."""
+
+    least: float = 0.0
+    most: float = math.inf
+
+    @staticmethod
+    def of(retry_ttl: Span, *, is_minimum: bool) -> RetryTtl:
+        """Validates a `retry_ttl` option. A value that the user has set is also the maximum."""
+        seconds = seconds_of("retry_ttl", retry_ttl)
+        most = math.inf if isinstance(retry_ttl, _DefaultRetryTtl) else seconds
+        return RetryTtl(seconds if is_minimum else 0.0, most)
+
+    def after(self, first_ttl: float, delay: float) -> float:
+        """Returns the TTL of the ticket for a retry that is due in `delay` seconds."""
+        return min(max(first_ttl + max(delay, 0.0), self.least), self.most, TTL_MAX_SECONDS)
+
+
+def first_ttl(stored: object, ticket: str | None) -> float:
+    """Returns the TTL of a job's first ticket, from its `FIRST_TTL` field or else from `ticket`.
+
+    Retries store this value, because the TTL of their own ticket includes their delay.
+    """
+    if isinstance(stored, (int, float)) and 0 <= stored <= TTL_MAX_SECONDS:
+        return stored
+    return 0.0 if ticket is None else Ticket.decode(ticket).ttl
+
+
+def offer_retry(guard: Guard | AsyncGuard, ttl: float) -> str | None:
+    """Returns the ticket for a job's next attempt. Send the retry inside `guard._send`.
+
+    Returns `None` if the lock cannot be passed on, and abandons it. The retry then reacquires the lock
+    with its previous ticket. Never raises `QuorlockError`, which would prevent the retry.
+    """
+    try:
+        ticket = guard._offer(ttl)
+    except QuorlockError:
+        guard.abandon()
+        return None
+    # The retry can start immediately, and must not find its key held by this attempt.
+    abandon_key_lock(guard)
+    return ticket.encode()

@@ -1,0 +1,347 @@
+"""Publishes and delivers jobs one at a time on each Python queue, through the queue's own worker code.
+
+All state is in the Redis broker, and only Quorlock's public API is used. Two releases can therefore
+share a queue through these drivers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, Any
+from unittest import mock
+
+import dramatiq
+import redis
+from arq.connections import ArqRedis
+from arq.constants import job_key_prefix, result_key_prefix, retry_key_prefix
+from arq.worker import Retry as ArqRetry
+from arq.worker import Worker as ArqWorker
+from arq.worker import func
+from celery import Celery, Task, signals
+from celery.worker.request import Request
+from dramatiq.brokers.stub import StubBroker
+from dramatiq.middleware import Retries
+from quorlock import AsyncClient, AsyncGuard, Client, Guard
+from quorlock.integrations import arq, celery, rq
+from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
+from rq import Queue, Retry, SimpleWorker
+from rq.job import Job
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine
+
+    Work = Callable[[Guard | AsyncGuard | None], Coroutine[Any, Any, None]]
+
+RETRY_DELAY = 60
+RETENTION = 86_400
+LOCK = "payment"
+
+
+class Declined(Exception):
+    """The error of a job's work that its queue retries."""
+
+
+class BrokerDown(redis.ConnectionError):
+    """The injected failure of a write to the broker."""
+
+
+async def settled(value: Any) -> Any:
+    """Returns the result of a call on a blocking or an asyncio object."""
+    return await value if inspect.isawaitable(value) else value
+
+
+class Driver(ABC):
+    """A publisher and a worker of one queue, with the options of a row of `jobs.json`."""
+
+    client_class: Any = Client
+
+    def __init__(self, broker: str, nodes: list[str], options: dict[str, Any]) -> None:
+        self.url, self.nodes, self.options = broker, nodes, options
+        self.redis: Any = redis.Redis.from_url(broker)
+        self.open()
+
+    def open(self) -> None:
+        """Gives the worker a new client."""
+        prefix = self.options.get("key_prefix", "")
+        self.client = self.client_class(self.nodes, node_timeout=5, key_prefix=prefix)
+
+    def close_client(self) -> None:
+        self.wait_for(self.client.close())
+
+    def close(self) -> None:
+        self.close_client()
+        self.redis.close()
+
+    def wait_for(self, result: Any) -> Any:
+        return result
+
+    def publish(self, kind: str, attempts: int = 1, ticket_ttl: float | None = None) -> bool:
+        """Publishes a job with a lock of `kind`. Returns `False` for a duplicate."""
+        ttl = min(ticket_ttl or 10, 10)
+        client = self.client_class(self.nodes, node_timeout=min(ttl, 5), ttl=ttl)
+        lock = {"none": None, "mutex": LOCK, "once": client.once(LOCK, RETENTION)}[kind]
+        try:
+            return self.wait_for(self._publish(client, lock, attempts, ticket_ttl)) is not None
+        finally:
+            self.wait_for(client.close())
+
+    def deliver(self, work: Work, *, again: bool = False) -> str:
+        """Delivers the next job, or the last one `again`. Returns the outcome as in `jobs.json`."""
+        has_run = False
+
+        async def recorded(guard: Guard | AsyncGuard | None) -> None:
+            nonlocal has_run
+            has_run = True
+            await work(guard)
+
+        self.work = recorded
+        outcome: str | None = self.wait_for(self._deliver(again))
+        return outcome or ("completed" if has_run else "skipped")
+
+    def worker_options(self) -> dict[str, Any]:
+        options: dict[str, Any] = {
+            name: self.options[name]
+            for name in ("key", "expired", "unlocked", "when_held", "retry_ttl")
+            if name in self.options
+        }
+        if self.options.get("key_is_once"):
+            options["key"] = lambda *_: self.client.once(self.options["key"], RETENTION)
+        return options
+
+    def run_work(self) -> None:
+        """Runs the work in a blocking job."""
+        guard = None
+        with contextlib.suppress(LookupError):
+            guard = Guard.current()
+        with contextlib.suppress(StopIteration):
+            self.work(guard).send(None)
+
+    @abstractmethod
+    def broker_down(self) -> contextlib.AbstractContextManager[Any]:
+        """Rejects the write that carries a new ticket to the broker."""
+
+    @abstractmethod
+    def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any: ...
+
+    @abstractmethod
+    def _deliver(self, again: bool) -> Awaitable[str | None] | str | None:
+        """Returns `failed`, `retried` or `requeued`, or else `None`."""
+
+
+class CeleryDriver(Driver):
+    """Executes each message as a Celery worker's `Request`."""
+
+    def _task(self, client: Client, **options: Any) -> Any:
+        app = Celery(broker=self.url, set_as_current=False)
+
+        def pay(task: Any, attempts: int) -> None:
+            try:
+                self.run_work()
+            except Declined as error:
+                raise task.retry(exc=error, countdown=RETRY_DELAY, max_retries=attempts - 1) from None
+
+        base = celery.locked_task(client, **options)
+        return app.task(pay, name="pay", base=base, bind=True, shared=False, lazy=False)
+
+    def broker_down(self) -> contextlib.AbstractContextManager[Any]:
+        return mock.patch.object(Task, "apply_async", side_effect=BrokerDown)
+
+    def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
+        task = self._task(client)
+        with task.app:
+            if lock is None:
+                return task.delay(attempts)
+            return task.lock_and_apply(lock, (attempts,), ticket_ttl=ticket_ttl)
+
+    def _deliver(self, again: bool) -> str | None:
+        task, states = self._task(self.client, **self.worker_options()), []
+
+        def record(state: str, **_: object) -> None:
+            states.append(state)
+
+        if again:
+            self.redis.rpush("celery", self.redis.get("last"))
+        self.redis.set("last", self.redis.lindex("celery", -1))
+        with task.app, task.app.connection_for_read() as connection:
+            message = task.app.amqp.queues["celery"](connection.default_channel).get(no_ack=True)
+            queued = self.redis.llen("celery")
+            signals.task_postrun.connect(record)
+            try:
+                Request(message, app=task.app, task=task).execute()
+            finally:
+                signals.task_postrun.disconnect(record)
+        if states == ["IGNORED"] and self.redis.llen("celery") > queued:
+            return "requeued"
+        return {"FAILURE": "failed", "REJECTED": "failed", "RETRY": "retried"}.get(states[0])
+
+
+class RqDriver(Driver):
+    """Runs a `SimpleWorker` for each job."""
+
+    def broker_down(self) -> contextlib.AbstractContextManager[Any]:
+        stack = contextlib.ExitStack()
+        stack.enter_context(mock.patch.object(Queue, "enqueue", side_effect=BrokerDown))
+        stack.enter_context(mock.patch.object(Job, "save_meta", side_effect=BrokerDown))
+        return stack
+
+    def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
+        queue = Queue(connection=self.redis)
+        name: Any = "jobs.pay"
+        retry = Retry(attempts - 1, RETRY_DELAY) if attempts > 1 else None
+        if lock is None:
+            return queue.enqueue(name, retry=retry)
+        return rq.enqueue_locked(queue, client, lock, name, retry=retry, ticket_ttl=ticket_ttl)
+
+    def _deliver(self, again: bool) -> str | None:
+        queue = Queue(connection=self.redis)
+        for job_id in queue.scheduled_job_registry.get_job_ids():
+            queue.scheduled_job_registry.requeue(job_id)
+        if again:
+            queue.remove(self.redis.get("last").decode())
+            queue.push_job_id(self.redis.get("last").decode(), at_front=True)
+        job = Job.fetch(queue.job_ids[0], connection=self.redis)
+        self.redis.set("last", job.id)
+        retries_left = job.retries_left
+
+        def pay() -> None:
+            self.run_work()
+
+        function = rq.locked_job(self.client, **self.worker_options())(pay)
+        worker = SimpleWorker([queue], connection=self.redis)
+        with mock.patch("rq.job.import_attribute", return_value=function):
+            worker.work(burst=True, max_jobs=1, logging_level="CRITICAL")
+        job.refresh()  # type: ignore[no-untyped-call]
+        if job.is_scheduled:
+            return "requeued" if job.retries_left == retries_left else "retried"
+        return "failed" if job.is_failed else None
+
+
+class ArqDriver(Driver):
+    """Calls `Worker.run_job` for each job, on one event loop."""
+
+    client_class = AsyncClient
+
+    def __init__(self, broker: str, nodes: list[str], options: dict[str, Any]) -> None:
+        super().__init__(broker, nodes, options)
+        self.loop = asyncio.new_event_loop()
+        self.pool: Any = ArqRedis.from_url(broker)
+
+    def close(self) -> None:
+        super().close()
+        self.wait_for(self.pool.connection_pool.disconnect())
+        self.loop.close()
+
+    def wait_for(self, result: Any) -> Any:
+        return self.loop.run_until_complete(result)
+
+    def broker_down(self) -> contextlib.AbstractContextManager[Any]:
+        failing = mock.AsyncMock(side_effect=BrokerDown)
+        return mock.patch.multiple(self.pool, enqueue_job=failing, set=failing)
+
+    def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
+        if lock is None:
+            return self.pool.enqueue_job("pay", attempts)
+        return arq.enqueue_locked(self.pool, client, lock, "pay", attempts, ticket_ttl=ticket_ttl)
+
+    async def _deliver(self, again: bool) -> str | None:
+        @arq.locked_job(self.client, **self.worker_options())
+        async def pay(ctx: dict[str, Any], attempts: int) -> None:
+            guard = None
+            with contextlib.suppress(LookupError):
+                guard = AsyncGuard.current()
+            try:
+                await self.work(guard)
+            except Declined:
+                if ctx["job_try"] < attempts:
+                    raise ArqRetry(defer=RETRY_DELAY) from None
+                raise
+
+        if again:
+            job_id, data = self.redis.hmget("last", "id", "data")
+            self.redis.delete(result_key_prefix.encode() + job_id)
+            self.redis.set(job_key_prefix.encode() + job_id, data)
+            self.redis.zadd("arq:queue", {job_id: 1})
+        ((job_id, score),) = self.redis.zrange("arq:queue", 0, 0, withscores=True)
+        job_id = job_id.decode()
+        self.redis.hset("last", mapping={"id": job_id, "data": self.redis.get(job_key_prefix + job_id)})
+        tries = int(self.redis.get(retry_key_prefix + job_id) or 0)
+        worker = ArqWorker([func(pay, name="pay")], redis_pool=self.pool, handle_signals=False)
+        worker.ctx["redis"] = self.pool
+        await asyncio.create_task(worker.run_job(job_id, int(score)))
+        if worker.jobs_retried:
+            return "requeued" if int(self.redis.get(retry_key_prefix + job_id)) == tries else "retried"
+        return "failed" if worker.jobs_failed else None
+
+
+class _ListBroker(StubBroker):
+    """Sends messages to a Redis list, so that its worker gets only those that a test delivers."""
+
+    redis: Any
+
+    def enqueue(self, message: Any, *, delay: int | None = None) -> Any:
+        message = message.copy()
+        self.emit_before("enqueue", message, delay)
+        self.push(message)
+        self.emit_after("enqueue", message, delay)
+        return message
+
+    def push(self, message: Any) -> None:
+        self.redis.rpush("messages", message.encode())
+
+
+class DramatiqDriver(Driver):
+    """Starts a Dramatiq worker for each message."""
+
+    def _actor(self, client: Client, **options: Any) -> Any:
+        shared = {name: options.pop(name) for name in ("expired", "retry_ttl") if name in options}
+        broker = _ListBroker(middleware=[Retries(), QuorlockMiddleware(client, **shared)])
+        broker.redis = self.redis
+
+        def pay() -> None:
+            try:
+                self.run_work()
+            except Declined:
+                raise dramatiq.Retry(delay=RETRY_DELAY * 1000) from None
+
+        key = options.pop("key", None)
+        options.setdefault("unlocked", "fail" if key is None else "lock")
+        return dramatiq.actor(broker=broker, actor_name="pay", lock_key=key, **options)(pay)
+
+    def broker_down(self) -> contextlib.AbstractContextManager[Any]:
+        return mock.patch.object(_ListBroker, "push", side_effect=BrokerDown)
+
+    def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
+        actor = self._actor(client, unlocked="run")
+        message = actor.message_with_options(max_retries=attempts - 1)
+        if lock is None:
+            return actor.broker.enqueue(message)
+        return send_locked(client, lock, message, ticket_ttl=ticket_ttl, broker=actor.broker)
+
+    def _deliver(self, again: bool) -> str | None:
+        broker = self._actor(self.client, **self.worker_options()).broker
+        encoded = self.redis.get("last") if again else self.redis.lpop("messages")
+        self.redis.set("last", encoded)
+        queued = self.redis.llen("messages")
+        broker.queues["default"].put(encoded)
+        worker = dramatiq.Worker(broker, worker_timeout=10, worker_threads=1)
+        worker.start()
+        try:
+            broker.join("default", fail_fast=False, timeout=60_000)
+        finally:
+            worker.stop()
+        if self.redis.llen("messages") > queued:
+            before, after = map(dramatiq.Message.decode, (encoded, self.redis.lindex("messages", -1)))
+            is_retry = after.options.get("retries") != before.options.get("retries")
+            return "retried" if is_retry else "requeued"
+        return "failed" if broker.dead_letters else None
+
+
+DRIVERS: dict[str, Callable[[str, list[str], dict[str, Any]], Driver]] = {
+    "celery": CeleryDriver,
+    "rq": RqDriver,
+    "arq": ArqDriver,
+    "dramatiq": DramatiqDriver,
+}
