@@ -1,7 +1,7 @@
 //! The C functions of a guard, the handle that represents a held lock.
 //!
 //! Guard functions that belong to one feature are in that feature's file: `rwlock.rs` (upgrade and
-//! downgrade), `once.rs` (complete and abandon) and `ticket.rs` (detach).
+//! downgrade), `once.rs` (complete and abandon), `publish.rs` (publish) and `ticket.rs` (detach).
 
 use std::ffi::{CString, c_char, c_void};
 use std::sync::{Arc, OnceLock};
@@ -22,8 +22,8 @@ use crate::status::Status;
 use crate::wait::wait;
 
 /// A held lock. By default the library renews the lock in the background until it is released, handed
-/// over with `quorlock_guard_detach`, or lost. Reaching `hold_max_ms` (default: 1 hour) counts as a
-/// loss.
+/// over with `quorlock_guard_publish` or `quorlock_guard_detach`, or lost. Reaching `hold_max_ms`
+/// (default: 1 hour) counts as a loss.
 ///
 /// A lock can be lost at any time, so call `quorlock_guard_check` before each step that needs it.
 ///
@@ -313,7 +313,8 @@ pub extern "C" fn quorlock_guard_extend(guard: *const GuardHandle) -> Status {
 /// returns `QUORLOCK_OK`, and `result_out` reports the problem.
 ///
 /// Errors:
-/// - `QUORLOCK_NOT_HELD`: the lock was handed over with `quorlock_guard_detach`.
+/// - `QUORLOCK_NOT_HELD`: the lock was handed over with `quorlock_guard_publish` or
+///   `quorlock_guard_detach`.
 /// - `QUORLOCK_FORKED`: the guard was inherited from the parent process.
 ///
 /// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: you can call this

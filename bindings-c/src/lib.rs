@@ -45,6 +45,7 @@ mod options;
 mod out_params;
 mod panic_hook;
 mod prometheus;
+mod publish;
 mod pulse;
 mod release;
 mod report_fields;

@@ -34,9 +34,10 @@ use crate::wait::{wait, wait_or_cancel};
 /// }
 /// ```
 ///
-/// The job runs under the mutex `name`, and its guard cannot be handed over. A server without
-/// persistence loses its completion records when it restarts. After restarting one such server,
-/// wait `retention_ms` before you restart the next.
+/// The job runs under the mutex `name`. To pass the job to a worker, use `quorlock_once_publish`.
+///
+/// A server without persistence loses its completion records when it restarts. After restarting one
+/// such server, wait `retention_ms` before you restart the next.
 ///
 /// Errors: the same as `quorlock_mutex_acquire`.
 ///

@@ -20,7 +20,8 @@ pub enum Status {
     QUORLOCK_LEASE_LOST = -4,
     /// The guard was already released or handed over, or the ticket cannot be adopted.
     QUORLOCK_NOT_HELD = -5,
-    /// The call was cancelled through its canceller, or by a database error. Retryable.
+    /// The call was cancelled through its canceller, by a database error, or by a failed send.
+    /// Retryable.
     QUORLOCK_CANCELLED = -6,
     /// An earlier transaction has recorded the job as done, through `quorlock_guard_fence`.
     QUORLOCK_ALREADY_DONE = -7,

@@ -1,7 +1,7 @@
 //! The C functions that pass a held lock to another process.
 //!
-//! The holder detaches its guard and gets a ticket, which it sends as a string with a job. The worker
-//! decodes the ticket and adopts the lock. The lock stays held on the nodes throughout.
+//! The holder sends a ticket as a string, usually with a job (see `publish.rs`). The worker decodes the
+//! ticket and adopts the lock. The lock stays held on the nodes throughout.
 
 use std::ffi::{CString, c_char};
 use std::sync::Arc;
@@ -88,6 +88,9 @@ pub(crate) fn ticket_of(
 /// `quorlock_client_adopt`. The guard no longer holds the lock afterwards, but the lock stays
 /// reserved on the nodes for the ticket. Blocks for up to `node_timeout_ms`.
 ///
+/// To send the ticket with a job, use `quorlock_mutex_publish` or `quorlock_guard_publish` instead. If
+/// the process dies between a detach and the send, no job exists, but the lock stays held for `ttl_ms`.
+///
 /// The ticket is valid for `ttl_ms` from now (10 ms to 24 hours), and is not renewed until it is
 /// adopted. Pass `QUORLOCK_UNSET` to use the lock's TTL. This function uses `ttl_ms` exactly, even
 /// if it is shorter than the lock's TTL. The other languages and the command-line tool use the
@@ -98,7 +101,7 @@ pub(crate) fn ticket_of(
 /// const char *text;
 /// if (quorlock_guard_detach(guard, 60000, &ticket) == QUORLOCK_OK) {
 ///     quorlock_ticket_encode(ticket, &text);
-///     // Send text with the job.
+///     // Pass text to the other process.
 ///     quorlock_ticket_free(ticket);
 /// }
 /// quorlock_guard_free(guard);
@@ -207,6 +210,9 @@ pub unsafe extern "C" fn quorlock_ticket_read(
 ///
 /// The guard has a new, larger fencing token and is renewed like any other lock. It uses `ttl_ms` from
 /// `options`, or else the client's TTL. `options` may be NULL.
+///
+/// For a ticket from `quorlock_once_publish`, completing or releasing the guard records the run-once job
+/// as done. If that job is already done, the call fails with the ticket state `spent`.
 ///
 /// ```c
 /// quorlock_ticket *ticket;

@@ -24,6 +24,12 @@ static int forks(void) {
     return given == NULL ? 8 : atoi(given);
 }
 
+static bool send_job(const char *ticket, void *user_data) {
+    (void)ticket;
+    (void)user_data;
+    return true;
+}
+
 /* What a child sees; its exit code tells whether all of it was right. */
 static void in_child(int number) {
     char name[64];
@@ -39,6 +45,7 @@ static void in_child(int number) {
     EXPECT(QUORLOCK_FORKED, quorlock_guard_extend(guard));
     EXPECT(QUORLOCK_FORKED, quorlock_guard_release(guard, NULL));
     EXPECT(QUORLOCK_FORKED, quorlock_guard_detach(guard, QUORLOCK_UNSET, &ticket));
+    EXPECT(QUORLOCK_FORKED, quorlock_guard_publish(guard, QUORLOCK_UNSET, send_job, NULL));
     EXPECT(QUORLOCK_FORKED, quorlock_guard_wait_lost(guard, 100, &loss));
     EXPECT(QUORLOCK_FORKED, quorlock_guard_reenter(guard, &mine));
     EXPECT(QUORLOCK_FORKED, quorlock_guard_abandon(guard));

@@ -118,6 +118,12 @@ static const char *execute_sql(const char *sql, void *user_data) {
     return NULL;
 }
 
+static bool send_job(const char *ticket, void *user_data) {
+    (void)ticket;
+    (void)user_data;
+    return true;
+}
+
 static bool is_all(const void *place, unsigned char byte, size_t size) {
     const unsigned char *at = place;
     for (size_t i = 0; i < size; i++) {

@@ -10,6 +10,7 @@ fn run_all(nodes: Option<&str>) {
         "behaviour",
         "locks",
         "leaders",
+        "publishing",
         "schedules",
         "breaking",
         "nonblocking",

@@ -76,7 +76,9 @@ fn class(parameter: &Parameter) -> Class<'_> {
         "void *" => Class::UserData,
         "quorlock_credentials_asked *" => Class::Asked,
         "quorlock_ready_callback" => Class::OptionalCallback,
-        "quorlock_loss_callback" | "quorlock_sql_callback" => Class::Callback,
+        "quorlock_loss_callback" | "quorlock_sql_callback" | "quorlock_send_callback" => {
+            Class::Callback
+        }
         "size_t" | "uint64_t" | "int32_t" => Class::Number,
         _ if kind.ends_with("**") => Class::HandleOut,
         _ if HANDLES.contains(&plain) => Class::Handle(plain),
@@ -109,6 +111,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Buffer => "(char[4096]){ 0 }".to_owned(),
         Class::Number if name == "capacity" => "4096".to_owned(),
         Class::Number if name == "due_ms" => "QUORLOCK_UNSET".to_owned(),
+        Class::Number if name == "ticket_ttl_ms" => "60000".to_owned(),
         Class::Number if name == "size" => {
             format!("sizeof({})", function.name.trim_end_matches("_init"))
         }
@@ -130,6 +133,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
             "NULL".to_owned()
         }
         Class::Callback if name == "execute" => "execute_sql".to_owned(),
+        Class::Callback if name == "send" => "send_job".to_owned(),
         Class::Callback => "on_loss".to_owned(),
         Class::HandleOut | Class::StructOut(_) | Class::ScalarOut(_) => {
             assert!(function.returns == "quorlock_status", "{}", function.name);
