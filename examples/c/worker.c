@@ -3,10 +3,10 @@
  *
  *     QUORLOCK_NODES=redis://…,redis://…,redis://… QUEUE_URL=redis://127.0.0.1:6379 ./worker NAME
  *
- * A job is the string "TICKET ORDER". The publisher locks "settlement:ORDER", detaches the lock to
- * a ticket, and runs `LPUSH settlements "TICKET ORDER"`. Delivery is at least once: BLMOVE
- * atomically moves the job to the worker's processing list, and the worker removes the job when it
- * is done. A restarted worker first runs the jobs left in its processing list.
+ * A job is the string "TICKET ORDER". The publisher calls quorlock_mutex_publish for
+ * "settlement:ORDER", and its send callback runs `LPUSH settlements "TICKET ORDER"`. Delivery is at
+ * least once: BLMOVE atomically moves the job to the worker's processing list, and the worker removes
+ * the job when it is done. A restarted worker first runs the jobs left in its processing list.
  *
  * The work is one write to the hash "settled:ORDER". The write succeeds only if its fencing token
  * is larger than the stored token. WORK_MS sets the duration of the work.

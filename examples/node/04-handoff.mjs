@@ -19,17 +19,23 @@ async function refused(ticket) {
   }
 }
 
-const held = await publisher.mutex('example:payment:42').acquire({ waitMs: 10_000 })
-// The ticket is valid for 30 s. After this call, the publisher's guard no longer holds the lock.
-const ticket = await held.detach({ ttlMs: 30_000 })
-console.log(`publisher: ticket ${ticket.id} for ${ticket.resource}`)
+const queue = []
+// The job keeps the lock for 30 s in the queue. If the function throws, the lock is released.
+const sent = await publisher.mutex('example:payment:42').publish({ ttlMs: 30_000 }, (ticket) => {
+  // Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
+  queue.push(ticket.encode())
+  return ticket
+})
+if (sent === null) {
+  console.log('publisher: the payment is already queued or running')
+  process.exit(0)
+}
+console.log(`publisher: ticket ${sent.id} for ${sent.resource}`)
 
-// Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
-const job = ticket.encode()
-
+const [job] = queue
 const guard = await consumer.adopt(job)
 console.log(
-  `consumer: adopted the lock, fencing token increased: ${guard.fencingToken > held.fencingToken}`,
+  `consumer: adopted the lock, fencing token increased: ${guard.fencingToken > sent.fencingToken}`,
 )
 console.log(`delivered twice: ${await refused(job)}`)
 await guard.release()

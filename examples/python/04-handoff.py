@@ -12,16 +12,25 @@ from nodes import nodes
 from quorlock import Client, NotHeldError, Ticket
 
 publisher, consumer, twin = (Client(nodes()) for _ in range(3))
+queue: list[str] = []
 
-guard = publisher.mutex("example:payment:42").acquire(wait=10)
-before = guard.fencing_token or 0
-# The ticket is valid for 30 s. After this call, the publisher's guard no longer holds the lock.
-ticket = guard.detach(ttl=30)
-print(f"publisher: ticket {ticket.id} for {ticket.resource}")
 
-# Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
-job = ticket.encode()
+def send(ticket: Ticket) -> Ticket:
+    """Stands in for a queue."""
+    # Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
+    queue.append(ticket.encode())
+    return ticket
 
+
+# The job keeps the lock for 30 s in the queue. If `send` raises, the lock is released.
+sent = publisher.mutex("example:payment:42").publish(send, ticket_ttl=30)
+if sent is None:
+    print("publisher: the payment is already queued or running")
+    raise SystemExit
+print(f"publisher: ticket {sent.id} for {sent.resource}")
+before = sent.fencing_token or 0
+
+job = queue.pop()
 with consumer.adopt(Ticket.decode(job)) as adopted:
     print("consumer: adopted the lock, fencing token increased:", (adopted.fencing_token or 0) > before)
     try:

@@ -5,29 +5,35 @@
 
 use std::time::Duration;
 
-use quorlock::{AcquireOptions, Client, Result, Ticket};
+use quorlock::{Client, PublishOptions, Result, Ticket};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let connect = || Client::connect(quorlock_examples::nodes());
     let (publisher, consumer, twin) = (connect()?, connect()?, connect()?);
 
-    let wait = AcquireOptions::new().wait(Duration::from_secs(10));
-    let guard = publisher.mutex("example:payment:42").acquire(wait).await?;
-    let before = guard.fencing_token();
-    // The ticket is valid for 30 s. After this call, the publisher's guard no longer holds the
-    // lock.
-    let ticket = guard.detach_for(Duration::from_secs(30)).await?;
-    println!(
-        "publisher: ticket {} for {}",
-        ticket.id(),
-        ticket.resource()
-    );
+    let (mut queue, mut before) = (Vec::new(), None);
+    let send = async |ticket: Ticket| -> Result<()> {
+        println!(
+            "publisher: ticket {} for {}",
+            ticket.id(),
+            ticket.resource()
+        );
+        before = ticket.fencing_token();
+        // Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log
+        // it.
+        queue.push(ticket.encode());
+        Ok(())
+    };
+    // The job keeps the lock for 30 s in the queue. If `send` fails, the lock is released.
+    let options = PublishOptions::new().ticket_ttl(Duration::from_secs(30));
+    let payment = publisher.mutex("example:payment:42");
+    if payment.publish(options, send).await?.is_none() {
+        println!("publisher: the payment is already queued or running");
+        return Ok(());
+    }
 
-    // Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
-    let job = ticket.encode();
-
-    let ticket = Ticket::decode(&job)?;
+    let ticket = Ticket::decode(&queue[0])?;
     let guard = consumer.adopt(&ticket).await?;
     println!(
         "consumer: adopted the lock, fencing token increased: {}",
