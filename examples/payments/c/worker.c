@@ -68,41 +68,37 @@ static const char *setting(const char *name) {
     return value;
 }
 
-/* Returns the reason why a ticket was rejected. All workers use the same strings. */
-static const char *why(void) {
-    const char *reason = "the ticket expired";
-    quorlock_outcome outcome = QUORLOCK_OUTCOME_INIT;
-    for (size_t index = 0; quorlock_last_error_outcome(index, &outcome) == QUORLOCK_OK; index++) {
-        if (strcmp(outcome.status, "spent") == 0) return "the job was already completed";
-        if (strcmp(outcome.status, "held_by_another") == 0) reason = "another worker holds the lock";
-    }
-    return reason;
-}
-
-/* Adopts the publisher's lock, or tries to acquire a new lock if the ticket is rejected. */
-static quorlock_status take(worker *self, const job *work, quorlock_guard **guard_out) {
+/* Adopts the publisher's lock, or acquires the lock again if the ticket has expired. */
+static quorlock_status adopt(worker *self, const job *work, quorlock_guard **guard_out) {
     double begun = now_ms(CLOCK_MONOTONIC);
     quorlock_ticket *ticket = NULL;
     quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
-    options.ttl_ms = self->ttl_ms;
-    const char *event = "adopted";
-    char more[128];
+    options.relock = 1;
+    options.wait_ms = 0;
     quorlock_status status = quorlock_ticket_decode(work->ticket, &ticket);
     if (status == QUORLOCK_OK) status = quorlock_client_adopt(self->client, ticket, &options, guard_out);
-    if (status == QUORLOCK_NOT_HELD) {
-        snprintf(more, sizeof more, ",\"why\":\"%s\"", why());
-        emit("refused", work->order, more);
-        char name[128];
-        snprintf(name, sizeof name, "payment:%s", work->order);
-        event = "reacquired";
-        status = quorlock_mutex_try_acquire(self->client, name, NULL, guard_out);
-    }
     quorlock_ticket_free(ticket);
-    if (status == QUORLOCK_OK) {
-        snprintf(more, sizeof more, ",\"wait_ms\":%.3f", now_ms(CLOCK_MONOTONIC) - begun);
-        emit(event, work->order, more);
+    if (status != QUORLOCK_OK) return status;
+    bool is_adopted = false;
+    quorlock_guard_is_adopted(*guard_out, &is_adopted);
+    if (!is_adopted) emit("refused", work->order, ",\"why\":\"the ticket expired\"");
+    char more[64];
+    snprintf(more, sizeof more, ",\"wait_ms\":%.3f", now_ms(CLOCK_MONOTONIC) - begun);
+    emit(is_adopted ? "adopted" : "reacquired", work->order, more);
+    return QUORLOCK_OK;
+}
+
+/* Reports a rejected adoption. Returns true if the job is already completed. */
+static bool report_rejection(const job *work) {
+    quorlock_error error = QUORLOCK_ERROR_INIT;
+    quorlock_last_error(&error);
+    if (error.ticket_state && strcmp(error.ticket_state, "spent") == 0) {
+        emit("refused", work->order, ",\"why\":\"the job was already completed\"");
+        return true;
     }
-    return status;
+    emit("refused", work->order, ",\"why\":\"another worker holds the lock\"");
+    emit("retry", work->order, "");
+    return false;
 }
 
 /* Reports a stale token. The job is redelivered in case the newer holder fails. */
@@ -159,14 +155,16 @@ static bool report_error(const worker *self, const job *work) {
 
 static bool pay_with_permit(worker *self, const job *work, const quorlock_guard *permit) {
     quorlock_guard *guard = NULL;
-    quorlock_status status = take(self, work, &guard);
-    if (status == QUORLOCK_CONTENDED) {
-        emit("retry", work->order, "");
-        return false;
-    }
+    quorlock_status status = adopt(self, work, &guard);
+    if (status == QUORLOCK_NOT_HELD || status == QUORLOCK_CONTENDED) return report_rejection(work);
     if (status != QUORLOCK_OK) return report_error(self, work);
     bool done = charge(self, work, guard, permit);
-    quorlock_guard_release(guard, NULL);
+    /* A release records the payment as done, so an unpaid job must abandon its lock instead. */
+    if (done) {
+        quorlock_guard_release(guard, NULL);
+    } else {
+        quorlock_guard_abandon(guard);
+    }
     quorlock_guard_free(guard);
     emit("released", work->order, "");
     return done;

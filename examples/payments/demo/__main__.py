@@ -1,6 +1,6 @@
 """Runs payments through real queues and workers in three languages, with and without locks.
 
-Starts five lock nodes, a queue server, a NestJS publisher, five workers (NestJS, Python and C)
+Starts five lock nodes, a queue server, two NestJS publishers, five workers (NestJS, Python and C)
 and three replicas of a scheduled settlement job. Sends the orders while injecting failures.
 
 Exit codes:

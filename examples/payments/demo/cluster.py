@@ -1,4 +1,4 @@
-"""The processes of one run: ledger, publisher, workers in three languages, and settlement replicas."""
+"""The processes of one run: ledger, publishers, workers in three languages, and settlement replicas."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ from targets import Targets
 TTL_MS = 2_000
 TICKET_TTL_MS = 5_000
 START_SECONDS = 60.0
+# The second publisher is a standby. It receives requests after the demo has killed the first.
+PUBLISHERS = ["publisher-1", "publisher-2"]
 WORKERS = ["nestjs-1", "nestjs-2", "python-1", "python-2", "c-1"]
 SETTLERS = ["settler-py-1", "settler-py-2", "settler-node"]
 
@@ -35,8 +37,8 @@ class Cluster:
     ) -> None:
         self.events: queue.Queue[tuple[str, dict]] = queue.Queue()
         self.targets: Targets | None = None
-        self.publisher_port = 0
-        self._ledger_port = 0
+        self.locks = locks
+        self.ports: dict[str, int] = {}
         here = root / "examples/payments"
         run = secrets.token_hex(4)
         folder.mkdir(parents=True, exist_ok=True)
@@ -62,7 +64,7 @@ class Cluster:
         ledger_command = [python, str(here / "demo/ledger.py"), ledger]
         self._root, self._folder = root, folder
         self.ledger = self._process("ledger", ledger_command)
-        self.publisher = self._process("publisher", publisher)
+        self.publishers = {name: self._process(name, publisher) for name in PUBLISHERS}
         self.workers = {name: self._process(name, commands[name.split("-")[0]]) for name in WORKERS}
         settlers = {
             "py": [python, str(here / "python/settler.py")],
@@ -78,10 +80,10 @@ class Cluster:
     def start(self) -> None:
         """Starts the processes that handle payments, and waits until they are ready."""
         self._start([self.ledger])
-        for process in (self.publisher, *self.workers.values(), *self.settlers.values()):
-            process.add_env({"PAYMENTS_LEDGER": f"127.0.0.1:{self._ledger_port}"})
-        # Start the publisher first, because it creates the stream that the workers read.
-        self._start([self.publisher])
+        for process in (self.publishers | self.workers | self.settlers).values():
+            process.add_env({"PAYMENTS_LEDGER": f"127.0.0.1:{self.ports['ledger']}"})
+        # Start the publishers first, because they create the stream that the workers read.
+        self._start(list(self.publishers.values()))
         self._start(list(self.workers.values()))
 
     def next_event(self, seconds: float) -> tuple[str, dict]:
@@ -122,14 +124,12 @@ class Cluster:
                 continue
             if message["e"] == "ready":
                 missing.pop(name, None)
-                if name == "ledger":
-                    self._ledger_port = message["port"]
-                if name == "publisher":
-                    self.publisher_port = message["port"]
+                if "port" in message:
+                    self.ports[name] = message["port"]
 
     def charges(self) -> dict[str, int]:
         """Returns the number of charges per order from the ledger."""
-        connection = http.client.HTTPConnection("127.0.0.1", self._ledger_port, timeout=10)
+        connection = http.client.HTTPConnection("127.0.0.1", self.ports["ledger"], timeout=10)
         connection.request("GET", "/charges")
         booked = json.loads(connection.getresponse().read())
         connection.close()
@@ -137,14 +137,15 @@ class Cluster:
 
     def check(self) -> None:
         """Raises ClusterError if a process exited without being killed by the demo."""
-        for process in (self.ledger, self.publisher, *self.workers.values(), *self._started_settlers):
+        services = self.publishers | self.workers
+        for process in (self.ledger, *services.values(), *self._started_settlers):
             if not process.is_running and not process.killed:
                 raise ClusterError(f"{process.name} exited unexpectedly:\n{process.log_tail()}")
 
     def close(self) -> None:
-        """Stops the workers, then the publisher (which clears the queues), then the ledger."""
+        """Stops the workers, then the publishers (which clear the queues), then the ledger."""
         workers = [*self.workers.values(), *self.settlers.values()]
         for process in workers:
             process.terminate()
-        for process in [*workers, self.publisher, self.ledger]:
+        for process in [*workers, *self.publishers.values(), self.ledger]:
             process.close()

@@ -15,6 +15,7 @@ DRILLS = [
     ("kill", 0.42),
     ("block", 0.60),
     ("freeze", 0.75),
+    ("crash", 0.85),
 ]
 # The position of the settlement firing during which its replica is killed.
 SETTLEMENT_KILL = 0.55

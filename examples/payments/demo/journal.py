@@ -129,13 +129,13 @@ class Journal:
         return next((run for run in self.settlements if (run.replica, run.due) == (replica, due)), None)
 
     def died(self, worker: str) -> None:
-        """Marks all locks of a killed worker as lost."""
+        """Marks all locks of a killed process as lost."""
         self._dead.add(worker)
         for (holder, order), hold in list(self._held.items()):
             if holder == worker:
-                hold.end, hold.lost = self.now(), "the worker was killed"
+                hold.end, hold.lost = self.now(), "the process was killed"
                 del self._held[holder, order]
-                self.losses["the worker was killed"] += 1
+                self.losses["the process was killed"] += 1
 
     def total(self, event: str, language: str = "") -> int:
         """Counts the events of one type, optionally only for workers in one language."""

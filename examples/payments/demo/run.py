@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from cluster import TTL_MS, WORKERS, Cluster, ClusterError
+from cluster import PUBLISHERS, TTL_MS, WORKERS, Cluster, ClusterError
 from faults import SETTLEMENT_KILL, Faults, drills
 from journal import Journal
 from limits import LimitAudit
@@ -33,6 +33,7 @@ STORIES = {
     "kill": "worker killed during the payment",
     "freeze": "worker suspended for longer than the TTL during the payment",
     "block": "event loop of the worker blocked for three times the TTL",
+    "crash": "publisher killed after acquiring the lock and before sending the job",
 }
 
 
@@ -67,7 +68,8 @@ class Runner:
         self._drills = drills(orders, orders[-1].at_ms)
         self._journal = Journal()
         self._faults = Faults(servers.locks, span_seconds, self._journal)
-        self._sender = Sender(orders, cluster.publisher_port, pace, lambda order: self._drills.get(order.id))
+        ports = [cluster.ports[name] for name in PUBLISHERS]
+        self._sender = Sender(orders, ports, pace, lambda order: self._drills.get(order.id))
         self._unique = {order.id for order in orders}
         self._progress = Progress(title, len(orders), len(self._unique), WORKERS)
         self._later: list[tuple[float, Callable[[], None]]] = []
@@ -99,7 +101,7 @@ class Runner:
         self._progress.show(self._journal, self._sender, self._servers.locks, last=True)
         if self._sender.given_up:
             raise ClusterError(
-                f"the publisher did not accept {self._sender.given_up} orders: {self._sender.last_error}"
+                f"the publishers did not accept {self._sender.given_up} orders: {self._sender.last_error}"
             )
         outcome = Outcome(self._orders, charges)
         customers = {order.id: order.customer for order in self._orders}
@@ -153,6 +155,11 @@ class Runner:
             self._freeze(worker, order)
         elif message["e"] == "awaiting_fault":
             self._kill(worker, order)
+        elif message["e"] == "publisher_awaiting_fault":
+            self._kill_publisher(worker, order)
+        elif message["e"] == "scheduled" and self._drills.get(order) == "crash":
+            what = "published the job after the killed publisher's lock had expired"
+            self._journal.add_incident(f"payment {order}: {worker} {what}", is_fault=False)
         elif message["e"] == "settlement_awaiting_fault":
             self._kill_settler(worker, message["due"])
         elif message["e"] == "blocking":
@@ -177,6 +184,13 @@ class Runner:
             self._journal.add_incident(f"{worker} was restarted", is_fault=False)
 
         self._do_after(RESTART_SECONDS, start)
+
+    def _kill_publisher(self, publisher: str, order: str) -> None:
+        self._cluster.publishers[publisher].kill()
+        self._journal.died(publisher)
+        when = "between acquiring the lock and sending" if self._cluster.locks else "before sending"
+        what = f"was killed while publishing payment {order}, {when} the job"
+        self._journal.add_incident(f"{publisher} {what}")
 
     def _kill_settler(self, replica: str, due: int) -> None:
         self._cluster.settlers[replica].kill()

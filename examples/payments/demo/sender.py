@@ -1,4 +1,4 @@
-"""Simulates the shop's clients, which send orders to the publisher."""
+"""Simulates the shop's clients, which send orders to the publishers."""
 
 from __future__ import annotations
 
@@ -17,18 +17,21 @@ PAUSE_SECONDS = 0.25
 
 
 class Sender:
-    """Sends each order at its scheduled time, and retries if the request fails."""
+    """Sends each order at its scheduled time, and retries if the request fails.
+
+    The clients use the first of `ports`, and switch to the last if a connection is refused.
+    """
 
     def __init__(
         self,
         orders: list[Order],
-        port: int,
+        ports: list[int],
         pace: float,
         drill_of: Callable[[Order], str | None],
     ) -> None:
         self.sent = self.retried = self.given_up = 0
         self.last_error = ""
-        self._orders, self._port, self._pace, self._drill_of = orders, port, pace, drill_of
+        self._orders, self._ports, self._pace, self._drill_of = orders, ports, pace, drill_of
         self._due: SimpleQueue[Order | None] = SimpleQueue()
         self._stop = threading.Event()
         self._count = threading.Lock()
@@ -60,7 +63,7 @@ class Sender:
             self._due.put(None)
 
     def _client(self) -> None:
-        connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=10)
+        connection = http.client.HTTPConnection("127.0.0.1", self._ports[0], timeout=10)
         while not self._stop.is_set():
             try:
                 order = self._due.get(timeout=0.5)
@@ -85,24 +88,23 @@ class Sender:
         drill = self._drill_of(order)
         if drill:
             body["drill"] = drill
-        is_duplicate = False
-        for attempt in range(TRIES_MAX):
+        for _ in range(TRIES_MAX):
             try:
                 headers = {"Content-Type": "application/json"}
                 connection.request("POST", "/orders", json.dumps(body), headers)
                 answer = connection.getresponse()
                 content = answer.read()
-                is_duplicate = answer.status == 200
-                # After an error, the lock may be left over from the failed request, which queued no job.
-                if answer.status == 202 or (is_duplicate and attempt == 0):
+                # A duplicate (200) is final even after an error, because an unsent job never counts as one.
+                if answer.status in (200, 202):
                     return True
                 self.last_error = f"order {order.id}: {answer.status} {content[:200]!r}"
             except (OSError, http.client.HTTPException) as error:
                 connection.close()
-                is_duplicate = False
+                if isinstance(error, ConnectionRefusedError):
+                    connection.port = self._ports[-1]
                 self.last_error = f"order {order.id}: {error!r}"
             with self._count:
-                self.retried += not is_duplicate
+                self.retried += 1
             if self._stop.wait(PAUSE_SECONDS):
-                return False
-        return is_duplicate
+                break
+        return False

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from html import escape
 from pathlib import Path
 
-from cluster import SETTLERS, WORKERS
+from cluster import PUBLISHERS, SETTLERS, WORKERS
 from journal import Hold
 from limits import LIMIT, Call
 from run import Run
@@ -42,7 +42,7 @@ class Timeline:
 
     def write(self, path: Path) -> None:
         """Writes the SVG file."""
-        lanes = ["publisher", *WORKERS]
+        lanes = [*PUBLISHERS, *WORKERS]
         top = 60 + 14 * len(self._faults)
         settlers_top = top + (len(lanes) + 1) * (LANE + GAP)
         bottom = settlers_top + 22 + len(SETTLERS) * (ROW + 4)

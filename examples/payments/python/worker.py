@@ -14,7 +14,16 @@ import threading
 import time
 
 import redis
-from quorlock import Client, Guard, LeaseLostError, LockTimeoutError, NotHeldError, QuorlockError, Ticket
+from quorlock import (
+    Client,
+    Guard,
+    LeaseLostError,
+    LockContendedError,
+    LockTimeoutError,
+    NotHeldError,
+    QuorlockError,
+    Ticket,
+)
 
 from events import emit, now_ms
 from ledger_client import Ledger
@@ -57,31 +66,37 @@ class Payments:
 
     def _pay_with_permit(self, job: dict[str, str], permit: Guard) -> bool:
         order = job["order"]
-        guard = self._take(order, job["ticket"])
-        if guard is None:
+        try:
+            guard = self._adopt(order, job["ticket"])
+        except (NotHeldError, LockContendedError) as error:
+            if error.ticket_state == "spent":
+                emit("refused", order, why="the job was already completed")
+                return True
+            emit("refused", order, why="another worker holds the lock")
             emit("retry", order)
             return False
+        is_charged = False
         try:
-            return self._charge(job, guard, permit)
+            is_charged = self._charge(job, guard, permit)
         except LeaseLostError:
             emit("lost", order, how="detected by the lock check before the write")
-            return False
         finally:
-            guard.release()
+            # A release records the payment as done, so an unpaid job must abandon its lock instead.
+            if is_charged:
+                guard.release()
+            else:
+                guard.abandon()
             emit("released", order)
+        return is_charged
 
-    def _take(self, order: str, ticket: str) -> Guard | None:
-        """Adopts the publisher's lock, or else acquires a new one. Returns None if the lock is held."""
+    def _adopt(self, order: str, ticket: str) -> Guard:
+        """Adopts the publisher's lock, or acquires the lock again if the ticket has expired."""
         begun = time.monotonic()
-        try:
-            guard = self._client.adopt(Ticket.decode(ticket), ttl=TTL_SECONDS)
-            event = "adopted"
-        except NotHeldError as error:
-            emit("refused", order, why=why(error))
-            guard = self._client.mutex(f"payment:{order}").try_acquire()
-            event = "reacquired"
-        if guard is not None:
-            emit(event, order, wait_ms=(time.monotonic() - begun) * 1000)
+        guard = self._client.adopt(Ticket.decode(ticket), relock=True, wait=0)
+        if not guard.is_adopted:
+            emit("refused", order, why="the ticket expired")
+        event = "adopted" if guard.is_adopted else "reacquired"
+        emit(event, order, wait_ms=(time.monotonic() - begun) * 1000)
         return guard
 
     def _charge(self, job: dict[str, str], guard: Guard | None, permit: Guard | None) -> bool:
@@ -115,14 +130,6 @@ class Payments:
         emit("stale", order)
         emit("lost", order, how="the ledger rejected a stale fencing token")
         return False
-
-
-def why(error: NotHeldError) -> str:
-    """Returns the reason why a ticket was rejected. All workers use the same strings."""
-    statuses = {outcome.status for outcome in error.outcomes}
-    if "spent" in statuses:
-        return "the job was already completed"
-    return "another worker holds the lock" if "held_by_another" in statuses else "the ticket expired"
 
 
 def consume(queue: redis.Redis, payments: Payments, number: int) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster import SETTLERS, WORKERS
+from cluster import PUBLISHERS, SETTLERS, WORKERS
 from conftest import DEMO
 
 
@@ -114,13 +114,13 @@ def watch_short_run(directory: Path) -> str:
                 "a command", running, lambda: re.search(r".*quorlock'? ls .*\n", log.read_text())
             )
             wait_for("a listed payment", running, lambda: "payment:" in run_in_new_terminal(command[0]))
-            # Scrape the publisher, because the demo can kill any worker.
-            wait_for("metrics from Node.js", running, lambda: acquired_count(targets, "publisher"))
+            # Scrape the standby publisher, because the demo kills the other one and can kill any worker.
+            wait_for("metrics from Node.js", running, lambda: acquired_count(targets, "publisher-2"))
             assert running.wait(280) == 0, log.read_text()
         finally:
             running.terminate()
     served = {group["labels"]["instance"] for group in json.loads(targets.read_text())}
-    assert served >= {"publisher", *SETTLERS, *WORKERS}
+    assert served >= {*PUBLISHERS, *SETTLERS, *WORKERS}
     return log.read_text()
 
 
@@ -150,6 +150,12 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
         "lost the lock: detected by the lock check before the write",
     ):
         assert what in locked, what
+    crash = re.search(
+        r"publisher-1 was killed while publishing payment (\S+), between acquiring the lock and sending",
+        locked,
+    )
+    assert crash
+    assert f"payment {crash[1]}: publisher-2 published the job after" in locked
     # On an overloaded machine, two payments of one customer may never overlap.
     assert number(locked, "most concurrent payments") in (1, 2)
     assert number(locked, "firings") > 2

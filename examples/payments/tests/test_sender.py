@@ -1,5 +1,6 @@
 """The sender retries a request until its payment is certainly scheduled."""
 
+import socket
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -12,10 +13,10 @@ from orders import read
 
 
 @pytest.mark.parametrize(
-    ("statuses", "requests"),
-    [([202], 1), ([200], 1), ([500, 202], 2), ([500, 200, 202], 3), ([500, 200, 200, 200], 4)],
+    ("statuses", "is_first_down"),
+    [([202], False), ([200], False), ([500, 202], False), ([500, 200], False), ([202], True)],
 )
-def test_a_duplicate_response_after_an_error_is_not_final(monkeypatch, statuses, requests):
+def test_a_request_is_retried_until_a_publisher_accepts_it(monkeypatch, statuses, is_first_down):
     monkeypatch.setattr(sender, "PAUSE_SECONDS", 0)
     monkeypatch.setattr(sender, "TRIES_MAX", 4)
     answered = []
@@ -27,15 +28,18 @@ def test_a_duplicate_response_after_an_error_is_not_final(monkeypatch, statuses,
             self.send_response_only(answered[-1])
             self.end_headers()
 
-    with HTTPServer(("127.0.0.1", 0), Publisher) as server:
+    with HTTPServer(("127.0.0.1", 0), Publisher) as server, socket.socket() as down:
+        # A bound socket that does not listen refuses connections.
+        down.bind(("127.0.0.1", 0))
+        ports = [down.getsockname()[1], server.server_port]
+        if not is_first_down:
+            ports.reverse()
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        client = sender.Sender(
-            read(DEMO.parent / "orders.jsonl")[:1], server.server_port, 1000, lambda _: None
-        )
+        client = sender.Sender(read(DEMO.parent / "orders.jsonl")[:1], ports, 1000, lambda _: None)
         client.start()
         deadline = time.monotonic() + 60
         while not client.is_done:
             assert time.monotonic() < deadline
             time.sleep(0.01)
         server.shutdown()
-    assert (len(answered), client.sent) == (requests, 1)
+    assert (answered, client.sent) == (statuses, 1)

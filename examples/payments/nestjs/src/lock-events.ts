@@ -11,32 +11,26 @@ export const unavailable = new Set<string>()
 export function emitPublisherEvent({ kind, resource, spanMs }: LockEvent): void {
   if (kind === 'acquired') emit('locked', order(resource), { wait_ms: spanMs })
   if (kind === 'detached') emit('scheduled', order(resource))
-  // The handoff failed. The client receives an error and retries.
+  // The payment is already done, or the send failed.
   if (kind === 'released') emit('released', order(resource))
-  if (kind === 'contended') emit('duplicate', order(resource))
 }
 
-/** Returns a listener that reports a processor's lock events to the demo. */
-export function processorEvents(): (event: LockEvent) => void {
-  // If a ticket expired, the worker acquires a new lock, detaches it to the same job and adopts it.
-  const reacquired = new Set<string>()
-  return ({ kind, resource, detail, spanMs }) => {
-    // Ignore the events of the customers' permits.
-    if (!resource.startsWith('payment:')) return
-    const of = order(resource)
-    if (kind === 'failed' || kind === 'contended') {
-      unavailable.add(of)
-    } else if (kind === 'acquired') {
-      reacquired.add(of)
-      emit('refused', of, { why: 'the ticket expired' })
-      emit('reacquired', of, { wait_ms: spanMs })
-    } else if (kind === 'adopted' && !reacquired.delete(of)) {
-      emit('adopted', of, { wait_ms: spanMs })
-    } else if (kind === 'released' || (kind === 'detached' && !reacquired.has(of))) {
-      // A detach here means that the job failed. The job keeps the lock until its next attempt.
-      emit('released', of)
-    } else if (kind === 'lost') {
-      emit('lost', of, { how: `detected by the guard's abort signal: ${detail}` })
-    }
+/** Reports a processor's lock events to the demo. */
+export function emitProcessorEvent({ kind, resource, detail, spanMs }: LockEvent): void {
+  // Ignore the events of the customers' permits.
+  if (!resource.startsWith('payment:')) return
+  const of = order(resource)
+  if (kind === 'failed' || kind === 'contended') {
+    unavailable.add(of)
+  } else if (kind === 'acquired') {
+    emit('refused', of, { why: 'the ticket expired' })
+    emit('reacquired', of, { wait_ms: spanMs })
+  } else if (kind === 'adopted') {
+    emit('adopted', of, { wait_ms: spanMs })
+  } else if (kind === 'released' || kind === 'detached') {
+    // A detach here means that the job failed. The job keeps the lock until its next attempt.
+    emit('released', of)
+  } else if (kind === 'lost') {
+    emit('lost', of, { how: `detected by the guard's abort signal: ${detail}` })
   }
 }

@@ -11,7 +11,7 @@ export interface OrderRequest {
   readonly drill?: string
 }
 
-/** `POST /orders` returns 202 for a new payment, or 200 if the payment is already scheduled. */
+/** `POST /orders` returns 202 for a new payment, or 200 if it is already queued, running or done. */
 @Controller('orders')
 export class OrdersController {
   constructor(private readonly scheduler: Scheduler) {}

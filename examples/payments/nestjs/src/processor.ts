@@ -8,7 +8,7 @@ import { Client } from 'quorlock'
 import { QuorlockModule } from 'quorlock/nestjs'
 
 import { Ledger } from './ledger.js'
-import { processorEvents } from './lock-events.js'
+import { emitProcessorEvent } from './lock-events.js'
 import { serveMetrics } from './metrics.js'
 import { PaymentsProcessor, UnlockedProcessor } from './payments.processor.js'
 import { Payments } from './payments.js'
@@ -25,7 +25,7 @@ import { emit } from './emit.js'
       keyPrefix: settings.keyPrefix,
       label: settings.worker,
       fencing: 'required',
-      onEvent: processorEvents(),
+      onEvent: emitProcessorEvent,
     }),
   ],
   providers: [Ledger, Payments, settings.locks ? PaymentsProcessor : UnlockedProcessor],

@@ -1,4 +1,4 @@
-/** The publisher: receives orders over HTTP and schedules each payment once. */
+/** A publisher: receives orders over HTTP and schedules each payment once. The demo starts two. */
 import 'reflect-metadata'
 
 import { BullModule } from '@nestjs/bullmq'
@@ -54,7 +54,9 @@ class PublisherModule implements OnApplicationShutdown {
 const app = await NestFactory.create(PublisherModule, { logger: ['error', 'warn'] })
 app.enableShutdownHooks()
 serveMetrics(app.get(Client))
-await app.get(Redis).xgroup('CREATE', settings.stream, GROUP, '0', 'MKSTREAM')
+if (settings.isFirstPublisher) {
+  await app.get(Redis).xgroup('CREATE', settings.stream, GROUP, '0', 'MKSTREAM')
+}
 await app.listen(0, '127.0.0.1')
 const address = app.getHttpServer().address() as { port: number }
 emit('ready', '', { port: address.port })

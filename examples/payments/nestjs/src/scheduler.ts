@@ -1,17 +1,23 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+
 import { InjectQueue } from '@nestjs/bullmq'
 import { Injectable } from '@nestjs/common'
 import { Queue } from 'bullmq'
 import { Redis } from 'ioredis'
-import { Client, type Guard } from 'quorlock'
-import { type Locked, addWithGuard } from 'quorlock/bullmq'
+import { Client, type Once } from 'quorlock'
+import { type Locked, addLocked } from 'quorlock/bullmq'
 
+import { emit } from './emit.js'
 import type { PaymentJob } from './job.js'
 import type { OrderRequest } from './orders.controller.js'
 import { settings } from './settings.js'
 
+/** How long the lock servers remember a completed payment. It must exceed the time for which clients retry. */
+const RETENTION_MS = 3_600_000
+
 /**
- * Acquires a payment's lock and queues a job that carries the lock's ticket. While the lock is
- * held, further requests for the same payment are treated as duplicates.
+ * Queues each payment as a job that carries a run-once lock. Further requests for the same payment
+ * are duplicates while the job is queued or running, and after it has completed.
  */
 @Injectable()
 export class Scheduler {
@@ -23,7 +29,7 @@ export class Scheduler {
     private readonly streams: Redis,
   ) {}
 
-  /** Schedules a payment. Returns false if the payment is already scheduled or running. */
+  /** Schedules a payment. Returns false if the payment is already queued, running or done. */
   async schedule(order: OrderRequest): Promise<boolean> {
     const number = this.#dispatched++
     const job: PaymentJob = {
@@ -36,42 +42,34 @@ export class Scheduler {
     // Half of the jobs go through BullMQ to NestJS, half through a stream to Python and C.
     const delay = order.delayMs ?? 0
     const byStream =
-      ['kill', 'freeze'].includes(job.drill) ||
+      ['crash', 'kill', 'freeze'].includes(job.drill) ||
       (job.drill === '' && delay === 0 && number % 2 === 1)
     if (!settings.locks) {
       await this.#dispatchUnlocked(job, byStream, delay)
       return true
     }
-    const guard = await this.locks.mutex(`payment:${order.id}`).tryAcquire()
-    if (guard === null) return false
-    if (byStream) await this.#dispatchByStream(job, guard)
-    else await this.#dispatchByQueue(job, guard, delay)
+    const lock = this.locks.once(`payment:${order.id}`, RETENTION_MS)
+    const isNew = byStream
+      ? await this.#dispatchByStream(job, lock)
+      : await this.#dispatchByQueue(job, lock, delay)
+    if (!isNew) emit('duplicate', order.id)
+    return isNew
+  }
+
+  async #dispatchByQueue(job: PaymentJob, lock: Once, delay: number): Promise<boolean> {
+    const options = { ttlMs: settings.ticketTtlMs, job: { delay } }
+    const added = await addLocked(this.queue, lock, 'pay', job, options)
+    if (added === null) return false
+    // Inject a duplicate delivery: send the same job and ticket through the stream too.
+    if (job.drill === 'twice') await this.#addToStream(job, added.data.quorlock.ticket ?? '')
     return true
   }
 
-  async #dispatchByQueue(job: PaymentJob, guard: Guard, delay: number): Promise<void> {
-    const options = { ttlMs: settings.ticketTtlMs, job: { delay } }
-    const added = await addWithGuard(this.queue, guard, 'pay', job, options)
-    // Inject a duplicate delivery: send the same job and ticket through the stream too.
-    if (job.drill === 'twice') await this.#addToStream(job, added?.data.quorlock.ticket ?? '')
-  }
-
-  async #dispatchByStream(job: PaymentJob, guard: Guard): Promise<void> {
-    try {
-      const ticket = await guard.detach({ ttlMs: settings.ticketTtlMs })
-      try {
-        await this.#addToStream(job, ticket.encode())
-      } catch (error) {
-        // Abandon the lock so that the client can retry immediately. Do not mark the job as
-        // completed, because it may have reached the stream despite the error.
-        const back = await this.locks.adopt(ticket)
-        back.abandon()
-        throw error
-      }
-    } finally {
-      // The guard still holds the lock only if `detach` failed.
-      if (guard.isHeld) await guard.release()
-    }
+  async #dispatchByStream(job: PaymentJob, lock: Once): Promise<boolean> {
+    const sent = await lock.publish({ ttlMs: settings.ticketTtlMs }, (ticket) =>
+      this.#addToStream(job, ticket.encode()),
+    )
+    return sent !== null
   }
 
   async #dispatchUnlocked(job: PaymentJob, byStream: boolean, delay: number): Promise<void> {
@@ -81,6 +79,11 @@ export class Scheduler {
   }
 
   async #addToStream(job: PaymentJob, ticket: string): Promise<void> {
+    if (job.drill === 'crash' && settings.isFirstPublisher) {
+      // At this point, the demo kills the publisher. It has the lock, but has not sent the job.
+      emit('publisher_awaiting_fault', job.order)
+      await sleep(60_000)
+    }
     const fields = {
       order: job.order,
       customer: job.customer,

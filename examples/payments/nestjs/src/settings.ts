@@ -7,6 +7,8 @@ export function setting(name: string): string {
 
 export const settings = {
   worker: setting('PAYMENTS_WORKER'),
+  /** True for the publisher that receives all requests until the demo kills it. */
+  isFirstPublisher: setting('PAYMENTS_WORKER') === 'publisher-1',
   nodes: setting('QUORLOCK_NODES').split(','),
   queueUrl: setting('PAYMENTS_QUEUE'),
   queueName: setting('PAYMENTS_QUEUE_NAME'),
