@@ -23,7 +23,7 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
         "connect" | "health" | "stats" | "locks" | "close" => &["client"],
         "ticket" | "block" | "exit" | "cancel" => &[],
         "acquire" | "try_acquire" if several => &["client", "guard"],
-        "acquire" | "try_acquire" | "begin_once" | "begin_firing" | "begin_limited" => {
+        "acquire" | "try_acquire" | "begin_once" | "begin_firing" | "begin_limited" | "publish" => {
             &["client", "resource", "guard"]
         }
         "adopt" => &["client", "guard"],

@@ -25,7 +25,7 @@ pub(crate) fn leaks(lines: &[String], passwords: &[&str]) -> Vec<String> {
     found
 }
 
-/// The reply to `detach` is the one place where a token may stand.
+/// Removes the ticket from a reply, which is the only place where a token may appear.
 fn without_tickets(line: &str) -> String {
     let Some((before, reply)) = line.split_once(" -> ") else {
         return line.to_owned();

@@ -133,7 +133,7 @@ pub(crate) enum Nodes {
 }
 
 /// Fields of a request that a scenario may set; what else stands in a step is a mistake.
-const REQUEST_FIELDS: [&str; 24] = [
+const REQUEST_FIELDS: [&str; 26] = [
     "client",
     "nodes",
     "options",
@@ -154,6 +154,8 @@ const REQUEST_FIELDS: [&str; 24] = [
     "election",
     "ticket",
     "ttl_ms",
+    "ticket_ttl_ms",
+    "send",
     "within_ms",
     "limit_ms",
     "ms",

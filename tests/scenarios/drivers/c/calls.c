@@ -190,6 +190,7 @@ quorlock_status call(const json *request, quorlock_canceller *canceller, buffer 
         { "exit", leave },              { "begin_firing", begin_firing },
         { "end_work", complete },       { "begin_limited", begin_limited },
         { "locks", list_locks },        { "break_lock", break_lock },
+        { "publish", publish },         { "publish_guard", publish_guard },
     };
     call_of now = { request, canceller, out, false };
     const char *name = string_of(request, "do", &now.wrong);

@@ -10,6 +10,8 @@
 #define CANNOT_SAY ((quorlock_status)1)
 /* No call of this name. */
 #define NO_SUCH_CALL ((quorlock_status)2)
+/* The library has reported a send that failed as requested. */
+#define SEND_FAILED ((quorlock_status)3)
 
 /* One call: the request, what gives it up, where its result goes, and whether C could say all of it. */
 typedef struct {
@@ -38,6 +40,10 @@ quorlock_status begin_once(call_of *call);
 quorlock_status is_done(call_of *call);
 quorlock_status begin_firing(call_of *call);
 quorlock_status begin_limited(call_of *call);
+
+/* Publishing jobs (publishing.c). */
+quorlock_status publish(call_of *call);
+quorlock_status publish_guard(call_of *call);
 
 /* Leaders (elections.c). */
 quorlock_status elect(call_of *call);

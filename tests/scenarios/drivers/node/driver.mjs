@@ -70,6 +70,13 @@ function keep(name, guard) {
   return guardOf(guard)
 }
 
+/** Behaves as the request's `send` field specifies, and returns the reply. */
+async function send(request, ticket) {
+  if (request.send === 'fails') throw new DriverError('the send failed')
+  if (request.send === 'adopts') keep(request.guard, await clientOf(request).adopt(ticket))
+  return { ticket: ticket.encode() }
+}
+
 /** Starts `call(work)`. Resolves to the argument of `work`, which waits for `end_work`, or to null if it is skipped. */
 function beginWork(name, call) {
   return new Promise((started, failed) => {
@@ -141,6 +148,12 @@ const requests = {
     const ticket = await heldBy(request).detach(ttlMs === null ? undefined : { ttlMs })
     return { ticket: ticket.encode() }
   },
+  publish(request) {
+    const lock = request.retention_ms === undefined ? lockOf(request) : onceOf(request)
+    return lock.publish({ ttlMs: request.ticket_ttl_ms }, (ticket) => send(request, ticket))
+  },
+  publish_guard: (request) =>
+    heldBy(request).publish({ ttlMs: request.ticket_ttl_ms }, (ticket) => send(request, ticket)),
   ticket: (request) => ticketOf(Ticket.decode(request.ticket)),
   async inspect(request) {
     const [client, { resource, permits }] = [clientOf(request), request]

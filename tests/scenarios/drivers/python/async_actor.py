@@ -214,6 +214,24 @@ class AsyncActor:
         ticket = await guard.detach(wire.seconds(request.get("ttl_ms")))
         return {"ticket": ticket.encode()}
 
+    async def _do_publish(self, request: dict[str, Any]) -> Any:
+        client = self._clients[request["client"]]
+
+        async def send(ticket: Ticket) -> Any:
+            if request.get("send") == "adopts":
+                self._keep(request, await client.adopt(ticket))
+            return wire.send(request, ticket)
+
+        lock = wire.lock_to_publish(client, request)
+        return await lock.publish(send, ticket_ttl=wire.seconds(request.get("ticket_ttl_ms")))
+
+    async def _do_publish_guard(self, request: dict[str, Any]) -> Any:
+        async def send(ticket: Ticket) -> Any:
+            return wire.send(request, ticket)
+
+        guard = self._guards[request["guard"]]
+        return await guard.publish(send, ticket_ttl=wire.seconds(request.get("ticket_ttl_ms")))
+
     async def _do_ticket(self, request: dict[str, Any]) -> Any:
         return wire.ticket(Ticket.decode(request["ticket"]))
 

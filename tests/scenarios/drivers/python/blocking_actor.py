@@ -226,6 +226,24 @@ class BlockingActor:
         ticket = self._guards[request["guard"]].detach(wire.seconds(request.get("ttl_ms")))
         return {"ticket": ticket.encode()}
 
+    def _do_publish(self, request: dict[str, Any]) -> Any:
+        client = self._clients[request["client"]]
+
+        def send(ticket: Ticket) -> Any:
+            if request.get("send") == "adopts":
+                self._keep(request, client.adopt(ticket))
+            return wire.send(request, ticket)
+
+        lock = wire.lock_to_publish(client, request)
+        return lock.publish(send, ticket_ttl=wire.seconds(request.get("ticket_ttl_ms")))
+
+    def _do_publish_guard(self, request: dict[str, Any]) -> Any:
+        def send(ticket: Ticket) -> Any:
+            return wire.send(request, ticket)
+
+        guard = self._guards[request["guard"]]
+        return guard.publish(send, ticket_ttl=wire.seconds(request.get("ticket_ttl_ms")))
+
     def _do_ticket(self, request: dict[str, Any]) -> Any:
         return wire.ticket(Ticket.decode(request["ticket"]))
 

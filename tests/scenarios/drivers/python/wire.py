@@ -77,6 +77,20 @@ def lock(client: Any, request: dict[str, Json]) -> Any:
             raise LookupError(f"there is no lock of the kind {kind!r}")
 
 
+def lock_to_publish(client: Any, request: dict[str, Json]) -> Any:
+    """Returns the mutex or the run-once lock of a `publish` request, for either client."""
+    if "retention_ms" in request:
+        return client.once(request["resource"], seconds(request["retention_ms"]))
+    return client.mutex(request["resource"])
+
+
+def send(request: dict[str, Json], sent: Ticket) -> Json:
+    """Returns the reply for a sent ticket, or raises if the request asks for that."""
+    if request.get("send") == "fails":
+        raise ConnectionError("the send failed")
+    return {"ticket": sent.encode()}
+
+
 def schedule(client: Any, request: dict[str, Json]) -> Any:
     """Returns the schedule of a `begin_firing` request, for either client."""
     window = seconds(request.get("window_ms"))

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorlock::{Client, Election, Guard, Once};
+use quorlock::{Client, Election, Guard, Once, Ticket};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
@@ -120,6 +120,12 @@ impl Actor {
                 };
                 Ok(json!({ "ticket": ticket.encode() }))
             }
+            "publish" => self.publish(request).await,
+            "publish_guard" => {
+                let (guard, options) = (self.guard(request)?, request.publish_options()?);
+                let send = async |ticket: Ticket| request.send(&ticket);
+                guard.publish(options, send).await
+            }
             "ticket" => Ok(answer::ticket(&request.ticket()?)),
             "reenter" => {
                 let guard = self.guard(request)?.reenter()?;
@@ -228,6 +234,22 @@ impl Actor {
             "exit" => std::process::exit(i32::try_from(request.number("code")?).unwrap_or(1)),
             other => Err(Failure::of_driver(format!("{other:?}: no such request"))),
         }
+    }
+
+    async fn publish(&self, request: &Request) -> Answer {
+        let (client, name) = (self.client(request)?, request.text("resource")?);
+        let send = async |ticket: Ticket| -> Answer {
+            if request.adopts_in_send() {
+                self.keep(request, client.adopt(&ticket).await?)?;
+            }
+            request.send(&ticket)
+        };
+        let options = request.publish_options()?;
+        let sent = match request.span("retention_ms")? {
+            Some(retention) => client.once(name, retention).publish(options, send).await?,
+            None => client.mutex(name).publish(options, send).await?,
+        };
+        Ok(sent.unwrap_or_default())
     }
 
     fn client(&self, request: &Request) -> Result<Client, Failure> {

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorlock::{Pending, blocking};
+use quorlock::{Pending, Ticket, blocking};
 use serde_json::{Value, json};
 
 use crate::answer::{self, Answer, Failure};
@@ -94,6 +94,11 @@ impl Actor {
             "detach" => {
                 let ticket = self.guard(request)?.detach(request.span("ttl_ms")?)?;
                 Ok(json!({ "ticket": ticket.encode() }))
+            }
+            "publish" => self.publish(request),
+            "publish_guard" => {
+                let (guard, options) = (self.guard(request)?, request.publish_options()?);
+                guard.publish(options, &|ticket| request.send(&ticket))
             }
             "ticket" => Ok(answer::ticket(&request.ticket()?)),
             "reenter" => {
@@ -193,6 +198,22 @@ impl Actor {
             "exit" => std::process::exit(i32::try_from(request.number("code")?).unwrap_or(1)),
             other => Err(Failure::of_driver(format!("{other:?}: no such request"))),
         }
+    }
+
+    fn publish(&self, request: &Request) -> Answer {
+        let (client, name) = (self.client(request)?, request.text("resource")?);
+        let send = |ticket: Ticket| -> Answer {
+            if request.adopts_in_send() {
+                self.keep(request, Box::new(client.adopt(&ticket)?))?;
+            }
+            request.send(&ticket)
+        };
+        let options = request.publish_options()?;
+        let sent = match request.span("retention_ms")? {
+            Some(retention) => client.once(name, retention).publish(options, send)?,
+            None => client.mutex(name).publish(options, send)?,
+        };
+        Ok(sent.unwrap_or_default())
     }
 
     fn wait<T>(&self, request: &Request, mut pending: Pending<T>) -> Result<T, Failure> {

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use quorlock::{AcquireOptions, FencingToken, Loss, Mode, Released, Result, Ticket, blocking};
+use quorlock::{
+    AcquireOptions, FencingToken, Loss, Mode, PublishOptions, Released, Result, Ticket, blocking,
+};
+
+use crate::answer::{Answer, Failure};
 
 /// A guard whose calls block.
 pub(crate) trait Held: Send + Sync {
@@ -25,6 +29,7 @@ pub(crate) trait Held: Send + Sync {
     fn complete(&self) -> Result<()>;
     fn release(&self) -> Result<Released>;
     fn detach(&self, ttl: Option<Duration>) -> Result<Ticket>;
+    fn publish(&self, options: PublishOptions, send: &dyn Fn(Ticket) -> Answer) -> Answer;
 }
 
 /// The calls that are the same in all.
@@ -98,6 +103,10 @@ impl Held for blocking::Guard {
     fn detach(&self, ttl: Option<Duration>) -> Result<Ticket> {
         ttl.map_or_else(|| self.detach(), |ttl| self.detach_for(ttl))
     }
+
+    fn publish(&self, options: PublishOptions, send: &dyn Fn(Ticket) -> Answer) -> Answer {
+        self.publish(options, send)
+    }
 }
 
 impl Held for quorlock::Guard {
@@ -125,5 +134,10 @@ impl Held for quorlock::Guard {
 
     fn detach(&self, ttl: Option<Duration>) -> Result<Ticket> {
         self.start_detach(ttl).wait()
+    }
+
+    fn publish(&self, _: PublishOptions, _: &dyn Fn(Ticket) -> Answer) -> Answer {
+        let message = "this driver cannot publish a guard from acquire. Use try_acquire or adopt";
+        Err(Failure::of_driver(message))
     }
 }

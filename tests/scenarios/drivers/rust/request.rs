@@ -3,11 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::{
-    AcquireOptions, BreakOptions, Client, ClientBuilder, Error, ListOptions, Mode, Ticket,
+    AcquireOptions, BreakOptions, Client, ClientBuilder, Error, ListOptions, Mode, PublishOptions,
+    Ticket,
 };
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use crate::answer::Failure;
+use crate::answer::{Answer, Failure};
 use crate::lock::Lock;
 
 /// One line of standard input.
@@ -119,6 +120,27 @@ impl Request {
             Some(wait) => options.wait(wait),
             None => options,
         })
+    }
+
+    /// Returns the options of `publish` and `publish_guard`.
+    pub(crate) fn publish_options(&self) -> Result<PublishOptions, Failure> {
+        Ok(match self.span("ticket_ttl_ms")? {
+            Some(ttl) => PublishOptions::new().ticket_ttl(ttl),
+            None => PublishOptions::new(),
+        })
+    }
+
+    /// Returns true if the send of `publish` must adopt its ticket.
+    pub(crate) fn adopts_in_send(&self) -> bool {
+        matches!(self.text("send"), Ok("adopts"))
+    }
+
+    /// Returns the reply for a sent ticket, or fails if the request asks for that.
+    pub(crate) fn send(&self, ticket: &Ticket) -> Answer {
+        match self.text("send") {
+            Ok("fails") => Err(Failure::of_driver("the send failed")),
+            _ => Ok(json!({ "ticket": ticket.encode() })),
+        }
     }
 
     /// The ticket.

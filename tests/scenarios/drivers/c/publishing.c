@@ -1,0 +1,62 @@
+#include <string.h>
+
+#include "answers.h"
+#include "named.h"
+#include "options.h"
+
+static bool send_is(call_of *call, const char *expected) {
+    const char *send = string_of(call->fields, "send", &call->wrong);
+    return send != NULL && strcmp(send, expected) == 0;
+}
+
+/* Behaves as the request's `send` field specifies, and writes the reply. */
+static bool send_job(const char *text, void *user_data) {
+    call_of *call = user_data;
+    if (send_is(call, "adopts")) {
+        quorlock_ticket *ticket;
+        quorlock_guard *guard;
+        quorlock_ticket_decode(text, &ticket);
+        quorlock_status status = quorlock_client_adopt(client_of(call), ticket, NULL, &guard);
+        quorlock_ticket_free(ticket);
+        if (status != QUORLOCK_OK) {
+            return false;
+        }
+        quorlock_guard_free(named_set(&guards, string_of(call->fields, "guard", &call->wrong), guard));
+    }
+    put(call->out, "{\"ticket\":");
+    put_string(call->out, text);
+    put(call->out, "}");
+    return !send_is(call, "fails");
+}
+
+/* Other languages pass the send's own error to the caller. C returns QUORLOCK_CANCELLED instead. */
+static quorlock_status outcome(call_of *call, quorlock_status status) {
+    return status == QUORLOCK_CANCELLED && send_is(call, "fails") ? SEND_FAILED : status;
+}
+
+quorlock_status publish(call_of *call) {
+    quorlock_client *client = client_of(call);
+    const char *name = string_of(call->fields, "resource", &call->wrong);
+    uint64_t retention_ms = number_of(call->fields, "retention_ms", &call->wrong);
+    uint64_t ttl_ms = number_of(call->fields, "ticket_ttl_ms", &call->wrong);
+    bool published;
+    if (call->wrong) {
+        return CANNOT_SAY;
+    }
+    quorlock_status status =
+        retention_ms == QUORLOCK_UNSET
+            ? quorlock_mutex_publish(client, name, ttl_ms, NULL, send_job, call, &published)
+            : quorlock_once_publish(client, name, retention_ms, ttl_ms, NULL, send_job, call, &published);
+    if (!published) {
+        put(call->out, "null");
+    }
+    return outcome(call, status);
+}
+
+quorlock_status publish_guard(call_of *call) {
+    uint64_t ttl_ms = number_of(call->fields, "ticket_ttl_ms", &call->wrong);
+    if (call->wrong) {
+        return CANNOT_SAY;
+    }
+    return outcome(call, quorlock_guard_publish(guard_of(call), ttl_ms, send_job, call));
+}
