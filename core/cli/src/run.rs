@@ -311,6 +311,11 @@ fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
         return Ok(None);
     };
     let ticket = Ticket::decode(unquote(text))?;
+    if arguments.detach && ticket.is_once() {
+        let message = "--ticket: the ticket of a run-once job cannot be turned into a new ticket. Pass the ticket on \
+                       unchanged, or run a command with it";
+        return Err(Failure::new(exit::USAGE, message));
+    }
     match &arguments.lock.key {
         Some(key) if key != ticket.resource() => {
             let message = format!(

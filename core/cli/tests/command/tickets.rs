@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock_test_support::eventually;
 
-use crate::rig::{LONG, Ran, Running, is_locked, quorlock, ran, run};
+use crate::rig::{LONG, Ran, Running, is_locked, quorlock, ran, run, servers};
 
 fn detach(key: &str, more: &[&str]) -> String {
     let args = [&["ticket", key], more].concat();
@@ -168,4 +168,17 @@ fn exit_codes_do_not_hang_on_who_reads_the_messages() {
     command.args(["run", "tickets:unheard", "--wait", "0", "--", "true"]);
     let ran = ran(command.stderr(full).output().expect("it starts"));
     assert_eq!(ran.code, Some(75), "{ran:?}");
+}
+
+#[test]
+fn run_once_ticket_is_not_detached_and_records_its_job() {
+    let client = quorlock::blocking::Client::connect(servers().urls()).expect("valid");
+    let job = client.once("tickets:run-once", LONG);
+    let ticket = job.publish((), |ticket| Ok::<_, quorlock::Error>(ticket.encode()));
+    let ticket = ticket.expect("no faults").expect("not done");
+    let detached = adopt(&ticket, &["run", "--detach"]);
+    assert_eq!(detached.code, Some(2), "{detached:?}");
+    let worked = adopt(&ticket, &["run", "--", "true"]);
+    assert_eq!(worked.code, Some(0), "{worked:?}");
+    assert!(job.is_done().expect("no faults"));
 }
