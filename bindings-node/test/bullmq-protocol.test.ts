@@ -139,6 +139,19 @@ test('addWithGuard publishes a run-once guard, and records nothing if it fails',
   assert.equal(await bench.once.isDone(), true)
 })
 
+test('a job can pass its lock on to the next job, and a run-once lock is done after the last', async (t) => {
+  for (const kind of ['mutex', 'once'] as const) {
+    const bench = new Bench(t)
+    await bench.publish(bench[kind])
+    const passOn: Work = async (_, guard) =>
+      (await addWithGuard(bench.queue, guard, 'next', {}))?.name
+    assert.equal(await bench.deliver(passOn), 'next')
+    assert.equal(await bench.deliver(passOn), 'next')
+    assert.equal(await bench.deliver((_, guard) => Promise.resolve(guard.isAdopted)), true)
+    assert.equal(await bench.once.isDone(), kind === 'once')
+  }
+})
+
 test('the stored ticket of a failing job is usable at each of its updates', async (t) => {
   for (const kind of ['mutex', 'once'] as const) {
     for (const isStored of [false, true]) {

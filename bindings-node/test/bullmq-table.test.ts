@@ -1,0 +1,227 @@
+// Runs the situations of tests/vectors/jobs.json on BullMQ. The file's header defines the steps.
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test, type TestContext } from 'node:test'
+
+import { DelayedError, Queue, Worker, type Job } from 'bullmq'
+import { Client, type Guard, type Once } from 'quorlock'
+import {
+  addLocked,
+  lockedProcessor,
+  type Locked,
+  type LockedProcessorOptions,
+} from 'quorlock/bullmq'
+import { startServers, type Server } from 'quorlock-test-servers'
+
+import { ROOT } from './markdown.js'
+import { memory, waitUntil } from './nodes.js'
+
+interface Step {
+  readonly then?: string
+  readonly broker?: 'down'
+  readonly attempts?: number
+  readonly ticket_ttl_ms?: number
+  readonly lock?: string
+}
+
+interface Row {
+  readonly case: string
+  readonly queues?: readonly string[]
+  readonly worker?: {
+    readonly key?: string
+    readonly key_is_once?: boolean
+    readonly expired?: 'fail'
+    readonly unlocked?: 'run'
+    readonly key_prefix?: string
+  }
+  readonly steps: readonly Step[]
+}
+
+type Data = Locked<object>
+
+const { rows } = JSON.parse(readFileSync(join(ROOT, 'tests/vectors/jobs.json'), 'utf8')) as {
+  rows: Row[]
+}
+const LOCK = 'payment'
+const RETENTION_MS = 3_600_000
+const WARNINGS: Record<string, string> = {
+  QUORLOCK_TICKET_EXPIRED: 'expired',
+  QUORLOCK_LOCK_UNKNOWN: 'prefix',
+}
+const BROKER_DOWN = new Error('the broker is down')
+const DECLINED = new Error('declined')
+
+let broker: Server
+let last = 0
+
+before(async () => {
+  ;[broker] = await startServers(1)
+})
+
+after(() => broker.stop())
+
+/** Plays the steps of one row. Each public method is named after a step. */
+class Player {
+  readonly #nodes = memory()
+  readonly #connection = { host: '127.0.0.1', port: broker.port }
+  readonly #queue = new Queue<Data>(`table-${++last}`, { connection: this.#connection })
+  readonly #worker = new Worker<Data>(this.#queue.name, undefined, { connection: this.#connection })
+  readonly #other = new Client(this.#nodes)
+  readonly #guards = new Map<string, Guard>()
+  readonly #warnings: string[] = []
+  readonly #t: TestContext
+  readonly #settings: NonNullable<Row['worker']>
+  #client!: Client
+  /** The job that was published or delivered last. */
+  #job: Job<Data> | undefined
+
+  constructor(t: TestContext, settings: Row['worker'] = {}) {
+    this.#t = t
+    this.#settings = settings
+    this.open()
+    t.mock.method(process, 'emitWarning', (_: string, { code }: { code: string }) => {
+      if (code in WARNINGS) this.#warnings.push(WARNINGS[code] ?? '')
+    })
+    t.after(() =>
+      Promise.all(
+        [this.#worker, this.#queue, this.#other, this.#client].map((each) => each.close()),
+      ),
+    )
+  }
+
+  async publish(
+    kind: string,
+    { attempts = 1, ticket_ttl_ms: ttlMs, broker, then }: Step,
+  ): Promise<void> {
+    const job = { attempts, backoff: 60_000 }
+    const lock = kind === 'once' ? this.#other.once(LOCK, RETENTION_MS) : this.#other.mutex(LOCK)
+    const acquire = { ttlMs: Math.min(ttlMs ?? Infinity, 10_000) }
+    if (broker === 'down')
+      this.#t.mock.method(this.#queue, 'add', () => Promise.reject(BROKER_DOWN), { times: 1 })
+    try {
+      const added = await (kind === 'none'
+        ? this.#queue.add('pay', {} as Data, job)
+        : addLocked(this.#queue, lock, 'pay', {}, { job, ttlMs, acquire }))
+      this.#job = added ?? this.#job
+      assert.equal(added === null ? 'duplicate' : 'queued', then)
+    } catch (error) {
+      if (error !== BROKER_DOWN || then !== 'error') throw error
+    }
+  }
+
+  async deliver(action: string, step: Step): Promise<void> {
+    const seen: Record<string, unknown> = { runs: false }
+    const work = async (job: Job<Data>, guard: Guard | null): Promise<unknown> => {
+      Object.assign(seen, { runs: true, holds: await this.#held(), adopted: guard?.isAdopted })
+      if (step.broker === 'down') job.updateData = () => Promise.reject(BROKER_DOWN)
+      if (action === 'fail') throw DECLINED
+      if (action === 'lose') await this.#client.simulateLoss(step.lock ?? LOCK)
+      if (action === 'close') await this.close()
+      if (action === 'fence') seen.fenced = await fence(guard)
+      guard?.check()
+      return null
+    }
+    await this.#queue.promoteJobs()
+    const job = (this.#job = await this.#worker.getNextJob('token'))
+    try {
+      await lockedProcessor(this.#client, work, this.#options())(job)
+      await job.moveToCompleted(null, 'token', false)
+      seen.then = seen.runs === true ? 'completed' : 'skipped'
+    } catch (error) {
+      if (error instanceof DelayedError) {
+        seen.then = 'requeued'
+      } else {
+        await job.moveToFailed(error as Error, 'token', false)
+        seen.then = (await job.isFailed()) ? 'failed' : 'retried'
+      }
+    }
+    for (const name of ['then', 'runs', 'holds', 'adopted', 'fenced'])
+      if (name in step) assert.deepEqual(seen[name], Reflect.get(step, name), name)
+  }
+
+  async redeliver(action: string, step: Step): Promise<void> {
+    const state = await this.#job?.getState()
+    if (state === 'completed' || state === 'failed') await this.#job?.retry(state)
+    await this.deliver(action, step)
+  }
+
+  async hold(name: string): Promise<void> {
+    this.#guards.set(name, await this.#other.mutex(name).acquire({ waitMs: 0 }))
+  }
+
+  async release(name: string): Promise<void> {
+    await this.#guards.get(name)?.release()
+  }
+
+  async expire(name: string): Promise<void> {
+    await waitUntil('the lock has expired', async () => !(await this.#held()).includes(name))
+  }
+
+  async vanish(): Promise<void> {
+    const guard = await this.#other.adopt(this.#job?.data.quorlock.ticket ?? '')
+    await guard[Symbol.asyncDispose]()
+  }
+
+  async close(): Promise<void> {
+    await this.#client.close()
+  }
+
+  open(): void {
+    this.#client = new Client(this.#nodes, { keyPrefix: this.#settings.key_prefix })
+  }
+
+  async locked(names: string[]): Promise<void> {
+    assert.deepEqual(await this.#held(), names)
+  }
+
+  async lasts_ms([min, max]: [number, number]): Promise<void> {
+    const leftMs = (await this.#other.locks(LOCK)).locks[0]?.holders[0]?.remainingMs ?? NaN
+    assert.ok(min <= leftMs && leftMs <= max, `${leftMs} ms`)
+  }
+
+  warnings(kinds: string[]): void {
+    assert.deepEqual(this.#warnings, kinds)
+  }
+
+  #options(): LockedProcessorOptions<number, string | Once> {
+    const { key: name, key_is_once: isOnce = false, expired, unlocked } = this.#settings
+    const key = (): string | Once =>
+      isOnce ? this.#client.once(name ?? '', RETENTION_MS) : (name ?? '')
+    // With `busyMs`, the worker does not reserve a key in the background between two steps.
+    const options = { busyMs: 60_000, whenExpired: expired, whenUnlocked: unlocked as undefined }
+    return name === undefined ? options : { ...options, key }
+  }
+
+  async #held(): Promise<string[]> {
+    const { locks } = await this.#other.locks()
+    const isHeld = (name: string): boolean =>
+      locks.some(({ resource, holders }) => resource === name && holders.length > 0)
+    return ['account', LOCK].filter(isHeld)
+  }
+}
+
+/** Fences with a job ID, and returns the number of locks that the statements check. */
+async function fence(guard: Guard | null): Promise<number> {
+  const statements: string[] = []
+  await guard?.fence((sql) => statements.push(sql), { dialect: 'sqlite', done: 'job' })
+  const count = (table: string): number =>
+    new Set(statements.filter((sql) => sql.includes(`INTO ${table}`))).size
+  assert.equal(count('quorlock_done'), 1)
+  return count('quorlock_fences')
+}
+
+for (const row of rows.filter(({ queues }) => queues?.includes('bullmq') ?? true)) {
+  test(row.case, async (t) => {
+    const player = new Player(t, row.worker)
+    for (const step of row.steps) {
+      const [name, value] = Object.entries<unknown>({ ...step })[0] ?? assert.fail()
+      const method = Reflect.get(player, name) as (value: unknown, step: Step) => unknown
+      try {
+        await method.call(player, value, step)
+      } catch (cause) {
+        throw new Error(`step ${JSON.stringify(step)} failed`, { cause })
+      }
+    }
+  })
+}
