@@ -8,9 +8,9 @@ PYTHON: dict[str, str] = {}
 
 NODE: dict[str, str] = {
     "bullmq.test.ts::a job that cannot take its lock along fails for good, instead of looking done": (
-        "The job's ticket now stays usable if the broker rejects the update, so BullMQ can retry the job."
+        "The ticket now stays usable if the broker rejects the update, so BullMQ retries the job."
     ),
     "bullmq-deliveries.test.ts::a published lock that key() never named is kept, with a warning": (
-        "The job still holds its published lock. It now holds the key's lock too, so nothing is ignored."
+        "The job still holds its published lock. It now holds the key's lock too, without a warning."
     ),
 }

@@ -25,6 +25,19 @@ test-oldest-rust:
 test-upgrade-packages: all-servers build-packages
 	$(PACKAGE_SUITES) previous-python previous-node
 
+# The previous release's npm package. It is installed below this clone, so that it finds the clone's BullMQ.
+PREVIOUS_NPM ?= target/previous-npm/node_modules/quorlock
+
+target/previous-npm/node_modules/quorlock: tests/servers/release-before | $(NODE_MODULES)
+	rm -rf target/previous-npm
+	packages=$$(bash scripts/package-commit.sh "$$(sed -n '$$p' $<)" node) && \
+		$(NPM) install --prefix target/previous-npm --offline --no-audit --loglevel=error "$$packages"/*.tgz
+	@touch $@
+
+.PHONY: test-upgrade-queue
+test-upgrade-queue: build-node $(PREVIOUS_NPM) | $(SERVERS)
+	QUORLOCK_PREVIOUS="$(PREVIOUS_NPM)" node --test tests/release/mixed-queue/bullmq.test.mjs
+
 PUBLISHING_TOOLS := target/publishing/.ready
 $(PUBLISHING_TOOLS): scripts/release/requirements-publish.txt
 	python3 -m venv --clear $(@D)
