@@ -48,7 +48,7 @@ pub use monitor::{Monitor, Observed, Source};
 pub use pages::{CodeBlock, read_source, repository, source_files};
 pub use pause::{Delays, PauseWatcher};
 pub use port::PortReservation;
-pub use proxy::{Flow, Mark, NewConnections, Proxy, Scope};
+pub use proxy::{Flow, Mark, NewConnections, Proxy, Scope, Verdict};
 pub use repeat::{
     in_measured_time, in_time, in_time_async, repeat_if_paused, try_repeat_if_paused,
 };

@@ -3,6 +3,7 @@
 mod acceptor;
 mod carriage;
 mod flow;
+mod interceptor;
 mod scope;
 mod switchboard;
 
@@ -18,6 +19,8 @@ use crate::PortReservation;
 
 pub use acceptor::NewConnections;
 pub use flow::Flow;
+use interceptor::Interceptor;
+pub use interceptor::Verdict;
 pub use scope::Scope;
 use scope::Who;
 pub use switchboard::Mark;
@@ -83,6 +86,13 @@ impl Proxy {
     /// Connections accepted from now on go to another server.
     pub fn redirect(&self, upstream: SocketAddr) {
         self.board.redirect(upstream);
+    }
+
+    /// Calls `decide` before it forwards each chunk of a client's bytes. The proxy forwards nothing during the call.
+    /// Panics if the proxy already has an interceptor.
+    pub fn intercept(&self, decide: impl Fn(&[u8]) -> Verdict + Send + Sync + 'static) {
+        let result = self.board.interceptor.set(Interceptor(Box::new(decide)));
+        assert!(result.is_ok(), "the proxy already has an interceptor");
     }
 
     /// Every connection, now and later.

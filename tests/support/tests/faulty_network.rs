@@ -5,7 +5,8 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use quorlock_test_support::{
-    Flow, NewConnections, Proxy, Reply, RespConnection, Server, ServerKind, Servers, eventually,
+    Flow, NewConnections, Proxy, Reply, RespConnection, Server, ServerKind, Servers, Verdict,
+    eventually,
 };
 
 const SOON: Duration = Duration::from_secs(2);
@@ -308,5 +309,25 @@ fn goes_on_with_another_server() {
     assert_eq!(
         dial(&proxy).command(&["GET", "key"]).expect("passes"),
         Reply::bulk("second")
+    );
+}
+
+#[test]
+fn interceptor_loses_the_selected_request_or_reply() {
+    let (_server, proxy) = server_and_proxy();
+    proxy.intercept(|chunk| {
+        if chunk.starts_with(b"*2\r\n$4\r\nDECR") {
+            Verdict::LoseRequest
+        } else if chunk.starts_with(b"*2\r\n$4\r\nINCR") {
+            Verdict::LoseReply
+        } else {
+            Verdict::Pass
+        }
+    });
+    assert!(dial(&proxy).command(&["DECR", "count"]).is_err());
+    assert!(dial(&proxy).command(&["INCR", "count"]).is_err());
+    assert_eq!(
+        dial(&proxy).command(&["GET", "count"]).expect("passes"),
+        Reply::bulk("1")
     );
 }

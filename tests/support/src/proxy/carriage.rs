@@ -155,6 +155,10 @@ impl Lane<'_> {
             }
             let mut rest = bytes.as_slice();
             let end = rest.is_empty();
+            let is_request = self.direction == Direction::Requests && !end;
+            if let Some(interceptor) = self.board.interceptor.get().filter(|_| is_request) {
+                interceptor.apply(self.link, rest);
+            }
             while end || !rest.is_empty() {
                 let now = *flow.borrow_and_update();
                 match now {

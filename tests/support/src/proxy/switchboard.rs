@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
+use super::interceptor::Interceptor;
 use super::{Flow, NewConnections};
 use crate::lock;
 
@@ -57,6 +58,7 @@ pub(crate) struct Tally {
 #[derive(Debug)]
 pub(crate) struct Switchboard {
     pub(crate) seed: u64,
+    pub(crate) interceptor: OnceLock<Interceptor>,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -89,6 +91,7 @@ impl Switchboard {
         };
         Switchboard {
             seed,
+            interceptor: OnceLock::new(),
             state: Mutex::new(state),
             changed: Condvar::new(),
         }
