@@ -1,0 +1,78 @@
+"""An RQ publisher and worker."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from protocol import POLL_SECONDS, RETRIES_MAX, Actor, RequeueRequest
+from quorlock.integrations.rq import enqueue_locked, locked_job
+from redis import Redis
+from rq import Queue, Retry, SimpleWorker
+from typing_extensions import override
+
+actor: Any = None
+
+
+def charge() -> Retry | None:
+    """The job. A worker finds it by its name in this module."""
+    try:
+        actor.charge()
+    except RequeueRequest:
+        return Retry(RETRIES_MAX, 1)
+    return None
+
+
+class _Worker(SimpleWorker):
+    def prepare_job_execution(self, *args: Any, **kwargs: Any) -> None:
+        super().prepare_job_execution(*args, **kwargs)
+        actor.ask("delivered")
+
+    def execute_job(self, *args: Any, **kwargs: Any) -> None:
+        try:
+            super().execute_job(*args, **kwargs)
+        finally:
+            actor.settle()
+
+
+class QueueActor(Actor):
+    """Runs jobs in the worker's main process."""
+
+    @override
+    def set_up(self) -> None:
+        global actor
+        self.redis = Redis.from_url(self.broker_url)
+        self.queue = Queue(connection=self.redis)
+        actor = self
+        if not self.is_plain:
+            self.client = self.new_client()
+            self.client.health()
+            globals()["charge"] = locked_job(self.client, **self.options(self.client))(charge)
+
+    @override
+    def publish(self) -> object:
+        retry = Retry(RETRIES_MAX)
+        if self.has_ticket:
+            lock = self.lock(self.client)
+            return enqueue_locked(
+                self.queue, self.client, lock, charge, ticket_ttl=self.ticket_ttl, retry=retry
+            )
+        return self.queue.enqueue(charge, retry=retry)
+
+    @override
+    def work(self) -> None:
+        scheduled = self.queue.scheduled_job_registry
+        while True:
+            _Worker([self.queue], connection=self.redis).work(burst=True, logging_level="WARNING")
+            time.sleep(4 * POLL_SECONDS)
+            # RQ's scheduler would do this after whole seconds.
+            for job_id in scheduled.get_job_ids():
+                scheduled.requeue(job_id)
+
+    @override
+    def recover(self) -> None:
+        self.queue.started_job_registry.cleanup(float("inf"))
+
+    @override
+    def is_drained(self) -> bool:
+        return not self.redis.exists(self.queue.key, self.queue.scheduled_job_registry.key)

@@ -1,0 +1,83 @@
+"""Decides whether a trial lost, blocked or repeated its job, and whether that is excused."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from points import ONCE_LOCKS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from points import Point, Scenario
+    from trial import Outcome
+
+#: `unfenced` means that the database effect did not happen exactly once, despite `fence(done=)`.
+KINDS = ("lost", "stuck", "repeated", "unfenced", "error")
+
+CONTROL = "the control has no lock"
+PLAIN_LOSES = "the plain queue loses the job at the same write"
+UNRECORDED = "the fault came between the effect and its record"
+NO_RECORD = "a mutex key does not record that a job is complete"
+TWO_JOBS = "a mutex does not link two separately published jobs"
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A violation of one oracle. Without an `excuse`, it fails the sweep."""
+
+    kind: str
+    detail: str
+    excuse: str | None = None
+
+
+def judge(
+    scenario: Scenario, outcome: Outcome, point: Point | None, controls: Mapping[Point, Outcome]
+) -> Iterator[Finding]:
+    """Yields the findings of a trial. `controls` has the trials of the plain queues."""
+    if outcome.error is not None:
+        yield Finding("error", outcome.error)
+        return
+    if _is_lost(outcome):
+        detail = f"publishing returned {', then '.join(outcome.publications)}, but nothing was charged"
+        yield Finding("lost", detail, _excuse_for_loss(point, controls) if point else None)
+        return
+    if outcome.stuck is not None:
+        yield Finding("stuck", outcome.stuck)
+    if outcome.charges > 1:
+        excuse = _excuse_for_repetition(point, outcome) if point else None
+        yield Finding("repeated", f"charged {outcome.charges} times", excuse)
+    is_finished = outcome.stuck is None
+    if scenario.lock != "plain" and (outcome.rows > 1 or (is_finished and outcome.rows == 0)):
+        yield Finding("unfenced", f"the database has {outcome.rows} rows for the payment")
+
+
+def _is_lost(outcome: Outcome) -> bool:
+    # A job that is still queued is stuck, not lost.
+    return outcome.charges == 0 and outcome.is_drained
+
+
+def _excuse_for_loss(point: Point, controls: Mapping[Point, Outcome]) -> str | None:
+    if point.scenario.lock == "plain":
+        return CONTROL
+    for control, outcome in controls.items():
+        if control.signature == point.signature and _is_lost(outcome):
+            return PLAIN_LOSES
+    return None
+
+
+def _excuse_for_repetition(point: Point, outcome: Outcome) -> str | None:
+    scenario = point.scenario
+    if scenario.lock == "plain":
+        return CONTROL
+    if scenario.lock == "key":
+        return NO_RECORD
+    if outcome.charges > 2:
+        return None
+    # A worker must write the record before it reports the job's success to the broker.
+    is_record_overdue = point.phase == "complete" and point.write.service == "broker"
+    if outcome.is_charge_unrecorded and not is_record_overdue:
+        return UNRECORDED
+    is_published_twice = outcome.publications[1:] == ["job"]
+    return TWO_JOBS if is_published_twice and scenario.lock not in ONCE_LOCKS else None

@@ -1,0 +1,110 @@
+"""The crash points: which write of which scenario meets which fault."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+QUEUES = ("bullmq", "celery", "rq", "arq", "dramatiq")
+
+#: `plain` is the control, without Quorlock. `ticket` and `once` publish the job with a mutex or a
+#: run-once lock. With `key` and `once-key`, the worker acquires that lock. `both` is a `once` job
+#: whose `key` names a second lock.
+LOCKS = ("plain", "ticket", "key", "once", "once-key", "both")
+ONCE_LOCKS = ("once", "once-key", "both")
+
+#: Each phase, and the story in which it occurs. `rerun` is the attempt that follows a retry.
+PHASES = {
+    "publish": "publish",
+    "adopt": "succeed",
+    "complete": "succeed",
+    "requeue": "requeue",
+    "retry": "retry",
+    "rerun": "retry",
+}
+
+#: Clients resend after one lost request. An `outage` also loses the requests that follow.
+FAULTS = ("kill", "lose-request", "lose-reply", "outage")
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """What the first process does with one job."""
+
+    queue: str
+    lock: str
+    nodes: int
+    story: str
+
+    def __str__(self) -> str:
+        return f"{self.queue} {self.lock} nodes={self.nodes} {self.story}"
+
+    @property
+    def majority(self) -> int:
+        """The number of lock servers that form a quorum."""
+        return self.nodes // 2 + 1
+
+    @property
+    def exists(self) -> bool:
+        """False if the scenario is impossible, or adds too little to the others."""
+        if self.nodes > 1 and self.lock in ("plain", "both"):
+            return False
+        return self.story != "publish" or self.lock in ("plain", "ticket", "once")
+
+
+@dataclass(frozen=True)
+class Write:
+    """One network write. It is identified by its content, because timing can reorder writes."""
+
+    #: `broker` or `locks`.
+    service: str
+    #: The first command and its key, such as `LPUSH celery`.
+    command: str
+    #: Counts the writes of this command to one server, from 1.
+    repetition: int
+    #: 1 for the first server that is sent this write, 2 for the second, and so on.
+    arrival: int
+
+    def __str__(self) -> str:
+        return f"{self.service} {self.command} #{self.repetition}.{self.arrival}"
+
+    @property
+    def round(self) -> tuple[str, str, int]:
+        """What the copies of this write to different servers have in common."""
+        return self.service, self.command, self.repetition
+
+
+@dataclass(frozen=True)
+class Point:
+    """One fault at one write."""
+
+    scenario: Scenario
+    phase: str
+    write: Write
+    fault: str
+
+    def __str__(self) -> str:
+        start = f"{self.scenario.queue} {self.scenario.lock} nodes={self.scenario.nodes}"
+        return f"{start} {self.phase} {self.fault} at {self.write}"
+
+    @property
+    def signature(self) -> tuple[str, ...]:
+        """What the point shares with its control."""
+        return self.scenario.queue, self.phase, self.fault, self.write.service, self.write.command
+
+
+def faults_at(scenario: Scenario, write: Write) -> tuple[str, ...]:
+    """Returns the faults to inject at a write.
+
+    The lock servers are interchangeable, so it is enough to lose one of the copies of a request or
+    reply. Their outage starts when the write has reached one server less than a majority.
+    """
+    if write.service == "broker" or scenario.nodes == 1:
+        return FAULTS
+    if write.arrival == 1:
+        return ("kill", "lose-request", "lose-reply")
+    return ("kill", "outage") if write.arrival == scenario.majority else ("kill",)
+
+
+def is_in_short_form(scenario: Scenario, fault: str = "kill") -> bool:
+    """Returns whether `make test-long` injects `fault` into `scenario`."""
+    return scenario.lock == "once" and scenario.nodes == 1 and fault in ("kill", "outage")
