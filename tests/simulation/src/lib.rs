@@ -2,6 +2,7 @@
 //! processes, all drawn from a seed; and oracles that see whether a promise is broken.
 
 mod breaker;
+mod broker;
 pub mod bugs;
 pub mod campaign;
 mod clock;

@@ -9,7 +9,7 @@ use quorlock::{Fencing, RestartGuard};
 
 use crate::judge::Oracle;
 use crate::rng::Rng;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Workload};
 
 /// An assumption broken on purpose, which must cost what rests on it: mutual exclusion, mostly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,6 +144,8 @@ pub struct Plan {
     pub users: Vec<(usize, u64)>,
     /// The ttl of every lease.
     pub ttl: Duration,
+    /// The longest TTL of a ticket.
+    pub ticket_ttl: Duration,
     /// How long a node may take to answer.
     pub node_timeout: Duration,
     /// The clients set no node timeout, so `node_timeout` is the longest default.
@@ -238,6 +240,10 @@ impl Plan {
             true => Version::First,
             false => Version::This,
         });
+        let ticket_ttls = match scenario.workload {
+            Workload::Publishing(jobs) => Rng::stream(seed, 45).within(jobs.ticket_ttls),
+            _ => 2,
+        };
         Plan {
             nodes,
             relists: size(&mut Rng::stream(seed, 14), scenario.relists),
@@ -247,6 +253,7 @@ impl Plan {
             limits,
             users,
             ttl: Duration::from_millis(ttl_ms),
+            ticket_ttl: Duration::from_millis(ttl_ms * ticket_ttls),
             node_timeout: Duration::from_millis(node_timeout_ms),
             has_default_timeouts,
             calm,
@@ -384,10 +391,11 @@ impl Plan {
         }
     }
 
-    /// The longest anything may stay on a server after its last renewal: a ticket may be good for
-    /// twice the ttl, and clocks drift.
+    /// The longest anything may stay on a server after its last renewal: a ticket's TTL or twice the
+    /// ordinary TTL, and clocks drift.
     pub fn longest_life(&self) -> Duration {
-        self.ttl * 2 + self.ttl / 5 + Duration::from_millis(5)
+        let longest = self.ticket_ttl.max(self.ttl * 2);
+        longest + longest / 10 + Duration::from_millis(5)
     }
 }
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use quorlock::testing::types::Keys;
 use quorlock::{Guard, Turn};
-use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::counts::Count;
 use crate::judge::causes::Demand;
@@ -19,7 +18,7 @@ use crate::wanted::{POOL, Wanted, places_of};
 /// The default time for which the job at the front of the line waits in its worker.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// How often the queue checks that a worker is alive, and how long it delays a job after an error.
+/// How long the queue at least delays a job after an error.
 const REDELIVERY: Duration = Duration::from_millis(100);
 
 /// Values that replace the hint. The empty value deletes it.
@@ -94,21 +93,10 @@ impl User {
 
     /// Delivers a job to a random worker. The delivery fails if the worker's process dies.
     async fn deliver(&mut self, job: u64, turn: Option<u64>) -> Delivery {
-        let world = Arc::clone(&self.stage.world);
-        let client = self.rng.index(world.plan.clients);
-        let process = Arc::clone(&world.net().processes[client]);
-        let (sender, mut receiver) = oneshot::channel();
-        User::new(&self.stage, client, self.rng.draw()).start(move |mut worker| {
-            Box::pin(async move {
-                let _ = sender.send(worker.process(job, turn).await);
-            })
-        });
-        while !process.is_dead() {
-            if let Ok(delivery) = timeout(REDELIVERY, &mut receiver).await {
-                return delivery.unwrap_or(Delivery::Failed);
-            }
-        }
-        Delivery::Failed
+        let client = self.rng.index(self.stage.world.plan.clients);
+        let process = move |mut worker: User| async move { worker.process(job, turn).await };
+        let delivery = self.run_in(client, process).await;
+        delivery.unwrap_or(Delivery::Failed)
     }
 
     async fn process(&mut self, job: u64, turn: Option<u64>) -> Delivery {

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::breaker::start_breakers;
+use crate::broker::start_publishers;
 use crate::clock::ClientClock;
 use crate::counts::{Count, Counts};
 use crate::judge::{Oracle, Violation};
@@ -101,6 +102,7 @@ async fn play(order: &Order) -> Outcome {
         Workload::Users => start_users(&stage, order.seed),
         Workload::Schedule(scenario) => start_replicas(&stage, scenario, order.seed),
         Workload::Queue(scenario) => start_queue(&stage, scenario, order.seed),
+        Workload::Publishing(scenario) => start_publishers(&stage, scenario, order.seed),
     }
     start_breakers(&stage, order.seed);
     close_one(&stage);

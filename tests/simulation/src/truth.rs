@@ -59,6 +59,19 @@ impl Stage {
                 .then(|| self.reach(client))
         };
         let reach = (0..self.clients.len()).map(reach).collect();
+        let keys = self.stored_keys();
+        let (now, net) = (self.world.now(), self.world.net());
+        let healed = (0..self.clients.len()).map(|client| net.disturbances.healed(client));
+        Truth {
+            now,
+            reach,
+            keys,
+            healed: healed.collect(),
+        }
+    }
+
+    /// Returns the lock keys on all servers.
+    pub(crate) fn stored_keys(&self) -> Vec<StoredKey> {
         let (now, net) = (self.world.now(), self.world.net());
         let mut keys = Vec::new();
         for (node, server) in net.servers.iter().enumerate() {
@@ -68,6 +81,7 @@ impl Stage {
                     .as_ref()
                     .and_then(|label| label.as_str().rsplit('/').next());
                 let client = net.clients.iter().find(|(known, _)| Some(&*known.0) == id);
+                let writer = client.map(|(_, client)| *client);
                 let owner = OwnerToken::parse(&String::from_utf8_lossy(&lock.value));
                 let is_stale = owner
                     .as_ref()
@@ -76,17 +90,13 @@ impl Stage {
                     node,
                     name: lock.key,
                     owner,
-                    client: client.filter(|_| !is_stale).map(|(_, client)| *client),
+                    ttl: lock.ttl_ms.map_or(Duration::MAX, Duration::from_millis),
+                    writer,
+                    client: writer.filter(|_| !is_stale),
                 });
             }
         }
-        let healed = (0..self.clients.len()).map(|client| net.disturbances.healed(client));
-        Truth {
-            now,
-            reach,
-            keys,
-            healed: healed.collect(),
-        }
+        keys
     }
 
     fn reach(&self, client: usize) -> Reach {

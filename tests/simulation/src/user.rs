@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorlock::testing::quorum::Spawn;
 use quorlock::testing::{owner_of, renews};
 use quorlock::{AcquireOptions, Client, Error, Guard, Mode, Released, Result, Ticket};
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::counts::Count;
@@ -21,7 +22,10 @@ use crate::world::World;
 const HAND_OVERS_MAX: u32 = 2;
 
 /// Longer than any run, so that no job is ever begun twice.
-const RETENTION: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const RETENTION: Duration = Duration::from_secs(24 * 3600);
+
+/// How often a user checks that the process which works for it is alive.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The clients and the locks of a run.
 pub(crate) struct Stage {
@@ -63,6 +67,31 @@ impl User {
             work(self).await;
             world.user_goes(client);
         }));
+    }
+
+    /// Runs `work` as a new user of `client`, and returns its result. Returns `None` if that process dies first.
+    pub(crate) async fn run_in<T, F>(
+        &mut self,
+        client: usize,
+        work: impl FnOnce(User) -> F + Send + 'static,
+    ) -> Option<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let process = Arc::clone(&self.stage.world.net().processes[client]);
+        let (sender, mut receiver) = oneshot::channel();
+        User::new(&self.stage, client, self.rng.draw()).start(move |user| {
+            Box::pin(async move {
+                let _ = sender.send(work(user).await);
+            })
+        });
+        while !process.is_dead() {
+            if let Ok(result) = timeout(LIVENESS_INTERVAL, &mut receiver).await {
+                return result.ok();
+            }
+        }
+        None
     }
 
     /// Starts a user that makes so many calls.

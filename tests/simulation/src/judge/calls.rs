@@ -47,7 +47,7 @@ impl Judge {
             Closed, Config, Contended, LeaseLost, NotHeld, QuorumUnavailable, Timeout,
         };
         let is_honest = match call.what {
-            "acquire" | "try_acquire" | "acquire_in_turn" | "begin" => matches!(
+            "acquire" | "try_acquire" | "acquire_in_turn" | "begin" | "publish" => matches!(
                 kind,
                 None | Some(Timeout | Contended | QuorumUnavailable | Closed)
             ),

@@ -20,7 +20,7 @@ use crate::net::micros;
 use crate::plan::Plan;
 
 /// How long a waiter may leave a free lock unused, and how long a holder may need to renew its lease.
-const PROGRESS: Duration = Duration::from_secs(4);
+pub(super) const PROGRESS: Duration = Duration::from_secs(4);
 
 /// How long a queue outlives the last heartbeat of a waiter that could not leave it.
 const QUEUE_LIFETIME: Duration = Duration::from_millis(1700);
@@ -56,7 +56,11 @@ pub(crate) struct StoredKey {
     pub(crate) node: usize,
     pub(crate) name: String,
     pub(crate) owner: Option<OwnerToken>,
-    /// The client that wrote the key, unless the write arrived too late for any cleanup.
+    /// The remaining TTL.
+    pub(crate) ttl: Duration,
+    /// The client that created the owner token.
+    pub(crate) writer: Option<usize>,
+    /// The same, unless the write arrived too late for any cleanup.
     pub(crate) client: Option<usize>,
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod holders;
 pub(crate) mod jobs;
 pub(crate) mod limits;
 pub(crate) mod order;
+pub(crate) mod publishing;
 pub(crate) mod returns;
 pub(crate) mod sharing;
 pub(crate) mod store;
@@ -29,6 +30,7 @@ use crate::judge::holders::Holder;
 use crate::judge::jobs::Job;
 use crate::judge::limits::QueueLog;
 use crate::judge::order::Arrivals;
+use crate::judge::publishing::Publishing;
 use crate::judge::returns::Return;
 use crate::judge::sharing::Shared;
 use crate::judge::store::FencedStore;
@@ -82,6 +84,10 @@ pub enum Oracle {
     Refusal,
     /// A client that can use a majority acquires a free lock, and keeps a lock that it renews.
     Progress,
+    /// A published job is run, and "duplicate" means that the broker has a job.
+    Lost,
+    /// A dead publisher or worker blocks a job for about one ordinary TTL, and not for the ticket's TTL.
+    Stuck,
 }
 
 /// What an oracle saw.
@@ -135,6 +141,7 @@ pub(crate) struct Judge {
     pub(crate) returns: Vec<Return>,
     pub(crate) firings: Firings,
     pub(crate) queue: QueueLog,
+    pub(crate) publishing: Publishing,
     /// When each client last cancelled a call.
     pub(crate) cancelled_at: BTreeMap<usize, u64>,
     /// Clients that close: their guards end whenever the engine comes to it.
@@ -174,6 +181,7 @@ impl Judge {
             returns: Vec::new(),
             firings: Firings::default(),
             queue: QueueLog::default(),
+            publishing: Publishing::default(),
             cancelled_at: BTreeMap::new(),
             closing: BTreeSet::new(),
             drained: BTreeSet::new(),

@@ -14,7 +14,7 @@ mod workloads;
 
 use crate::rng::Span;
 pub use sockets::SocketScenario;
-pub use workloads::{QueueScenario, ScheduleScenario, Workload};
+pub use workloads::{PublishScenario, QueueScenario, ScheduleScenario, Workload};
 
 /// Ranges and chances; a seed draws a [`crate::plan::Plan`] from them. Chances are in thousandths
 /// of runs or of a user's steps unless their name says otherwise.
@@ -334,6 +334,16 @@ impl Scenario {
             (
                 "broken-while-restarting",
                 Scenario::broken_while_restarting(),
+            ),
+            ("publishing", Scenario::publishing()),
+            (
+                "publishing-with-failed-node",
+                Scenario::publishing_with_failed_node(),
+            ),
+            ("calm-publishing", Scenario::calm_publishing()),
+            (
+                "publishing-without-faults",
+                Scenario::publishing_without_faults(),
             ),
         ]
     }

@@ -223,6 +223,7 @@ impl Scenario {
             ("sockets-schedules", Scenario::schedules()),
             ("sockets-turns", Scenario::turns()),
             ("sockets-broken-locks", Scenario::broken_locks()),
+            ("sockets-publishing", Scenario::publishing()),
         ];
         let mut all = Vec::from(converted.map(|(name, scenario)| (name, scenario.over_sockets())));
         all.extend([

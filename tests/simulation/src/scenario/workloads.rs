@@ -12,6 +12,8 @@ pub enum Workload {
     Schedule(ScheduleScenario),
     /// A job queue whose jobs share one limit and wait for their turns.
     Queue(QueueScenario),
+    /// Publishers that send jobs with tickets through a broker to workers.
+    Publishing(PublishScenario),
 }
 
 /// The parameters of a schedule. Chances are in thousandths.
@@ -49,6 +51,41 @@ pub struct QueueScenario {
     /// The chance, in thousandths, that a requeued job comes back with a random turn number.
     pub wrong_turn: u64,
 }
+
+/// The parameters of publishers and workers. Chances are in thousandths.
+#[derive(Debug, Clone, Copy)]
+pub struct PublishScenario {
+    /// The number of callers that publish each payment.
+    pub publications: Span,
+    /// The ticket's TTL, as a multiple of the ordinary TTL.
+    pub ticket_ttls: Span,
+    /// The chance that a payment has a run-once lock instead of a mutex.
+    pub once: u64,
+    /// The chance that a send returns an error. Half of these messages reach the broker anyway.
+    pub failed_send: u64,
+    /// The chance that a message, or the broker's reply, takes up to 1.5 TTLs.
+    pub slow_send: u64,
+    /// The chance that a worker publishes a retry instead of doing the work.
+    pub retry: u64,
+    /// The chance that a job fails permanently.
+    pub fail: u64,
+    /// The chance that a process is killed while it publishes, adopts, retries or completes a job.
+    pub kill: u64,
+    /// The chance that a process is frozen at such a point. Calm runs have no freezes.
+    pub freeze: u64,
+}
+
+const PUBLISHING: PublishScenario = PublishScenario {
+    publications: (2, 4),
+    ticket_ttls: (1, 20),
+    once: 500,
+    failed_send: 250,
+    slow_send: 150,
+    retry: 350,
+    fail: 200,
+    kill: 80,
+    freeze: 80,
+};
 
 const SCHEDULE: ScheduleScenario = ScheduleScenario {
     no_takeover: 300,
@@ -193,5 +230,72 @@ impl Scenario {
             calm: 1000,
             ..Scenario::turns()
         }
+    }
+
+    /// Jobs of every lock type are published, retried and completed while the broker, nodes, networks and processes
+    /// fail.
+    pub fn publishing() -> Self {
+        Scenario {
+            workload: Workload::Publishing(PUBLISHING),
+            nodes: (1, 5),
+            clients: (3, 5),
+            resources: (1, 2),
+            multi: 200,
+            semaphore: 100,
+            shared: 100,
+            users: (1, 1),
+            steps: (3, 6),
+            ttl_ms: (300, 1000),
+            hold_ms: (0, 200),
+            deliveries: (1, 2),
+            delivered_percent: 250,
+            cancel: 100,
+            default_timeouts: 500,
+            hostile: 200,
+            close: 100,
+            ..Scenario::crowd()
+        }
+    }
+
+    /// One of three nodes fails permanently, while some tickets are missing on another node.
+    pub fn publishing_with_failed_node() -> Self {
+        Scenario {
+            nodes: (3, 3),
+            server_failures: (1, 1),
+            cuts: (4, 10),
+            breaks: (4, 12),
+            hostile: 0,
+            ..Scenario::publishing()
+        }
+    }
+
+    /// The nodes are healthy, but sends fail and processes are killed.
+    pub fn calm_publishing() -> Self {
+        Scenario {
+            calm: 1000,
+            ..Scenario::publishing()
+        }
+    }
+
+    /// Only sends fail. Jobs are so short that they often finish before their publisher has confirmed them.
+    pub fn publishing_without_faults() -> Self {
+        Scenario {
+            workload: Workload::Publishing(PublishScenario {
+                kill: 0,
+                ..PUBLISHING
+            }),
+            hold_ms: (0, 3),
+            together: 800,
+            ..Scenario::calm_publishing()
+        }
+    }
+
+    /// Returns the publishers of a random scenario. With the default TTL, long tickets would make a run too long.
+    pub(super) fn publishing_workload(shipped_defaults: bool) -> Workload {
+        Workload::Publishing(PublishScenario {
+            ticket_ttls: (1, if shipped_defaults { 5 } else { 12 }),
+            kill: 30,
+            ..PUBLISHING
+        })
     }
 }

@@ -1,0 +1,480 @@
+//! Publishers, a broker that delivers each message at least once, and workers.
+//!
+//! The broker and the callers of the publishers run in the process that never fails. A caller repeats its call in a
+//! random process until it gets a job or "duplicate". The broker redelivers a message until a worker acknowledges it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorlock::testing::owner_of;
+use quorlock::testing::types::{OwnerToken, TicketId};
+use quorlock::{AcquireOptions, Error, Guard, Lock, Once, PublishOptions, Ticket, TicketState};
+use tokio::time::sleep;
+
+use crate::counts::Count;
+use crate::judge::Oracle;
+use crate::judge::publishing::{Message, Payment};
+use crate::net::faults::Trouble;
+use crate::net::micros;
+use crate::rng::Rng;
+use crate::scenario::PublishScenario;
+use crate::user::{RETENTION, Stage, User};
+use crate::wanted::{POOL, places_of};
+
+/// How long a worker waits for the lock of an expired ticket.
+const RELOCK_WAIT: Duration = Duration::from_secs(2);
+
+/// The longest time for one way between a process and the broker, unless that way is slow.
+const BROKER_DELAY_MS: u64 = 4;
+
+/// The chance, in thousandths, that a publisher calls the separate steps that the language bindings use.
+const IN_STEPS: u64 = 300;
+
+/// The lock that the jobs of a payment take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LockType {
+    Mutex,
+    Once,
+    Write,
+    /// All names of the run.
+    Multi,
+    /// The only permit of the semaphore.
+    Permit,
+}
+
+/// The error of a call that sends a job.
+enum PublishError {
+    Engine(Error),
+    Send,
+}
+
+impl From<Error> for PublishError {
+    fn from(error: Error) -> Self {
+        PublishError::Engine(error)
+    }
+}
+
+type Sending = Pin<Box<dyn Future<Output = Result<(), PublishError>> + Send>>;
+
+/// The result of a call to `publish` that the engine did not fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Published {
+    Sent,
+    Duplicate,
+    SendFailed,
+}
+
+impl Published {
+    fn from_result(result: Result<Option<()>, PublishError>) -> quorlock::Result<Self> {
+        match result {
+            Ok(Some(())) => Ok(Published::Sent),
+            Ok(None) => Ok(Published::Duplicate),
+            Err(PublishError::Send) => Ok(Published::SendFailed),
+            Err(PublishError::Engine(error)) => Err(error),
+        }
+    }
+}
+
+/// A publisher, a worker or the broker, which handles the jobs of one payment.
+struct Actor {
+    user: User,
+    scenario: PublishScenario,
+    /// The index of the payment, and of its name if its lock has one name.
+    payment: usize,
+    lock_type: LockType,
+}
+
+/// Starts the callers that publish each payment, and the task that shows the stored keys to the oracles.
+pub(crate) fn start_publishers(stage: &Arc<Stage>, scenario: PublishScenario, seed: u64) {
+    let plan = &stage.world.plan;
+    let rng = &mut Rng::stream(seed, 44);
+    let lock_types = if plan.shared {
+        vec![LockType::Write; plan.resources]
+    } else if plan.resources > 1 && rng.chance(plan.scenario.multi) {
+        vec![LockType::Multi]
+    } else if rng.chance(plan.scenario.semaphore) {
+        vec![LockType::Permit]
+    } else {
+        let draw = |_| match rng.chance(scenario.once) {
+            true => LockType::Once,
+            false => LockType::Mutex,
+        };
+        (0..plan.resources).map(draw).collect()
+    };
+    for (payment, lock_type) in lock_types.into_iter().enumerate() {
+        let places = match lock_type {
+            LockType::Multi => (0..plan.resources).collect(),
+            LockType::Permit => vec![plan.resources],
+            _ => vec![payment],
+        };
+        let log = Payment::new(places, lock_type == LockType::Once);
+        stage.world.judge().publishing.payments.push(log);
+        let mut starts_at = rng.below(plan.quiet_micros / 2);
+        for _ in 0..rng.within(scenario.publications) {
+            let caller = Actor {
+                user: User::new(stage, plan.clients, rng.draw()),
+                scenario,
+                payment,
+                lock_type,
+            };
+            caller.start(move |caller| caller.publish_until_accepted(starts_at));
+            starts_at += match rng.chance(plan.scenario.together) {
+                true => rng.below(8 * plan.scenario.delay_micros.1),
+                false => rng.below(plan.quiet_micros / 4),
+            };
+        }
+    }
+    drop(tokio::spawn(Arc::clone(stage).watch_jobs()));
+}
+
+impl Stage {
+    async fn watch_jobs(self: Arc<Self>) {
+        loop {
+            sleep(self.world.plan.tick()).await;
+            self.check_jobs();
+        }
+    }
+
+    fn check_jobs(&self) {
+        let (keys, last_fault) = (self.stored_keys(), self.last_fault());
+        let now = self.world.now();
+        self.world.judge().look_at_jobs(now, &keys, last_fault);
+        self.world.stop_if_violated();
+    }
+
+    /// Returns the end of the latest temporary fault, or the start of the latest permanent fault.
+    fn last_fault(&self) -> u64 {
+        let net = self.world.net();
+        let healed = (0..self.clients.len()).map(|client| net.disturbances.healed(client));
+        let healed = healed.max().unwrap_or(0);
+        match self.world.plan.calm {
+            true => healed,
+            false => healed.max(self.world.plan.quiet_micros),
+        }
+    }
+}
+
+impl Actor {
+    /// Creates another actor for the same payment from `user`.
+    fn with_user(&self) -> impl FnOnce(User) -> Actor + Send + use<> {
+        let (scenario, payment, lock_type) = (self.scenario, self.payment, self.lock_type);
+        move |user| Actor {
+            user,
+            scenario,
+            payment,
+            lock_type,
+        }
+    }
+
+    /// Creates an actor in the broker's process.
+    fn broker(&mut self) -> Actor {
+        let (stage, seed) = (Arc::clone(&self.user.stage), self.user.rng.draw());
+        self.with_user()(User::new(&stage, stage.world.plan.clients, seed))
+    }
+
+    fn start<F>(self, work: impl FnOnce(Actor) -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let actor = self.with_user();
+        self.user.start(move |user| Box::pin(work(actor(user))));
+    }
+
+    /// Runs `attempt` in random processes until it returns true. Returns false if no process can use a majority.
+    async fn repeat<F>(&mut self, attempt: impl FnOnce(Actor) -> F + Clone + Send + 'static) -> bool
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        let stage = Arc::clone(&self.user.stage);
+        let plan = &stage.world.plan;
+        loop {
+            let usable = (0..plan.clients).filter(|client| !stage.is_stranded(*client));
+            let usable: Vec<usize> = usable.collect();
+            let Some(&client) = usable.get(self.user.rng.index(usable.len())) else {
+                return false;
+            };
+            let (actor, attempt) = (self.with_user(), attempt.clone());
+            let result = self.user.run_in(client, move |user| attempt(actor(user)));
+            if result.await == Some(true) {
+                return true;
+            }
+            sleep(self.user.some_ms((1, micros(plan.ttl) / 4000))).await;
+        }
+    }
+
+    /// Sometimes kills or freezes this process within the next few round trips.
+    fn maybe_crash(&mut self) {
+        let (world, client) = (Arc::clone(&self.user.stage.world), self.user.client);
+        let rng = &mut self.user.rng;
+        let round_trip = 2 * world.plan.scenario.delay_micros.1;
+        let delay = Duration::from_micros(rng.below(2 * round_trip + BROKER_DELAY_MS * 1000));
+        let pause = micros(world.plan.ttl) * rng.within(world.plan.scenario.trouble_percent) / 100;
+        let trouble = if rng.chance(self.scenario.kill) {
+            Trouble::Kill { client }
+        } else if rng.chance(self.scenario.freeze) && !world.plan.calm {
+            let until = world.now() + micros(delay) + 1000 + pause;
+            Trouble::Freeze { client, until }
+        } else {
+            return;
+        };
+        drop(tokio::spawn(async move {
+            sleep(delay).await;
+            world.with_net(|net, now| net.trouble(now, &trouble));
+        }));
+    }
+
+    fn object(&self, oracle: Oracle, what: &str) {
+        let world = &self.user.stage.world;
+        let what = format!("client {} {what}", self.user.client);
+        world.judge().object(world.now(), oracle, what);
+    }
+
+    async fn publish_until_accepted(mut self, starts_at: u64) {
+        sleep(Duration::from_micros(starts_at)).await;
+        let (world, payment) = (Arc::clone(&self.user.stage.world), self.payment);
+        world.judge().publication_started(world.now(), payment);
+        self.repeat(Actor::publish).await;
+        world.judge().publication_ended(payment);
+    }
+
+    fn lock(&self) -> Lock {
+        let stage = &self.user.stage;
+        let (client, name) = (&stage.clients[self.user.client], &stage.names[self.payment]);
+        match self.lock_type {
+            LockType::Mutex | LockType::Once => client.mutex(name).into_any(),
+            LockType::Write => client.rwlock(name).write().into_any(),
+            LockType::Multi => client.multi(stage.names.iter()).into_any(),
+            LockType::Permit => client.semaphore(POOL, 1).into_any(),
+        }
+    }
+
+    fn once(&self) -> Option<Once> {
+        let stage = &self.user.stage;
+        let (client, name) = (&stage.clients[self.user.client], &stage.names[self.payment]);
+        (self.lock_type == LockType::Once).then(|| client.once(name, RETENTION))
+    }
+
+    fn options(&self) -> PublishOptions {
+        PublishOptions::new().ticket_ttl(self.user.stage.world.plan.ticket_ttl)
+    }
+
+    /// Returns the longest time that a call may spend on sending a job and in its rounds.
+    fn publish_limit(&self) -> Duration {
+        let plan = &self.user.stage.world.plan;
+        plan.ttl * 3 + plan.call_slack() * 6
+    }
+
+    /// Calls `publish` once. Returns true if the caller can forget the payment.
+    async fn publish(mut self) -> bool {
+        let stage = Arc::clone(&self.user.stage);
+        let (world, scenario) = (&stage.world, &stage.world.plan.scenario);
+        let (began, wait) = (world.now(), self.user.some_ms(scenario.wait_ms));
+        let options = self.options().acquire(AcquireOptions::new().wait(wait));
+        let patience = self.user.some_ms((0, 20));
+        let patience = self.user.rng.chance(scenario.cancel).then_some(patience);
+        let (in_steps, broker) = (self.user.rng.chance(IN_STEPS), self.broker());
+        self.maybe_crash();
+        let publishing = async {
+            let send = move |ticket| broker.send(ticket, None);
+            Published::from_result(match self.once() {
+                _ if in_steps => self.publish_in_steps(options, send).await,
+                Some(once) => once.publish(options, send).await,
+                None => self.lock().publish(options, send).await,
+            })
+        };
+        let limit = wait + self.publish_limit();
+        match self.user.call("publish", limit, patience, publishing).await {
+            Some(Ok(Published::Sent)) => true,
+            Some(Ok(Published::Duplicate)) => {
+                let last_fault = stage.last_fault();
+                let mut judge = world.judge();
+                judge.reported_duplicate(world.now(), self.payment, began, last_fault);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Publishes as a language binding does, which shows the publisher's guard and the result of the confirmation.
+    async fn publish_in_steps(
+        &self,
+        options: PublishOptions,
+        send: impl FnOnce(Ticket) -> Sending,
+    ) -> Result<Option<()>, PublishError> {
+        let acquiring = match self.once() {
+            Some(once) => once.start_publish(options),
+            None => self.lock().start_publish(options),
+        };
+        let Some(guard) = acquiring.await? else {
+            return Ok(None);
+        };
+        let ticket = guard.offered_ticket().expect("the guard has offered it");
+        let sent = send(ticket).await;
+        self.check_offered(&guard);
+        if sent.is_err() {
+            guard.start_abandon().await?;
+        } else if let Err(error) = guard.start_confirm_sent().await
+            && self.user.stage.world.plan.calm
+        {
+            self.object(Oracle::Honesty, &format!("has no fault, but {error}"));
+        }
+        sent.map(Some)
+    }
+
+    /// Checks that a guard whose ticket a worker may have adopted is neither held nor lost.
+    fn check_offered(&self, guard: &Guard) {
+        if guard.is_held() || guard.loss().is_some() {
+            self.object(
+                Oracle::Loss,
+                &format!("offered its ticket, but has {guard:?}"),
+            );
+        }
+    }
+
+    /// Sends `ticket` to this broker. A retry passes its job and the owner of its lock.
+    fn send(mut self, ticket: Ticket, retry: Option<(usize, OwnerToken)>) -> Sending {
+        let stage = Arc::clone(&self.user.stage);
+        let (world, scenario) = (&stage.world, self.scenario);
+        let (there, back) = (self.broker_delay(), self.broker_delay());
+        let fails = self.user.rng.chance(scenario.failed_send);
+        let arrives = !fails || self.user.rng.chance(500);
+        let ends_at = world.now() + micros(there + back);
+        world.judge().expect_delay(self.payment, ends_at);
+        if fails {
+            world.judge().count(match arrives {
+                true => Count::SendUnanswered,
+                false => Count::SendFailed,
+            });
+        }
+        if arrives {
+            self.start(move |mut broker| async move {
+                sleep(there).await;
+                broker.receive(&ticket, retry);
+            });
+        }
+        Box::pin(async move {
+            // The reply must not overtake the message if both delays are zero.
+            sleep(there + back + Duration::from_millis(1)).await;
+            match fails {
+                true => Err(PublishError::Send),
+                false => Ok(()),
+            }
+        })
+    }
+
+    fn broker_delay(&mut self) -> Duration {
+        let longest = match self.user.rng.chance(self.scenario.slow_send) {
+            true => micros(self.user.stage.world.plan.ttl) * 3 / 2000,
+            false => BROKER_DELAY_MS,
+        };
+        self.user.some_ms((0, longest))
+    }
+
+    /// Stores a message. Each copy is delivered until a worker acknowledges that copy.
+    fn receive(&mut self, ticket: &Ticket, retry: Option<(usize, OwnerToken)>) {
+        let world = Arc::clone(&self.user.stage.world);
+        let (job, owner) = match retry {
+            Some((job, owner)) => (job, TicketId::published_by(&owner).as_str().to_owned()),
+            None => (world.judge().job_published(), ticket.id().to_owned()),
+        };
+        let message = Message {
+            payment: self.payment,
+            job,
+            owner,
+            ticket: ticket.encode(),
+        };
+        for _ in 0..self.user.rng.within(world.plan.scenario.deliveries) {
+            let delay = match self.user.rng.chance(world.plan.scenario.together) {
+                true => 0,
+                false => micros(world.plan.ttl) * world.plan.scenario.delivered_percent / 100,
+            };
+            let (delay, message) = (self.user.rng.below(delay), message.clone());
+            world.judge().message_stored(world.now(), &message, delay);
+            self.broker().start(move |mut broker| async move {
+                sleep(Duration::from_micros(delay)).await;
+                broker.deliver(message).await;
+            });
+        }
+    }
+
+    async fn deliver(&mut self, message: Message) {
+        let (world, copy) = (Arc::clone(&self.user.stage.world), message.clone());
+        let is_acknowledged = self.repeat(move |worker| worker.process(copy)).await;
+        let mut judge = world.judge();
+        judge.message_removed(world.now(), &message, is_acknowledged);
+    }
+
+    /// Handles one delivery. Returns true to acknowledge it.
+    async fn process(mut self, message: Message) -> bool {
+        let stage = Arc::clone(&self.user.stage);
+        let ticket = Ticket::decode(&message.ticket).expect("the engine encoded it");
+        let options = AcquireOptions::new().wait(RELOCK_WAIT).relock(true);
+        self.maybe_crash();
+        let adopting = stage.clients[self.user.client].adopt_with(&ticket, options);
+        let limit = 2 * RELOCK_WAIT + Duration::from_millis(400);
+        let is_acknowledged = match self.user.call("relock", limit, None, adopting).await {
+            Some(Ok(guard)) => {
+                stage.world.net().old_owners.replace(ticket.id());
+                self.run(&message, Arc::new(guard)).await
+            }
+            Some(Err(error)) if error.ticket_state() == Some(TicketState::Spent) => {
+                stage.world.judge().count(Count::DeliverySkipped);
+                true
+            }
+            _ => false,
+        };
+        // The process can die before the broker has the acknowledgement.
+        sleep(self.user.some_ms((0, BROKER_DELAY_MS))).await;
+        is_acknowledged
+    }
+
+    /// Runs a job, which completes, is retried or fails permanently. Returns true to acknowledge its message.
+    async fn run(&mut self, message: &Message, guard: Arc<Guard>) -> bool {
+        let stage = Arc::clone(&self.user.stage);
+        let (world, client) = (&stage.world, self.user.client);
+        let number = self.user.watch(&places_of(&stage.names, &guard), &guard);
+        if !guard.is_held() {
+            return false;
+        }
+        world.judge().attempt_started(world.now(), client, message);
+        stage.check_jobs();
+        sleep(self.user.some_ms(world.plan.scenario.hold_ms)).await;
+        self.maybe_crash();
+        world.judge().giving_up(number, true);
+        if self.user.rng.chance(self.scenario.retry) {
+            return self.retry(message, &guard).await;
+        }
+        if self.user.rng.chance(self.scenario.fail) {
+            world.judge().job_failed(message);
+            let _ = guard.start_abandon().await;
+            return true;
+        }
+        let ended = world.now();
+        world.judge().work_done(message);
+        let completing = guard.complete();
+        let completed = self.user.call("complete", world.plan.ttl, None, completing);
+        if let Some(Ok(())) = completed.await {
+            let mut judge = world.judge();
+            judge.work_recorded(world.now(), (client, ended), message);
+        }
+        // After an error, some applications fail the job, and the broker then delivers it again.
+        self.user.rng.chance(800)
+    }
+
+    /// Publishes another attempt of the job. Returns true if the broker has confirmed that attempt.
+    async fn retry(&mut self, message: &Message, guard: &Guard) -> bool {
+        let (broker, retry) = (self.broker(), (message.job, owner_of(guard)));
+        let retrying = async {
+            let send = move |ticket| broker.send(ticket, Some(retry));
+            Published::from_result(guard.publish(self.options(), send).await.map(Some))
+        };
+        let limit = self.publish_limit();
+        let Some(Ok(published)) = self.user.call("retry", limit, None, retrying).await else {
+            return false;
+        };
+        self.check_offered(guard);
+        self.user.stage.world.judge().count(Count::Retried);
+        published == Published::Sent
+    }
+}

@@ -1,0 +1,331 @@
+//! The oracles for a job's way from publisher to worker: it is never lost, never stuck, and never repeated.
+//!
+//! A *payment* is the work that one lock protects. Each publication that reaches the broker creates a *job* for the
+//! payment. Each attempt of a job has one ticket, which the broker may store in several messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorlock::testing::types::{BreakNotice, TicketId, quorum};
+
+use crate::counts::Count;
+use crate::judge::causes::{PROGRESS, StoredKey};
+use crate::judge::jobs::Job;
+use crate::judge::{Judge, Oracle};
+use crate::net::micros;
+use crate::plan::Plan;
+
+/// A message in the broker.
+#[derive(Clone)]
+pub(crate) struct Message {
+    pub(crate) payment: usize,
+    pub(crate) job: usize,
+    /// Identifies the owner token in the ticket, as [`TicketId::published_by`] does.
+    pub(crate) owner: String,
+    /// The encoded ticket.
+    pub(crate) ticket: String,
+}
+
+/// The history of one payment.
+#[derive(Default)]
+pub(crate) struct Payment {
+    /// The indexes of its lock in `Judge::resources`.
+    places: Vec<usize>,
+    is_once: bool,
+    /// The number of callers that are trying to publish it.
+    publications: usize,
+    /// The number of its messages in the broker.
+    messages: usize,
+    /// When the broker last removed one of its messages.
+    removed_at: Option<u64>,
+    /// The latest time at which a job was running, being sent or delayed by the broker.
+    active_until: u64,
+    was_done: bool,
+    /// The completion record that all its jobs share if the lock is a run-once lock.
+    record: Job,
+}
+
+impl Payment {
+    pub(crate) fn new(places: Vec<usize>, is_once: bool) -> Self {
+        Payment {
+            places,
+            is_once,
+            ..Payment::default()
+        }
+    }
+}
+
+#[derive(Default)]
+struct PublishedJob {
+    messages: usize,
+    /// True once an attempt has done the work or has failed permanently.
+    has_outcome: bool,
+    record: Job,
+}
+
+#[derive(Default)]
+struct SentTicket {
+    /// When a worker first received a guard for the ticket.
+    taken_at: Option<u64>,
+    /// When a worker of the ticket received the confirmation of its completion.
+    completed_at: Option<u64>,
+}
+
+/// The state of the oracles in this module.
+#[derive(Default)]
+pub(crate) struct Publishing {
+    pub(crate) payments: Vec<Payment>,
+    jobs: Vec<PublishedJob>,
+    /// Every ticket that has reached the broker, by [`Message::owner`].
+    tickets: BTreeMap<String, SentTicket>,
+}
+
+impl Publishing {
+    /// Returns the record that must keep the work of `message` from running again.
+    fn record_of(&mut self, message: &Message) -> &mut Job {
+        match &mut self.payments[message.payment] {
+            payment if payment.is_once => &mut payment.record,
+            _ => &mut self.jobs[message.job].record,
+        }
+    }
+}
+
+/// Returns how long the last commands of a call may need to reach a healthy server, in microseconds.
+fn in_flight(plan: &Plan) -> u64 {
+    20_000 + 4 * plan.scenario.delay_micros.1
+}
+
+/// Returns how long a key with the ordinary TTL can outlive the last fault, in microseconds.
+fn key_lifetime(plan: &Plan) -> u64 {
+    let late = if plan.hostile { 2 } else { 0 };
+    micros(plan.ttl * late + plan.ttl * 102 / 100 + plan.recovery()) + in_flight(plan)
+}
+
+impl Judge {
+    pub(crate) fn publication_started(&mut self, now: u64, payment: usize) {
+        self.publishing.payments[payment].publications += 1;
+        self.expect_delay(payment, now);
+    }
+
+    pub(crate) fn publication_ended(&mut self, payment: usize) {
+        self.publishing.payments[payment].publications -= 1;
+    }
+
+    /// Records that the payment waits for the broker or for its work until `until`, and so is not stuck.
+    pub(crate) fn expect_delay(&mut self, payment: usize, until: u64) {
+        let payment = &mut self.publishing.payments[payment];
+        payment.active_until = payment.active_until.max(until);
+    }
+
+    /// Records a new job, and returns its number.
+    pub(crate) fn job_published(&mut self) -> usize {
+        self.count(Count::Published);
+        self.publishing.jobs.push(PublishedJob::default());
+        self.publishing.jobs.len() - 1
+    }
+
+    /// Records a message that the broker delivers after `delay` microseconds.
+    pub(crate) fn message_stored(&mut self, now: u64, message: &Message, delay: u64) {
+        self.note_message(now, "stored", message);
+        self.expect_delay(message.payment, now + delay);
+        let log = &mut self.publishing;
+        log.tickets.entry(message.owner.clone()).or_default();
+        log.jobs[message.job].messages += 1;
+        log.payments[message.payment].messages += 1;
+        for &place in &log.payments[message.payment].places {
+            self.resources[place].had_ticket = true;
+        }
+    }
+
+    /// Checks that a job has an outcome when its last message is acknowledged. The broker also removes a message if
+    /// no worker can use a majority any more.
+    pub(crate) fn message_removed(&mut self, now: u64, message: &Message, is_acknowledged: bool) {
+        self.note_message(now, "removed", message);
+        self.expect_delay(message.payment, now);
+        let payment = &mut self.publishing.payments[message.payment];
+        let job = &mut self.publishing.jobs[message.job];
+        (payment.messages, payment.removed_at) = (payment.messages - 1, Some(now));
+        if !is_acknowledged {
+            return;
+        }
+        job.messages -= 1;
+        let is_done = job.has_outcome || payment.is_once && payment.was_done;
+        if job.messages == 0 && !is_done {
+            let what = format!(
+                "job {} left the broker, but its work is not done",
+                message.job
+            );
+            self.object_to_payment(now, Oracle::Lost, message.payment, &what);
+        }
+    }
+
+    /// Checks that a call which began at `began` and returned "duplicate" has met a job, or a completed run-once job.
+    pub(crate) fn reported_duplicate(
+        &mut self,
+        now: u64,
+        index: usize,
+        began: u64,
+        last_fault: u64,
+    ) {
+        self.count(Count::Duplicate);
+        self.expect_delay(index, now);
+        let (payment, plan) = (&self.publishing.payments[index], &self.causes.plan);
+        // The key of a worker that died, or whose release failed, stays until it expires.
+        let keys_end = |removed_at: u64| match last_fault {
+            0 => removed_at + in_flight(plan),
+            _ => removed_at.max(last_fault) + key_lifetime(plan),
+        };
+        let has_job = payment.messages > 0
+            || payment.removed_at.is_some_and(|at| began <= keys_end(at))
+            || payment.is_once && payment.was_done;
+        // Every holder that is not a publisher causes "duplicate". Among two nodes, one key blocks every majority.
+        let has_other_holders = plan.scenario.lock_breaks.1 > 0
+            || plan.has_leftovers() && (plan.nodes <= 2 || plan.relists > 0);
+        if !has_job && !has_other_holders {
+            let what = "a publisher reports a duplicate, but the broker has no job";
+            self.object_to_payment(now, Oracle::Lost, index, what);
+        }
+    }
+
+    /// Checks that `client` does not start work whose completion was confirmed.
+    pub(crate) fn attempt_started(&mut self, now: u64, client: usize, message: &Message) {
+        self.count(Count::Adopted);
+        self.note_message(now, "started", message);
+        self.expect_delay(message.payment, now);
+        if let Some(ticket) = self.publishing.tickets.get_mut(&message.owner) {
+            ticket.taken_at.get_or_insert(now);
+        }
+        let objection = self.publishing.record_of(message).begin(now, client);
+        self.object_to_repeated_job(now, message, objection);
+    }
+
+    /// Records that a job has failed permanently.
+    pub(crate) fn job_failed(&mut self, message: &Message) {
+        self.count(Count::JobFailed);
+        self.publishing.jobs[message.job].has_outcome = true;
+    }
+
+    /// Records the effect of a job, which precedes its completion record.
+    pub(crate) fn work_done(&mut self, message: &Message) {
+        self.publishing.jobs[message.job].has_outcome = true;
+        self.publishing.payments[message.payment].was_done = true;
+    }
+
+    /// Records that `complete` succeeded. `by` is the client and the time at which that call began.
+    pub(crate) fn work_recorded(&mut self, now: u64, by: (usize, u64), message: &Message) {
+        self.count(Count::JobCompleted);
+        self.note_message(now, "completed", message);
+        if let Some(ticket) = self.publishing.tickets.get_mut(&message.owner) {
+            ticket.completed_at = Some(now);
+        }
+        let objection = self.publishing.record_of(message).finish(now, by);
+        self.object_to_repeated_job(now, message, objection);
+    }
+
+    /// Checks the stored keys, and that every payment with a message or a publisher makes progress.
+    pub(crate) fn look_at_jobs(&mut self, now: u64, keys: &[StoredKey], last_fault: u64) {
+        for payment in 0..self.publishing.payments.len() {
+            let objection = self.check_keys(now, payment, keys);
+            if let Some((oracle, what)) = objection.or(self.check_delay(now, payment, last_fault)) {
+                self.object_to_payment(now, oracle, payment, &what);
+            }
+        }
+    }
+
+    /// Checks that only a ticket that waits in the broker outlives the ordinary TTL. Any process may die now, so this
+    /// applies to the keys of live processes too.
+    fn check_keys(&self, now: u64, payment: usize, keys: &[StoredKey]) -> Option<(Oracle, String)> {
+        let plan = &self.causes.plan;
+        let places = &self.publishing.payments[payment].places;
+        let is_of_payment = |key: &&StoredKey| {
+            let mut names = places.iter().map(|place| &self.resources[*place].name);
+            key.writer.is_some() && names.any(|name| key.name.contains(name))
+        };
+        let mut nodes_of_taken: BTreeMap<_, BTreeSet<usize>> = BTreeMap::new();
+        for key in keys.iter().filter(is_of_payment) {
+            let Some(owner) = key
+                .owner
+                .as_ref()
+                .filter(|one| BreakNotice::of(one).is_none())
+            else {
+                continue;
+            };
+            let (node, ttl) = (key.node, key.ttl);
+            let is_long = ttl > plan.ttl + Duration::from_millis(1);
+            let id = TicketId::published_by(owner);
+            // A worker lock stays with the worker that publishes a retry.
+            let ticket = self.publishing.tickets.get(id.as_str());
+            let Some(ticket) = ticket.filter(|_| !key.name.ends_with(":worker")) else {
+                if is_long {
+                    let what = format!("node {node} keeps {owner:?} for {ttl:?} without a job");
+                    return Some((Oracle::Stuck, what));
+                }
+                continue;
+            };
+            if plan.calm
+                && ticket
+                    .completed_at
+                    .is_some_and(|at| now > at + in_flight(plan))
+            {
+                let what = format!("node {node} keeps {owner:?} for {ttl:?} after its job");
+                return Some((Oracle::Leftover, what));
+            }
+            if is_long && ticket.taken_at.is_some() {
+                nodes_of_taken.entry(owner).or_default().insert(node);
+            }
+        }
+        // A node that lost its data may have lost the adoption.
+        let blocks = |nodes: &BTreeSet<usize>| {
+            nodes.len() > plan.servers() - quorum(plan.servers()) && !self.has_lost_records
+        };
+        let (owner, nodes) = nodes_of_taken.iter().find(|(_, nodes)| blocks(nodes))?;
+        let what = format!("nodes {nodes:?} keep {owner:?} although its ticket was used");
+        Some((Oracle::Stuck, what))
+    }
+
+    fn check_delay(&mut self, now: u64, index: usize, last_fault: u64) -> Option<(Oracle, String)> {
+        if !self
+            .holders_of(&self.publishing.payments[index].places)
+            .is_empty()
+        {
+            self.expect_delay(index, now);
+        }
+        let (payment, plan) = (&self.publishing.payments[index], &self.causes.plan);
+        // The restart guard excludes a node for the longest TTL in use, which is the ticket's.
+        let guard_wait = 2 * plan.longest_life() * u32::from(plan.forgets());
+        // While a node is unusable, a ticket's key on one other node can block every majority until it expires.
+        let may_lack_node = plan.scenario.server_failures.1 + plan.scenario.rejections.1 > 0;
+        let ticket_wait = plan.longest_life() * u32::from(may_lack_node);
+        let slack = PROGRESS + plan.call_slack() * 2;
+        let limit = key_lifetime(plan) + micros(slack + guard_wait + ticket_wait);
+        let since = payment.active_until.max(last_fault);
+        let is_waiting = payment.messages + payment.publications > 0;
+        (is_waiting && now > since + limit).then(|| {
+            let what = format!("no job was sent or started since {since} µs");
+            (Oracle::Stuck, what)
+        })
+    }
+
+    fn note_message(&self, now: u64, kind: &str, message: &Message) {
+        let numbers = [message.payment as u64, message.job as u64];
+        self.trace
+            .note(now, kind, &numbers, || message.ticket.clone());
+    }
+
+    fn name_of_payment(&self, payment: usize) -> &str {
+        &self.resources[self.publishing.payments[payment].places[0]].name
+    }
+
+    fn object_to_payment(&mut self, now: u64, oracle: Oracle, payment: usize, what: &str) {
+        let what = format!("{}: {what}", self.name_of_payment(payment));
+        self.object(now, oracle, what);
+    }
+
+    fn object_to_repeated_job(&mut self, now: u64, message: &Message, objection: Option<String>) {
+        if let Some(what) = objection {
+            let name = self.name_of_payment(message.payment);
+            let what = format!("{name}, job {}: {what}", message.job);
+            self.object_to_repeat(now, Oracle::Once, what);
+        }
+    }
+}
