@@ -100,7 +100,8 @@ impl Acquisition {
         let locks = self.request.keys.queue_keys().iter();
         let (mut has_waiters, mut has_publisher) = (false, false);
         for reading in join_all(locks.map(|keys| read_lock(&nodes, keys, timeout))).await {
-            has_waiters |= reading.queue.0 > 0;
+            // Every attempt on a semaphore enters its queue briefly, so a waiter there may be another publisher.
+            has_waiters |= reading.queue.0 > 0 && !self.request.keys.is_semaphore();
             for holder in reading.holders {
                 let is_publisher = holder.owner().is_some_and(OwnerToken::is_publisher);
                 has_publisher |= is_publisher;
