@@ -188,22 +188,22 @@ impl Adoption<'_> {
         }
         self.ballot.tally.close(|_| false);
         let failure = self.refusals.no_quorum(&self.ballot.tally);
-        let overdue = self.is_overdue().then_some(AdoptFailReason::Expired);
-        let reason = self.refusals.reason().or(overdue).unwrap_or(failure);
-        Err(self.failure(reason))
+        let reason = self.refusals.reason(self.overdue_grants());
+        Err(self.failure(reason.unwrap_or(failure)))
     }
 
-    /// Returns true if the ticket is older than its TTL, and only its own keys keep a majority from being free.
+    /// Returns the number of nodes that granted the adoption if the ticket is older than its TTL, and otherwise 0.
     ///
     /// Every rollback gives the keys the ticket's full TTL. While a node is down, redeliveries would therefore keep a
     /// minority of keys alive forever, and no client could adopt the ticket or acquire its lock.
-    fn is_overdue(&self) -> bool {
-        let (nodes, granted) = (self.ballot.nodes, self.ballot.tally.count(Vote::For));
-        let age = self.ticket.from.age(nodes.env.clock.wall_micros());
-        age.zip(self.ticket_ttl)
-            .is_some_and(|(age, ttl)| age > ttl.as_duration())
-            && granted + self.refusals.missing_count() >= nodes.quorum()
-            && !nodes.env.bugs.has(InjectedBug::OverdueTicketKept)
+    fn overdue_grants(&self) -> usize {
+        let env = &self.ballot.nodes.env;
+        let age = self.ticket.from.age(env.clock.wall_micros());
+        let is_overdue = age > self.ticket_ttl.map(Ttl::as_duration);
+        match is_overdue && !env.bugs.has(InjectedBug::OverdueTicketKept) {
+            true => self.ballot.tally.count(Vote::For),
+            false => 0,
+        }
     }
 
     /// Returns true if `node` got only one request, so it cannot have this attempt's token from an earlier request.
@@ -318,13 +318,6 @@ impl AdoptRefusals {
         self.by_node[node].take_if(is_missing).is_some()
     }
 
-    /// Returns the number of nodes that have no key.
-    fn missing_count(&self) -> usize {
-        let all = self.by_node.iter().flatten();
-        all.filter(|refusal| refusal.kind == RefusalKind::Missing)
-            .count()
-    }
-
     /// Returns the smallest number of nodes that every majority overlaps.
     fn blocking_count(&self) -> usize {
         self.by_node.len() - self.quorum + 1
@@ -344,7 +337,8 @@ impl AdoptRefusals {
     }
 
     /// Returns the reason why the ticket cannot be adopted, or `None` if the refusals do not determine it.
-    fn reason(&self) -> Option<AdoptFailReason> {
+    /// `overdue_grants` nodes still have the ticket's keys although its TTL has passed.
+    fn reason(&self, overdue_grants: usize) -> Option<AdoptFailReason> {
         let all = || self.by_node.iter().flatten();
         // A refusal sets `waiters_ahead` if the node knows that the owner adopted this ticket. A node that missed the
         // adoption does not know that, so one such refusal is enough.
@@ -367,7 +361,8 @@ impl AdoptRefusals {
             RefusalKind::Held | RefusalKind::Foreign => !is_adopter(refusal),
             RefusalKind::Queued | RefusalKind::Tombstoned | RefusalKind::Spent => false,
         };
-        if all().filter(is_gone).count() < self.blocking_count() {
+        let gone = all().filter(is_gone).count();
+        if gone < self.blocking_count() && gone + overdue_grants < self.quorum {
             return None;
         }
         Some(
@@ -422,7 +417,7 @@ pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<()
         }
     }
     tally.close(|_| false);
-    let reason = match spent.or_else(|| refusals.reason()) {
+    let reason = match spent.or_else(|| refusals.reason(0)) {
         // These refer to the reacquired lock, not to the ticket: its keys are already gone.
         Some(AdoptFailReason::Expired | AdoptFailReason::Overtaken) => {
             AdoptFailReason::NoQuorum(FailReason::ValidityExpired)
