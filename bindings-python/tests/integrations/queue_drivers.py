@@ -26,7 +26,7 @@ from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import Retries
 from quorlock import AsyncClient, AsyncGuard, Client, Guard
 from quorlock.integrations import arq, celery, rq
-from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
+from quorlock.integrations.dramatiq import QuorlockMiddleware, give_back, send_locked
 from rq import Queue, Retry, SimpleWorker
 from rq.job import Job
 
@@ -84,9 +84,10 @@ class Driver(ABC):
         client = self.client_class(self.nodes, node_timeout=min(ttl, 5), ttl=ttl)
         lock = {"none": None, "mutex": LOCK, "once": client.once(LOCK, RETENTION)}[kind]
         try:
-            return self.wait_for(self._publish(client, lock, attempts, ticket_ttl)) is not None
+            self.sent = self.wait_for(self._publish(client, lock, attempts, ticket_ttl))
         finally:
             self.wait_for(client.close())
+        return self.sent is not None
 
     def deliver(self, work: Work, *, again: bool = False) -> str:
         """Delivers the next job, or the last one `again`. Returns the outcome as in `jobs.json`."""
@@ -124,6 +125,10 @@ class Driver(ABC):
         """Rejects the write that carries a new ticket to the broker."""
 
     @abstractmethod
+    def give_back(self) -> Awaitable[bool] | bool:
+        """Releases the lock of the job that was published last."""
+
+    @abstractmethod
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any: ...
 
     @abstractmethod
@@ -148,6 +153,9 @@ class CeleryDriver(Driver):
 
     def broker_down(self) -> contextlib.AbstractContextManager[Any]:
         return mock.patch.object(Task, "apply_async", side_effect=BrokerDown)
+
+    def give_back(self) -> bool:
+        return bool(self._task(self.client).give_back(self.sent))
 
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         task = self._task(client)
@@ -186,6 +194,9 @@ class RqDriver(Driver):
         stack.enter_context(mock.patch.object(Queue, "enqueue", side_effect=BrokerDown))
         stack.enter_context(mock.patch.object(Job, "save_meta", side_effect=BrokerDown))
         return stack
+
+    def give_back(self) -> bool:
+        return rq.give_back(Queue(connection=self.redis), self.client, self.sent)
 
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         queue = Queue(connection=self.redis)
@@ -240,6 +251,9 @@ class ArqDriver(Driver):
     def broker_down(self) -> contextlib.AbstractContextManager[Any]:
         failing = mock.AsyncMock(side_effect=BrokerDown)
         return mock.patch.multiple(self.pool, enqueue_job=failing, set=failing)
+
+    def give_back(self) -> Awaitable[bool]:
+        return arq.give_back(self.pool, self.client, self.sent)
 
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         if lock is None:
@@ -312,6 +326,9 @@ class DramatiqDriver(Driver):
 
     def broker_down(self) -> contextlib.AbstractContextManager[Any]:
         return mock.patch.object(_ListBroker, "push", side_effect=BrokerDown)
+
+    def give_back(self) -> bool:
+        return give_back(self.client, self.sent)
 
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         actor = self._actor(client, unlocked="run")

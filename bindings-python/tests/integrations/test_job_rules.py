@@ -123,6 +123,9 @@ class Player:
     def vanish(self, *_: object) -> None:
         self.other.adopt(self.tickets[-1]).abandon()
 
+    def give_back(self, *_: object) -> None:
+        assert self.driver.wait_for(self.driver.give_back())
+
     def close(self, *_: object) -> None:
         self.driver.close_client()
 
@@ -166,6 +169,20 @@ def test_situation_has_its_outcome(
     queue: str, row: dict[str, Any], request: pytest.FixtureRequest
 ) -> None:
     play(queue, row, request)
+
+
+@pytest.mark.parametrize(("expired", "outcome"), [("skip", "skipped"), ("relock", "completed")])
+@pytest.mark.parametrize("queue", DRIVERS)
+def test_expired_decides_about_a_job_whose_lock_was_given_back(
+    queue: str, expired: str, outcome: str, request: pytest.FixtureRequest
+) -> None:
+    steps = [
+        {"publish": "mutex", "ticket_ttl_ms": 3_600_000, "then": "queued"},
+        {"give_back": LOCK},
+        {"deliver": "succeed", "then": outcome},
+        {"warnings": []},
+    ]
+    play(queue, {"worker": {"expired": expired}, "steps": steps}, request)
 
 
 @pytest.mark.parametrize("queue", ["rq", "arq", "dramatiq"])

@@ -31,7 +31,7 @@ from quorlock.errors import (
     QuorumUnavailableError,
 )
 from quorlock.guard import Guard
-from quorlock.integrations._jobs import JobRejected, JobSkipped, LockHeld
+from quorlock.integrations._jobs import FIELD, JobRejected, JobSkipped, LockHeld
 from quorlock.integrations._keys import Extent
 from quorlock.integrations._pairs import pair
 from quorlock.integrations._requeue import Turn
@@ -56,6 +56,7 @@ AnyGuard: TypeAlias = Guard | AsyncGuard
 _DEAD_SECONDS_MAX = 60.0
 _MARGIN_SECONDS = 0.05
 _POLL_SECONDS = 0.25
+_RETENTION_MIN_SECONDS = 1.0
 
 _UNKNOWN_LOCK = (
     "the job's ticket has not expired, but the nodes have no record of its lock. Check that the worker "
@@ -129,22 +130,37 @@ async def acquire(
         return await _acquire_key(key, policy, delivery)
 
 
-async def abandon_ticket(client: AnyClient, text: str) -> bool:
+async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = False) -> bool:
     """Releases the lock of a job that will not run. Returns `False` if the ticket does not hold it.
 
-    A worker that has adopted the ticket keeps the lock, and a consumed ticket stays consumed.
+    A worker that has adopted the ticket keeps the lock, and a consumed ticket stays consumed. With
+    `is_given_back`, a worker that still receives the job treats its ticket as expired.
     """
+    ticket = Ticket.decode(text)
     try:
-        guard: AnyGuard = await settled(client.adopt(Ticket.decode(text), wait=0))
+        guard: AnyGuard = await settled(client.adopt(ticket, wait=0))
     except (NotHeldError, LockContendedError):
         return False
-    await _abandon_guard(guard)
+    try:
+        if is_given_back:
+            record: AnyGuard | None = await settled(_given_back(client, ticket).begin(wait=0))
+            if record is not None:
+                await settled(record.complete())
+    except QuorlockError as error:
+        logger.warning('the job may still run with expired="skip": %s', error)
+    finally:
+        await _abandon_guard(guard)
     return True
 
 
-def abandon(client: Client, text: str) -> bool:
+def abandon(client: Client, text: str, *, is_given_back: bool = False) -> bool:
     """The blocking version of `abandon_ticket`."""
-    return run_blocking(abandon_ticket(client, text))
+    return run_blocking(abandon_ticket(client, text, is_given_back=is_given_back))
+
+
+def _given_back(client: AnyClient, ticket: Ticket) -> Once | AsyncOnce:
+    """Returns the record that distinguishes `give_back` from the death of a publisher or worker."""
+    return client.once(f"{FIELD}_released:{ticket.id}", max(ticket.ttl, _RETENTION_MIN_SECONDS))
 
 
 async def _abandon_guard(guard: AnyGuard) -> None:
@@ -205,7 +221,7 @@ async def _adopt(
             return await settled(client.adopt(ticket, **options))
         except NotHeldError as error:
             _reject_unless_expired(error, policy)
-            _apply_expired(client, ticket, error, policy)
+            await _apply_expired(client, ticket, error, policy)
         try:
             return await settled(client.adopt(ticket, wait=0, relock=True, **options))
         except LockContendedError as error:
@@ -245,14 +261,17 @@ def _reject_unless_expired(error: NotHeldError, policy: Policy) -> None:
         _reject_held(error, policy)
 
 
-def _apply_expired(client: AnyClient, ticket: Ticket, error: NotHeldError, policy: Policy) -> None:
+async def _apply_expired(
+    client: AnyClient, ticket: Ticket, error: NotHeldError, policy: Policy
+) -> None:
     """Applies the `expired` option to a ticket whose lock is gone. Returns if the job relocks."""
     if policy.has_started:
         return
-    is_early = _has_time_left(ticket)
+    has_time_left = _has_time_left(ticket)
+    is_early = has_time_left and not await settled(_given_back(client, ticket).is_done())
     if is_early and not policy.is_redelivery:
         _warn_once(client, ticket, _UNKNOWN_LOCK)
-    elif not is_early and not ticket.is_once:
+    elif not has_time_left and not ticket.is_once:
         _warn_once(client, ticket, _EXPIRED_IN_QUEUE)
     if policy.expired == "fail":
         cause = _UNKNOWN_LOCK if is_early else "the ticket expired while the job was queued"
@@ -261,7 +280,7 @@ def _apply_expired(client: AnyClient, ticket: Ticket, error: NotHeldError, polic
         late = NotHeldError(f"{error}; {hint}")
         late.__dict__.update(error.__dict__, message=f"{error.message}; {hint}")
         raise late from error
-    # "skip" is for jobs that waited too long, not for those whose publisher or worker died.
+    # "skip" is for jobs that waited too long or were given back, and not if a publisher or worker died.
     if policy.expired == "skip" and not is_early:
         raise JobRejected(requeue=False) from error
 

@@ -41,7 +41,7 @@ def publish(
 ) -> T | None:
     """Locks `key` and passes the encoded ticket to `send`. Returns `None` for a duplicate.
 
-    `delay` and `expires` are those of `Lock.publish`, but may be in the past.
+    Unlike in `Lock.publish`, `delay` and `expires` can be negative.
     """
     # `send` can run the job, whose errors must keep their argument names.
     with naming("name", "key"), naming_ticket_ttl():

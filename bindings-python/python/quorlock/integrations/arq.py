@@ -179,7 +179,7 @@ async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool
     """
     job_id = job if isinstance(job, str) else job.job_id
     stored = await pool.hget(_ticket_key(job_id), "ticket")
-    return stored is not None and await abandon_ticket(client, _text(stored))
+    return stored is not None and await abandon_ticket(client, _text(stored), is_given_back=True)
 
 
 async def _store_ticket(redis: ArqRedis, job_id: str, text: str, queue: str | None = None) -> None:

@@ -253,7 +253,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 "store. Pass the result of lock_and_apply() instead of the task ID. You can also "
                 "pass the headers of the task's Celery message",
             )
-        return abandon(self.quorlock_client, ticket)
+        return abandon(self.quorlock_client, ticket, is_given_back=True)
 
     def _store_ticket(self, sent: Any, ticket: str) -> None:
         """Stores the ticket for `give_back`, on the result object and in the result backend."""

@@ -195,7 +195,7 @@ def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> b
         raise invalid(
             "message", "has no ticket: it was sent without a lock, so there is no lock to release"
         )
-    return abandon(client, ticket)
+    return abandon(client, ticket, is_given_back=True)
 
 
 def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:

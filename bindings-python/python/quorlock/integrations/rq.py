@@ -211,7 +211,7 @@ def give_back(queue: Queue, client: Client, job: Job | str) -> bool:
     """
     job_id = job if isinstance(job, str) else job.id
     stored: Any = queue.connection.get(_ticket_key(job_id))
-    return stored is not None and abandon(client, stored.decode())
+    return stored is not None and abandon(client, stored.decode(), is_given_back=True)
 
 
 def _store_ticket(connection: Redis, job_id: str, text: str) -> None:
