@@ -41,3 +41,16 @@ test-schedules: test-schedules-python
 .PHONY: test-schedules test-schedules-python
 test-schedules-python: build-python $(PYTHON_TOOLS)
 	$(IN_PYTHON) QUORLOCK_FIRINGS=100 python3 -m pytest --capture=no tests/integrations/test_schedule_fleet.py
+
+# The directory that contains the previous release's package.
+PREVIOUS_PYTHON ?= target/previous-python
+
+target/previous-python: tests/servers/release-before | $(PYTHON_TOOLS)
+	rm -rf $@
+	packages=$$(bash scripts/package-commit.sh "$$(sed -n '$$p' $<)" python) && \
+		.venv/bin/python3 -m pip install --quiet --no-index --target $@ "$$packages"/*.whl
+
+test-upgrade-queue: test-upgrade-queue-python
+.PHONY: test-upgrade-queue test-upgrade-queue-python
+test-upgrade-queue-python: build-python $(PYTHON_TOOLS) $(PREVIOUS_PYTHON) | $(SERVERS)
+	QUORLOCK_PREVIOUS="$(PREVIOUS_PYTHON)" .venv/bin/python3 -m pytest tests/release/mixed-queue

@@ -1,0 +1,47 @@
+"""A publisher and worker of one release: python_peer.py PACKAGE_DIRECTORY BROKER NODE...
+
+Each input line is `[queue, action, worker options]` in JSON, and each output line is its outcome.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import quorlock
+from queue_drivers import DRIVERS, Declined, Driver
+
+
+def act(driver: Driver, action: str) -> bool | str:
+    """Publishes with a `mutex` or `once` lock, or delivers a job: `succeed`, `fail` or `redeliver`."""
+    if action in ("mutex", "once"):
+        return driver.publish(action, attempts=2, ticket_ttl=600)
+    is_adopted = False
+
+    async def work(guard: Any) -> None:
+        nonlocal is_adopted
+        if action == "fail":
+            raise Declined
+        is_adopted = guard.is_adopted
+
+    outcome = driver.deliver(work, again=action == "redeliver")
+    return f"{outcome} after adopting" if is_adopted else outcome
+
+
+def main() -> None:
+    """Runs actions until the input ends."""
+    package, broker, *nodes = sys.argv[1:]
+    assert Path(quorlock.__file__).is_relative_to(package), quorlock.__file__
+    for line in sys.stdin:
+        queue, action, options = json.loads(line)
+        driver = DRIVERS[queue](broker, nodes, options)
+        with contextlib.closing(driver), contextlib.redirect_stdout(sys.stderr):
+            outcome = act(driver, action)
+        print(json.dumps(outcome), flush=True)
+
+
+if __name__ == "__main__":
+    main()

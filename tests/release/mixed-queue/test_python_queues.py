@@ -1,0 +1,103 @@
+"""Lets publishers and workers of the previous release and of this version share each Python queue.
+
+QUORLOCK_PREVIOUS is the directory that contains the previous release's `quorlock` package.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from servers import Servers
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+HERE = Path(__file__).parent
+BINDING = HERE.parents[2] / "bindings-python"
+RELEASES = ("previous", "current")
+
+pytestmark = pytest.mark.parametrize("queue", ["celery", "rq", "arq", "dramatiq"])
+
+
+class Fleet:
+    """One process of each release, with a shared broker and three lock servers."""
+
+    def __init__(self, servers: Servers) -> None:
+        self.servers = servers
+        packages = (Path(os.environ["QUORLOCK_PREVIOUS"]).resolve(), BINDING / "python")
+        self.processes = {
+            release: subprocess.Popen(
+                [sys.executable, HERE / "python_peer.py", package, *servers.urls],
+                env={**os.environ, "PYTHONPATH": f"{package}{os.pathsep}{BINDING}/tests/integrations"},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+            for release, package in zip(RELEASES, packages, strict=True)
+        }
+
+    def ask(self, release: str, queue: str, action: str, **options: Any) -> Any:
+        """Runs one action of `python_peer.py`, and returns its outcome."""
+        process = self.processes[release]
+        assert process.stdin is not None
+        assert process.stdout is not None
+        print(json.dumps([queue, action, options]), file=process.stdin, flush=True)
+        return json.loads(process.stdout.readline())
+
+
+@pytest.fixture(scope="module")
+def started() -> Iterator[Fleet]:
+    with Servers(4) as servers:
+        fleet = Fleet(servers)
+        yield fleet
+        for process in fleet.processes.values():
+            process.communicate(timeout=30)
+
+
+@pytest.fixture
+def fleet(started: Fleet) -> Fleet:
+    for server in started.servers.servers:
+        server.command("FLUSHALL")
+    return started
+
+
+@pytest.mark.parametrize(("publisher", "first", "second"), list(itertools.product(RELEASES, repeat=3)))
+def test_a_mutex_job_keeps_its_lock_and_completes_once(
+    queue: str, publisher: str, first: str, second: str, fleet: Fleet
+) -> None:
+    def is_duplicate() -> bool:
+        return not any(fleet.ask(release, queue, "mutex") for release in RELEASES)
+
+    assert fleet.ask(publisher, queue, "mutex")
+    assert is_duplicate()
+    assert fleet.ask(first, queue, "fail") == "retried"
+    assert is_duplicate()
+    assert fleet.ask(second, queue, "succeed", expired="fail") == "completed after adopting"
+    assert [fleet.ask(release, queue, "redeliver") for release in RELEASES] == ["skipped"] * 2
+    assert fleet.ask(publisher, queue, "mutex")
+
+
+@pytest.mark.parametrize("options", [{}, {"key": "payment"}], ids=["no key", "key"])
+def test_a_previous_worker_requeues_a_run_once_job(
+    queue: str, options: dict[str, str], fleet: Fleet
+) -> None:
+    assert fleet.ask("current", queue, "once")
+    assert not fleet.ask("previous", queue, "mutex")
+    assert fleet.ask("previous", queue, "succeed", **options) == "requeued"
+    assert fleet.ask("current", queue, "fail", **options) == "retried"
+    assert fleet.ask("previous", queue, "succeed", **options) == "requeued"
+    assert fleet.ask("current", queue, "succeed", **options) == "completed after adopting"
+    assert not fleet.ask("current", queue, "once")
+
+
+def test_a_run_once_key_runs_a_previous_publishers_jobs_once(queue: str, fleet: Fleet) -> None:
+    for outcome in ("completed", "skipped"):
+        assert fleet.ask("previous", queue, "mutex")
+        assert fleet.ask("current", queue, "succeed", key="payment", key_is_once=True) == outcome
