@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 import pytest
@@ -26,12 +27,6 @@ def next_result():
     return outcome[1]
 
 with start_worker(app, perform_ping_check=False):
-"""
-
-CELERY_DEBITS = """
-    states = (outcomes.get(timeout=30)[0] for _ in range(100))
-    finished = (state for state in states if state != "IGNORED")
-    assert [next(finished), next(finished)] == ["SUCCESS", "SUCCESS"]
 """
 
 CELERY_FLASK = """
@@ -60,30 +55,46 @@ CELERY_BROKER_URL = "redis://127.0.0.1:6379"
 """
 
 
-RQ_WORKER = """
-import publish
-from rq import SimpleWorker
-
-SimpleWorker([publish.queue], connection=publish.queue.connection).work(burst=True)
+CELERY_PAYMENTS = f"""
+from tasks import app
+{CELERY_WORKER}
+    assert [outcomes.get(timeout=30)[0] for _ in range(2)] == ["SUCCESS", "SUCCESS"]
 """
 
-ARQ_WORKER = """
+RQ_PAYMENTS = """
+from redis import Redis
+from rq import SimpleWorker
+
+SimpleWorker(["default"], connection=Redis.from_url("redis://127.0.0.1:6379")).work(burst=True)
+"""
+
+ARQ_PAYMENTS = """
 import asyncio
-import jobs, publish
+import jobs
 from arq.worker import run_worker
 
 asyncio.set_event_loop(asyncio.new_event_loop())
 run_worker(jobs.WorkerSettings, burst=True, poll_delay=0.01)
 """
 
-DRAMATIQ_WORKER = """
+DRAMATIQ_PAYMENTS = """
 import dramatiq
-import jobs, publish
+import jobs
 
 worker = dramatiq.Worker(jobs.broker, worker_threads=1, worker_timeout=50)
 worker.start()
 jobs.broker.join("default", interval=10, timeout=30_000)
 worker.stop()
+"""
+
+# Runs the scheduler twice before the worker, and once after it.
+SCHEDULED = """
+import runpy
+
+for _ in range(2):
+    runpy.run_path("scheduler.py")
+{worker}
+runpy.run_path("scheduler.py")
 """
 
 DJANGO_MODELS = """
@@ -209,14 +220,9 @@ def write_modules(guide: str, runner: Runner, directory: Path) -> None:
             runner.write(code, directory / code.splitlines()[0].removeprefix("# "))
 
 
-def test_celery_runs_the_published_tasks(runner: Runner, tmp_path: Path) -> None:
+def test_celery_releases_the_lock_of_a_cancelled_task(runner: Runner, tmp_path: Path) -> None:
     write_modules("celery.md", runner, tmp_path)
-    runner.run("import publish\nfrom tasks import app\n" + CELERY_WORKER + CELERY_DEBITS, tmp_path)
-
-
-def test_celery_rejects_the_duplicate_task(runner: Runner, tmp_path: Path) -> None:
-    write_modules("celery.md", runner, tmp_path)
-    assert "None" in runner.run("import publish_once\nprint(publish_once.duplicate)", tmp_path)
+    runner.run("import cancel", tmp_path)
 
 
 def test_celery_with_flask_has_the_context_and_the_lock(runner: Runner, tmp_path: Path) -> None:
@@ -230,18 +236,20 @@ def test_celery_with_django_sends_locked_tasks_on_commit(runner: Runner, tmp_pat
     runner.run(django + CELERY_WORKER + CELERY_DJANGO, tmp_path)
 
 
-@pytest.mark.parametrize(
-    ("guide", "worker"),
-    [("rq.md", RQ_WORKER), ("arq.md", ARQ_WORKER), ("dramatiq.md", DRAMATIQ_WORKER)],
-    ids=["rq", "arq", "dramatiq"],
-)
-def test_each_job_runs_once_under_its_lock(
-    guide: str, worker: str, runner: Runner, tmp_path: Path
-) -> None:
+PAYMENTS = {
+    "celery.md": CELERY_PAYMENTS,
+    "rq.md": RQ_PAYMENTS,
+    "arq.md": ARQ_PAYMENTS,
+    "dramatiq.md": DRAMATIQ_PAYMENTS,
+}
+
+
+@pytest.mark.parametrize("guide", PAYMENTS)
+def test_each_invoice_is_charged_once(guide: str, runner: Runner, tmp_path: Path) -> None:
     write_modules(guide, runner, tmp_path)
-    output = runner.run(worker, tmp_path)
-    held = sorted(line for line in output.splitlines() if line.startswith("holding"))
-    assert held == ["holding account:7", "holding invoice:42"], output
+    output = runner.run(SCHEDULED.format(worker=PAYMENTS[guide]), tmp_path)
+    assert sorted(re.findall(r"charging invoice (\d+)", output)) == ["42", "43"], output
+    assert output.count("is already queued, running or paid") == 4, output
 
 
 def test_django_view_commits_under_the_lock(runner: Runner, tmp_path: Path) -> None:
