@@ -134,9 +134,9 @@ pub unsafe extern "C" fn quorlock_once_publish(
 /// once `send` is called. See `quorlock_mutex_publish` for `ticket_ttl_ms`, which defaults to 10
 /// minutes for a run-once job.
 ///
-/// A worker uses this function to retry its job. The previous ticket stays usable until `send` has
-/// succeeded, so a redelivery can still run the job. Once any attempt completes the job, the tickets of
-/// all attempts are spent.
+/// A worker uses this function to retry its job, or to pass the lock to a following job. The previous
+/// ticket stays usable until `send` has succeeded, so a redelivery can still run its job. A run-once
+/// lock has only one completion, so the first job that completes makes all others skip.
 ///
 /// For a new job, prefer `quorlock_mutex_publish` or `quorlock_once_publish`. Other publishers cannot
 /// detect that this guard is publishing, so they report a duplicate even if `send` fails later.

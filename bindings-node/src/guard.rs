@@ -218,9 +218,13 @@ impl NativeGuard {
 
     /// Creates the ticket with which a worker may adopt this lock from now on.
     #[napi]
-    pub fn offer_ticket(&self, options: NativeTicketOptions) -> Either<TicketReport, Failure> {
-        let offer = |options| self.guard.offer_ticket(&options);
-        match publish_options(options, None).and_then(offer) {
+    pub fn offer_ticket(
+        &self,
+        options: NativeTicketOptions,
+        is_retry: bool,
+    ) -> Either<TicketReport, Failure> {
+        let options = publish_options(options, None);
+        match options.and_then(|options| self.guard.offer_ticket(&options.retry(is_retry))) {
             Ok(ticket) => Either::A(TicketReport::from(&ticket)),
             Err(error) => Either::B(Failure::from(&error)),
         }

@@ -466,8 +466,8 @@ export class Guard {
    * Calls `send` to publish a job that carries this lock to a worker, and returns the result of `send`. Works like
    * {@link Lock.publish}. This guard is no longer valid once `send` is called. If `send` throws, the lock is released.
    *
-   * If this guard was adopted, the new ticket is a retry of the same job. The previous ticket stays usable until `send`
-   * has finished.
+   * A worker can use this to retry its job, or to pass the lock to a following job. Its previous ticket stays usable
+   * until `send` has finished.
    *
    * Other publishers cannot detect that this guard is about to publish. They get `null` even if `send` fails later, so
    * prefer {@link Lock.publish} for a new job.
@@ -480,7 +480,12 @@ export class Guard {
   publish<T>(options: TicketOptions | undefined, send: Send<T>): Promise<T>
   async publish<T>(first: TicketOptions | Send<T> | undefined, second?: Send<T>): Promise<T> {
     const [options, send] = input.workOf<TicketOptions, Send<T>>('publish.send', first, second)
-    return this.#send(this.#native.offerTicket(ticketTerms(options, false)), send)
+    return this.#send(this.#native.offerTicket(ticketTerms(options, false), false), send)
+  }
+
+  /** @internal Works like `publish`, for another attempt of this guard's job. All attempts share one completion. */
+  async publishRetry<T>(options: TicketOptions, send: Send<T>): Promise<T> {
+    return this.#send(this.#native.offerTicket(ticketTerms(options, false), true), send)
   }
 
   /**
@@ -515,6 +520,11 @@ export class Guard {
     await this.#call((id) => {
       if (this.#native.giveUp(bridge, id)) resolveNow(id)
     })
+  }
+
+  /** @internal False for a mock of this class, whose `publish` is a stub. */
+  get canPublish(): boolean {
+    return #native in this
   }
 
   /** @internal The second step of {@link Lock.publish}. */

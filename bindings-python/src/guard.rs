@@ -219,14 +219,15 @@ impl NativeGuard {
         self.guard.offered_ticket().map(NativeTicket::new)
     }
 
-    #[pyo3(signature = (ticket_ttl, delay, expires))]
+    #[pyo3(signature = (ticket_ttl, delay, expires, is_retry))]
     fn offer_ticket(
         &self,
         ticket_ttl: Option<&Bound<'_, PyAny>>,
         delay: Option<&Bound<'_, PyAny>>,
         expires: Option<&Bound<'_, PyAny>>,
+        is_retry: bool,
     ) -> Raising<NativeTicket> {
-        let options = publish_options(ticket_ttl, delay, expires)?;
+        let options = publish_options(ticket_ttl, delay, expires)?.retry(is_retry);
         Ok(NativeTicket::new(self.guard.offer_ticket(&options)?))
     }
 

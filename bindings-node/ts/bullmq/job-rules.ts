@@ -468,9 +468,9 @@ export class JobRules<T, R> {
     const spendsFirst = isOlderCopy(guard)
     try {
       if (spendsFirst) await queued.store(withTicket(lock, null))
-      await publishGuard(guard, { ttlMs }, (ticket) =>
-        queued.store(withTicket(lock, ticket.encode(), true)),
-      )
+      const store = (ticket: Ticket): Promise<void> =>
+        queued.store(withTicket(lock, ticket.encode(), true))
+      await publishGuard(guard, { ttlMs }, store, 'publishRetry')
       return true
     } catch {
       return spendsFirst

@@ -4,9 +4,9 @@ import type { Guard } from '../guard.js'
 import type { Send, TicketOptions } from '../publishing.js'
 import { releaseTicket } from './removed-jobs.js'
 
-/** Returns true if `value` is a lock or a guard from a copy of this package that has no `publish` methods. */
+/** Returns true if a lock or a guard has no real `publish`, because it is from an older copy of this package or a mock. */
 export function isOlderCopy(value: object): boolean {
-  return !('publish' in value)
+  return Reflect.get(value, 'canPublish') !== true
 }
 
 /** Works like `guard.publish`, but releases the lock after any error. */
@@ -14,10 +14,11 @@ export async function publishGuard<T>(
   guard: Guard,
   options: TicketOptions,
   send: Send<T>,
+  method: 'publish' | 'publishRetry' = 'publish',
 ): Promise<T> {
   let ticket: string | undefined
   try {
-    if (!isOlderCopy(guard)) return await guard.publish(options, send)
+    if (!isOlderCopy(guard)) return await guard[method](options, send)
     const detached = await guard.detach({ ttlMs: options.ttlMs })
     ticket = detached.encode()
     return await send(detached)

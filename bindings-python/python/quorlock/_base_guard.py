@@ -185,11 +185,16 @@ class Holding:
         return retention.add(self)
 
     def _offer(
-        self, ticket_ttl: Span | None, delay: Span | None = None, expires: Span | None = None
+        self,
+        ticket_ttl: Span | None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+        *,
+        is_retry: bool = False,
     ) -> Ticket:
         """Returns a ticket that a worker can adopt from now on. Confirm or abandon it afterwards."""
         with naming_ticket_ttl():
-            self._native.offer_ticket(ticket_ttl, delay, expires)
+            self._native.offer_ticket(ticket_ttl, delay, expires, is_retry)
         self._is_detached = True
         self._wake_waiters()
         return self._offered_ticket()

@@ -234,8 +234,8 @@ class Guard(Holding):
         """Passes this lock to a job: calls `send` with a ticket, and returns the result of `send`.
 
         The guard no longer holds the lock once `send` is called. If `send` raises, the lock is
-        released. If this guard was adopted from a ticket, the new ticket is a retry of the same job.
-        The previous ticket then stays usable until `send` has returned.
+        released. A worker can use this to retry its job, or to pass the lock to a following job. Its
+        previous ticket stays usable until `send` has returned.
 
         Prefer `Lock.publish` for a new job. While this method sends, another publisher sees an
         ordinary holder and reports a duplicate, even if `send` then fails.

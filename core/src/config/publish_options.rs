@@ -15,6 +15,7 @@ pub struct PublishOptions {
     delay: Duration,
     expires: Option<Duration>,
     pub(crate) acquire: AcquireOptions,
+    pub(crate) is_retry: bool,
 }
 
 impl PublishOptions {
@@ -46,6 +47,14 @@ impl PublishOptions {
     /// [`Guard::publish`](crate::Guard::publish) acquires nothing, and so does not use these options.
     pub fn acquire(mut self, options: AcquireOptions) -> Self {
         self.acquire = options;
+        self
+    }
+
+    /// Specifies that a worker publishes another attempt of its own job. Once any attempt completes the job, the
+    /// tickets of all attempts are spent. For job queue adapters: a job with other work would be skipped.
+    #[doc(hidden)]
+    pub fn retry(mut self, is_retry: bool) -> Self {
+        self.is_retry = is_retry;
         self
     }
 

@@ -52,7 +52,9 @@ impl Lease {
         let ttl = options.resolve_ticket_ttl(self.ttl(), once_retention_ms.is_some())?;
         let env = &self.context.nodes.env;
         let id = match &self.held.ticket {
-            Some(spent) if !spent.ticket.is_once() => spent.ticket.next_attempt(&*env.entropy),
+            Some(spent) if options.is_retry && !spent.ticket.is_once() => {
+                spent.ticket.next_attempt(&*env.entropy)
+            }
             _ => TicketId::published_by(&self.held.token),
         };
         let fence = self.snapshot().1.fence;

@@ -102,8 +102,9 @@ impl Guard {
     /// Passes this lock to a job that `send` delivers to a broker, and returns the result of `send`. The guard no
     /// longer holds the lock afterwards. If `send` fails or the future is dropped, the lock is released.
     ///
-    /// A worker uses this to retry its job. The previous ticket stays usable until `send` has succeeded, so a
-    /// redelivery can still run the job. Once any attempt completes the job, the tickets of all attempts are spent.
+    /// A worker uses this to retry its job, or to pass the lock to a following job. The previous ticket stays usable
+    /// until `send` has succeeded, so a redelivery can still run its job. A run-once lock has only one completion, so
+    /// the first job that completes makes all others skip.
     ///
     /// For a new job, prefer [`Lock::publish`]. Other publishers cannot tell that this guard is publishing, so they
     /// report a duplicate even if `send` fails later.

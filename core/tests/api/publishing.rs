@@ -90,14 +90,14 @@ fn mortal_client(servers: &Servers) -> (Client, impl Fn()) {
     (client, move || switch.store(true, Ordering::SeqCst))
 }
 
-/// Retries the job of `guard` with a send that reaches the broker and then reports an error. Returns the retry's ticket.
-async fn retry_without_reply(guard: &Guard) -> Ticket {
+/// Publishes `guard` with a send that reaches the broker and then reports an error. Returns the new ticket.
+async fn publish_without_reply(guard: &Guard, options: PublishOptions) -> Ticket {
     let mut sent = None;
     let send = async |ticket| {
         sent = Some(ticket);
         Err::<(), _>(broker_error())
     };
-    guard.publish(options(), send).await.expect_err("no reply");
+    guard.publish(options, send).await.expect_err("no reply");
     sent.expect("the send ran")
 }
 
@@ -255,7 +255,7 @@ async fn previous_ticket_is_retired_only_after_the_retry_is_sent() {
     for kind in KINDS {
         let client = Servers::start().healthy_client();
         let first = publish(&client, kind).await.expect("free");
-        retry_without_reply(&client.adopt(&first).await.expect(kind)).await;
+        publish_without_reply(&client.adopt(&first).await.expect(kind), options()).await;
         let redelivered = relock(&client, &first).await.expect(kind);
         let retry = redelivered.publish(options(), keep).await.expect(kind);
         assert_spent(relock(&client, &first).await);
@@ -268,7 +268,8 @@ async fn completing_one_attempt_spends_the_other() {
     for (kind, winner) in KINDS.into_iter().flat_map(|kind| [(kind, 0), (kind, 1)]) {
         let client = Servers::start().healthy_client();
         let first = publish(&client, kind).await.expect("free");
-        let retry = retry_without_reply(&client.adopt(&first).await.expect(kind)).await;
+        let guard = client.adopt(&first).await.expect(kind);
+        let retry = publish_without_reply(&guard, options().retry(true)).await;
         let tickets = [first, retry];
         let guard = relock(&client, &tickets[winner]).await.expect(kind);
         guard.complete().await.expect(kind);
@@ -276,6 +277,17 @@ async fn completing_one_attempt_spends_the_other() {
         let next_job = publish(&client, kind).await.expect("free");
         client.adopt(&next_job).await.expect(kind);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn completing_a_job_does_not_spend_the_job_that_it_has_published() {
+    let client = Servers::start().healthy_client();
+    let first = publish(&client, "mutex").await.expect("free");
+    let guard = client.adopt(&first).await.expect("unused");
+    let following = publish_without_reply(&guard, options()).await;
+    let redelivered = relock(&client, &first).await.expect("not retired");
+    redelivered.complete().await.expect("held");
+    relock(&client, &following).await.expect("other work");
 }
 
 #[tokio::test(start_paused = true)]

@@ -467,7 +467,12 @@ impl Actor {
         let (broker, retry) = (self.broker(), (message.job, owner_of(guard)));
         let retrying = async {
             let send = move |ticket| broker.send(ticket, Some(retry));
-            Published::from_result(guard.publish(self.options(), send).await.map(Some))
+            Published::from_result(
+                guard
+                    .publish(self.options().retry(true), send)
+                    .await
+                    .map(Some),
+            )
         };
         let limit = self.publish_limit();
         let Some(Ok(published)) = self.user.call("retry", limit, None, retrying).await else {

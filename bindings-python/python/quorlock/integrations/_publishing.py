@@ -121,7 +121,7 @@ def offer_retry(guard: Guard | AsyncGuard, ttl: float) -> str | None:
     with its previous ticket. Never raises `QuorlockError`, which would prevent the retry.
     """
     try:
-        ticket = guard._offer(ttl)
+        ticket = guard._offer(ttl, is_retry=True)
     except QuorlockError:
         guard.abandon()
         return None
