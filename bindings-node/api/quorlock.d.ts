@@ -1102,8 +1102,8 @@ export declare class Guard {
      * Calls `send` to publish a job that carries this lock to a worker, and returns the result of `send`. Works like
      * {@link Lock.publish}. This guard is no longer valid once `send` is called. If `send` throws, the lock is released.
      *
-     * If this guard was adopted, the new ticket is a retry of the same job. The previous ticket stays usable until `send`
-     * has finished.
+     * A worker can use this to retry its job, or to pass the lock to a following job. Its previous ticket stays usable
+     * until `send` has finished.
      *
      * Other publishers cannot detect that this guard is about to publish. They get `null` even if `send` fails later, so
      * prefer {@link Lock.publish} for a new job.

@@ -118,6 +118,22 @@ test('addLocked reads a job back only if BullMQ can have ignored it', async (t) 
   }
 })
 
+test('addLocked calls tryAcquire of a mutex whose methods are all stubs', async (t) => {
+  const { queue, mutex } = new Bench(t)
+  const stubs = {
+    tryAcquire: () => Promise.resolve(null),
+    publish: t.mock.fn(),
+    acquireToPublish: t.mock.fn(),
+  }
+  const stubInstance = Object.assign(
+    Object.create(Object.getPrototypeOf(mutex) as object) as object,
+    stubs,
+  )
+  const proxy = new Proxy({}, { has: () => true, get: () => stubs.tryAcquire })
+  for (const mock of [stubs, stubInstance, proxy])
+    assert.equal(await addLocked(queue, mock as never, 'pay', {}), null)
+})
+
 test('a key job asks BullMQ whether it is complete only if its worker can have stalled', async (t) => {
   const bench = new Bench(t)
   const processor = lockedProcessor(bench.client, resourceOf, { key: () => 'account' })

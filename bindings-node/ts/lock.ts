@@ -176,6 +176,11 @@ export abstract class Lock<Options extends AcquireOptions> {
     return guard === null ? null : guard.sendOffered(send)
   }
 
+  /** @internal False for a mock of this class, whose `publish` is a stub. */
+  get canPublish(): boolean {
+    return #native in this
+  }
+
   /** @internal The first step of `publish`. Call {@link Guard.sendOffered} on the result. */
   async acquireToPublish(options: PublishingOptions<Options> | undefined): Promise<Guard | null> {
     const ticket = ticketTerms(options, true)

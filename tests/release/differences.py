@@ -11,6 +11,7 @@ NODE: dict[str, str] = {
         "The ticket now stays usable if the broker rejects the update, so BullMQ retries the job."
     ),
     "bullmq-deliveries.test.ts::a published lock that key() never named is kept, with a warning": (
-        "The job still holds its published lock. It now holds the key's lock too, without a warning."
+        "The job still holds its published lock. It now holds the key's lock too, without a warning. "
+        "Two jobs whose keys name each other's published locks therefore wait until a ticket expires."
     ),
 }

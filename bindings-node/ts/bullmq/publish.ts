@@ -87,8 +87,8 @@ export async function addLocked<T extends object>(
   checkJob(queue, name, data)
   checkOptions(options)
   const { acquire } = options
-  if (isOlderCopy(lock)) {
-    const held = await (lock as Mutex).tryAcquire(acquire)
+  if ('tryAcquire' in lock && isOlderCopy(lock)) {
+    const held = await lock.tryAcquire(acquire)
     return held === null ? null : addWithGuard(queue, held, name, data, options)
   }
   const guard = await lock.acquireToPublish({
