@@ -134,18 +134,6 @@ test('addLocked calls tryAcquire of a mutex whose methods are all stubs', async 
     assert.equal(await addLocked(queue, mock as never, 'pay', {}), null)
 })
 
-test('a key job asks BullMQ whether it is complete only if its worker can have stalled', async (t) => {
-  const bench = new Bench(t)
-  const processor = lockedProcessor(bench.client, resourceOf, { key: () => 'account' })
-  await bench.queue.add('pay', {} as Data)
-  const job = await bench.next()
-  const isCompleted = t.mock.method(job, 'isCompleted', () => Promise.resolve(true))
-  assert.equal(await processor(job), 'account')
-  assert.equal(isCompleted.mock.callCount(), 0)
-  job.processedOn = Date.now() - 15_000
-  assert.equal(await processor(job), undefined)
-})
-
 test('addWithGuard publishes a run-once guard, and records nothing if it fails', async (t) => {
   const bench = new Bench(t)
   const begin = async (): Promise<Guard> => (await bench.once.begin()) ?? assert.fail('done')

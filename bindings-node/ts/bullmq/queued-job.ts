@@ -26,7 +26,6 @@ import { canRequeue, requeue, retryDelayMs } from './requeue.js'
 import {
   countsStarts,
   isClosing,
-  isOnlyDelivery,
   isOrdinaryError,
   redeliveryMsOf,
   retryBackoffMs,
@@ -131,7 +130,7 @@ export class QueuedJob<T, R> {
   /** Returns true if this worker has stalled, and another worker has completed the job in the meantime. */
   async isCompletedElsewhere(): Promise<boolean> {
     // A sandboxed job has no `isCompleted`.
-    return !isOnlyDelivery(this.job) && (await (this.job as Partial<Job>).isCompleted?.()) === true
+    return (await (this.job as Partial<Job>).isCompleted?.()) === true
   }
 
   /** Writes `reason` to the job's log, and returns the result of an earlier delivery if BullMQ still has it. */

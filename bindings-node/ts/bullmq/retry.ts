@@ -63,17 +63,6 @@ export function redeliveryMsOf(job: Job): number {
   return lockDuration + stalledInterval
 }
 
-/**
- * Returns true if BullMQ cannot have delivered the job to another worker since this delivery. BullMQ reserves a job for
- * `lockDuration` after `processedOn`, which it takes from this process's clock.
- */
-export function isOnlyDelivery(job: Job): boolean {
-  const { token, processedOn = NaN } = job
-  const elapsedMs = Date.now() - processedOn
-  const reservedMs = internals(job).queue?.opts?.lockDuration ?? 0
-  return token !== undefined && elapsedMs >= 0 && elapsedMs < reservedMs / 2
-}
-
 /** Reads the job's data from the queue. Returns `undefined` for a removed, sandboxed or mock job. */
 export async function storedData(job: Job): Promise<unknown> {
   type Queue = Parameters<typeof Job.fromId>[0]
