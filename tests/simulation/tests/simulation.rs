@@ -172,14 +172,24 @@ fn moved_slots_cause_no_permanent_error() {
 #[test]
 #[ignore = "long: slow"]
 fn seeds_that_longer_campaigns_found_pass() {
-    let campaign = Campaign {
-        from: 0,
-        seeds: 1,
-        jobs: 1,
-        scenarios: Scenarios::Messages,
-        bug: None,
-    };
-    for seed in [14_991, 20_723, 24_061, 31_480, 38_453, 39_392, 70_919] {
-        assert_eq!(run(&campaign.order(seed)).violation, None, "seed {seed}");
+    let random =
+        [14_991, 20_723, 24_061, 38_453, 70_919].map(|seed| (seed, Scenario::random(seed)));
+    // These name their presets, because a new preset changes which preset a seed selects.
+    let presets = [
+        (31_480, Scenario::relisting_tickets()),
+        (39_392, Scenario::queueing_permits()),
+        // Two publishers meet in a semaphore's queue.
+        (636, Scenario::publishing()),
+        // Two tickets each have one of the two remaining nodes.
+        (522, Scenario::publishing_with_failed_node()),
+    ];
+    for (seed, scenario) in random.into_iter().chain(presets) {
+        let outcome = run(&Order {
+            seed,
+            scenario,
+            bug: None,
+            verbose: false,
+        });
+        assert_eq!(outcome.violation, None, "seed {seed}");
     }
 }

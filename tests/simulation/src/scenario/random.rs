@@ -40,7 +40,7 @@ impl Scenario {
         let workload = match rng.below(20) {
             0 => Scenario::schedules().workload,
             1 => Scenario::turns().workload,
-            2 | 3 => Scenario::publishing_workload(shipped_defaults),
+            4 | 5 => Scenario::publishing_workload(shipped_defaults),
             _ => Scenario::mixed().workload,
         };
         let ttl_ms = if shipped_defaults {
