@@ -57,6 +57,8 @@ class Driver(ABC):
     """A publisher and a worker of one queue, with the options of a row of `jobs.json`."""
 
     client_class: Any = Client
+    delay = 0.0
+    """The delay in seconds of the next published job. RQ's `enqueue_locked` has no delay."""
 
     def __init__(self, broker: str, nodes: list[str], options: dict[str, Any]) -> None:
         self.url, self.nodes, self.options = broker, nodes, options
@@ -120,6 +122,27 @@ class Driver(ABC):
         with contextlib.suppress(StopIteration):
             self.work(guard).send(None)
 
+    def reply_lost(self) -> contextlib.AbstractContextManager[Any]:
+        """Raises after the broker has accepted a published job."""
+        owner, name = self._sender()
+        send = getattr(owner, name)
+
+        def blocking(*args: Any, **options: Any) -> None:
+            send(*args, **options)
+            raise BrokerDown
+
+        async def awaited(*args: Any, **options: Any) -> None:
+            await send(*args, **options)
+            raise BrokerDown
+
+        return mock.patch.object(
+            owner, name, awaited if inspect.iscoroutinefunction(send) else blocking
+        )
+
+    @abstractmethod
+    def _sender(self) -> tuple[Any, str]:
+        """Returns the class and the name of the method that sends a job."""
+
     @abstractmethod
     def broker_down(self) -> contextlib.AbstractContextManager[Any]:
         """Rejects the write that carries a new ticket to the broker."""
@@ -154,6 +177,9 @@ class CeleryDriver(Driver):
     def broker_down(self) -> contextlib.AbstractContextManager[Any]:
         return mock.patch.object(Task, "apply_async", side_effect=BrokerDown)
 
+    def _sender(self) -> tuple[Any, str]:
+        return Task, "apply_async"
+
     def give_back(self) -> bool:
         return bool(self._task(self.client).give_back(self.sent))
 
@@ -162,7 +188,7 @@ class CeleryDriver(Driver):
         with task.app:
             if lock is None:
                 return task.delay(attempts)
-            return task.lock_and_apply(lock, (attempts,), ticket_ttl=ticket_ttl)
+            return task.lock_and_apply(lock, (attempts,), ticket_ttl=ticket_ttl, countdown=self.delay)
 
     def _deliver(self, again: bool) -> str | None:
         task, states = self._task(self.client, **self.worker_options()), []
@@ -194,6 +220,9 @@ class RqDriver(Driver):
         stack.enter_context(mock.patch.object(Queue, "enqueue", side_effect=BrokerDown))
         stack.enter_context(mock.patch.object(Job, "save_meta", side_effect=BrokerDown))
         return stack
+
+    def _sender(self) -> tuple[Any, str]:
+        return Queue, "enqueue"
 
     def give_back(self) -> bool:
         return rq.give_back(Queue(connection=self.redis), self.client, self.sent)
@@ -252,13 +281,17 @@ class ArqDriver(Driver):
         failing = mock.AsyncMock(side_effect=BrokerDown)
         return mock.patch.multiple(self.pool, enqueue_job=failing, set=failing)
 
+    def _sender(self) -> tuple[Any, str]:
+        return ArqRedis, "enqueue_job"
+
     def give_back(self) -> Awaitable[bool]:
         return arq.give_back(self.pool, self.client, self.sent)
 
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         if lock is None:
             return self.pool.enqueue_job("pay", attempts)
-        return arq.enqueue_locked(self.pool, client, lock, "pay", attempts, ticket_ttl=ticket_ttl)
+        options: dict[str, Any] = {"ticket_ttl": ticket_ttl, "_defer_by": self.delay}
+        return arq.enqueue_locked(self.pool, client, lock, "pay", attempts, **options)
 
     async def _deliver(self, again: bool) -> str | None:
         @arq.locked_job(self.client, **self.worker_options())
@@ -327,6 +360,9 @@ class DramatiqDriver(Driver):
     def broker_down(self) -> contextlib.AbstractContextManager[Any]:
         return mock.patch.object(_ListBroker, "push", side_effect=BrokerDown)
 
+    def _sender(self) -> tuple[Any, str]:
+        return _ListBroker, "push"
+
     def give_back(self) -> bool:
         return give_back(self.client, self.sent)
 
@@ -335,7 +371,14 @@ class DramatiqDriver(Driver):
         message = actor.message_with_options(max_retries=attempts - 1)
         if lock is None:
             return actor.broker.enqueue(message)
-        return send_locked(client, lock, message, ticket_ttl=ticket_ttl, broker=actor.broker)
+        return send_locked(
+            client,
+            lock,
+            message,
+            ticket_ttl=ticket_ttl,
+            delay=int(self.delay * 1000),
+            broker=actor.broker,
+        )
 
     def _deliver(self, again: bool) -> str | None:
         broker = self._actor(self.client, **self.worker_options()).broker

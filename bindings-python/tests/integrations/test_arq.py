@@ -113,7 +113,7 @@ def test_delivered_twice_it_runs_once(stage: Stage) -> None:
 def test_a_next_try_comes_whatever_becomes_of_the_lock(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def offer(*_: object) -> None:
+    def offer(*_: object, **__: object) -> None:
         raise NotHeldError("the lock cannot be passed on")
 
     async def work(tries: int) -> None:

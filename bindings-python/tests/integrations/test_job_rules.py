@@ -19,7 +19,7 @@ from quorlock._base_guard import Holding
 from servers import Servers
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 # The queue libraries emit their own deprecation warnings.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -58,9 +58,13 @@ class Player:
             return self.tickets[-1]
 
         name, value = next(iter(step.items()))
-        is_down = step.get("broker") == "down"
+        faults: dict[str | None, Callable[[], contextlib.AbstractContextManager[object]]] = {
+            None: contextlib.nullcontext,
+            "down": self.driver.broker_down,
+            "reply lost": self.driver.reply_lost,
+        }
         with (
-            self.driver.broker_down() if is_down else contextlib.nullcontext(),
+            faults[step.get("broker")](),
             mock.patch.object(Holding, "_offered_ticket", record),
         ):
             getattr(self, name)(value, step)
@@ -70,10 +74,10 @@ class Player:
 
     def publish(self, kind: str, step: dict[str, Any]) -> None:
         ttl = step["ticket_ttl_ms"] / 1000 if "ticket_ttl_ms" in step else None
+        self.driver.delay = step.get("delay_ms", 0) / 1000
         try:
-            outcome = (
-                "queued" if self.driver.publish(kind, step.get("attempts", 1), ttl) else "duplicate"
-            )
+            is_queued = self.driver.publish(kind, step.get("attempts", 1), ttl)
+            outcome = "queued" if is_queued else "duplicate"
         except BrokerDown:
             outcome = "error"
         assert outcome == step["then"]
@@ -89,6 +93,9 @@ class Player:
                 await settled(self.driver.client.simulate_loss(step.get("lock", LOCK)))
             elif action == "close":
                 await settled(self.driver.client.close())
+            elif action == "close_and_return":
+                await settled(self.driver.client.close())
+                return
             elif action == "fence":
                 assert guard is not None
                 seen["fenced"] = await self._fence(guard)
@@ -183,6 +190,27 @@ def test_expired_decides_about_a_job_whose_lock_was_given_back(
         {"warnings": []},
     ]
     play(queue, {"worker": {"expired": expired}, "steps": steps}, request)
+
+
+@pytest.mark.parametrize("queue", ["celery", "arq", "dramatiq"])
+def test_a_retry_does_not_inherit_the_first_delay(queue: str, request: pytest.FixtureRequest) -> None:
+    times = {"ticket_ttl_ms": 3_600_000, "delay_ms": 72_000_000}
+    retry = [{"deliver": "fail", "then": "retried"}, {"lasts_ms": [3_630_000, 3_660_000]}]
+    steps = [{"publish": "mutex", "attempts": 3, **times, "then": "queued"}, *retry, *retry]
+    play(queue, {"steps": steps}, request)
+
+
+@pytest.mark.parametrize("queue", DRIVERS)
+def test_skip_drops_a_job_whose_publisher_saw_an_error(
+    queue: str, request: pytest.FixtureRequest
+) -> None:
+    steps = [
+        {"publish": "mutex", "ticket_ttl_ms": 3_600_000, "broker": "reply lost", "then": "error"},
+        {"publish": "mutex", "ticket_ttl_ms": 3_600_000, "then": "queued"},
+        {"deliver": "succeed", "then": "skipped"},
+        {"deliver": "succeed", "then": "completed"},
+    ]
+    play(queue, {"worker": {"expired": "skip"}, "steps": steps}, request)
 
 
 @pytest.mark.parametrize("queue", ["rq", "arq", "dramatiq"])

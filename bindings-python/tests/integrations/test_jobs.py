@@ -7,6 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
 import pytest
 from acquiring import acquire_for_job, adopt_ticket
@@ -22,8 +23,9 @@ from quorlock import (
 from quorlock.integrations import arq, celery, dramatiq, rq
 from quorlock.integrations._acquiring import abandon, acquire
 from quorlock.integrations._jobs import Delivery, JobRejected, Policy
-from quorlock.integrations._publishing import publish
+from quorlock.integrations._publishing import publish, publish_async
 from quorlock.lock import Lock
+from rq import Repeat
 from servers import Server
 
 if TYPE_CHECKING:
@@ -279,3 +281,28 @@ def test_what_is_no_client_is_refused(client: Client, async_client: AsyncClient)
         arq.locked_job(client)  # type: ignore[arg-type]
     with pytest.raises(InvalidArgumentError, match="must be a coroutine function"):
         arq.locked_job(async_client)(function)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("is_free", [True, False])
+def test_a_mock_client_decides_about_publishing_with_try_acquire(is_free: bool) -> None:
+    guard = mock.MagicMock()
+    guard.detach.return_value.encode.return_value = "ticket"
+    expected = "ticket" if is_free else None
+    for client in (mock.MagicMock(), mock.create_autospec(Client, instance=True)):
+        client.mutex.return_value.try_acquire.return_value = guard if is_free else None
+        assert publish(client, "a", None, str) == expected
+
+    async def send(ticket: str) -> str:
+        return ticket
+
+    guard.detach = mock.AsyncMock(return_value=guard.detach.return_value)
+    client.mutex.return_value.try_acquire = mock.AsyncMock(return_value=guard if is_free else None)
+    assert asyncio.run(publish_async(client, "a", None, send)) == expected
+
+
+def test_rq_rejects_a_repeated_job_with_a_run_once_lock(client: Client) -> None:
+    queue, function = mock.Mock(), rq.locked_job(client)(print)
+    with pytest.raises(InvalidArgumentError) as error:
+        rq.enqueue_locked(queue, client, client.once("a", 60), function, repeat=Repeat(2))
+    assert error.value.field == "repeat"
+    queue.enqueue.assert_not_called()

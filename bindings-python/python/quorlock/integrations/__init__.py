@@ -22,7 +22,7 @@ All queues behave in the same way:
 | The job runs | `Guard.current()` returns its guard. |
 | The job succeeds | The lock is released and the ticket is consumed, before any callbacks run. |
 | The job returns a future, thread or process | It keeps the lock, unless `inspect_result=False`. |
-| A job with a ticket will be retried | A new ticket keeps the lock, for the first ticket's TTL. |
+| A job with a ticket will be retried | A new ticket keeps the lock, for `ticket_ttl` plus the delay. |
 | A job with only a key will be retried | Celery keeps the key. Other queues release it in between. |
 | The job fails permanently | The lock is released. |
 | A completed job is redelivered | The job does nothing, and its result is kept. |

@@ -143,11 +143,7 @@ async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = 
         return False
     try:
         if is_given_back:
-            record: AnyGuard | None = await settled(_given_back(client, ticket).begin(wait=0))
-            if record is not None:
-                await settled(record.complete())
-    except QuorlockError as error:
-        logger.warning('the job may still run with expired="skip": %s', error)
+            await record_given_back(client, ticket)
     finally:
         await _abandon_guard(guard)
     return True
@@ -158,8 +154,18 @@ def abandon(client: Client, text: str, *, is_given_back: bool = False) -> bool:
     return run_blocking(abandon_ticket(client, text, is_given_back=is_given_back))
 
 
+async def record_given_back(client: AnyClient, ticket: Ticket) -> None:
+    """Makes a worker treat `ticket` as expired once its lock is gone. Logs an error from the nodes."""
+    try:
+        record: AnyGuard | None = await settled(_given_back(client, ticket).begin(wait=0))
+        if record is not None:
+            await settled(record.complete())
+    except QuorlockError as error:
+        logger.warning('the job may still run with expired="skip": %s', error)
+
+
 def _given_back(client: AnyClient, ticket: Ticket) -> Once | AsyncOnce:
-    """Returns the record that distinguishes `give_back` from the death of a publisher or worker."""
+    """Returns the record that a ticket was released on purpose, and not because a process died."""
     return client.once(f"{FIELD}_released:{ticket.id}", max(ticket.ttl, _RETENTION_MIN_SECONDS))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from abc import ABC, abstractmethod
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Generic, TypeVar, cast
 
 from quorlock._events import logger
@@ -39,6 +39,8 @@ class Attempt(ABC, Generic[G]):
     policy: Policy
     delivery: Delivery
     busy_delay: float
+    has_returned: bool = field(default=False, init=False)
+    """Whether the job's function has returned. Its work is then done, and must not be requeued."""
 
     @abstractmethod
     def requeue(self, turn: Turn | None) -> Awaitable[bool] | bool:
@@ -73,8 +75,10 @@ class Attempt(ABC, Generic[G]):
             raise
 
     async def requeue_if_closed(self, guard: G) -> bool:
-        """Requeues a job that failed after `close()` released its lock. Returns whether it did."""
-        if guard.loss != "closed" or not self.policy.has_queue or not self.can_requeue():
+        """Requeues a job that raised after `close()` released its lock. Returns whether it did."""
+        if guard.loss != "closed" or self.has_returned:
+            return False
+        if not self.policy.has_queue or not self.can_requeue():
             return False
         self.policy = self.policy.after_attempts(1)
         return await self._requeue(None, is_closed=True)

@@ -40,7 +40,7 @@ TRIED = f"{FIELD}_tried"
 """The job field that records that an attempt has held the lock. A queue's retry count may not."""
 
 FIRST_TTL = f"{FIELD}_ttl"
-"""The field of a retry that contains the TTL in seconds of the job's first ticket."""
+"""The field of a retry or a delayed job that contains the publisher's `ticket_ttl` in seconds."""
 
 REQUEUES = f"{FIELD}_requeues"
 """The job field that counts how many times in a row the job was requeued."""

@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from quorlock._option_types import TTL_MAX_SECONDS
-from quorlock._quorlock import seconds_of
+from quorlock._quorlock import NativeLock, NativeOnce, seconds_of
 from quorlock._sending import naming, naming_ticket_ttl
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_once import AsyncOnce
-from quorlock.errors import QuorlockError
+from quorlock.errors import InvalidArgumentError, QuorlockError
 from quorlock.guard import Guard
+from quorlock.integrations._acquiring import record_given_back, run_blocking
+from quorlock.integrations._jobs import FIRST_TTL
 from quorlock.integrations._pairs import abandon_key_lock
 from quorlock.once import Once
 from quorlock.ticket import Ticket
@@ -25,10 +27,16 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from quorlock.async_client import AsyncClient
+    from quorlock.async_lock import AsyncMutex
     from quorlock.client import Client
+    from quorlock.lock import Mutex
     from quorlock.options import Span
 
 T = TypeVar("T")
+
+
+class NotSent(Exception):
+    """The queue has ignored the job, for example because its ID already exists."""
 
 
 def publish(
@@ -46,10 +54,13 @@ def publish(
     # `send` can run the job, whose errors must keep their argument names.
     with naming("name", "key"), naming_ticket_ttl():
         lock = key if isinstance(key, Once) else client.mutex(key)
+        if _is_mock(lock):
+            guard = cast("Mutex", lock).try_acquire()
+            return None if guard is None else send(guard.detach(ttl).encode())
         native = lock._client._run(lock._native.publish, ttl, *_clamped(delay, expires), subject=lock)
     if native is None:
         return None
-    return Guard(lock._client, native)._send(lambda ticket: send(ticket.encode()))
+    return Guard(lock._client, native)._send(lambda ticket: _send_blocking(lock._client, ticket, send))
 
 
 async def publish_async(
@@ -63,12 +74,42 @@ async def publish_async(
     """The asyncio version of `publish`."""
     with naming("name", "key"), naming_ticket_ttl():
         lock = key if isinstance(key, AsyncOnce) else client.mutex(key)
+        if _is_mock(lock):
+            guard = await cast("AsyncMutex", lock).try_acquire()
+            return None if guard is None else await send((await guard.detach(ttl)).encode())
         bridge = lock._client._ready()
         call = lock._native.publish(ttl, *_clamped(delay, expires))
         native = await bridge.run(call, lock._client._tracer, lock)
     if native is None:
         return None
-    return await AsyncGuard(lock._client, native)._send(lambda ticket: send(ticket.encode()))
+    return await AsyncGuard(lock._client, native)._send(
+        lambda ticket: _send_async(lock._client, ticket, send)
+    )
+
+
+def _send_blocking(client: Client, ticket: Ticket, send: Callable[[str], T]) -> T:
+    try:
+        return send(ticket.encode())
+    except BaseException:
+        # The broker may have the job anyway. The caller will publish it again, and `expired="skip"`
+        # must then drop this copy.
+        run_blocking(record_given_back(client, ticket))
+        raise
+
+
+async def _send_async(client: AsyncClient, ticket: Ticket, send: Callable[[str], Awaitable[T]]) -> T:
+    try:
+        return await send(ticket.encode())
+    except NotSent:
+        raise
+    except BaseException:
+        await record_given_back(client, ticket)
+        raise
+
+
+def _is_mock(lock: object) -> bool:
+    """Returns `True` for the lock of a test's mock client, which stubs `try_acquire` and `detach`."""
+    return not isinstance(getattr(lock, "_native", None), (NativeLock, NativeOnce))
 
 
 def _clamped(delay: float, expires: float | None) -> tuple[float, float | None]:
@@ -104,10 +145,24 @@ class RetryTtl:
         return min(max(first_ttl + max(delay, 0.0), self.least), self.most, TTL_MAX_SECONDS)
 
 
-def first_ttl(stored: object, ticket: str | None) -> float:
-    """Returns the TTL of a job's first ticket, from its `FIRST_TTL` field or else from `ticket`.
+def delayed_job_fields(ticket: str, ttl: Span | None, delay: float) -> dict[str, float]:
+    """Returns the `FIRST_TTL` field for a delayed job, whose retries must not inherit its delay."""
+    if delay <= 0:
+        return {}
+    if ttl is not None:
+        return {FIRST_TTL: seconds_of("ticket_ttl", ttl)}
+    try:
+        return {FIRST_TTL: max(Ticket.decode(ticket).ttl - delay, 0.0)}
+    except InvalidArgumentError:
+        # The ticket comes from a mock client.
+        return {}
 
-    Retries store this value, because the TTL of their own ticket includes their delay.
+
+def first_ttl(stored: object, ticket: str | None) -> float:
+    """Returns the publisher's `ticket_ttl`, from the job's `FIRST_TTL` field or else from `ticket`.
+
+    Retries and delayed jobs store this value, because the TTL of their own ticket includes
+    their delay.
     """
     if isinstance(stored, (int, float)) and 0 <= stored <= TTL_MAX_SECONDS:
         return stored

@@ -47,6 +47,7 @@ from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._calls import acquire_for_call_async, explain_missing_guard, for_caller
 from quorlock.integrations._jobs import (
     FIELD,
+    FIRST_TTL,
     REQUEUES,
     TURN,
     Delivery,
@@ -61,7 +62,15 @@ from quorlock.integrations._jobs import (
     job_scope,
 )
 from quorlock.integrations._keys import key_of, name_of
-from quorlock.integrations._publishing import RETRY_TTL, RetryTtl, first_ttl, offer_retry, publish_async
+from quorlock.integrations._publishing import (
+    RETRY_TTL,
+    NotSent,
+    RetryTtl,
+    delayed_job_fields,
+    first_ttl,
+    offer_retry,
+    publish_async,
+)
 from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay, stored_turn
 from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
@@ -96,10 +105,6 @@ _TEST_ADVICE = (
     "Publish the job with enqueue_locked(), or give locked_job() a key. "
     "In tests, run the published job with a Worker(burst=True)."
 )
-
-
-class _NotEnqueued(Exception):
-    """arq did not enqueue the job, because its ID already exists."""
 
 
 async def enqueue_locked(
@@ -142,11 +147,15 @@ async def enqueue_locked(
         given: dict[str, Any] = {**options, FIELD: ticket}
         job = await pool.enqueue_job(function, *args, **given)
         if job is None:
-            raise _NotEnqueued
+            raise NotSent
         # The job is enqueued, so an error here must not be reported as a failure to enqueue.
         with contextlib.suppress(Exception):
             queue = options.get("_queue_name") or pool.default_queue_name
             await _store_ticket(pool, job.job_id, ticket, queue)
+            for seconds in delayed_job_fields(ticket, ticket_ttl, delay).values():
+                await pool.set(
+                    _first_ttl_key(job.job_id, ticket), seconds, ex=int(delay) + _KEPT_SECONDS
+                )
         return job
 
     delay, expires = _delay_of(**options), options.get("_expires")
@@ -155,7 +164,7 @@ async def enqueue_locked(
         job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
         if job is None and await _release_orphan(pool, client, name_of(key)):
             job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
-    except _NotEnqueued:
+    except NotSent:
         return None
     return job
 
@@ -196,6 +205,10 @@ async def _store_ticket(redis: ArqRedis, job_id: str, text: str, queue: str | No
 
 def _ticket_key(job_id: str) -> str:
     return f"arq:{FIELD}:{job_id}"
+
+
+def _first_ttl_key(job_id: str, first: str) -> str:
+    return f"arq:{FIRST_TTL}:{job_id}:{first}"
 
 
 def _holder_key(resource: str) -> str:
@@ -270,7 +283,7 @@ def locked_job(
             returns at about the time when the key will be free for it. Requeuing a job does not count
             towards its retry limit. With `retry_jobs=False`, the job waits in the worker instead.
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
-            for the TTL of the job's first ticket plus the retry's delay. That time is limited only if
+            for the publisher's `ticket_ttl` plus the retry's delay. That time is limited only if
             you set this option. If the retry starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
@@ -404,12 +417,14 @@ class _Attempt(Attempt[AsyncGuard]):
             async with guard:
                 with job_scope(guard, self.ctx["job_id"]):
                     try:
-                        return await call(guard)
+                        result = await call(guard)
                     except (Retry, RetryJob, asyncio.CancelledError) as error:
                         if self.first is not None and _run_of(self.ctx).will_retry(error):
                             defer = (getattr(error, "defer_score", None) or 0) / 1000
                             await _finish(self._keep_lock(guard, self.first, defer))
                         raise
+                    self.has_returned = True
+                    return result
         except (Retry, RetryJob):
             raise
         except Exception:
@@ -419,11 +434,13 @@ class _Attempt(Attempt[AsyncGuard]):
 
     async def _keep_lock(self, guard: AsyncGuard, first: str, delay: float) -> None:
         """Passes the lock to the job's next attempt, which starts after `delay` seconds."""
-        ttl = self.retry_ttl.after(max(first_ttl(None, first), self.busy_delay), delay)
-        if (ticket := offer_retry(guard, ttl)) is None:
-            return
         redis, job_id, name = self.ctx["redis"], self.ctx["job_id"], _retry_ticket_key(self.ctx, first)
         try:
+            stored = await redis.get(_first_ttl_key(job_id, first))
+            seconds = first_ttl(float(stored) if isinstance(stored, (bytes, str)) else None, first)
+            ticket = offer_retry(guard, self.retry_ttl.after(max(seconds, self.busy_delay), delay))
+            if ticket is None:
+                return
             await guard._send(lambda _: redis.set(name, ticket, ex=_KEPT_SECONDS))
             await _store_ticket(redis, job_id, ticket)
         except RedisError as error:

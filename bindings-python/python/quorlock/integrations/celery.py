@@ -96,7 +96,13 @@ from quorlock.integrations._jobs import (
 )
 from quorlock.integrations._keys import key_of
 from quorlock.integrations._pairs import covers, is_pair
-from quorlock.integrations._publishing import RetryTtl, first_ttl, offer_retry, publish
+from quorlock.integrations._publishing import (
+    RetryTtl,
+    delayed_job_fields,
+    first_ttl,
+    offer_retry,
+    publish,
+)
 from quorlock.integrations._requeue import BACKOFF, check_delay
 from quorlock.once import Once
 
@@ -213,7 +219,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             self._lock_for(args or (), kwargs or {})
 
         def send(ticket: str) -> AsyncResult:
-            headers = {**(options.pop("headers", None) or {}), FIELD: ticket}
+            fields = {FIELD: ticket, **delayed_job_fields(ticket, ticket_ttl, delay)}
+            headers = {**(options.pop("headers", None) or {}), **fields}
             sent: AsyncResult = self.apply_async(args, kwargs, headers=headers, **options)
             self._store_ticket(sent, ticket)
             return sent
@@ -370,6 +377,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         try:
             with guard, job_scope(guard), calling(self, call):
                 result = run()
+                if message is not None:
+                    message.has_returned = True
                 if not is_job:
                     return for_caller(result, guard, self.quorlock_policy)
                 inspect_returned(result, guard, self.quorlock_policy, self.run)

@@ -79,7 +79,14 @@ from quorlock.integrations._jobs import (
 )
 from quorlock.integrations._keys import key_of
 from quorlock.integrations._pairs import abandon_key, covers
-from quorlock.integrations._publishing import RETRY_TTL, RetryTtl, first_ttl, offer_retry, publish
+from quorlock.integrations._publishing import (
+    RETRY_TTL,
+    RetryTtl,
+    delayed_job_fields,
+    first_ttl,
+    offer_retry,
+    publish,
+)
 from quorlock.integrations._requeue import (
     BACKOFF,
     check_delay,
@@ -166,7 +173,8 @@ def send_locked(
         key_of(client, actor.options["lock_key"], _body(actor))(message.args, message.kwargs)
 
     def send(ticket: str) -> Message[Any]:
-        return target.enqueue(message.copy(options={FIELD: ticket}), delay=delay)
+        fields = {FIELD: ticket, **delayed_job_fields(ticket, ticket_ttl, (delay or 0) / 1000)}
+        return target.enqueue(message.copy(options=fields), delay=delay)
 
     return publish(client, key, ticket_ttl, send, (delay or 0) / 1000, _expires_after(target, message))
 
@@ -260,7 +268,7 @@ class QuorlockMiddleware(Middleware):
             busy_delay: A fixed delay in seconds for requeued messages. By default, a message whose key
                 is held returns at about the time when the key will be free for it.
             retry_ttl: How long a failed message keeps its lock for the next attempt, in seconds, up to
-                24 h. By default, it keeps the lock for the TTL of its first ticket plus the retry's
+                24 h. By default, it keeps the lock for the publisher's `ticket_ttl` plus the retry's
                 delay, and for at least 600 s. If the retry starts later, it acquires the lock again.
             inspect_result: If true (default), unfinished work in an actor's result, such as a future,
                 keeps the lock until it finishes. An actor can override this option.

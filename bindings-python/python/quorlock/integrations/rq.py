@@ -82,6 +82,7 @@ from quorlock.integrations._requeue import (
     requeue_delay,
     stored_turn,
 )
+from quorlock.once import Once
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
@@ -93,7 +94,6 @@ if TYPE_CHECKING:
     from quorlock.integrations._keys import Key, KeyOfCall
     from quorlock.integrations._requeue import Turn
     from quorlock.lock import Lock
-    from quorlock.once import Once
     from quorlock.options import Span
 
 __all__ = ["enqueue_locked", "give_back", "locked_job"]
@@ -161,7 +161,7 @@ def enqueue_locked(
         The job, or `None` if the lock is held or the run-once job is done.
 
     Raises:
-        InvalidArgumentError: The function is not decorated.
+        InvalidArgumentError: The function is not decorated, or `repeat` is used with a run-once lock.
         LockTimeoutError: Another publisher was still sending this job after the client's `wait`.
         QuorumUnavailableError: Too few nodes responded. The job was not enqueued.
     """
@@ -171,6 +171,8 @@ def enqueue_locked(
         owner = (function.__self__,) if inspect.ismethod(function) else ()
         # Report arguments that produce no valid key here, and not in the worker.
         declared_lock((*owner, *args), kwargs or {})
+    if isinstance(key, Once) and options.get("repeat") is not None:
+        raise invalid("repeat", "cannot be used with a run-once lock. Pass the name of a mutex instead")
     meta = options.pop("meta", None) or {}
     expires = parse_timeout(options.get("ttl"))
 
@@ -283,7 +285,7 @@ def locked_job(
         busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. By default, a job whose key
             is held returns at about the time when the key will be free for it.
         retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. By default,
-            it keeps the lock for the TTL of its first ticket plus the retry's delay, and for at least
+            it keeps the lock for the publisher's `ticket_ttl` plus the retry's delay, and for at least
             600 s. If the retry starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
@@ -404,6 +406,7 @@ class _Attempt(Attempt[Guard]):
             if job.retries_left:
                 self._keep_lock(guard, getattr(job, "retry_intervals", None))
             raise
+        self.has_returned = not isinstance(result, Retry)
         if isinstance(result, Retry):
             if (job.number_of_retries or 0) < result.max:
                 self._keep_lock(guard, result.intervals)
