@@ -4,7 +4,69 @@ A change in message wording or in a private API is a reason. A change in documen
 An entry whose test passes is an error. Empty both lists after a release.
 """
 
-PYTHON: dict[str, str] = {}
+_MOVED = "The test imports or patches private code of the queue adapters, which has moved."
+_NO_DETACH = "The test patches `detach`, which a retry no longer calls."
+_BOTH_LOCKS = (
+    "A job whose ticket and key name different locks now holds both, instead of being rejected or "
+    "releasing its ticket. Two jobs whose keys name each other's tickets wait until a ticket expires."
+)
+_QUEUES = ("celery", "rq", "arq", "dramatiq")
+
+PYTHON: dict[str, str] = {
+    "test_api.py::test_the_api_is_as_written_down": "The exact snapshot lacks the API additions.",
+    **{
+        "test_argument_names.py::test_error_names_the_adapters_argument"
+        f"[a-600000-ticket_ttl (600000 s) must be at most 86400 s-with_{queue}]": (
+            "The message now starts with the operation and the lock's name."
+        )
+        for queue in _QUEUES
+    },
+    **dict.fromkeys(
+        (
+            "test_calls.py::(process)",
+            "test_calls.py::tests.integrations.test_calls",
+            "test_jobs.py::(process)",
+            "test_jobs.py::tests.integrations.test_jobs",
+            "test_permits.py::(process)",
+            "test_permits.py::tests.integrations.test_permits",
+            "test_tracing.py::(process)",
+            "test_tracing.py::tests.test_tracing",
+            "test_celery_calls.py::test_a_batch_waits_for_longer_than_the_clients_wait",
+            "test_turns.py::test_a_quorum_queue_gets_delays_in_whole_seconds",
+            *(
+                f"{test}[{queue}]"
+                for queue in _QUEUES
+                for test in (
+                    "test_limits.py::test_a_backlog_stays_within_its_limit_and_delays_no_other_key",
+                    "test_turns.py::test_a_job_keeps_its_turn_until_it_has_its_lock",
+                )
+            ),
+            *(
+                "test_turns.py::test_a_job_that_cannot_be_requeued_sleeps_briefly_and_keeps_its_turn"
+                f"[{queue}]"
+                for queue in ("celery", "celery batch", "arq", "dramatiq")
+            ),
+        ),
+        _MOVED,
+    ),
+    "test_arq.py::test_a_next_try_comes_whatever_becomes_of_the_lock": _NO_DETACH,
+    "test_celery.py::test_a_next_try_comes_whatever_becomes_of_the_lock[do not answer]": _NO_DETACH,
+    "test_celery.py::test_the_lock_is_kept_until_the_next_try_is_due": _NO_DETACH,
+    **dict.fromkeys(
+        (
+            "test_arq.py::test_a_job_does_not_run_under_another_key_than_its_own",
+            "test_celery.py::test_a_task_is_not_sent_under_another_key_than_its_own[report]",
+            "test_celery.py::test_a_task_is_not_sent_under_another_key_than_its_own[report:friday]",
+            "test_celery_calls.py::test_a_task_without_a_key_can_be_tested",
+            "test_celery_calls.py::test_a_ticket_for_another_lock_is_replaced[mutex]",
+            "test_celery_calls.py::test_a_ticket_for_another_lock_is_replaced[semaphore]",
+            "test_direct_calls.py::test_option_still_locks_a_dramatiq_message_with_another_ticket",
+            "test_dramatiq.py::test_a_message_is_not_sent_under_another_key_than_its_own",
+            "test_rq.py::test_a_job_does_not_run_under_another_key_than_its_own",
+        ),
+        _BOTH_LOCKS,
+    ),
+}
 
 NODE: dict[str, str] = {
     "bullmq.test.ts::a job that cannot take its lock along fails for good, instead of looking done": (
