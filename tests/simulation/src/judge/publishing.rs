@@ -270,7 +270,8 @@ impl Judge {
                 let what = format!("node {node} keeps {owner:?} for {ttl:?} after its job");
                 return Some((Oracle::Leftover, what));
             }
-            if is_long && ticket.taken_at.is_some() {
+            // A server that runs the publisher's commands almost one TTL late sets and extends its key again.
+            if is_long && ticket.taken_at.is_some() && key.client.is_some() {
                 nodes_of_taken.entry(owner).or_default().insert(node);
             }
         }
