@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from commands import Describer
 from oracles import CONTROL, KINDS, Finding, judge
-from points import FAULTS, LOCKS, PHASES, QUEUES, Point, Scenario, faults_at, is_in_short_form
+from points import FAULTS, LOCKS, PHASES, QUEUES, Point, Scenario, faults_at, short_faults
 from processes import Launcher
 from redis.asyncio import Redis
 from servers import VALKEY, Server
@@ -82,7 +82,7 @@ class Sweep:
             for story in sorted(stories)
             if lock != "plain"
         ]
-        scenarios = [each for each in scenarios if not options.short or is_in_short_form(each)]
+        scenarios = [each for each in scenarios if not options.short or short_faults(each)]
         controls = itertools.product(options.queue, ["plain"], [1], sorted(stories))
         scenarios = [
             each for each in [*itertools.starmap(Scenario, controls), *scenarios] if each.exists
@@ -117,7 +117,7 @@ class Sweep:
             and point.phase in options.phase
             and point.fault in options.fault
             and all(text in name for text in options.text)
-            and (not options.short or is_in_short_form(point.scenario, point.fault))
+            and (not options.short or point.fault in short_faults(point.scenario))
         )
 
     async def _run_points(self, points: list[Point]) -> None:

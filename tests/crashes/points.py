@@ -105,6 +105,10 @@ def faults_at(scenario: Scenario, write: Write) -> tuple[str, ...]:
     return ("kill", "outage") if write.arrival == scenario.majority else ("kill",)
 
 
-def is_in_short_form(scenario: Scenario, fault: str = "kill") -> bool:
-    """Returns whether `make test-long` injects `fault` into `scenario`."""
-    return scenario.lock == "once" and scenario.nodes == 1 and fault in ("kill", "outage")
+def short_faults(scenario: Scenario) -> tuple[str, ...]:
+    """Returns the faults that `make test-long` injects into `scenario`."""
+    if scenario.nodes > 1:
+        return ("kill",) if scenario.lock == "once" and scenario.story == "publish" else ()
+    if scenario.lock == "once":
+        return ("kill", "lose-reply", "outage")
+    return ("kill",) if scenario.lock == "ticket" or scenario.story == "succeed" else ()

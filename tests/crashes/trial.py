@@ -38,7 +38,7 @@ _PUBLISHER_LEASE_MS = 400
 
 #: How long a victim may try to recover from a fault before it is killed. The oracles must hold
 #: whenever that happens, so these limits affect only which code is reached.
-_RECOVERY_SECONDS = {"kill": 0, "lose-request": 8, "lose-reply": 8, "outage": 2.5}
+_RECOVERY_SECONDS = {"kill": 0, "lose-request": 30, "lose-reply": 30, "outage": 2.5}
 #: How long to wait for a victim's last writes, which a background thread may send.
 _BACKGROUND_SECONDS = 0.3
 

@@ -76,6 +76,12 @@ def _benchmarks() -> Iterator[Job]:
     yield from _pytest("benchmarks", "tests/bench/compare")
 
 
+def _crashes() -> Iterator[Job]:
+    command = [_PYTHON, "tests/crashes", "--short", f"--jobs={2 * SLOTS}"]
+    path = {"PYTHONPATH": str(ROOT / "tests/support/python")}
+    yield Job("crashes", "crashes", command, ROOT, results.summary_line, path, slots=_HALF)
+
+
 def _tools() -> Iterator[Job]:
     yield from _pytest("tools", "tests/setup")
     yield from _pytest("tools", "tests/runner")
@@ -85,7 +91,7 @@ def _tools() -> Iterator[Job]:
 SUITES: dict[str, Callable[[], Iterator[Job]]] = {
     "scenarios": _scenarios,
     "rust": _rust,
-    **({"benchmarks": _benchmarks} if LONG else {}),
+    **({"crashes": _crashes, "benchmarks": _benchmarks} if LONG else {}),
     "payments": lambda: _pytest("payments", "examples/payments/tests"),
     "quick-start": lambda: _pytest("quick-start", "tests/docs"),
     "node": _node,
