@@ -201,7 +201,7 @@ test-packages: build-packages ## Test threads, fork and exit with installed rele
 test-oldest: test-oldest-frameworks test-oldest-rust ## Test the adapters on the oldest supported frameworks and NestJS 12, and build with the oldest Rust
 
 .PHONY: test-upgrade
-test-upgrade: test-upgrade-rolling test-upgrade-packages ## Test a rolling upgrade from the previous release (ARGS="--rounds 100"), then run that release's tests on the current packages
+test-upgrade: test-upgrade-rolling test-upgrade-queue test-upgrade-packages ## Test a rolling upgrade from the previous release (ARGS="--rounds 100"), then run that release's tests on the current packages
 
 # $(call DETECTS,ARGUMENTS,MESSAGE) runs a campaign with an injected bug, which must report a matching violation.
 CAMPAIGN := target/debug/campaign
@@ -295,7 +295,7 @@ demo: prerequisites ## Process payments in three languages while servers and wor
 	.venv/bin/python3 examples/payments/demo $(ARGS)
 
 .PHONY: bench
-bench: bench-engine bench-python bench-node bench-c bench-overhead bench-limits bench-fleet ## Run every benchmark
+bench: bench-engine bench-python bench-node bench-c bench-overhead bench-jobs bench-limits bench-fleet ## Run every benchmark
 
 .PHONY: simulate
 simulate: ## Simulate the engine in virtual time, plus a tenth as many seeds in the socket mode (SEEDS=100000)
