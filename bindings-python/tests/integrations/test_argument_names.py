@@ -68,6 +68,17 @@ def test_error_names_the_adapters_argument(
     assert (error.argument, error.field) == expected
 
 
+@pytest.mark.parametrize("publish", [with_celery, with_rq, with_arq, with_dramatiq])
+def test_error_for_a_mutex_object_recommends_a_run_once_lock(
+    publish: Callable[[Any, Any], None],
+) -> None:
+    with (
+        Client(["memory://"]) as client,
+        pytest.raises(InvalidArgumentError, match=r"^key: .* not Mutex\. Pass client\.once"),
+    ):
+        publish(client.mutex("a"), 600)
+
+
 def test_locked_task_is_rejected_as_a_decorator() -> None:
     with Client(["memory://"]) as client, pytest.raises(InvalidArgumentError, match="not a decorator"):
         celery.locked_task(client, key="a")(print)

@@ -15,7 +15,7 @@ from quorlock._quorlock import NativeLock, NativeOnce, seconds_of
 from quorlock._sending import naming, naming_ticket_ttl
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_once import AsyncOnce
-from quorlock.errors import InvalidArgumentError, QuorlockError
+from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
 from quorlock.guard import Guard
 from quorlock.integrations._acquiring import record_given_back, run_blocking
 from quorlock.integrations._jobs import FIRST_TTL
@@ -53,7 +53,7 @@ def publish(
     """
     # `send` can run the job, whose errors must keep their argument names.
     with naming("name", "key"), naming_ticket_ttl():
-        lock = key if isinstance(key, Once) else client.mutex(key)
+        lock = key if isinstance(key, Once) else client.mutex(_name_of(key))
         if _is_mock(lock):
             guard = cast("Mutex", lock).try_acquire()
             return None if guard is None else send(guard.detach(ttl).encode())
@@ -73,7 +73,7 @@ async def publish_async(
 ) -> T | None:
     """The asyncio version of `publish`."""
     with naming("name", "key"), naming_ticket_ttl():
-        lock = key if isinstance(key, AsyncOnce) else client.mutex(key)
+        lock = key if isinstance(key, AsyncOnce) else client.mutex(_name_of(key))
         if _is_mock(lock):
             guard = await cast("AsyncMutex", lock).try_acquire()
             return None if guard is None else await send((await guard.detach(ttl)).encode())
@@ -105,6 +105,17 @@ async def _send_async(client: AsyncClient, ticket: Ticket, send: Callable[[str],
     except BaseException:
         await record_given_back(client, ticket)
         raise
+
+
+def _name_of(key: str) -> str:
+    """Returns `key`. Rejects a lock object with advice, because a name alone does not stop a repeat."""
+    if hasattr(key, "publish"):
+        raise invalid(
+            "name",
+            f"must be a str or a run-once lock of this client, not {type(key).__name__}. Pass "
+            "client.once(name, retention) to run the job once, or a name to only prevent overlaps",
+        )
+    return key
 
 
 def _is_mock(lock: object) -> bool:
