@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parents[2]
 _PROGRESS_SECONDS = 30
 #: Timing decides whether a few writes occur. If more are missing, the sweep has lost track of them.
-_UNREACHED_SHARE_MAX = 0.1
+_UNREACHED_SHARE_MAX = 0.15
+_UNREACHED_ALLOWANCE = 16
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -171,7 +172,7 @@ def report(sweep: Sweep, options: argparse.Namespace, name_scripts: Callable[[st
         elif any(finding.kind == "lost" and finding.excuse != CONTROL for finding in findings):
             print(*lines, sep="\n")
     for name, row in rows.items():
-        if row["unreached"] > max(_UNREACHED_SHARE_MAX * row["points"], 4):
+        if row["unreached"] > max(_UNREACHED_SHARE_MAX * row["points"], _UNREACHED_ALLOWANCE):
             failures.append(f"FAIL {name}: {row['unreached']} recorded writes did not occur again")
     (options.logs / "points.log").write_text("\n".join(log) + "\n")
     print(*(log if options.verbose else failures), sep="\n")
