@@ -57,7 +57,7 @@ fn an_adoption_swaps_the_owner_renews_and_counts_on() {
 }
 
 #[test]
-fn an_adoption_is_taken_back_with_the_time_it_had() {
+fn rollback_restores_the_publisher_with_the_ticket_ttl() {
     let mut rig = Rig::new();
     rig.acquire(1);
     rig.run(&adopt(1, 2));
@@ -66,7 +66,7 @@ fn an_adoption_is_taken_back_with_the_time_it_had() {
     let view = rig.view();
     assert_eq!(
         (view.value.as_deref(), view.ttl_ms),
-        (Some(token(1).as_bytes()), Some(TTL_MS - 300))
+        (Some(token(1).as_bytes()), Some(60_000))
     );
     assert_eq!(
         rig.run(&adopt(1, 2)),
