@@ -49,6 +49,9 @@ PYTHON: dict[str, str] = {
         ),
         _MOVED,
     ),
+    "test_metrics.py::test_a_server_that_will_fork_gets_no_threads": (
+        "The test's stand-in for the uwsgi module lacks `worker_id`, which the real module has."
+    ),
     "test_arq.py::test_a_next_try_comes_whatever_becomes_of_the_lock": _NO_DETACH,
     "test_celery.py::test_a_next_try_comes_whatever_becomes_of_the_lock[do not answer]": _NO_DETACH,
     "test_celery.py::test_the_lock_is_kept_until_the_next_try_is_due": _NO_DETACH,

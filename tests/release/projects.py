@@ -153,14 +153,16 @@ class NodeProject(Project):
     def install(self, packages: Path, versions: dict[str, str]) -> None:
         """Installs the tarballs and the binding's development dependencies, and compiles the tests."""
         binding = self.directory / "bindings-node"
-        pins = json.loads((binding / "package.json").read_text())["devDependencies"]
+        manifest = json.loads((binding / "package.json").read_text())
+        pins = manifest["devDependencies"]
         wanted = {name: version for name, version in pins.items() if not TOOLS.search(name)} | versions
         # The Express guide needs these types, which another workspace pins in the lock file.
         wanted["@types/express"] = "*"
         wanted["quorlock-test-servers"] = "file:tests/support/node"
         (self.directory / "package.json").write_text(json.dumps({"dependencies": wanted}))
         # With the original manifest, `require('quorlock')` would resolve to this directory.
-        (binding / "package.json").write_text("{}")
+        peers = {field: value for field, value in manifest.items() if field.startswith("peer")}
+        (binding / "package.json").write_text(json.dumps(peers))
         # The lock file still pins indirect dependencies, but must not link to the workspaces.
         lock_file = self.directory / "package-lock.json"
         lock = json.loads(lock_file.read_text())
