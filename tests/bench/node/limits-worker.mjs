@@ -8,7 +8,7 @@ import { Queue, Worker } from 'bullmq'
 import { Client } from 'quorlock'
 import { lockedProcessor } from 'quorlock/bullmq'
 
-const { brokerPort, nodes, limit, slots, events } = JSON.parse(process.argv[2])
+const { brokerPort, nodes, limit, slots, busyDelay, events } = JSON.parse(process.argv[2])
 const file = openSync(events, 'a')
 const record = (kind, job = -1) =>
   writeSync(file, `${JSON.stringify([kind, job, 'BullMQ', Date.now() / 1_000])}\n`)
@@ -22,6 +22,7 @@ const work = async ({ data }) => {
 const locked = lockedProcessor(client, work, {
   key: (job) => `customer:${job.data.customer}`,
   limit,
+  busyMs: busyDelay ? busyDelay * 1_000 : undefined,
 })
 const processor = (job, token, signal) => {
   record('delivery', job.data.number)

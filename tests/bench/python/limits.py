@@ -1,4 +1,4 @@
-"""Measures limits per key in BullMQ and Celery workers, and prints a Markdown table.
+"""Measures limits per key in BullMQ and Celery workers, and prints Markdown tables.
 
 A missed speed target is marked in the table. The exit status is 1 if a key exceeded its limit or a
 job did not run exactly once.
@@ -10,10 +10,10 @@ import argparse
 import sys
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple
 
+import limits_busy
 import limits_fleet
-from limits_fleet import BULLMQ, CELERY, LIMIT, Event, Job
+from limits_fleet import BULLMQ, CELERY, LIMIT, Case, Event, Job
 
 # The customer and the duration in seconds of each job, in the order of publishing.
 LOADS = {
@@ -33,21 +33,6 @@ HEADER = """\
 | Queue | Load | Throughput | Requeues per job | Wait of other customers \
 | Jobs before the urgent job | Targets |
 |---|---|---|---|---|---|---|"""
-
-
-class Case(NamedTuple):
-    """One row of the table. ``workers`` has the queue of each worker."""
-
-    workers: list[str]
-    load: str
-    jobs: list[Job]
-    slots: int = 4
-    busy_delay: float | None = None
-
-    @property
-    def title(self) -> str:
-        """The first two cells of the row."""
-        return f"{' and '.join(sorted(set(self.workers)))} | {self.load}"
 
 
 def case_of(queue: str, load: str) -> Case:
@@ -144,15 +129,10 @@ def row(case: Case, events: list[Event]) -> str:
     return f"| {' | '.join(cells)} |"
 
 
-def run(case: Case) -> list[Event]:
-    """Runs a case on its own servers and workers."""
-    return limits_fleet.run(case.jobs, case.workers, case.slots, case.busy_delay)
-
-
 def check_short_case() -> None:
     """Runs the short case, and exits with status 1 if it broke a rule."""
     case = short_case()
-    if found := violations(case, run(case)):
+    if found := violations(case, limits_fleet.run(case)):
         sys.exit(f"limits per key: {', '.join(found)}")
     print(f"BullMQ and Celery ran {len(case.jobs)} jobs once each, at most {LIMIT} per key")
 
@@ -170,14 +150,23 @@ def main() -> None:
     words = set(" ".join(arguments.words).split())
     cases = [case_of(queue, load) for queue in (BULLMQ, CELERY) for load in LOADS] + backlog_cases()
     cases = [case for case in cases if words <= set(case.title.split())]
-    if not cases:
+    busy = [case for case in limits_busy.cases() if words <= set(case.title.split())]
+    if not cases and not busy:
         parser.error("no row contains all these words")
-    print(HEADER, flush=True)
     is_correct = True
     with ThreadPoolExecutor(arguments.parallel) as pool:
-        for case, events in zip(cases, pool.map(run, cases), strict=True):
+        if cases:
+            print(HEADER, flush=True)
+        for case, events in zip(cases, pool.map(limits_fleet.run, cases), strict=True):
             print(row(case, events), flush=True)
             is_correct &= not violations(case, events)
+        if busy:
+            print(f"\n{limits_busy.HEADER}", flush=True)
+        for case in busy:
+            events, control = pool.map(limits_fleet.run, [case, limits_busy.control_of(case)])
+            broken = violations(case, events) + violations(case, control)
+            print(limits_busy.row(case, events, control, broken), flush=True)
+            is_correct &= not broken
     sys.exit(0 if is_correct else 1)
 
 
