@@ -86,7 +86,7 @@ def test_exception_counts_as_a_run(client: Client, due: datetime) -> None:
 
 
 @pytest.mark.parametrize("takeover", [True, False])
-@pytest.mark.parametrize("shutdown", [KeyboardInterrupt, SystemExit])
+@pytest.mark.parametrize("shutdown", [KeyboardInterrupt, asyncio.CancelledError])
 def test_shutdown_is_taken_over_unless_takeover_is_off(
     client: Client, due: datetime, shutdown: type[BaseException], takeover: bool
 ) -> None:

@@ -15,6 +15,7 @@ from quorlock._events import logger
 from quorlock._functions import calls_as, reject_task
 from quorlock._keys import Template, names_parameter, wrapped_by
 from quorlock._mistakes import warn_of_milliseconds
+from quorlock._outcomes import outcome_of
 from quorlock.errors import ClientClosedError, InvalidArgumentError, invalid
 from quorlock.locked import _excludes, _is_plain
 from quorlock.options import callback_of, flag_of
@@ -98,12 +99,16 @@ def stopped_error(name: str) -> ClientClosedError:
     )
 
 
-def raise_first(name: str, errors: list[Exception]) -> None:
-    """Raises the first error of the resumed firings, and logs the other errors."""
-    for error in errors[1:]:
+def raise_first(name: str, errors: list[BaseException]) -> None:
+    """Raises the first failure of the resumed firings, and logs the other failures.
+
+    An exception that counts as success, such as exit status 0, is raised only if no firing failed.
+    """
+    failures = [error for error in errors if outcome_of(error) != "succeeded"]
+    for error in failures[1:]:
         logger.error("a resumed firing of schedule %r failed", name, exc_info=error)
     if errors:
-        raise errors[0]
+        raise (failures or errors)[0]
 
 
 class RunOptions(NamedTuple):

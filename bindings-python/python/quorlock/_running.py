@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from quorlock._greenlets import park_if_forked
+from quorlock._outcomes import outcome_of
 
 if TYPE_CHECKING:
     from quorlock._retention import Hold
@@ -62,11 +63,14 @@ def is_future(kind: type) -> bool:
 
 
 def has_failed(future: Any) -> bool:
-    """Returns whether `future`, which must be done, was cancelled or has an exception."""
+    """Returns whether `future`, which must be done, makes the run of a schedule fail."""
     # `is_future` accepts objects that do not report their outcome.
     if not (hasattr(future, "cancelled") and hasattr(future, "exception")):
         return False
-    return future.cancelled() or _exception_of(future) is not None
+    if future.cancelled():
+        return True
+    error = _exception_of(future)
+    return error is not None and outcome_of(error) != "succeeded"
 
 
 def _exception_of(future: Any) -> Any:
@@ -83,7 +87,10 @@ def hold_until_done(future: Any, hold: Hold) -> None:
         try:
             if not future.cancelled():
                 error = _exception_of(future)
-                succeeded, has_run = error is None, isinstance(error, Exception)
+                succeeded = error is None
+                if error is not None and hold.guard.due is not None:
+                    outcome = outcome_of(error)
+                    succeeded, has_run = outcome == "succeeded", outcome != "interrupted"
         except Exception:
             pass
         finally:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from quorlock import _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
+from quorlock._outcomes import outcome_of
 from quorlock._stopping import Stop, Stopped
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import QuorlockError
@@ -98,7 +99,7 @@ class AsyncSchedule:
         options.check(self._client, self._name, work, is_async=True)
         stop = Stop(self._client._schedule_stop)
         runs = 0
-        errors: list[Exception] = []
+        errors: list[BaseException] = []
         due_times: list[float] = []
         try:
             stop.check()
@@ -108,7 +109,9 @@ class AsyncSchedule:
             for due in due_times:
                 try:
                     runs += await self._run_firing(self._native.firing(due, time.time()), work, options)
-                except Exception as error:
+                except BaseException as error:
+                    if outcome_of(error) == "interrupted":
+                        raise
                     errors.append(error)
         except Stopped:
             if stop.is_automatic() and not due_times:
@@ -198,7 +201,8 @@ class AsyncSchedule:
             return False
         guard = AsyncGuard(self._client, native, options.on_lost)
         guard._due = due = _firings.due_of(firing)
-        failure: Exception | None = None
+        raised: BaseException | None = None
+        has_failed = False
         try:
             async with guard:
                 scope_token = _scopes.begin(guard)
@@ -206,20 +210,23 @@ class AsyncSchedule:
                     hold_for(
                         await _awaited(work(guard, due)), guard, inspect_result=options.inspect_result
                     )
-                except Exception as error:
-                    # The block must end normally, or every replica would repeat the failure in turn.
-                    failure = error
-                    guard._mark_failed()
+                except BaseException as error:
+                    if (outcome := outcome_of(error)) == "interrupted":
+                        raise
+                    # The block must end normally, or every replica would repeat the job in turn.
+                    raised, has_failed = error, outcome == "failed"
+                    if has_failed:
+                        guard._mark_failed()
                 finally:
                     _scopes.end(scope_token)
         except QuorlockError as error:
             # If `work` abandoned the guard, the missing record is intended.
             if not guard._is_abandoned or guard.loss is not None:
-                if failure is None:
+                if not has_failed:
                     raise
                 _firings.log_unrecorded(self._name, due, error)
-        if failure is not None:
-            raise failure
+        if raised is not None:
+            raise raised
         return True
 
     def _decorator(self, **options: Any) -> Callable[[Any], Any]:

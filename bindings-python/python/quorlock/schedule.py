@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from quorlock import _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
+from quorlock._outcomes import outcome_of
 from quorlock._stopping import Stop, Stopped
 from quorlock.errors import QuorlockError
 from quorlock.guard import Guard
@@ -84,9 +85,10 @@ class Schedule:
         """Calls `work(guard, due)` unless the firing has already run. Returns whether `work` ran.
 
         If another replica is running the job, waits for the outcome, and takes over if that replica
-        dies. If `work` raises an `Exception`, the firing counts as run and the exception propagates.
-        After `KeyboardInterrupt`, `SystemExit` or `Guard.abandon`, another replica takes over.
-        Also returns `False` if `overlap` skips the firing, and after `Client.stop_schedules`.
+        dies. If `work` raises an `Exception` or calls `sys.exit`, the firing counts as run and the
+        exception propagates. Exit status 0 and `AlreadyDoneError` count as success. After
+        `KeyboardInterrupt`, an exit from a signal handler or `Guard.abandon`, another replica takes
+        over. Also returns `False` if `overlap` skips the firing, and after `Client.stop_schedules`.
 
         Args:
             work: The job. It receives the guard and the firing's due time in UTC.
@@ -135,8 +137,8 @@ class Schedule:
         It runs the firings oldest first, like `run`. If another replica is running one of them, this
         call waits and can take over, so make it in a separate thread. With takeover off, it returns 0.
 
-        If a firing raises an `Exception`, the remaining firings still run, and the first exception then
-        propagates. See `run` for the arguments and the other errors.
+        If a firing raises an `Exception` or exits, the remaining firings still run, and the first
+        failure then propagates. See `run` for the arguments and the other errors.
 
         Raises:
             ConfigError: The ACL of the nodes denies access to the run history.
@@ -145,7 +147,7 @@ class Schedule:
         options.check(self._client, self._name, work, is_async=False)
         stop = Stop(self._client._schedule_stop)
         runs = 0
-        errors: list[Exception] = []
+        errors: list[BaseException] = []
         due_times: list[float] = []
         try:
             stop.check()
@@ -153,7 +155,9 @@ class Schedule:
             for due in due_times:
                 try:
                     runs += self._run_firing(self._native.firing(due, time.time()), work, options)
-                except Exception as error:
+                except BaseException as error:
+                    if outcome_of(error) == "interrupted":
+                        raise
                     errors.append(error)
         except Stopped:
             if stop.is_automatic() and not due_times:
@@ -246,26 +250,30 @@ class Schedule:
             return False
         guard = Guard(self._client, native, options.on_lost)
         guard._due = due = _firings.due_of(firing)
-        failure: Exception | None = None
+        raised: BaseException | None = None
+        has_failed = False
         try:
             with guard:
                 scope_token = _scopes.begin(guard)
                 try:
                     hold_for(work(guard, due), guard, inspect_result=options.inspect_result)
-                except Exception as error:
-                    # The block must end normally, or every replica would repeat the failure in turn.
-                    failure = error
-                    guard._mark_failed()
+                except BaseException as error:
+                    if (outcome := outcome_of(error)) == "interrupted":
+                        raise
+                    # The block must end normally, or every replica would repeat the job in turn.
+                    raised, has_failed = error, outcome == "failed"
+                    if has_failed:
+                        guard._mark_failed()
                 finally:
                     _scopes.end(scope_token)
         except QuorlockError as error:
             # If `work` abandoned the guard, the missing record is intended.
             if not guard._is_abandoned or guard.loss is not None:
-                if failure is None:
+                if not has_failed:
                     raise
                 _firings.log_unrecorded(self._name, due, error)
-        if failure is not None:
-            raise failure
+        if raised is not None:
+            raise raised
         return True
 
     def _decorator(self, **options: Any) -> Callable[[Any], Any]:
