@@ -103,6 +103,37 @@ def test_restarted_beat_catches_up_with_the_latest_firing(
     assert fleet.app.conf.quorlock_client.schedule(LOCK).is_done(fleet.now.replace(minute=0, second=0))
 
 
+@pytest.mark.parametrize("fails", ["never", "before the send", "after the send"])
+def test_only_the_sender_calls_a_wrapper_of_apply_entry(
+    fleet: Fleet, fails: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original, callers = beat.Scheduler.apply_entry, []
+
+    def monitored(*args: Any, **options: Any) -> None:
+        # Sentry's wrapper accepts exactly two positional arguments.
+        scheduler, _ = args
+        callers.append(scheduler)
+        if fails == "before the send" and len(callers) == 1:
+            raise OSError
+        original(*args, **options)
+        if fails == "after the send":
+            raise OSError
+
+    monkeypatch.setattr(beat.Scheduler, "apply_entry", monitored)
+    beats = [fleet.beat(crontab(minute=0)) for _ in range(3)]
+    fleet.advance(HOUR, *beats)
+    assert (len(fleet.sent), callers) == (1, beats[: 2 if fails == "before the send" else 1])
+
+
+def test_failed_send_of_a_subclass_is_not_a_run(fleet: Fleet) -> None:
+    class Rejecting(Scheduler):
+        def apply_async(self, *args: Any, **options: Any) -> None:
+            raise beat.SchedulingError("rejected")
+
+    fleet.advance(HOUR, fleet.beat(crontab(minute=0), Rejecting), fleet.beat(crontab(minute=0)))
+    assert len(fleet.sent) == 1
+
+
 @pytest.mark.parametrize("sender", [0, 1], ids=["same-beat", "other-beat"])
 def test_failed_send_is_not_a_run(fleet: Fleet, sender: int) -> None:
     beats = [fleet.beat(crontab(minute=0)) for _ in range(2)]

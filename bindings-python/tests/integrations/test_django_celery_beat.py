@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import django
 import pytest
 import redis
-from celery import Celery
+from celery import Celery, beat
 from django.core.management import call_command
 from django.db import OperationalError, connection
 from pages import blocks
@@ -189,6 +189,23 @@ def beats(client: Client, project: Path) -> Iterator[Beats]:
     yield beats
     for scheduler in beats.schedulers:
         scheduler.close()
+
+
+def test_only_the_leader_calls_a_wrapper_of_apply_entry(
+    beats: Beats, models: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original, callers = beat.Scheduler.apply_entry, []
+
+    def monitored(scheduler: Any, entry: Any, **options: Any) -> None:
+        callers.append(scheduler)
+        original(scheduler, entry, **options)
+
+    monkeypatch.setattr(beat.Scheduler, "apply_entry", monitored)
+    add(models, "report")
+    leader, standby = beats.start(), beats.start()
+    beats.run_until(leader, "report")
+    standby.tick()
+    assert callers == [leader]
 
 
 def test_closed_leader_resigns(beats: Beats, models: Any, client: Client) -> None:

@@ -26,6 +26,7 @@ from quorlock.errors import (
     invalid,
 )
 from quorlock.integrations._celery_due import RETENTION_MAX, aligned, due_of, require_supported
+from quorlock.integrations._celery_entries import send_entry
 
 if TYPE_CHECKING:
     from quorlock.guard import Guard
@@ -213,16 +214,15 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             return True
         failure: Exception | None = None
         has_started = False
+        apply_entry = super().apply_entry
 
         def send(guard: Guard, due: datetime) -> None:
             nonlocal failure, has_started
             has_started = True
             if firing.is_sent:
                 return
-            self.logger.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
             try:
-                # Celery's `apply_entry` only logs an error, so a failed send would count as a run.
-                self.apply_async(entry, producer=firing.producer, advance=False)
+                send_entry(self, apply_entry, entry, firing.producer)
             except beat.SchedulingError as error:
                 failure = error
                 guard.abandon()

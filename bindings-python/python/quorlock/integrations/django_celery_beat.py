@@ -21,6 +21,7 @@ from quorlock._events import logger
 from quorlock._mistakes import warn_of_old_version
 from quorlock.errors import LockTimeoutError
 from quorlock.integrations._celery_beat import client_of
+from quorlock.integrations._celery_entries import send_entry
 
 if TYPE_CHECKING:
     from quorlock.election import Election
@@ -110,9 +111,8 @@ class DatabaseScheduler(schedulers.DatabaseScheduler):  # type: ignore[misc]
         # Beat has just connected to the broker, which can take longer than the lease.
         if self._term is None or not self._term.is_held:
             raise _LeadershipEnded
-        self.logger.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
         try:
-            self.apply_async(entry, producer=producer, advance=False)
+            send_entry(self, super().apply_entry, entry, producer)
         except SchedulingError as error:
             # The entry is still due in the database.
             self._retry_at[entry.name] = time.monotonic() + _RETRY_SECONDS
