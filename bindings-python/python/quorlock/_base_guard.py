@@ -43,6 +43,8 @@ class Holding:
     _retention: Retention | None = None
     _holder: _holders.Holder | None = None
     _is_in_block = False
+    # A generator that keeps the lock is computing an item.
+    _is_in_step = False
     # The release has started in the background, and `is_held` may still be true for a moment.
     _is_releasing = False
 

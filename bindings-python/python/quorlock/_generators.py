@@ -74,13 +74,14 @@ class Reading:
         scope_token = _scopes.begin(self._guard) if self._is_current else None
         # Each step can run on a different thread. Between steps, the reader does not hold the lock.
         _holders.record(self._guard)
+        self._guard._is_in_step = True
         try:
             yield
         except BaseException as error:
             self.finish(isinstance(error, (StopIteration, StopAsyncIteration)))
             raise
         finally:
-            self._guard._holder = None
+            self._guard._holder, self._guard._is_in_step = None, False
             if scope_token is not None:
                 _scopes.end(scope_token)
 

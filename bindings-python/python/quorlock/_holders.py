@@ -62,6 +62,14 @@ def own() -> Iterator[Any]:
     return (guard for guard, holder in _valid_records() if holder in callers)
 
 
+def is_bare(guard: Any) -> bool:
+    """Returns whether no block or generator step ties `guard` to its holder.
+
+    The caller of `acquire` may have passed such a guard to another thread or task.
+    """
+    return not (guard._is_in_block or guard._is_in_step)
+
+
 def _caller() -> Holder:
     loop = asyncio._get_running_loop()
     task = None if loop is None else ref(asyncio.current_task(loop) or loop)

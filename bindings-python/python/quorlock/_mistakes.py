@@ -1,4 +1,4 @@
-"""Warns once about values that are valid, but are probably mistakes.
+"""Warns once about values and calls that are valid, but are probably mistakes.
 
 The warnings are logged, because `warnings.warn` would stop a working program under `-W error`.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from quorlock._option_types import TTL_MAX_SECONDS
 
@@ -47,6 +47,31 @@ def warn_of_placeholder(template: str, unused_parameters: Iterable[str]) -> None
         )
 
 
+def warn_of_bare_guard(guard: Any) -> None:
+    """Warns once per process that a direct call shares a guard that no block has entered."""
+    statement = "async with" if hasattr(guard, "__aenter__") else "with"
+    _warn_once(
+        f"a direct call of a job shares the lock on {guard.resource!r}, because this thread or task "
+        f"acquired the lock earlier without `{statement}`. If that guard was passed to another thread "
+        f"or task, both now run concurrently. Enter `{statement} guard:` in the thread or task that "
+        "uses the lock",
+        topic="bare guard",
+    )
+
+
+def warn_of_nested_skip(function: Any, guard: Any) -> None:
+    """Warns once per function that a call was skipped because its own caller holds the lock."""
+    # A partial or a callable object has no name, and its `repr` could contain secrets.
+    named = function if hasattr(function, "__qualname__") else type(function)
+    name = f"{named.__module__}.{named.__qualname__}"
+    _warn_once(
+        f"{name} was skipped, because an enclosing call or `with` block holds its lock on "
+        f'{guard.resource!r}. With when_held="skip", such a nested call never runs. Move the work to a '
+        "function without @client.locked and call that function, or use a different key",
+        topic=f"nested skip of {name}",
+    )
+
+
 def warn_of_old_version(distribution: str, oldest: str) -> None:
     """Warns if the library of an optional integration is older than version `oldest`."""
     # This import is slow, and only the integrations need it.
@@ -68,7 +93,8 @@ def _numbers(version: str) -> list[int]:
     return [int(number) for number in re.findall(r"\d+", version)]
 
 
-def _warn_once(message: str) -> None:
-    if message not in _logged:
-        _logged.add(message)
+def _warn_once(message: str, topic: str | None = None) -> None:
+    topic = topic or message
+    if topic not in _logged:
+        _logged.add(topic)
         logging.getLogger("quorlock").warning("%s", message)

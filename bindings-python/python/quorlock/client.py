@@ -634,7 +634,8 @@ class Client(_Closable):
             InvalidArgumentError: When decorating, if the key uses an unknown parameter, or the function
                 is a coroutine function, a generator function or already a task. When calling, if an
                 argument that the key uses is missing or would format differently in each process (such
-                as an object's memory address), or an enclosing call already holds the lock.
+                as an object's memory address), or an enclosing call already holds the lock. With
+                `"skip"`, such a nested call returns `None` instead, and logs a warning once.
 
         Examples:
             >>> client = Client(["memory://locked-doc"])

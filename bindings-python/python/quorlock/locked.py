@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import functools
 import inspect
+import math
 from datetime import timedelta
 from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from quorlock import _scopes
+from quorlock import _holders, _scopes
 from quorlock._deferred_results import follow
 from quorlock._functions import calls_as, reject_task
 from quorlock._keys import Template, call_key_function, wrapped_by
+from quorlock._mistakes import warn_of_nested_skip
 from quorlock._signature import signature_of
 from quorlock.async_lock import AsyncMulti, AsyncMutex
 from quorlock.errors import LockContendedError, LockTimeoutError, invalid
@@ -100,12 +102,13 @@ class Locking(NamedTuple):
         @functools.wraps(function)
         def under_lock(*args: Any, **kwargs: Any) -> Any:
             lock = lock_of(args, kwargs)
-            if self._skips_nested_call(lock):
+            if self._skips_nested_call(function, lock):
                 return None
             try:
                 guard = lock.acquire(**self.options)
             except (LockContendedError, LockTimeoutError):
                 if self.when_held == "skip":
+                    _warn_if_caller_holds(function, lock)
                     return None
                 raise
             with guard:
@@ -128,12 +131,13 @@ class Locking(NamedTuple):
         @functools.wraps(function)
         async def under_lock(*args: Any, **kwargs: Any) -> Any:
             lock = lock_of(args, kwargs)
-            if self._skips_nested_call(lock):
+            if self._skips_nested_call(function, lock):
                 return None
             try:
                 guard = await lock.acquire(**self.options)
             except (LockContendedError, LockTimeoutError):
                 if self.when_held == "skip":
+                    _warn_if_caller_holds(function, lock)
                     return None
                 raise
             async with guard:
@@ -176,7 +180,7 @@ class Locking(NamedTuple):
             return self.client.mutex(name)
         return self.client.semaphore(name, self.limit)
 
-    def _skips_nested_call(self, lock: Any) -> bool:
+    def _skips_nested_call(self, function: Any, lock: Any) -> bool:
         """Returns whether to skip the call because an enclosing call holds `lock`.
 
         Raises:
@@ -188,6 +192,7 @@ class Locking(NamedTuple):
         for guard in _scopes.own():
             if _excludes(guard, lock):
                 if self.when_held == "skip":
+                    warn_of_nested_skip(function, guard)
                     return True
                 kind = type(guard).__name__
                 raise invalid(
@@ -196,6 +201,20 @@ class Locking(NamedTuple):
                     f"Use {kind}.current().reenter()",
                 )
         return False
+
+
+def _warn_if_caller_holds(function: Any, lock: Any) -> None:
+    """Warns if enclosing calls or blocks hold `lock`, or all permits of the semaphore `lock`."""
+    guards = [*_scopes.own(), *(guard for guard in _holders.own() if not _holders.is_bare(guard))]
+    slots: set[int] = set()
+    for guard in guards:
+        if guard is None or guard._client is not lock._client or not guard.is_held:
+            continue
+        if guard.resource in lock.names:
+            slots.update(guard.slots)
+        if _excludes(guard, lock) or len(slots) >= getattr(lock, "limit", math.inf):
+            warn_of_nested_skip(function, guard)
+            return
 
 
 def _excludes(guard: Any, lock: Any) -> bool:

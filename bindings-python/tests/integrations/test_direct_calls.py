@@ -25,6 +25,7 @@ from quorlock import (
     InvalidArgumentError,
     LeaseLostError,
     LockContendedError,
+    _mistakes,
 )
 from quorlock.integrations import arq, rq
 from quorlock.integrations.celery import locked_task
@@ -83,6 +84,55 @@ def test_call_shares_the_lock_however_it_was_acquired(job: Any, client: Client) 
     assert guard.release().result == "released"
     with held_elsewhere(client, "a"):
         assert job() is None
+
+
+def test_only_sharing_a_bare_guard_warns_once(
+    job: Any, client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    def rows() -> Generator[str]:
+        yield job()
+
+    _mistakes._logged.clear()
+    mutex = client.mutex("a")
+    for block in (lambda: mutex, mutex.using, mutex.acquire):
+        with block():
+            assert job() == "locked"
+    for decorator in (mutex.using(), client.locked("a")):
+        assert decorator(lambda: job())() == "locked"
+        assert list(decorator(lambda: rows())()) == ["locked"]
+    assert list(mutex.using()(rows)()) == ["locked"]
+    with ThreadPoolExecutor(1) as pool, contextlib.ExitStack() as stack:
+        guard = mutex.acquire()
+        assert pool.submit(job).result() is None
+        pool.submit(stack.enter_context, guard).result()
+        assert (job(), pool.submit(job).result()) == (None, "locked")
+    assert "shares the lock" not in caplog.text
+
+    guard = mutex.acquire()
+    assert [job(), job()] == ["locked", "locked"]
+    guard.release()
+    assert caplog.text.count("Enter `with guard:`") == 1
+
+
+def test_only_sharing_a_bare_async_guard_warns(
+    async_client: AsyncClient, caplog: pytest.LogCaptureFixture
+) -> None:
+    @arq.locked_job(async_client, key="a")
+    async def job(ctx: Any) -> None:
+        pass
+
+    async def main() -> None:
+        async with async_client.mutex("a"):
+            await job({})
+        await async_client.locked("a")(lambda: asyncio.gather(job({})))()
+        assert "shares the lock" not in caplog.text
+        guard = await async_client.mutex("a").acquire()
+        await job({})
+        await guard.release()
+
+    _mistakes._logged.clear()
+    asyncio.run(main())
+    assert caplog.text.count("Enter `async with guard:`") == 1
 
 
 def test_ticket_is_shared_only_after_adoption(job: Any, client: Client) -> None:

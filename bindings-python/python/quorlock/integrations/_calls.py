@@ -11,6 +11,7 @@ from quorlock import _holders, _scopes
 from quorlock._base_guard import Holding
 from quorlock._deferred_results import follow
 from quorlock._loop import blocked_loops
+from quorlock._mistakes import warn_of_bare_guard
 from quorlock.integrations._acquiring import acquire, run_blocking
 from quorlock.integrations._jobs import Delivery, JobRejected, Policy, job_scope
 from quorlock.integrations._pairs import covers
@@ -45,8 +46,11 @@ def enclosing_guard(lock: Key) -> AnyGuard | None:
 
 def reenter_enclosing(lock: Key) -> AnyGuard | None:
     """Re-enters `lock` if the caller or an enclosing job holds it, else returns `None`."""
-    held = (guard for guard in _holders.own() if _can_reenter(guard, lock))
-    guard = enclosing_guard(lock) or next(held, None)
+    guard = enclosing_guard(lock)
+    if guard is None:
+        guard = next((each for each in _holders.own() if _can_reenter(each, lock)), None)
+        if guard is not None and _holders.is_bare(guard):
+            warn_of_bare_guard(guard)
     return None if guard is None else guard.reenter()
 
 
