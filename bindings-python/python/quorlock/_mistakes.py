@@ -62,7 +62,7 @@ def warn_of_bare_guard(guard: Any) -> None:
 def warn_of_nested_skip(function: Any, guard: Any) -> None:
     """Warns once per function that a call was skipped because its own caller holds the lock."""
     # A partial or a callable object has no name, and its `repr` could contain secrets.
-    named = function if hasattr(function, "__qualname__") else type(function)
+    named: Any = function if hasattr(function, "__qualname__") else function.__class__
     name = f"{named.__module__}.{named.__qualname__}"
     _warn_once(
         f"{name} was skipped, because an enclosing call or `with` block holds its lock on "
