@@ -258,6 +258,7 @@ include tests/bench/rules.mk
 include tests/docs/rules.mk
 include tests/release/rules.mk
 include tests/services/rules.mk
+include tests/deployments/python.mk
 include tests/crashes/rules.mk
 include examples/payments/rules.mk
 include examples/monitoring/rules.mk

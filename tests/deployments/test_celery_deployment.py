@@ -1,0 +1,134 @@
+"""A rolling deployment of Celery repeats and fails no more work with Quorlock than without it.
+
+Two prefork workers are replaced in turn. Each receives SIGTERM while it runs jobs of 8 and 25 s, and
+while jobs of 0.3 s wait in the queue. All modes run concurrently, each with a separate server.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, NamedTuple
+
+import celery_shop
+import pytest
+from celery_shop import MODES, Shop
+from polling import wait_until
+from servers import Servers
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+# More than the workers prefetch, so that jobs also wait in the broker.
+STANDING_JOBS = 60
+CUSTOMERS = 20
+TIMEOUT_SECONDS = 60
+
+
+class Result(NamedTuple):
+    """The number of jobs in one deployment, and the work that went wrong."""
+
+    jobs: int
+    repeated: int
+    failed: int
+    unfinished: int
+
+
+def kill(worker: subprocess.Popen[bytes]) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(worker.pid, signal.SIGKILL)
+    worker.wait()
+
+
+def deploy(mode: str, log_path: Path) -> Result:
+    with Servers(1) as servers, contextlib.ExitStack() as cleanup, log_path.open("w") as log:
+        shop = cleanup.enter_context(contextlib.closing(Shop(mode, servers.urls[0])))
+        records = shop.records
+        jobs = 0
+
+        def publish(customer: str, seconds: float, queue: str = "celery") -> int:
+            nonlocal jobs
+            jobs += 1
+            shop.publish(jobs, customer, seconds, queue)
+            return jobs
+
+        def pending() -> int:
+            return int(jobs - records.scard("completed") - records.llen("failures"))
+
+        def under_load(description: str, condition: Callable[[], object]) -> None:
+            def refill_and_check() -> object:
+                time.sleep(0.1)
+                for _ in range(STANDING_JOBS - pending()):
+                    publish(str(jobs % CUSTOMERS), 0.3)
+                return condition()
+
+            wait_until(f"{description} ({mode})", refill_and_check, TIMEOUT_SECONDS)
+
+        def start(queue: str) -> subprocess.Popen[bytes]:
+            command = [sys.executable, celery_shop.__file__, mode, servers.urls[0], queue]
+            worker = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+            cleanup.callback(kill, worker)
+            under_load("the worker is ready", lambda: records.sismember("ready", worker.pid))
+            return worker
+
+        def replace(queue: str, worker: subprocess.Popen[bytes]) -> None:
+            # Only this worker consumes `queue`, so both long jobs run here.
+            long_jobs = [publish(f"{queue}-{seconds}", seconds, queue) for seconds in (25, 8)]
+            under_load("the long jobs start", lambda: all(records.hmget("starts", long_jobs)))
+            # With a key or a limit, these jobs compete with the draining worker for its locks.
+            for seconds in (25, 8) * 3:
+                publish(f"{queue}-{seconds}", 0.3)
+            under_load("jobs wait in the broker", lambda: records.llen("celery"))
+            assert not any(records.smismember("completed", long_jobs))
+            worker.terminate()
+            records.sadd("draining", worker.pid)
+            start(queue)
+            under_load("the worker exits", lambda: worker.poll() is not None)
+            assert worker.returncode == 0
+
+        for queue, worker in [(queue, start(queue)) for queue in ("first", "second")]:
+            replace(queue, worker)
+
+        # A repeat can still be queued after every job has completed once.
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while time.monotonic() < deadline and (
+            pending() > 0 or records.exists("celery", "first", "second", "unacked")
+        ):
+            time.sleep(0.1)
+        repeated = sum(int(count) - 1 for count in records.hvals("starts"))
+        return Result(jobs, repeated, records.llen("failures"), max(0, pending()))
+
+
+@pytest.fixture(scope="module")
+def results(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Result]:
+    modes, logs = ["plain", *MODES], tmp_path_factory.mktemp("workers")
+    print(f"\nworker logs: {logs}")
+    with ThreadPoolExecutor(len(modes)) as pool:
+        deployments = {mode: pool.submit(deploy, mode, logs / f"{mode}.log") for mode in modes}
+    results = {mode: deployment.result() for mode, deployment in deployments.items()}
+    for mode, result in results.items():
+        print(f"{mode:16} {result}")
+    return results
+
+
+def is_worse(result: Result, plain: Result) -> bool:
+    return (
+        result.repeated > plain.repeated
+        or result.failed > plain.failed
+        or result.unfinished > plain.unfinished
+    )
+
+
+@pytest.mark.parametrize("mode", [mode for mode in MODES if mode != "injected bug"])
+def test_deployment_is_no_worse_than_with_plain_celery(results: dict[str, Result], mode: str) -> None:
+    assert not is_worse(results[mode], results["plain"])
+
+
+def test_client_that_closes_while_its_worker_drains_is_detected(results: dict[str, Result]) -> None:
+    assert is_worse(results["injected bug"], results["plain"])
