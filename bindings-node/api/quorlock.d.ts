@@ -1138,6 +1138,8 @@ export declare class Guard {
 export declare function guardOf(native: NativeGuard, client: Client, resource: string, owner?: object): Guard;
 /** Aborts the signals of the lost guards of `client` now, without waiting for the engine's notifications. */
 export declare function notifyLostGuardsOf(client: Client): void;
+/** Returns the held guards of `client` whose `signal` property has been read. */
+export declare function guardsWithSignalOf(client: Client): Guard[];
 /** Allows the guards of a closing client to be garbage-collected. */
 export declare function unpinGuardsOf(client: Client): void;
 
@@ -1384,7 +1386,8 @@ import type { Guard } from '../guard.js';
  * acquires the lock. If the override calls neither method and completes a job that needs a lock, the job runs unlocked
  * and the process emits the warning `QUORLOCK_LOCK_BYPASSED`.
  *
- * On shutdown, the client waits up to `shutdownMs` for running jobs before it closes.
+ * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 5 s and requeued. To set another limit
+ * for all jobs, use `shutdownMs`.
  */
 export declare abstract class LockedWorkerHost<T extends object, R> extends WorkerHost implements OnModuleDestroy {
     #private;
@@ -1401,8 +1404,8 @@ export declare abstract class LockedWorkerHost<T extends object, R> extends Work
     /** Acquires the job's lock and calls {@link work}. BullMQ calls this method for each delivery. */
     process(job: Job<Locked<T>, R>, token?: string, signal?: AbortSignal): Promise<R | undefined>;
     /**
-     * Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. Also waits up to 10 s
-     * until the jobs that this worker delayed for a busy `key` are promoted for other workers.
+     * Stops taking jobs, and waits for running jobs. Also waits up to 10 s until the jobs that this worker delayed for a
+     * busy `key` are promoted for other workers.
      */
     onModuleDestroy(): Promise<void>;
 }
@@ -1714,9 +1717,9 @@ import type { QuorlockAsyncOptions, QuorlockNaming, QuorlockOptions } from './op
  *
  * Modules that pass equal options share one client. To create a client with different options, give it a `name`.
  *
- * On shutdown, the client closes after running requests, jobs and the hooks of all other modules. After `shutdownMs`,
- * it aborts the signals of all locks, but a running method keeps its lock. Call `app.enableShutdownHooks()` so that
- * SIGTERM shuts down in this order.
+ * On shutdown, running scheduled methods get time to finish before other modules close. The client closes after running
+ * requests, jobs and the hooks of all other modules. See {@link QuorlockOptions.shutdownMs} for the time limits. Call
+ * `app.enableShutdownHooks()` so that SIGTERM shuts down in this order.
  */
 export declare class QuorlockModule {
     /** Registers a client with the given options. */
@@ -1734,11 +1737,12 @@ export interface QuorlockOptions extends ClientOptions {
     /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. */
     readonly nodes: readonly string[];
     /**
-     * How long `@Locked()` methods and locked jobs may keep running after shutdown starts, in milliseconds. Default:
-     * 5,000.
+     * How long locked methods and jobs may keep running after shutdown starts, in milliseconds. After that, their signals
+     * are aborted and no lock can be acquired. Calls that are still running one second later reject with
+     * `LeaseLostError`. Each lock is kept until its method ends or the process exits.
      *
-     * After that, their signals are aborted. Calls that are still running one second later reject with `LeaseLostError`.
-     * Each lock is kept until its method ends or the process exits.
+     * By default, requests and jobs have no limit, as in plain NestJS, and locks can be acquired until the client closes.
+     * Only work that uses its signal is aborted, after 5 s.
      */
     readonly shutdownMs?: number | undefined;
 }

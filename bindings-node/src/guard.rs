@@ -101,6 +101,16 @@ impl NativeGuard {
     }
 
     #[napi]
+    pub fn interrupt(&self) {
+        self.guard.interrupt();
+    }
+
+    #[napi]
+    pub fn spare(&self) {
+        self.guard.spare();
+    }
+
+    #[napi]
     pub fn ms_to_deadline(&self) -> f64 {
         self.guard.time_to_deadline().as_secs_f64() * 1e3
     }

@@ -235,7 +235,8 @@ function supervise(guard: Guard, progress: Progress, unreadMs?: number, isOption
     process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_RESULT_NOT_READ' })
   }
   const timer = unreadMs === undefined ? undefined : setTimeout(onUnread, unreadMs).unref()
-  if (signal.aborted) onLoss()
+  // During a shutdown, reading `aborted` of a held lock would count as a use of the signal.
+  if (guard.loss !== null && signal.aborted) onLoss()
   const stopListening = guard.onLoss(onLoss)
   progress.onFinish(() => {
     clearTimeout(timer)

@@ -562,6 +562,17 @@ export class Guard {
     this.#native.keepUntilDeadline()
   }
 
+  /** @internal Aborts the signal, and reports the loss `closed`. The lock is renewed until this guard is released. */
+  interrupt(): void {
+    this.#native.interrupt()
+    if (this.loss !== null) this.handleEvent()
+  }
+
+  /** @internal Exempts this lock from `Client.interrupt`. */
+  spare(): void {
+    this.#native.spare()
+  }
+
   /** @internal True once this guard was released, abandoned or detached. */
   get isEnded(): boolean {
     return this.#isEnded
@@ -672,6 +683,13 @@ export function notifyLostGuardsOf(client: Client): void {
   for (const guard of pinned.keys())
     if (guard instanceof Guard && guard.client === client && guard.loss !== null)
       guard.handleEvent()
+}
+
+/** Returns the held guards of `client` whose `signal` property has been read. */
+export function guardsWithSignalOf(client: Client): Guard[] {
+  return [...pinned.keys()]
+    .filter((one) => one instanceof Guard)
+    .filter((one) => one.client === client)
 }
 
 /** Allows the guards of a closing client to be garbage-collected. */

@@ -258,7 +258,8 @@ export async function hold<T>(
   try {
     result = await within(() => Result.of(work, { field, inspectResult }))
     // A guard that `work` released or detached is not held either, and that is not an error.
-    isHeld = guard.isHeld
+    // After a shutdown, reading `guard.isHeld` would interrupt the finished work.
+    isHeld = guard.remainingMs > 0
     if (!isHeld && guard.loss !== null) {
       if (result.deferred.size > 0) {
         // Stop the returned work now, because the engine's notification may not have arrived yet.

@@ -127,6 +127,21 @@ impl Guard {
         }
     }
 
+    /// Makes the guards of this lock report `Loss::Closed`, so that their work stops and is not recorded as done. The
+    /// lock is still renewed until its last guard is released.
+    #[doc(hidden)]
+    pub fn interrupt(&self) {
+        if !self.share.has_left() {
+            self.lease().interrupt();
+        }
+    }
+
+    /// Exempts this lock from `Client::interrupt`, so that its work can still finish and be recorded as done.
+    #[doc(hidden)]
+    pub fn spare(&self) {
+        self.lease().spare();
+    }
+
     /// Returns the fencing token, which is larger than the token of every earlier holder. Pass it with every write, so
     /// that the data store can reject writes with an older token.
     ///

@@ -1,5 +1,7 @@
 /** Combines the signals that can abort a job. */
 
+import { markAsForwarder } from '../signal-use.js'
+
 /** The signal that a job's work receives. */
 export interface JobSignal {
   readonly signal: AbortSignal
@@ -23,6 +25,7 @@ export function jobSignal(
     controller.abort((target as AbortSignal).reason)
     if (isOpen && target !== cancelled) onLoss()
   }
+  markAsForwarder(onAbort, controller.signal)
   for (const source of sources) {
     if (source.aborted) controller.abort(source.reason)
     else source.addEventListener('abort', onAbort)

@@ -20,7 +20,7 @@ import { ConfigError } from '../errors.js'
 import type { Guard } from '../guard.js'
 import { findClientFor } from '../nestjs/application.js'
 import { Holder } from '../nestjs/current-guard.js'
-import { shutdownOf } from '../nestjs/shutdown.js'
+import { isCausedByShutdown, shutdownOf } from '../nestjs/shutdown.js'
 import { InjectQuorlock } from '../nestjs/tokens.js'
 import { checkPeer } from '../peers.js'
 import { lockOverrides, underProcessor, unwrapped } from './overrides.js'
@@ -59,7 +59,8 @@ const INJECTED = Symbol('quorlock.host')
  * acquires the lock. If the override calls neither method and completes a job that needs a lock, the job runs unlocked
  * and the process emits the warning `QUORLOCK_LOCK_BYPASSED`.
  *
- * On shutdown, the client waits up to `shutdownMs` for running jobs before it closes.
+ * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 5 s and requeued. To set another limit
+ * for all jobs, use `shutdownMs`.
  */
 export abstract class LockedWorkerHost<T extends object, R>
   extends WorkerHost
@@ -115,8 +116,8 @@ export abstract class LockedWorkerHost<T extends object, R>
   }
 
   /**
-   * Stops taking jobs, and waits for running jobs. After `shutdownMs`, their signals are aborted. Also waits up to 10 s
-   * until the jobs that this worker delayed for a busy `key` are promoted for other workers.
+   * Stops taking jobs, and waits for running jobs. Also waits up to 10 s until the jobs that this worker delayed for a
+   * busy `key` are promoted for other workers.
    */
   async onModuleDestroy(): Promise<void> {
     const worker = this.#worker()
@@ -163,9 +164,16 @@ export abstract class LockedWorkerHost<T extends object, R>
       // With `whenUnlocked: 'run'`, a job may have no lock.
       if ((guard as Guard | null) === null) return shutdownOf(client).run(null, run)
       const holder = new Holder(guard)
-      return shutdownOf(client).run(guard.resource, (track) => {
+      const shutdown = shutdownOf(client)
+      return shutdown.run(guard.resource, async (track) => {
         track(guard)
-        return holder.within(holder.withFrameName(run))
+        try {
+          return await holder.within(holder.withFrameName(run))
+        } catch (error) {
+          // The shutdown stopped a nested call. Interrupting the job requeues it without consuming an attempt.
+          if (shutdown.signal.aborted && isCausedByShutdown(error)) guard.interrupt()
+          throw error
+        }
       })
     }
     return lockedProcessor(client, work, this.#options as AnyProcessorOptions)

@@ -28,12 +28,12 @@ import { OverrideCheck } from './overrides.js'
 import { ScheduleCheck } from './schedule-check.js'
 import { resumeAtStartup } from './schedule-resume.js'
 import { scheduledMethodsIn } from './scheduled-methods.js'
-import { SHUTDOWN_MS, shutdownOf } from './shutdown.js'
+import { shutdownOf } from './shutdown.js'
 
 checkPeer('@nestjs/common')
 checkPeer('@nestjs/core')
 
-/** The interval at which idle HTTP connections are closed after `shutdownMs` has elapsed. */
+/** The interval at which idle HTTP connections are closed during a slow shutdown. */
 const DISCONNECT_MS = 20
 
 /** A client and the module options that it was created from. */
@@ -79,7 +79,7 @@ export class ClientRegistry {
     const other = same.find((entry) => entry.isGlobal)
     if (isGlobal && other !== undefined && test === undefined)
       warnAboutDuplicate(name, other.options, options)
-    const { nodes, shutdownMs = SHUTDOWN_MS, ...rest } = options
+    const { nodes, shutdownMs, ...rest } = options
     const client = new Client(nodes, rest)
     logWarnings(client, (message) => {
       new Logger('QuorlockModule').warn(message)
@@ -129,15 +129,15 @@ export class ClientRegistry {
     }
   }
 
-  /** Stops BullMQ workers from taking new jobs, and starts each client's shutdown timer. */
-  beginShutdown(): void {
-    // Nest closes BullMQ workers late. If a slow request consumed all of `shutdownMs`, jobs started in the meantime
-    // would find their client closed.
+  /** Stops BullMQ workers from taking new jobs, and waits for scheduled methods while all modules are still open. */
+  async beginShutdown(): Promise<void> {
+    // Nest closes BullMQ workers late. Jobs that start in the meantime would prolong the shutdown, and would find
+    // their client closed after `shutdownMs`.
     for (const instance of this.#providers())
       workerOf(instance)
         ?.close()
         .catch(() => undefined)
-    for (const { client } of this.#registrations) shutdownOf(client).begin()
+    await Promise.all(this.#registrations.map(({ client }) => shutdownOf(client).begin()))
   }
 
   /** Handles the shutdown hook of a boundary module. The second boundary to call it closes the clients. */
@@ -165,7 +165,8 @@ export class ClientRegistry {
     const server = httpAdapter?.getHttpServer() as Partial<Server> | undefined
     const timer = setInterval(() => {
       if (this.#isClosed) clearInterval(timer)
-      else server?.closeIdleConnections?.()
+      // While the server accepts requests, a client may be about to reuse its connection.
+      else if (server?.listening !== true) server?.closeIdleConnections?.()
     }, DISCONNECT_MS)
     timer.unref()
   }
@@ -234,7 +235,7 @@ class ClientsModule {}
 /**
  * A module at one end of the order in which Nest calls lifecycle hooks. The direction of that order differs between
  * Nest versions, so there is one at each end. At startup, the last to be called resumes the schedules. At shutdown, the
- * first starts the shutdown timer, and the last closes the clients, after every module that uses them.
+ * first waits for scheduled methods, and the last closes the clients, after every module that uses them.
  */
 abstract class BoundaryModule
   implements OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
@@ -250,8 +251,8 @@ abstract class BoundaryModule
     this.#clients.start()
   }
 
-  onModuleDestroy(): void {
-    this.#clients.beginShutdown()
+  onModuleDestroy(): Promise<void> {
+    return this.#clients.beginShutdown()
   }
 
   onApplicationShutdown(): Promise<void> {

@@ -26,6 +26,7 @@ import { checkMethod, injectedClient } from './injected.js'
 import { acquireNested, tryAcquireNested } from './nested.js'
 import { registerLocked, reenterOverride } from './overrides.js'
 import { shutdownOf } from './shutdown.js'
+import { hasTimer } from './timers.js'
 import { InjectQuorlock } from './tokens.js'
 
 /** A lock name, a list of names, or a function that computes either from the method's arguments. */
@@ -135,6 +136,8 @@ export function Locked<Args extends readonly any[]>(
     }
     InjectQuorlock(client)(target, injected)
 
+    // The timer's metadata is on the outermost wrapper, which another decorator may create later.
+    const isScheduled = (): boolean => hasTimer(Reflect.get(target, property) as object)
     const underLock = (self: object | undefined, args: [...Args]): Promise<unknown> => {
       const owner = injectedClient(self, injected, client, { target, property })
       const names = namesOf(key, args)
@@ -156,7 +159,7 @@ export function Locked<Args extends readonly any[]>(
         return holders.length > 0 ? acquireNested(holders, lock, acquire) : lock.acquire(acquire)
       }
       const work = (): Promise<unknown> => method.apply(self, args) as Promise<unknown>
-      return shutdownOf(owner).run([names].flat().join(', '), async (track) => {
+      const run = async (track: (guard: Guard) => void): Promise<unknown> => {
         const guard = await acquireGuard()
         if (guard === null) return undefined
         track(guard)
@@ -170,7 +173,8 @@ export function Locked<Args extends readonly any[]>(
         // BullMQ stores the result of a `@Processor()` class's `process` method.
         const [job, token] = args as unknown[]
         return property === 'process' && isDelivery(job, token) ? storable(job, result) : result
-      })
+      }
+      return shutdownOf(owner).run([names].flat().join(', '), run, isScheduled)
     }
     const locked = types.isGeneratorFunction(method)
       ? async function* (this: object | undefined, ...args: [...Args]): Items {

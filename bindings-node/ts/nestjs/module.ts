@@ -25,9 +25,9 @@ import { quorlockToken } from './tokens.js'
  *
  * Modules that pass equal options share one client. To create a client with different options, give it a `name`.
  *
- * On shutdown, the client closes after running requests, jobs and the hooks of all other modules. After `shutdownMs`,
- * it aborts the signals of all locks, but a running method keeps its lock. Call `app.enableShutdownHooks()` so that
- * SIGTERM shuts down in this order.
+ * On shutdown, running scheduled methods get time to finish before other modules close. The client closes after running
+ * requests, jobs and the hooks of all other modules. See {@link QuorlockOptions.shutdownMs} for the time limits. Call
+ * `app.enableShutdownHooks()` so that SIGTERM shuts down in this order.
  */
 @Module({})
 export class QuorlockModule {

@@ -9,11 +9,12 @@ export interface QuorlockOptions extends ClientOptions {
   /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. */
   readonly nodes: readonly string[]
   /**
-   * How long `@Locked()` methods and locked jobs may keep running after shutdown starts, in milliseconds. Default:
-   * 5,000.
+   * How long locked methods and jobs may keep running after shutdown starts, in milliseconds. After that, their signals
+   * are aborted and no lock can be acquired. Calls that are still running one second later reject with
+   * `LeaseLostError`. Each lock is kept until its method ends or the process exits.
    *
-   * After that, their signals are aborted. Calls that are still running one second later reject with `LeaseLostError`.
-   * Each lock is kept until its method ends or the process exits.
+   * By default, requests and jobs have no limit, as in plain NestJS, and locks can be acquired until the client closes.
+   * Only work that uses its signal is aborted, after 5 s.
    */
   readonly shutdownMs?: number | undefined
 }

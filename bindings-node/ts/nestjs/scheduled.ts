@@ -5,6 +5,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Client } from '../client.js'
 import { rejectGeneratorFunction } from '../deferred-results.js'
 import { AbortError, invalid, NotHeldError } from '../errors.js'
+import type { Guard } from '../guard.js'
 import * as input from '../input.js'
 import type { InspectOptions } from '../lock.js'
 import { nameOf } from '../names.js'
@@ -153,22 +154,23 @@ export function Scheduled(
       const schedule = scheduleOf(this)
       const options = { ...acquire, inspectResult, signal }
       const call = { hasStarted: false, result: undefined as unknown }
+      const runFiring = (track: (guard: Guard) => void): Promise<unknown> => {
+        const run: ScheduledWork = (guard, _signal, due) => {
+          call.hasStarted = true
+          if (request !== undefined) request.hasStarted = true
+          track(guard)
+          const holder = new Holder(guard, { self: this, property, method })
+          const work = holder.withFrameName(
+            async () => (call.result = await method.apply(this, args)),
+          )
+          return withoutRequest(() => dueTimes.run(due, () => holder.within(work)))
+        }
+        if (isManual) return schedule.runNow(options, run)
+        plannedTime ??= plannedTimeOf(outermost(), windowMs)
+        return schedule.run({ ...options, due: request?.due ?? plannedTime() }, run)
+      }
       try {
-        await shutdown.run<unknown>(name, (track) => {
-          const run: ScheduledWork = (guard, _signal, due) => {
-            call.hasStarted = true
-            if (request !== undefined) request.hasStarted = true
-            track(guard)
-            const holder = new Holder(guard, { self: this, property, method })
-            const work = holder.withFrameName(
-              async () => (call.result = await method.apply(this, args)),
-            )
-            return withoutRequest(() => dueTimes.run(due, () => holder.within(work)))
-          }
-          if (isManual) return schedule.runNow(options, run)
-          plannedTime ??= plannedTimeOf(outermost(), windowMs)
-          return schedule.run({ ...options, due: request?.due ?? plannedTime() }, run)
-        })
+        await shutdown.run(name, runFiring, () => true)
       } catch (error) {
         // A shutdown cancels the wait. Nest would log that as a failure of the job, but another replica runs the firing.
         if (isManual || call.hasStarted || !(error instanceof AbortError)) throw error

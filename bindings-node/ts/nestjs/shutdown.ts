@@ -1,29 +1,36 @@
 /**
  * Tracks the locked calls of one client, so that a shutdown can wait for them.
  *
- * A shutdown waits up to `shutdownMs` for running calls. It then aborts every signal and rejects new calls, but each
- * lock is renewed until its work ends or the process exits. Calls that are still running a second later are rejected,
- * so that they cannot block the process from exiting. The client closes after the last work has ended.
+ * By default, NestJS decides how long requests and jobs may run, and locks stay available until the last hook. Only
+ * work that uses its signal is interrupted, after {@link SHUTDOWN_MS}. With `shutdownMs`, the whole client is interrupted
+ * after that time, and rejects new calls.
  *
- * Functions that the application passes directly to `using` or `run` also keep their locks. Such a function may run
- * until its signal is aborted, so a shutdown aborts the signal first, and then waits for one second at most.
+ * Interrupted work is not recorded as completed, but its lock is renewed until the work ends or the process exits. A
+ * call that is still running a second later is rejected, so that it cannot block the shutdown. The client closes after
+ * the last work has ended.
+ *
+ * The last hook does not wait for functions that the application passes directly to `using` or `run`. It interrupts
+ * them, and then waits for one second at most.
  */
 
 import { setTimeout as later } from 'node:timers/promises'
 import { inspect } from 'node:util'
 
 import type { Client } from '../client.js'
-import { LeaseLostError } from '../errors.js'
-import type { Guard } from '../guard.js'
+import { ClientClosedError, LeaseLostError } from '../errors.js'
+import { guardsWithSignalOf, type Guard } from '../guard.js'
 import { waitUntilFreed } from '../loss-signal.js'
+import { onNextRead, onSignalUse } from '../signal-use.js'
 
-/** The default of `shutdownMs`. */
-export const SHUTDOWN_MS = 5_000
+/** Without `shutdownMs`, how long work may run during a shutdown before a use of its signal interrupts it. */
+const SHUTDOWN_MS = 5_000
+/** Without `shutdownMs`, how long a call may wait for its lock during a shutdown. Kubernetes kills a pod after 30 s. */
+const LOCK_WAIT_MS = 20_000
 /** How long a call may keep running after its signal was aborted, before its promise is rejected. */
 const GRACE_MS = 1_000
 /** The timeout for closing the client, which releases the remaining locks. */
 const CLOSE_MS = 1_000
-/** The polling interval while a shutdown waits for results, such as streams, that still hold a lock. */
+/** The polling interval during a shutdown. */
 const POLL_MS = 10
 /** The maximum delay that `setTimeout` supports. */
 const TIMER_MS_MAX = 2 ** 31 - 1
@@ -32,6 +39,10 @@ const TIMER_MS_MAX = 2 ** 31 - 1
 interface Call {
   /** The name of the call's lock, or `null` for a job that runs without one. */
   readonly resource: string | null
+  /** Returns true if a timer starts this call. NestJS does not wait for such calls. */
+  readonly isScheduled: (() => boolean) | undefined
+  /** The value of `performance.now()` when the call started, or 0 if it started before the shutdown. */
+  readonly startedMs: number
   /** Rejects the caller's promise, even if the work is still running. */
   reject?: (error: Error) => void
   guard?: Guard
@@ -43,8 +54,9 @@ type Work<T> = (track: (guard: Guard) => void) => Promise<T>
 
 /** The running calls of one client, and the state of its shutdown. */
 export class Shutdown {
-  limitMs = Infinity
-  /** Called after `limitMs` has elapsed. */
+  /** The value of `shutdownMs`. */
+  limitMs: number | undefined
+  /** Called after `limitMs`, or after {@link SHUTDOWN_MS} if there is no limit. */
   onExpired: (() => void) | undefined
   readonly #client: Client
   readonly #calls = new Set<Call>()
@@ -57,9 +69,16 @@ export class Shutdown {
   /** The length of `#working` above which released guards are removed. */
   #pruneAbove = 0
   readonly #started = new AbortController()
-  #timer: NodeJS.Timeout | undefined
+  #startedMs = 0
+  /** The timers of the shutdown, by the guard, call or shutdown that each applies to. Fired timers stay in the map. */
+  readonly #timers = new Map<object, NodeJS.Timeout>()
+  #poller: NodeJS.Timeout | undefined
+  /**
+   * Interruptions that are due while scheduled methods delay the application's hooks. A hook may stop the work cleanly,
+   * so they are postponed until a second after the hooks have started.
+   */
+  #postponed: (() => void)[] | undefined
   #closed: Promise<unknown> | undefined
-  #onIdle: (() => void) | undefined
 
   constructor(client: Client) {
     this.#client = client
@@ -74,8 +93,9 @@ export class Shutdown {
   }
 
   /** Runs `work`, and makes a shutdown wait for it. `work` passes its guard to `track` as soon as it has one. */
-  run<T>(resource: string | null, work: Work<T>): Promise<T> {
-    const call: Call = { resource }
+  run<T>(resource: string | null, work: Work<T>, isScheduled?: () => boolean): Promise<T> {
+    const startedMs = this.signal.aborted ? performance.now() : 0
+    const call: Call = { resource, isScheduled, startedMs }
     // Pass `resolve` and `reject` directly, and attach no other handler. V8 then continues async stack traces through
     // this promise, which deadlock detection relies on.
     return new Promise<T>((resolve, reject) => {
@@ -84,43 +104,111 @@ export class Shutdown {
     })
   }
 
-  /** Starts the shutdown timer. Later calls do nothing. */
-  begin(): void {
+  /** Starts the shutdown, and waits until the running scheduled methods have ended or used their time. */
+  async begin(): Promise<void> {
     if (this.signal.aborted) return
-    this.#started.abort()
-    if (this.limitMs <= TIMER_MS_MAX)
-      this.#after(this.limitMs, () => {
-        this.#expire()
-      })
+    this.#start()
+    const scheduled = [...this.#calls].filter((call) => call.isScheduled?.())
+    if (scheduled.length === 0) return
+    const postponed: (() => void)[] = (this.#postponed = [])
+    const isRunning = (): boolean => scheduled.some((call) => this.#calls.has(call))
+    await waitWhile(isRunning, this.#startedMs + (this.limitMs ?? SHUTDOWN_MS))
+    const overdue =
+      this.limitMs === undefined ? [] : scheduled.filter((call) => this.#calls.has(call))
+    for (const call of overdue) call.guard?.interrupt()
+    await waitWhile(isRunning, performance.now() + GRACE_MS)
+    for (const call of overdue) this.#reject(call)
+    this.#after(postponed, GRACE_MS, () => {
+      this.#postponed = undefined
+      for (const interrupt of postponed) interrupt()
+    })
   }
 
-  /** Waits for running calls until the timer expires, and then closes the client. */
+  /** Waits until the running calls have ended or used their time, and then closes the client. */
   async end(): Promise<void> {
-    this.begin()
+    if (!this.signal.aborted) this.#start()
     // This includes calls that are still waiting for their lock.
-    while (this.#calls.size > 0) {
-      await new Promise<void>((resolve) => {
-        this.#onIdle = resolve
-      })
-    }
-    // The timer bounds this loop: after it has expired, no guard is held.
-    while ([...this.#guards].some((guard) => guard.isHeld)) await later(POLL_MS)
-    clearTimeout(this.#timer)
-    const direct = this.#pruneWorking().filter((guard) => !this.#guards.has(guard))
-    const inUse = [...this.#guards, ...direct].filter((guard) => guard.msToDeadline > 0)
+    const isBusy = (): boolean => this.#calls.size > 0 || [...this.#guards].some(isHeld)
+    await waitWhile(isBusy, this.#deadlineMs())
+    const running = [...this.#calls].flatMap((call) => call.guard ?? [])
+    const tracked = new Set([...this.#guards, ...running])
+    const direct = this.#pruneWorking().filter((guard) => !tracked.has(guard))
+    const inUse = [...tracked, ...direct].filter((guard) => guard.msToDeadline > 0)
     if (inUse.length === 0) {
+      this.#clearTimers()
       await this.#close()
       return
     }
     // Closing now would free the locks of work that is still running.
+    for (const guard of running) finishInBackground(guard)
     this.#client.interrupt()
-    const closed = Promise.all(inUse.map(waitUntilFreed)).then(() => this.#close())
-    if (direct.length === 0) return
-    await new Promise<void>((resolve) => {
-      this.#after(GRACE_MS, resolve)
-      void closed.finally(resolve)
-    })
-    clearTimeout(this.#timer)
+    void Promise.all(inUse.map(waitUntilFreed)).then(() => this.#close())
+    const isStopping = (): boolean =>
+      [...this.#calls].some((call) => call.guard?.loss === 'closed') ||
+      direct.some((guard) => guard.msToDeadline > 0)
+    await waitWhile(isStopping, performance.now() + GRACE_MS)
+    this.#clearTimers()
+    if (inUse.every((guard) => guard.msToDeadline === 0)) await this.#close()
+  }
+
+  #start(): void {
+    this.#started.abort()
+    this.#startedMs = performance.now()
+    const { limitMs } = this
+    if (limitMs === undefined) {
+      this.#after(this, SHUTDOWN_MS, () => this.onExpired?.())
+      this.#poller = setInterval(() => {
+        this.#startTimers()
+      }, POLL_MS).unref()
+      this.#startTimers()
+    } else if (limitMs <= TIMER_MS_MAX) {
+      this.#after(this, limitMs, () => {
+        this.#whenHooksHaveStarted(this.#expire.bind(this))
+      })
+    }
+  }
+
+  /** Returns the time until which the last hook waits. With `shutdownMs`, rejecting the calls ends the wait. */
+  #deadlineMs(): number {
+    if (this.limitMs !== undefined) return Infinity
+    const calls = [...this.#calls]
+    const latestMs = calls.reduce((ms, call) => Math.max(ms, call.startedMs), this.#startedMs)
+    // A hook may have just asked a call to stop.
+    const graceMs = calls.every((call) => call.isScheduled?.()) ? 0 : GRACE_MS
+    return Math.max(latestMs + SHUTDOWN_MS + GRACE_MS, performance.now() + graceMs)
+  }
+
+  #whenHooksHaveStarted(interrupt: () => void): void {
+    if (this.#postponed === undefined) interrupt()
+    else this.#postponed.push(interrupt)
+  }
+
+  /** Starts the default time limits of new guards, of waiting calls and of interrupted calls. */
+  #startTimers(): void {
+    const guards = guardsWithSignalOf(this.#client)
+    const current = new Set<unknown>([this, this.#postponed, ...guards, ...this.#calls])
+    for (const subject of this.#timers.keys()) if (!current.has(subject)) this.#cancel(subject)
+    for (const guard of guards) {
+      this.#after(guard, SHUTDOWN_MS, () => {
+        const interruptOnUse = (): void => {
+          onSignalUse(guard.signal, guard.interrupt.bind(guard))
+        }
+        if ([...this.#calls].some((call) => call.guard === guard && call.isScheduled?.()))
+          interruptOnUse()
+        else this.#whenHooksHaveStarted(interruptOnUse)
+      })
+    }
+    for (const call of this.#calls) {
+      if (call.guard?.loss === 'closed') {
+        this.#after(call, GRACE_MS, () => {
+          this.#reject(call)
+        })
+      } else if (call.guard === undefined && call.resource !== null) {
+        this.#after(call, LOCK_WAIT_MS, () => {
+          this.#cancelWait(call)
+        })
+      }
+    }
   }
 
   /** Removes the guards whose lock is free from `#working`, and returns the remaining guards. */
@@ -134,6 +222,12 @@ export class Shutdown {
     this.#calls.add(call)
     try {
       return await work((guard) => {
+        if (!this.#calls.has(call)) {
+          // The caller's promise was rejected during the wait, so the work must not start.
+          guard.abandon()
+          throw new ClientClosedError()
+        }
+        this.#cancel(call)
         call.guard = guard
       })
     } finally {
@@ -147,42 +241,92 @@ export class Shutdown {
     for (const guard of this.#guards) if (guard.msToDeadline === 0) this.#guards.delete(guard)
     if (call.guard !== undefined && call.guard.msToDeadline > 0) this.#guards.add(call.guard)
     this.#calls.delete(call)
-    if (this.#calls.size === 0) this.#onIdle?.()
   }
 
-  /** Handles the timeout: aborts every signal, and cancels the calls that wait for a lock. */
+  /** Handles the end of `shutdownMs`: aborts every signal, and cancels the calls that wait for a lock. */
   #expire(): void {
     this.#client.interrupt()
     this.onExpired?.()
+    if (this.#calls.size === 0) return
     // A request or job whose work ignores the signal would block the shutdown.
-    if (this.#calls.size > 0) {
-      this.#after(GRACE_MS, () => {
-        this.#rejectRunning()
-      })
-    }
+    this.#cancel(this)
+    this.#after(this, GRACE_MS, () => {
+      for (const call of this.#calls) this.#reject(call)
+    })
   }
 
-  #rejectRunning(): void {
-    for (const call of this.#calls) {
-      const { resource } = call
-      const work = resource === null ? 'the work' : `the work on ${inspect(resource)}`
-      const message = `the application shut down, and ${work} did not finish within shutdownMs (${this.limitMs} ms)`
-      const details = { code: 'QUORLOCK_LEASE_LOST', loss: 'closed', resource } as const
-      // A job's processor releases its guard as soon as the call is rejected.
-      call.guard?.retainUntil(new Promise<void>((resolve) => (call.onEnd = resolve)))
-      this.#overdue.add(call)
-      call.reject?.(new LeaseLostError(message, details))
-      this.#finish(call)
-    }
+  /** Rejects a call whose work is still running. */
+  #reject(call: Call): void {
+    if (!this.#calls.has(call)) return
+    const { resource } = call
+    const work = resource === null ? 'the work' : `the work on ${inspect(resource)}`
+    const problem =
+      this.limitMs === undefined
+        ? `did not stop within ${GRACE_MS} ms after its signal was aborted`
+        : `did not finish within shutdownMs (${this.limitMs} ms)`
+    const message = `the application shut down, and ${work} ${problem}`
+    const details = { code: 'QUORLOCK_LEASE_LOST', loss: 'closed', resource } as const
+    // A job's processor releases its guard as soon as the call is rejected.
+    call.guard?.retainUntil(new Promise<void>((resolve) => (call.onEnd = resolve)))
+    this.#overdue.add(call)
+    call.reject?.(new LeaseLostError(message, details))
+    this.#finish(call)
+  }
+
+  #cancelWait(call: Call): void {
+    const { resource } = call
+    const message = `the application is shutting down, and the lock ${inspect(resource)} was not acquired within ${LOCK_WAIT_MS} ms`
+    call.reject?.(new ClientClosedError(message, { code: 'QUORLOCK_CLOSED', resource }))
+    this.#finish(call)
   }
 
   #close(): Promise<unknown> {
     return (this.#closed ??= this.#client.close(CLOSE_MS).catch(() => false))
   }
 
-  #after(ms: number, callback: () => void): void {
-    this.#timer = setTimeout(callback, ms)
+  /** Starts a timer for `subject`, unless it already has one. */
+  #after(subject: object, ms: number, callback: () => void): void {
+    if (!this.#timers.has(subject)) this.#timers.set(subject, setTimeout(callback, ms))
   }
+
+  #cancel(subject: object): void {
+    clearTimeout(this.#timers.get(subject))
+    this.#timers.delete(subject)
+  }
+
+  #clearTimers(): void {
+    clearInterval(this.#poller)
+    for (const subject of this.#timers.keys()) this.#cancel(subject)
+  }
+}
+
+/** Returns true if `error`, or its cause, reports that a shutdown interrupted a call or cancelled its wait. */
+export function isCausedByShutdown(error: unknown): boolean {
+  return [error, (error as Error | undefined)?.cause].some(
+    (one) =>
+      one instanceof ClientClosedError || (one instanceof LeaseLostError && one.loss === 'closed'),
+  )
+}
+
+/**
+ * Lets a call finish after the application has closed, as it would without a lock. A call that checks its lock is
+ * interrupted, because it may run until the check fails and would keep the process alive.
+ */
+function finishInBackground(guard: Guard): void {
+  const interrupt = guard.interrupt.bind(guard)
+  guard.spare()
+  onSignalUse(guard.signal, interrupt)
+  onNextRead(guard, ['isHeld', 'check'], interrupt)
+}
+
+/** Works like `guard.isHeld`, but does not count as a check in {@link finishInBackground}. */
+function isHeld(guard: Guard): boolean {
+  return guard.remainingMs > 0
+}
+
+/** Waits until `condition` is false, or until `performance.now()` reaches `deadlineMs`. */
+async function waitWhile(condition: () => boolean, deadlineMs: number): Promise<void> {
+  while (condition() && performance.now() < deadlineMs) await later(POLL_MS)
 }
 
 const shutdowns = new WeakMap<Client, Shutdown>()

@@ -66,6 +66,8 @@ pub(crate) struct Lease {
     pub(super) deadline_nanos: AtomicU64,
     /// See [`Lease::is_interrupted`]. It is written while `state` is locked.
     is_interrupted: AtomicBool,
+    /// See [`Lease::spare`].
+    is_spared: AtomicBool,
     /// See [`Lease::is_offered`]. It is written while `state` is locked.
     is_offered: AtomicBool,
     state: Mutex<State>,
@@ -209,6 +211,7 @@ impl Lease {
             options,
             deadline_nanos: AtomicU64::new(acquired.deadline.as_nanos()),
             is_interrupted: AtomicBool::new(false),
+            is_spared: AtomicBool::new(false),
             is_offered: AtomicBool::new(false),
             state: Mutex::new(State {
                 lease: LeaseState::held_until(acquired.deadline),

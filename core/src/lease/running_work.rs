@@ -65,7 +65,13 @@ impl Lease {
         }
     }
 
-    fn interrupt(&self) {
+    /// Exempts this lease from [`LeaseContext::interrupt`].
+    pub(crate) fn spare(&self) {
+        self.is_spared.store(true, Ordering::Release);
+    }
+
+    /// Makes the lease's guards report [`Loss::Closed`]. The lease is still renewed until its last guard is released.
+    pub(crate) fn interrupt(&self) {
         let mut state = locked(&self.state);
         if state.lease.status() != LeaseStatus::Held {
             return;
@@ -83,10 +89,13 @@ impl Lease {
 }
 
 impl LeaseContext {
-    /// Rejects new and waiting calls, and makes every guard report [`Loss::Closed`]. Each lease is still renewed until
-    /// its last guard is released.
+    /// Rejects new and waiting calls, and interrupts every lease that is not spared.
     pub(crate) fn interrupt(&self) {
         self.calls.close();
-        self.leases.all().iter().for_each(|lease| lease.interrupt());
+        for lease in self.leases.all() {
+            if !lease.is_spared.load(Ordering::Acquire) {
+                lease.interrupt();
+            }
+        }
     }
 }

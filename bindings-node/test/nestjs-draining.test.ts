@@ -1,0 +1,367 @@
+/** Tests the shutdown without `shutdownMs`. The cases run concurrently, because most must outlast its 5 s. */
+import 'reflect-metadata'
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { Readable } from 'node:stream'
+import { after, before, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import { BullModule, Processor, WorkerHost } from '@nestjs/bullmq'
+import { Controller, Get, Global, Module, StreamableFile } from '@nestjs/common'
+import type { INestApplication, ModuleMetadata, Type } from '@nestjs/common'
+import { NestFactory } from '@nestjs/core'
+import { Interval } from '@nestjs/schedule'
+import { Queue, type Job } from 'bullmq'
+import { Client, type Guard } from 'quorlock'
+import { currentGuard, Locked, QuorlockModule, Scheduled } from 'quorlock/nestjs'
+import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
+import { long, startServers, type Server } from 'quorlock-test-servers'
+
+import { later, memory, waitUntil } from './nodes.js'
+
+/** Longer than the default 5 s plus the second of grace. */
+const SLOW_MS = 6_500
+
+let broker: Server
+let last = 0
+const cases = new Map<string, () => Promise<void>>()
+
+before(async () => {
+  ;[broker] = await startServers(1)
+})
+
+after(() => broker.stop())
+
+async function start(metadata: ModuleMetadata, nodes = memory()): Promise<INestApplication> {
+  @Module({
+    ...metadata,
+    imports: [QuorlockModule.forRoot({ nodes }), ...(metadata.imports ?? [])],
+  })
+  class App {}
+
+  const app = await NestFactory.create(App, { logger: false })
+  return app.init()
+}
+
+/** Closes an application while `processor` runs a job, and returns the job's state and its failed attempts. */
+async function closeDuringJob(processor: Type): Promise<[state: string, failures: number]> {
+  const name = `draining-${++last}`
+  const connection = { host: '127.0.0.1', port: broker.port }
+  Processor(name)(processor)
+  const imports = [BullModule.forRoot({ connection }), BullModule.registerQueue({ name })]
+  const app = await start({ imports, providers: [processor] })
+  const queue = new Queue(name, { connection })
+  try {
+    const job = await queue.add('job', {})
+    await waitUntil('the job holds a lock', () => app.get(Client).stats().acquired > 0)
+    await app.close()
+    const state = await job.getState()
+    return [state === 'delayed' ? 'waiting' : state, await queue.getFailedCount()]
+  } finally {
+    await queue.close()
+  }
+}
+
+type Body = (guard: Guard, signal: AbortSignal) => Promise<unknown>
+
+function lockedHost(body: Body): Type {
+  return class extends LockedWorkerHost<object, void> {
+    constructor() {
+      super(undefined, { key: () => 'job' })
+    }
+
+    protected override async work(_: Job, guard: Guard, signal: AbortSignal): Promise<void> {
+      await body(guard, signal)
+    }
+  }
+}
+
+const FINISHING: Record<string, Body> = {
+  'ignores its signal': () => later(SLOW_MS),
+  'used its signal only at the start': async (_, signal) => {
+    await sleep(1, undefined, { signal })
+    signal.throwIfAborted()
+    await later(SLOW_MS)
+  },
+  'checks its lock at the end': async (guard) => {
+    await later(SLOW_MS)
+    guard.check()
+  },
+}
+for (const [name, body] of Object.entries(FINISHING)) {
+  cases.set(`a slow job that ${name} completes`, async () => {
+    assert.deepEqual(await closeDuringJob(lockedHost(body)), ['completed', 0])
+  })
+}
+
+class Nested {
+  @Locked('nested')
+  async untilAborted(): Promise<void> {
+    await once(currentGuard().signal, 'abort')
+  }
+}
+
+const UNTIL_ABORTED: Record<string, Body> = {
+  'polls its signal': async (_, signal) => {
+    while (!signal.aborted) await later(50)
+  },
+  'polls its signal rarely': async (_, signal) => {
+    while (!signal.aborted) await later(SLOW_MS)
+  },
+  'listens to its signal': (_, signal) => once(signal, 'abort'),
+  "listens to its guard's signal": (guard) => once(guard.signal, 'abort'),
+  'combines its signal': (_, signal) => once(AbortSignal.any([signal]), 'abort'),
+  'starts to listen late': async (_, signal) => {
+    await later(SLOW_MS)
+    await sleep(600_000, undefined, { signal })
+  },
+  'waits for the loss': (guard) => guard.waitForLoss(),
+  'calls using() with such a function': (guard) =>
+    guard.client.mutex('inner').using((_, signal) => once(signal, 'abort')),
+  'hangs after the abort': (_, signal) => once(signal, 'abort').then(() => new Promise(() => 0)),
+}
+for (const [name, body] of Object.entries(UNTIL_ABORTED)) {
+  cases.set(`a job that ${name} is stopped and requeued`, async () => {
+    assert.deepEqual(await closeDuringJob(lockedHost(body)), ['waiting', 0])
+  })
+}
+
+cases.set(
+  'an ordinary processor keeps acquiring locks, with signals that are not aborted',
+  async () => {
+    class Payouts extends WorkerHost {
+      async process(): Promise<void> {
+        for (let account = 0; account < 13; account++) await this.pay(account)
+      }
+
+      @Locked('account:{0}')
+      async pay(_: number): Promise<void> {
+        await sleep(SLOW_MS / 13, undefined, { signal: currentGuard().signal })
+      }
+    }
+    assert.deepEqual(await closeDuringJob(Payouts), ['completed', 0])
+  },
+)
+
+cases.set('slow requests, waiting requests and downloads succeed', async () => {
+  let started = 0
+
+  @Controller()
+  class Pages {
+    @Get('slow')
+    @Locked({ key: 'page', waitMs: 60_000 })
+    async slow(): Promise<string> {
+      started++
+      await later(SLOW_MS)
+      return 'slow'
+    }
+
+    @Get('waiting')
+    async waiting(): Promise<string> {
+      started++
+      await waitUntil('all requests run', () => started === 3)
+      return this.next()
+    }
+
+    @Get('download')
+    @Locked('download')
+    download(): Promise<StreamableFile> {
+      started++
+      async function* parts(): AsyncGenerator<string> {
+        yield 'down'
+        await later(SLOW_MS)
+        yield 'load'
+      }
+      return Promise.resolve(new StreamableFile(Readable.from(parts())))
+    }
+
+    @Locked({ key: 'page', waitMs: 60_000 })
+    next(): Promise<string> {
+      return Promise.resolve('waiting')
+    }
+  }
+
+  const app = await start({ controllers: [Pages] })
+  await app.listen(0, '127.0.0.1')
+  const url = await app.getUrl()
+  const paths = ['slow', 'waiting', 'download']
+  const bodies = Promise.all(paths.map(async (path) => (await fetch(`${url}/${path}`)).text()))
+  await waitUntil('all requests run', () => started === 3)
+  await app.close()
+  assert.deepEqual(await bodies, paths)
+})
+
+for (const decorator of ['Scheduled', 'Locked']) {
+  cases.set(`a timer's @${decorator}() method finishes before other modules close`, async () => {
+    const events: string[] = []
+
+    class Database {
+      onModuleDestroy(): void {
+        events.push('closed')
+      }
+    }
+
+    @Global()
+    @Module({ providers: [Database] })
+    class Shared {}
+
+    @Module({ providers: [Database] })
+    class Feature {}
+
+    class Tasks {
+      @Interval(60_000)
+      @(decorator === 'Locked' ? Locked('task') : Scheduled('task'))
+      async run(): Promise<void> {
+        events.push('started')
+        await later(500)
+        events.push('finished')
+      }
+    }
+
+    const app = await start({ imports: [Shared, Feature], providers: [Database, Tasks] })
+    const running = app.get(Tasks).run()
+    await waitUntil('the method starts', () => events.length > 0)
+    await app.close()
+    await running
+    assert.deepEqual(events, ['started', 'finished', 'closed', 'closed', 'closed'])
+  })
+}
+
+/** Closes an application during a scheduled method, then calls `afterClose`. Returns the recorded outcome. */
+async function closeDuringFiring(
+  body: Body,
+  afterClose?: (other: Client) => Promise<void>,
+): Promise<unknown> {
+  let hasStarted = false
+
+  class Tasks {
+    @Scheduled('task')
+    async run(): Promise<void> {
+      hasStarted = true
+      await body(currentGuard(), currentGuard().signal)
+    }
+  }
+
+  const nodes = memory()
+  const other = new Client(nodes)
+  const app = await start({ providers: [Tasks] }, nodes)
+  const election = app.get(Client).elect('leader', { ttlMs: 2_000 })
+  await (await election.waitUntilLeader()).release()
+  const running = app.get(Tasks).run()
+  running.catch(() => undefined)
+  await waitUntil('the method starts', () => hasStarted)
+  await app.close()
+  assert.equal(election.isLeader, false)
+  await afterClose?.(other)
+  const error = await running.catch((thrown: unknown) => (thrown as { code: string }).code)
+  await other.mutex('task').acquire()
+  const run = await other.schedule('task').lastRun()
+  await other.close()
+  return [error, run?.outcome === 'succeeded']
+}
+
+cases.set('a hung method does not block the shutdown, and is recorded if it ends', async () => {
+  let finish: (() => void) | undefined
+  const hang = (): Promise<void> => new Promise((resolve) => (finish = resolve))
+  const outcome = await closeDuringFiring(hang, async (other) => {
+    assert.equal(await other.mutex('task').tryAcquire(), null)
+    await other.mutex('leader').acquire()
+    finish?.()
+  })
+  assert.deepEqual(outcome, [undefined, true])
+})
+
+const ENDLESS: Record<string, Body> = {
+  'its signal is aborted': (_, signal) => once(signal, 'abort'),
+  'its lock is lost': async (guard) => {
+    while (guard.isHeld) await later(50)
+  },
+}
+for (const [name, body] of Object.entries(ENDLESS)) {
+  cases.set(`a scheduled method that runs until ${name} is stopped and not recorded`, async () => {
+    assert.deepEqual(await closeDuringFiring(body), ['QUORLOCK_LEASE_LOST', false])
+  })
+}
+
+cases.set('a hook can still stop other work cleanly after a slow scheduled method', async () => {
+  class Tasks {
+    started = 0
+    isStopping = false
+
+    @Scheduled('task')
+    async run(): Promise<void> {
+      this.started++
+      await once(currentGuard().signal, 'abort')
+    }
+
+    @Locked('poller')
+    async poll(): Promise<string> {
+      this.started++
+      while (!this.isStopping && !currentGuard().signal.aborted) await later(10)
+      return 'stopped'
+    }
+
+    onModuleDestroy(): void {
+      this.isStopping = true
+    }
+  }
+
+  const app = await start({ providers: [Tasks] })
+  const tasks = app.get(Tasks)
+  const outcomes = Promise.allSettled([tasks.run(), tasks.poll()])
+  await waitUntil('both methods start', () => tasks.started === 2)
+  await app.close()
+  assert.deepEqual(
+    (await outcomes).map(({ status }) => status),
+    ['rejected', 'fulfilled'],
+  )
+})
+
+cases.set('the shutdown of one application does not affect another', async () => {
+  const nodes = memory()
+  const apps = [await start({ providers: [Nested] }), await start({ providers: [Nested] }, nodes)]
+  const ended: number[] = []
+  const calls = apps.map((app, index) =>
+    app
+      .get(Nested)
+      .untilAborted()
+      .catch(() => ended.push(index)),
+  )
+  const sinceMs = performance.now()
+  await apps[0]?.close()
+  assert.ok(performance.now() - sinceMs > 4_900)
+  await calls[0]
+  assert.deepEqual(ended, [0])
+  await apps[1]?.get(Client).close()
+  await calls[1]
+  await apps[1]?.close()
+})
+
+test('a shutdown with default settings', { concurrency: true, timeout: 60_000 }, async (t) => {
+  await Promise.all([...cases].map(([name, run]) => t.test(name, run)))
+})
+
+test('a call that waits for a lock cannot block the shutdown', long('waits for 20 s'), async () => {
+  class Standby {
+    waiting: Promise<void> | undefined
+
+    @Locked({ key: 'primary', waitMs: 3_600_000 })
+    run(): Promise<void> {
+      return Promise.reject(new Error('ran without the lock'))
+    }
+
+    async onModuleDestroy(): Promise<void> {
+      await assert.rejects(async () => this.waiting, { code: 'QUORLOCK_CLOSED' })
+    }
+  }
+
+  const nodes = memory()
+  const other = new Client(nodes)
+  const guard = await other.mutex('primary').acquire()
+  const app = await start({ providers: [Standby] }, nodes)
+  app.get(Standby).waiting = app.get(Standby).run()
+  await app.close()
+  await guard.release()
+  await other.close()
+})
