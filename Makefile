@@ -260,6 +260,7 @@ include tests/release/rules.mk
 include tests/services/rules.mk
 include tests/deployments/python.mk
 include tests/crashes/rules.mk
+include tests/deployments/node.mk
 include examples/payments/rules.mk
 include examples/monitoring/rules.mk
 include scripts/release/rules.mk
