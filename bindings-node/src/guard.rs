@@ -226,6 +226,14 @@ impl NativeGuard {
         bridge.link.begin_checked(&env, id, pending, Answer::Ticket);
     }
 
+    /// Detaches with a ticket that is valid for `ttl_ms`, even if the lock's TTL is longer.
+    #[napi]
+    pub fn detach_exactly(&self, env: Env, bridge: &Bridge, id: i64, ttl_ms: f64) {
+        let ttl = span_from_ms("detach.ttl_ms", ttl_ms);
+        let pending = ttl.map(|ttl| self.guard.start_detach_exactly(ttl));
+        bridge.link.begin_checked(&env, id, pending, Answer::Ticket);
+    }
+
     /// Creates the ticket with which a worker may adopt this lock from now on.
     #[napi]
     pub fn offer_ticket(

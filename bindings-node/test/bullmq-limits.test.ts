@@ -6,7 +6,7 @@ import { after, before, describe, test, type TestContext } from 'node:test'
 
 import { DelayedError, FlowProducer, Job, Queue, Worker, type WorkerOptions } from 'bullmq'
 import { Redis } from 'ioredis'
-import { Client, InvalidArgumentError, LeaseLostError } from 'quorlock'
+import { Client, InvalidArgumentError, LeaseLostError, Ticket } from 'quorlock'
 import {
   addLocked,
   addWithGuard,
@@ -291,6 +291,109 @@ void describe('limits per key', { concurrency: 4, timeout: 120_000 }, () => {
     for (const id of [postponed?.id, 'replaced'])
       assert.equal(await fleet.queue.getJobState(id ?? ''), 'delayed')
     await held.release()
+  })
+
+  for (const force of [false, true]) {
+    test(`close(${force}) resolves only after the parked jobs are promoted`, async (t) => {
+      const fleet = new Fleet(t)
+      const held = await fleet.client.mutex('customer:a').acquire()
+      const [worker, processor] = [fleet.start(), fleet.processor(resourceOf)]
+      for (const _ of await fleet.add('a', 3))
+        await assert.rejects(processor((await worker.getNextJob('token')) as Job<Data>))
+      const promotions = slowPromotions(fleet.queue)
+      worker.once('closed', promotions.resume)
+      await Promise.race([worker.close(force), worker.close(force)])
+      assert.equal(promotions.finished, 3)
+      await held.release()
+    })
+  }
+
+  for (const limit of [undefined, 1]) {
+    test(`an unused reservation for limit ${limit} expires long before the lock's TTL`, async (t) => {
+      const fleet = new Fleet(t)
+      const { client } = fleet
+      const lock = limit ? client.semaphore('customer:a', limit) : client.mutex('customer:a')
+      const held = await lock.acquire()
+      // This worker fetches no further job, as if long jobs filled its slots.
+      const worker = fleet.start()
+      const processor = fleet.processor(resourceOf, { limit, acquire: { ttlMs: 600_000 } })
+      const [job] = await fleet.add('a')
+      await assert.rejects(fleet.deliver(worker, processor), DelayedError)
+      await held.release()
+      await fleet.delayed(0)
+      const [line = ''] = await fleet.logs(job)
+      assert.equal(Ticket.decode(line.slice(line.lastIndexOf(' ') + 1)).ttlMs, 1_000)
+      await (await lock.acquire({ waitMs: 30_000 })).release()
+      assert.equal(await fleet.deliver(worker, processor), 'customer:a')
+    })
+  }
+
+  test('a reserved lock has its normal TTL after the job has started', async (t) => {
+    const fleet = new Fleet(t)
+    const held = await fleet.client.mutex('customer:a').acquire()
+    const work: Work = (_, guard) => Promise.resolve(guard.remainingMs)
+    fleet.start(fleet.processor(work))
+    const [job] = await fleet.add('a')
+    await fleet.delayed(1)
+    await held.release()
+    assert.ok(Number((await fleet.finished(job)).returnvalue) > 1_000)
+  })
+
+  test('a busy queue gets no reservation, and one woken job for each other job', async (t) => {
+    const fleet = new Fleet(t)
+    const held = await fleet.client.mutex('customer:a').acquire()
+    const running: (() => void)[] = []
+    let isOpen = false
+    const work: Work = () =>
+      isOpen ? Promise.resolve() : new Promise<void>((resolve) => running.push(resolve))
+    const jobs = await fleet.add('a', 8)
+    fleet.start(fleet.processor(work), { concurrency: 1 })
+    try {
+      await fleet.delayed(8)
+      for (const other of 'bcdef') await fleet.add(other)
+      await held.release()
+      for (let finished = 0; finished < 3; finished++) {
+        await fleet.delayed(7 - finished)
+        ;(await waitUntil('another job starts', () => running.shift()))()
+      }
+      await fleet.delayed(4)
+      for (const job of jobs) assert.deepEqual(await fleet.logs(job), [])
+    } finally {
+      isOpen = true
+      for (const finish of running) finish()
+    }
+    for (const job of jobs) assert.equal((await fleet.finished(job)).attemptsMade, 1)
+  })
+
+  test('in a busy queue, a job gets a lock that other clients never leave free', async (t) => {
+    const fleet = new Fleet(t)
+    let isDone = false
+    const mutex = fleet.client.mutex('customer:a')
+    let held = await mutex.acquire()
+    // Each other job publishes its successor, so the queue is never empty.
+    const work: Work = async ({ data: { customer } }) => {
+      if (customer === 'a') isDone = true
+      else if (!isDone) await Promise.all([fleet.add(customer), later(20)])
+    }
+    for (const customer of 'abcd') await fleet.add(customer)
+    fleet.start(fleet.processor(work), { concurrency: 1 })
+    const rivals = [fleet.newClient().mutex('customer:a'), mutex]
+    const turns = async (): Promise<void> => {
+      while (!isDone) {
+        const next = rivals.reverse()[1]?.acquire() ?? assert.fail()
+        await later(100)
+        await held.release()
+        held = await next
+      }
+      await held.release()
+    }
+    const contention = turns()
+    try {
+      await waitUntil('the job runs', () => isDone)
+    } finally {
+      isDone = true
+      await contention
+    }
   })
 
   test('a NestJS shutdown waits until the parked jobs are promoted', async (t) => {

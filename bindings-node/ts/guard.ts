@@ -508,6 +508,15 @@ export class Guard {
     return ticketOf(report)
   }
 
+  /** @internal Works like `detach`, but the ticket expires after `ttlMs` even if the lock's TTL is longer. */
+  async detachExactly(ttlMs: number): Promise<Ticket> {
+    const report = await this.#call<TicketReport>((id) => {
+      this.#native.detachExactly(bridge, id, ttlMs)
+    })
+    this.#end('detached')
+    return ticketOf(report)
+  }
+
   /**
    * Releases the lock at the end of an `await using` block, unless it was detached.
    *

@@ -4,12 +4,15 @@
  * A job whose key is busy is "parked": it is delayed in its queue for a long fallback time, and its worker remembers
  * its id. One background waiter per worker and key acquires the lock, and passes it to the most urgent parked job. The
  * queue always owns the job, so losing the state in this file only delays the job until its fallback time.
+ *
+ * In a busy queue, a reserved lock would be idle while its job waits for a worker. The waiter then promotes jobs without
+ * a reservation, at the pace at which the worker makes progress. See `Backlog.credit`.
  */
 
 import { randomInt } from 'node:crypto'
 import { setTimeout as later } from 'node:timers/promises'
 
-import { DelayedError, Job, Queue, type Worker } from 'bullmq'
+import { DelayedError, Job, type Worker } from 'bullmq'
 
 import type { Client } from '../client.js'
 import { ClientClosedError, QuorumUnavailableError } from '../errors.js'
@@ -17,8 +20,10 @@ import type { Guard } from '../guard.js'
 import type { Lock } from '../lock.js'
 import type { AcquireOptions } from '../options.js'
 import { warn } from './log.js'
+import { load, promoteAll, settleInTime, type Parked } from './parked-jobs.js'
+import { QueueLoad } from './queue-load.js'
 import { canRequeue } from './requeue.js'
-import { claim, promoteWith, RESERVATION_MS } from './reservation.js'
+import { claim, promoteWith } from './reservation.js'
 import { countsStarts, isClosing, workerOf } from './retry.js'
 
 const FALLBACK_MIN_MS = 30_000
@@ -31,98 +36,103 @@ const JOBS_MAX = 100_000
 const PRUNE_INTERVAL_MS = 300_000
 /** The time between reports of a backlog's size, which `quorlock ls` shows. */
 const REPORT_INTERVAL_MS = 2_000
-const RETRY_MS = 500
-const PROMOTE_MAX_MS = 10_000
-/** How long a job that must not be requeued waits before it checks whether its worker is closing. */
+/** The time until a waiter repeats a failed step, or checks again whether the lock is free in a busy queue. */
+const RETRY_MS = 1_000
+/** The longest single wait of a job inside its worker. The job then checks whether its worker is closing. */
 const WAIT_IN_WORKER_MS = 2_000
+/** In a busy queue, a job that was requeued this many times may wait in its worker, for this share of one slot's time. */
+const STARVING_REQUEUES = 3
+const STARVING_SHARE = 0.1
 
 /** The lock that a processor's `key` and `limit` select for a job. */
 export interface KeyLock {
   readonly client: Client
   readonly id: string
   readonly lock: Lock<AcquireOptions>
+  /** The number of permits, or 1 for a mutex. */
+  readonly limit: number
   readonly options: AcquireOptions | undefined
 }
 
-interface Parked {
-  readonly id: string
-  readonly priority: number
-  readonly timestamp: number
-  readonly attemptsStarted: number
-  readonly fallbackAt: number
-  /** The job's delay before and after parking. Early versions of BullMQ 5 do not store the second. */
-  readonly delays: readonly number[]
-}
+/** The backlogs of one worker. */
+class Backlogs {
+  readonly byLockId = new Map<string, Backlog>()
+  /** The lock of each job that this worker has received. */
+  readonly lockIds = new WeakMap<Job, string>()
+  readonly queue: QueueLoad
+  /** The running waiters and promotions. */
+  readonly waiters = new Set<Promise<void>>()
+  readonly promotions = new Set<Promise<void>>()
+  /** When the next starving job may wait, as a value of `performance.now()`. */
+  #nextWaitAt = 0
 
-/** Loads a parked job, unless it has since been removed, replaced, delivered or given another delay. */
-async function load(queue: Queue | Worker, parked: Parked): Promise<Job | undefined> {
-  const job = parked.fallbackAt > Date.now() ? await Job.fromId(queue, parked.id) : undefined
-  if (job?.attemptsStarted !== parked.attemptsStarted) return undefined
-  return parked.delays.some((delay) => Math.abs(delay - (job.delay || 0)) < 1_000) ? job : undefined
-}
-
-/** The jobs that each worker's running `promoteAll` has yet to promote. */
-const unpromoted = new WeakMap<Worker, (readonly Parked[])[]>()
-
-/**
- * Promotes the jobs that are still parked, with one temporary connection for all keys. The worker may be closing its
- * own connection. A command after its `QUIT` would reset that connection, and discard unread replies.
- */
-async function promoteAll(
-  worker: Worker,
-  parked: readonly Parked[],
-  onError: (error: unknown) => void,
-): Promise<void> {
-  if (unpromoted.get(worker)?.push(parked) !== undefined) return
-  const { connection, prefix = 'bull' } = worker.opts
-  const options = { connection, prefix, skipMetasUpdate: true, skipVersionCheck: true }
-  // From BullMQ 6 on, a worker can have a custom backend.
-  const { backendFactory } = worker as unknown as { backendFactory?: never }
-  const queue = new Queue(worker.name, options, backendFactory).on('error', onError)
-  const batches = [parked]
-  unpromoted.set(worker, batches)
-  const promote = async (entry: Parked): Promise<void> => (await load(queue, entry))?.promote()
-  while (batches.length > 0) {
-    await Promise.race([
-      Promise.allSettled(batches.splice(0).flat().map(promote)),
-      later(PROMOTE_MAX_MS, undefined, { ref: false }),
-    ])
+  constructor(readonly worker: Worker) {
+    this.queue = new QueueLoad(worker, () => {
+      for (const backlog of this.byLockId.values()) backlog.credit(0)
+    })
+    worker.on('completed', this.#onFinished).on('failed', this.#onFinished)
+    worker.once('closing', () => {
+      for (const backlog of this.byLockId.values()) backlog.close()
+    })
+    // BullMQ has no hook that delays `close()`, and applications exit as soon as it resolves.
+    const close = worker.close.bind(worker)
+    let handedOver: Promise<unknown> | undefined
+    worker.close = async (...args) => {
+      await close(...args)
+      await (handedOver ??= Promise.all([settleInTime(this.waiters), ...this.promotions]))
+    }
   }
-  unpromoted.delete(worker)
-  await queue.close().catch(() => undefined)
+
+  /**
+   * Waits in line for the lock if `job` is starving. Without a reservation, a job would never get a lock for which other
+   * clients are always waiting.
+   */
+  async waitIfStarving(job: Job, key: KeyLock, signal?: AbortSignal): Promise<Guard | null> {
+    const startedAt = performance.now()
+    const isStarving =
+      this.queue.isBusy && job.attemptsStarted - job.attemptsMade > STARVING_REQUEUES
+    if (!isStarving || startedAt < this.#nextWaitAt || isClosing(job)) return null
+    this.#nextWaitAt = Infinity
+    try {
+      return await waitFor(key, WAIT_IN_WORKER_MS, signal)
+    } finally {
+      this.#nextWaitAt = startedAt + (performance.now() - startedAt) / STARVING_SHARE
+    }
+  }
+
+  /** Credits the backlogs in turn for each job that ran without being requeued. */
+  readonly #onFinished = (job: Job | undefined): void => {
+    if (job === undefined) return
+    // The start time comes from this process, unlike the job's timestamp.
+    const ms = Math.max(Date.now() - (job.processedOn ?? Date.now()), 1)
+    const own = this.byLockId.get(this.lockIds.get(job) ?? '')
+    if (own !== undefined) own.jobMs = ms
+    if (job.attemptsStarted > Math.max(job.attemptsMade, 1)) return
+    const [next] = this.byLockId.values()
+    if (next === undefined || !this.queue.isBusy) return
+    this.byLockId.delete(next.key.id)
+    this.byLockId.set(next.key.id, next)
+    next.credit(Math.max(next.key.limit, Math.floor(ms / next.jobMs)))
+  }
 }
 
-/** The backlogs of each worker, by lock id. */
-const backlogs = new WeakMap<Worker, Map<string, Backlog>>()
+const backlogs = new WeakMap<Worker, Backlogs>()
 
-function backlogsOf(worker: Worker): Map<string, Backlog> {
-  const known = backlogs.get(worker)
-  if (known !== undefined) return known
-  const created = new Map<string, Backlog>()
-  backlogs.set(worker, created)
-  worker.once('closing', () => {
-    for (const backlog of created.values()) backlog.close()
-  })
-  return created
+function backlogsOf(job: Job): Backlogs {
+  const worker = workerOf(job) as Worker
+  const all = backlogs.get(worker) ?? new Backlogs(worker)
+  backlogs.set(worker, all)
+  return all
 }
 
-/** The running waiters and promotions of each worker. BullMQ's `close()` does not wait for them. */
-const tasks = new WeakMap<Worker, Set<Promise<void>>>()
-
-function track(worker: Worker, task: Promise<void>): void {
-  const running = tasks.get(worker) ?? new Set()
-  tasks.set(worker, running.add(task))
+function track(running: Set<Promise<void>>, task: Promise<void>): void {
+  running.add(task)
   void task.finally(() => running.delete(task))
 }
 
-/** Waits up to 10 s until a closed worker has promoted its parked jobs and passed on its locks. */
+/** Waits until a closed worker has promoted its parked jobs and passed on its locks. */
 export async function waitForPromotions(worker: Worker): Promise<void> {
-  const running = tasks.get(worker)
-  if (running === undefined) return
-  await Promise.race([
-    Promise.allSettled(running),
-    later(PROMOTE_MAX_MS, undefined, { ref: false }),
-  ])
+  if (backlogs.has(worker)) await worker.close()
 }
 
 /** Returns false for a sandboxed job and for a mock job, because neither has access to its worker. */
@@ -136,20 +146,26 @@ export async function acquireForJob(
   key: KeyLock,
   signal: AbortSignal | undefined,
 ): Promise<Guard | null> {
-  if (job.attemptsStarted > 1) {
+  const owner = backlogsOf(job)
+  const { byLockId, lockIds } = owner
+  lockIds.set(job, key.id)
+  const isReturning = job.attemptsStarted > 1
+  if (isReturning) {
     const reserved = await claim(key.client, job, key.id, key.options)
     if (reserved !== null) return reserved
-  } else if (backlogsOf(workerOf(job) as Worker).get(key.id)?.isWaiting === true) {
+  } else if (byLockId.get(key.id)?.isWaiting === true) {
     return null
   }
-  const guard = await key.lock.tryAcquire(key.options)
+  const guard =
+    (await key.lock.tryAcquire(key.options)) ?? (await owner.waitIfStarving(job, key, signal))
+  if (guard !== null && isReturning) byLockId.get(key.id)?.credit(1)
   return guard ?? (countsStarts(job) ? waitFor(key, WAIT_IN_WORKER_MS, signal) : null)
 }
 
 /** Parks the job and throws `DelayedError`. Returns without parking if the worker cannot track another job. */
 export async function park(job: Job, token: string | undefined, key: KeyLock): Promise<void> {
-  const worker = workerOf(job) as Worker
-  const all = backlogsOf(worker)
+  const owner = backlogsOf(job)
+  const all = owner.byLockId
   let total = 0
   for (const { size } of all.values()) total += size
   if (isClosing(job) || total >= JOBS_MAX || (all.size >= KEYS_MAX && !all.has(key.id))) return
@@ -166,9 +182,9 @@ export async function park(job: Job, token: string | undefined, key: KeyLock): P
   } else {
     // Early versions of BullMQ 5 have the priority only in the options.
     const priority = (job as Partial<Job>).priority ?? job.opts.priority ?? 0
-    const backlog = all.get(key.id) ?? new Backlog(worker, key)
+    const backlog = all.get(key.id) ?? new Backlog(owner, key)
     backlog.add({ id, priority, timestamp, attemptsStarted, fallbackAt, delays })
-    if (!all.has(key.id)) track(worker, backlog.run(all))
+    if (!all.has(key.id)) track(owner.waiters, backlog.run())
   }
   throw new DelayedError()
 }
@@ -203,19 +219,26 @@ async function waitFor(
 class Backlog {
   /** True while the waiter is acquiring the lock. */
   isWaiting = false
-  readonly #worker: Worker
-  readonly #key: KeyLock
+  /** How long the latest job with this lock ran in this worker, in milliseconds. */
+  jobMs = Infinity
+  readonly #owner: Backlogs
   readonly #closed = new AbortController()
   /** Sorted by priority, and then by age. */
   #parked: Parked[] = []
   #prunedAt = Date.now()
   #reportId: number | undefined
-  /** The recently promoted jobs, oldest first. */
-  readonly #promoted: { readonly id: string; readonly at: number }[] = []
+  /** How many jobs may be promoted into a busy queue. */
+  #credits = 0
+  #onCredit: (() => void) | undefined
+  #lastPromotedId: string | undefined
+  /** When the waiter last had the lock, as a value of `performance.now()`. */
+  #freeAt = -Infinity
 
-  constructor(worker: Worker, key: KeyLock) {
-    this.#worker = worker
-    this.#key = key
+  constructor(
+    owner: Backlogs,
+    readonly key: KeyLock,
+  ) {
+    this.#owner = owner
   }
 
   get size(): number {
@@ -233,21 +256,35 @@ class Backlog {
     this.#parked.splice(low, 0, job)
   }
 
+  /**
+   * Allows `count` more promotions into a busy queue, and resumes a waiter that has no credits.
+   *
+   * A promoted job that gets the lock earns one credit, so it is replaced. A job that is parked again earns none. A job
+   * that was never requeued earns credits for as much work as it did itself, and at least `limit`. The number of promoted
+   * jobs therefore grows with the other work in the queue, and backlogs alone cannot fill the queue.
+   */
+  credit(count: number): void {
+    this.#credits = Math.min(this.#credits + count, this.size)
+    this.#onCredit?.()
+  }
+
   /** Stops the waiter, and promotes the parked jobs so that other workers take them over. */
   close(): void {
     this.#closed.abort()
+    this.#onCredit?.()
     if (this.size === 0) return
-    const promotions = promoteAll(this.#worker, this.#parked.splice(0), this.#warn)
-    track(this.#worker, promotions.catch(this.#warn))
+    const promotions = promoteAll(this.#owner.worker, this.#parked.splice(0), this.#warn)
+    track(this.#owner.promotions, promotions.catch(this.#warn))
   }
 
   readonly #warn = (error: unknown): void => {
-    warn(this.#key.client, 'QUORLOCK_JOBS_PUT_OFF', `cannot wake delayed jobs: ${String(error)}`)
+    warn(this.key.client, 'QUORLOCK_JOBS_PUT_OFF', `cannot wake delayed jobs: ${String(error)}`)
   }
 
-  /** Wakes jobs until none is parked. The backlog is registered in `all` during that time. */
-  async run(all: Map<string, Backlog>): Promise<void> {
-    all.set(this.#key.id, this)
+  /** Wakes jobs until none is parked. The backlog is registered with its owner during that time. */
+  async run(): Promise<void> {
+    const all = this.#owner.byLockId
+    all.set(this.key.id, this)
     const reports = setInterval(() => void this.#report(), REPORT_INTERVAL_MS).unref()
     while (this.size > 0) {
       try {
@@ -255,13 +292,13 @@ class Backlog {
       } catch (error) {
         if (error instanceof ClientClosedError || this.#closed.signal.aborted) break
         this.#warn(error)
-        await later(RETRY_MS)
+        await later(RETRY_MS, undefined, { signal: this.#closed.signal }).catch(() => undefined)
         // After other errors, the jobs return and acquire the lock themselves.
         if (!(error instanceof QuorumUnavailableError)) break
       }
       if (Date.now() - this.#prunedAt >= PRUNE_INTERVAL_MS) this.#prune()
     }
-    all.delete(this.#key.id)
+    all.delete(this.key.id)
     this.close()
     clearInterval(reports)
     if (this.#reportId !== undefined) await this.#report()
@@ -269,7 +306,7 @@ class Backlog {
 
   /** Publishes the backlog's size. A failure affects only listings. */
   async #report(): Promise<void> {
-    const { lock } = this.#key
+    const { lock } = this.key
     // A job that returned at its fallback time may have been parked again.
     const now = Date.now()
     const jobs = this.#parked.filter(({ fallbackAt }) => fallbackAt > now).length
@@ -279,46 +316,81 @@ class Backlog {
   }
 
   async #wakeNext(): Promise<void> {
-    if (await this.#isQueueSlow())
-      return later(RETRY_MS, undefined, { signal: this.#closed.signal })
+    const { queue } = this.#owner
+    if (queue.isBusy && this.#credits === 0) return this.#waitForCredit()
+    // While the lock stays busy for long, promoted jobs would only be parked again.
+    if (queue.isBusy && performance.now() - this.#freeAt < RETRY_MS) return this.#spendCredits()
+    const startedAt = performance.now()
     this.isWaiting = true
-    const guard = await waitFor(this.#key, PRUNE_INTERVAL_MS, this.#closed.signal).finally(() => {
+    const guard = await waitFor(this.key, PRUNE_INTERVAL_MS, this.#closed.signal).finally(() => {
       this.isWaiting = false
     })
     if (guard === null) return
     try {
-      if (!(await this.#isQueueSlow())) await this.#passOn(guard)
+      if (performance.now() - startedAt >= RETRY_MS)
+        this.#credits = Math.min(this.#credits, this.key.limit)
+      if (!queue.isBusy) await this.#passOn(guard)
     } finally {
       await guard[Symbol.asyncDispose]()
     }
+    this.#freeAt = performance.now()
   }
 
-  /** Passes `guard` to the first job that has been neither removed nor delivered since it was parked. */
+  /** Passes `guard` to the first job that is still parked, unless the queue is busy. */
   async #passOn(guard: Guard): Promise<void> {
+    const { queue, worker } = this.#owner
     for (let next = this.#parked[0]; next !== undefined; next = this.#parked[0]) {
-      const job = await load(this.#worker, next)
-      if (this.#closed.signal.aborted) return
+      const [job, isEmpty] = await Promise.all([load(worker, next), queue.isEmpty()])
+      if (this.#closed.signal.aborted || !isEmpty) return
       const isParked = job !== undefined
       if (isParked) {
-        this.#promoted.push({ id: next.id, at: Date.now() })
-        await promoteWith(this.#key.client, job, this.#key.id, guard)
+        this.#credits = 0
+        this.#lastPromotedId = next.id
+        await promoteWith(this.key.client, job, this.key.id, guard)
       }
-      this.#parked.splice(this.#parked.indexOf(next), 1)
+      this.#forget(next)
       if (isParked) return
     }
   }
 
-  /**
-   * Returns true if a promoted job is still waiting for a worker after `RESERVATION_MS`, as in a long or paused
-   * queue. The lock must then stay free. Otherwise each job would find the lock reserved for a job behind it.
-   */
-  async #isQueueSlow(): Promise<boolean> {
-    for (let first = this.#promoted[0]; first !== undefined; first = this.#promoted[0]) {
-      if (Date.now() - first.at < RESERVATION_MS) break
-      if (['waiting', 'prioritized'].includes(await this.#handle(first.id).getState())) return true
-      this.#promoted.shift()
+  /** Promotes one job for each credit, without a reservation. */
+  async #spendCredits(): Promise<void> {
+    const batch = this.#parked.slice(0, this.#credits)
+    const jobs = await Promise.all(batch.map((entry) => load(this.#owner.worker, entry)))
+    if (this.#closed.signal.aborted) return
+    const parked = jobs.filter((job) => job !== undefined)
+    const promote = (job: Job): Promise<void> =>
+      job.promote().catch(async (error: unknown) => {
+        if (await job.isDelayed()) throw error
+      })
+    this.#credits -= parked.length
+    this.#lastPromotedId = parked.at(-1)?.id ?? this.#lastPromotedId
+    await Promise.all(parked.map(promote))
+    for (const entry of batch) this.#forget(entry)
+  }
+
+  /** Waits for a credit or an empty queue. A backlog that has no job in the queue always gets credits. */
+  async #waitForCredit(): Promise<void> {
+    const { byLockId, queue } = this.#owner
+    queue.watch(() => byLockId.size > 0 && this.#owner.worker.closing === undefined)
+    if (this.#lastPromotedId !== undefined) {
+      const isResumed = await new Promise<boolean>((resolve) => {
+        const timer = setTimeout(resolve, RETRY_MS, false)
+        this.#onCredit = () => {
+          clearTimeout(timer)
+          resolve(true)
+        }
+      })
+      if (isResumed) return
+      const state = await this.#handle(this.#lastPromotedId).getState()
+      if (state === 'waiting' || state === 'prioritized') return
     }
-    return false
+    this.#credits += this.key.limit
+  }
+
+  #forget(entry: Parked): void {
+    const index = this.#parked.indexOf(entry)
+    if (index >= 0) this.#parked.splice(index, 1)
   }
 
   #prune(): void {
@@ -328,6 +400,6 @@ class Backlog {
 
   /** Returns an object for calling methods on a stored job, without loading the job. */
   #handle(id: string): Job {
-    return new Job(this.#worker, '', {}, {}, id)
+    return new Job(this.#owner.worker, '', {}, {}, id)
   }
 }

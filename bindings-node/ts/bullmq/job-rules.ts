@@ -243,7 +243,7 @@ export class JobRules<T, R> {
     const lock = limit === undefined ? client.mutex(name) : client.semaphore(name, limit)
     if (busyMs !== undefined || (acquire?.waitMs ?? 0) !== 0 || !queued.canBeWoken)
       return this.#tryLock(lock)
-    const keyLock = { client, id: lockIdOf(name, limit), lock, options: acquire }
+    const keyLock = { client, id: lockIdOf(name, limit), lock, limit: limit ?? 1, options: acquire }
     return (await queued.acquireOrWakeLater(keyLock)) ?? 'busy'
   }
 

@@ -9,13 +9,12 @@
 import { Queue, type Job } from 'bullmq'
 
 import type { Client } from '../client.js'
-import { InvalidArgumentError } from '../errors.js'
 import type { Guard } from '../guard.js'
 import type { AcquireOptions } from '../options.js'
 import { workerOf } from './retry.js'
 
-/** How long a lock stays reserved for a promoted job, unless the lock's TTL is longer. */
-export const RESERVATION_MS = 3_000
+/** How long a lock stays reserved for a promoted job. */
+export const RESERVATION_MS = 1_000
 
 /** How many of the newest log lines are searched. A wrapper of the processor may log each delivery. */
 const SEARCHED_LINES = 20
@@ -37,11 +36,8 @@ export async function promoteWith(
   lockId: string,
   guard: Guard,
 ): Promise<void> {
-  const ticket = await guard.detach({ ttlMs: RESERVATION_MS }).catch((error: unknown) => {
-    // The client's timeouts may require a longer TTL.
-    if (error instanceof InvalidArgumentError) return guard.detach()
-    throw error
-  })
+  // A guard from an older copy of this package can be reserved only for its whole TTL.
+  const ticket = await ((guard as Partial<Guard>).detachExactly?.(RESERVATION_MS) ?? guard.detach())
   try {
     const line = prefixOf(lockId, job.attemptsStarted + 1) + ticket.encode()
     // Pipeline the commands, because the lock is idle until the job starts.
