@@ -46,15 +46,21 @@ def cases_of(queue: str) -> list[Case]:
 
     one, two = [queue], [queue] * 2
     stream = [Job(n, 0, 0.1, queue, after=max(0, n - 5) / 2) for n in range(40)]
-    many_keys = [Job(n, n // 4, 0.2, queue) for n in range(6000)]
+    # If other jobs end together, requeued jobs start together, and the control is slow too.
+    uneven = [
+        job._replace(seconds=0.25 + job.number * 7 % 11 / 20) if job.customer < 0 else job
+        for job in with_other_work(backlog(200, 0.1), 40, 0.5, 320)
+    ]
+    # Celery needs one process for each slot.
+    slots, per_key, seconds = (200, 5, 1.0) if queue == BULLMQ else (16, 4, 0.2)
+    many_keys = [Job(n, n // per_key, seconds, queue) for n in range(1500 * per_key)]
     return [
         # The queue wait is (length - slots) * seconds / slots.
         Case(one, "8s-queue", with_other_work(backlog(8, 0.2), 36, 1, 80), has_requests=True),
         Case(two, "long-jobs", with_other_work(backlog(12, 0.2), 16, 6, 24), has_requests=True),
-        Case(two, "2s-queue", with_other_work(backlog(60, 0.1), 40, 0.5, 320)),
+        Case(two, "2s-queue", uneven),
         Case(two, "2s-queue-stream", with_other_work(stream, 40, 0.5, 320)),
-        # Celery needs one process for each slot.
-        Case(one, "1500-keys", many_keys, slots=64 if queue == BULLMQ else 16),
+        Case(one, "1500-keys", many_keys, slots),
     ]
 
 
