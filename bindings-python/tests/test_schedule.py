@@ -113,7 +113,9 @@ def test_run_of_a_closed_client_is_taken_over(memory: list[str], client: Client,
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_run_that_lost_its_lock_is_not_recorded(client: Client, due: datetime, fails: bool) -> None:
+def test_run_that_exceeds_hold_max_has_failed(
+    client: Client, due: datetime, fails: bool, caplog: pytest.LogCaptureFixture
+) -> None:
     def work(guard: Guard, due: datetime) -> None:
         assert guard.lost.wait(30)
         if fails:
@@ -121,8 +123,10 @@ def test_run_that_lost_its_lock_is_not_recorded(client: Client, due: datetime, f
 
     schedule = client.schedule("report")
     with pytest.raises(OSError if fails else LeaseLostError):
-        schedule.run(work, due, ttl=0.3, hold_max=0.3)
-    assert not schedule.is_done(due)
+        schedule.run(work, due, ttl=1.5, hold_max=1.5)
+    assert not schedule.run(nothing, due)
+    assert getattr(schedule.last_run(), "outcome", None) == "failed"
+    assert "not recorded" not in caplog.text
 
 
 def test_concurrent_firings_run_once_each_without_overlap(client: Client, due: datetime) -> None:

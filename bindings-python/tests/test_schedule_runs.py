@@ -217,8 +217,8 @@ def test_async_client(client: Client, async_client: AsyncClient) -> None:
         return result
 
     async def main() -> None:
-        assert await async_client.resume(report, "eu") == 2
-        assert runs == [FIRST, SECOND]
+        assert await async_client.resume(report, "eu") == 1
+        assert runs == [SECOND]
         assert [await async_client.run_now(report, "eu") for _ in range(2)] == ["ran"] * 2
         with pytest.raises(OSError, match="full"):
             await async_client.run_now(report, "eu", OSError("full"))
@@ -268,3 +268,25 @@ def test_job_can_return_a_future_that_does_not_report_its_outcome(client: Client
     run = schedule.last_run()
     assert run is not None
     assert run.outcome == "succeeded"
+
+
+def test_unfinished_lists_an_interrupted_firing_after_a_later_success(memory: list[str]) -> None:
+    async def unfinished() -> list[datetime]:
+        async with AsyncClient(memory) as other:
+            return await other.schedule("report").unfinished()
+
+    with Client(memory) as client:
+        interrupt(client, "report", FIRST)
+        assert client.schedule("report").run(nothing, SECOND)
+        assert client.schedule("report").unfinished() == asyncio.run(unfinished()) == [FIRST]
+
+
+def test_hung_run_is_logged_once(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    def hang(guard: Guard, due: datetime) -> None:
+        time.sleep(0.12)
+        with ThreadPoolExecutor() as pool:
+            assert not any(pool.submit(schedule.run, nothing).result() for _ in range(3))
+
+    schedule = client.schedule("report", window=0.01, overlap="skip")
+    assert schedule.run(hang)
+    assert caplog.text.count("If that run hangs") == 1

@@ -420,11 +420,15 @@ impl Guard {
             let released = releasing.await?;
             let is_unconfirmed = matches!(released, Released::Unknown(_))
                 && lease.options.once_retention_ms.is_some();
-            if is_unconfirmed && wait_until_recorded(&lease, deadline).await {
-                return Ok(());
+            if !(is_unconfirmed && wait_until_recorded(&lease, deadline).await) {
+                check_completed(&released, lease.nodes().size())
+                    .map_err(|error| lease.annotate("complete", error))?;
             }
-            check_completed(&released, lease.nodes().size())
-                .map_err(|error| lease.annotate("complete", error))
+            if lease.options.firing_ms.is_some() {
+                // The process may exit as soon as this call returns.
+                lease.wait_for_success(deadline).await;
+            }
+            Ok(())
         })
     }
 

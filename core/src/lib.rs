@@ -71,7 +71,7 @@ pub use crate::locks::{
 pub use crate::report::{
     BreakOutcome, BreakReport, Event, EventKind, FullInspection, Health, HeldSlot, HolderState,
     Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockKind, LockState, NodeHealth,
-    NodeView, RunOutcome, ScheduleRun, SharerView, Stats, Warning,
+    NodeView, RunOutcome, ScheduleRun, SharerView, Stats, UnfinishedFiring, Warning,
 };
 pub use crate::runtime::{Canceller, Pending, Process, Pulse};
 #[doc(hidden)]

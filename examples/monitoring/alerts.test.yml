@@ -295,5 +295,5 @@ tests:
         exp_alerts:
           - exp_labels: { job: shop, severity: warning }
             exp_annotations:
-              summary: "A scheduled job of shop cannot start"
-              description: "An earlier run has not ended, or there is no quorum. Run `quorlock ls --held-over 15m`."
+              summary: "A scheduled job of shop is overdue"
+              description: "An earlier run has not ended, a firing is unfinished, or there is no quorum. Run `quorlock ls --held-over 15m` and `quorlock inspect NAME`."

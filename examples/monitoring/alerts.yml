@@ -82,8 +82,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A scheduled job of {{ $labels.job }} cannot start"
-          description: "An earlier run has not ended, or there is no quorum. Run `quorlock ls --held-over 15m`."
+          summary: "A scheduled job of {{ $labels.job }} is overdue"
+          description: "An earlier run has not ended, a firing is unfinished, or there is no quorum. Run `quorlock ls --held-over 15m` and `quorlock inspect NAME`."
 
       - alert: QuorlockWaitersStalled
         expr: |

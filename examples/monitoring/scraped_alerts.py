@@ -131,6 +131,17 @@ def test_a_hung_job_fires_an_alert_15_minutes_after_the_next_firing(service: Ser
     service.assert_alerts()
 
 
+def test_an_unfinished_firing_fires_an_alert_until_it_is_resumed(service: Service) -> None:
+    healthy, schedule = [service.scrape()] * MINUTES, service.client.schedule("backup")
+    assert schedule.run(lambda guard, _: guard.abandon(), minutes_ago(2))
+    assert schedule.run(lambda *_: None, minutes_ago(1))
+    wait_until("the firing is counted", lambda: service.client.stats().firings_overdue == 1)
+    service.assert_alerts_after(healthy + [service.scrape()] * 17, "QuorlockScheduleOverdue")
+    assert schedule.resume(lambda *_: None) == 1
+    wait_until("the count is cleared", lambda: service.client.stats().firings_overdue == 0)
+    service.assert_alerts()
+
+
 @pytest.mark.parametrize("is_hung", [False, True])
 def test_overlap_latest_fires_an_alert_only_if_no_run_ends(service: Service, is_hung: bool) -> None:
     """Fires a schedule every 5 minutes, for 100 minutes. A healthy run takes 20 minutes."""

@@ -53,6 +53,14 @@ PYTHON: dict[str, str] = {
         "The test imitates a shutdown by raising SystemExit in the job. That is now its own exit, "
         "because a finished command was repeated at every start. A signal handler's exit is taken over."
     ),
+    **dict.fromkeys(
+        (f"test_schedule.py::test_run_that_lost_its_lock_is_not_recorded[{x}]" for x in (False, True)),
+        "The test loses its lock through `hold_max`. Such a run is now recorded as failed, because "
+        "every replica repeated it.",
+    ),
+    "test_schedule_runs.py::test_async_client": (
+        'With `overlap="skip"`, `resume` no longer replays a firing that a newer run has overtaken.'
+    ),
     "test_metrics.py::test_a_server_that_will_fork_gets_no_threads": (
         "The test's stand-in for the uwsgi module lacks `worker_id`, which the real module has."
     ),

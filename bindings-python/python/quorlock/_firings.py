@@ -58,6 +58,11 @@ def due_of(firing: NativeFiring) -> datetime:
     return datetime.fromtimestamp(firing.due, timezone.utc)
 
 
+def due_times_of(seconds: list[float]) -> list[datetime]:
+    """Converts Unix times in seconds to times in UTC."""
+    return [datetime.fromtimestamp(due, timezone.utc) for due in seconds]
+
+
 def log_unrecorded(name: str, due: datetime, error: Exception) -> None:
     """Logs that a failed run was not recorded. The caller receives the error of the run instead."""
     logger.warning(

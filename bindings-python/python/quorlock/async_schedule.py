@@ -141,6 +141,11 @@ class AsyncSchedule:
         except Stopped:
             raise _firings.stopped_error(self._name) from None
 
+    async def unfinished(self) -> list[datetime]:
+        """Returns the due times of the firings that `resume` would run. See `Schedule.unfinished`."""
+        call = self._client._ready().run(self._native.unfinished(time.time(), wait=0))
+        return _firings.due_times_of(await call)
+
     async def last_run(self) -> ScheduleRun | None:
         """Returns the latest run on any replica, or `None` if the nodes have no record of a run.
 
@@ -224,7 +229,9 @@ class AsyncSchedule:
             if not guard._is_abandoned or guard.loss is not None:
                 if not has_failed:
                     raise
-                _firings.log_unrecorded(self._name, due, error)
+                # The engine records a run that exceeds `hold_max` as failed.
+                if guard.loss != "hold_limit":
+                    _firings.log_unrecorded(self._name, due, error)
         if raised is not None:
             raise raised
         return True

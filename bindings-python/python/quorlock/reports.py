@@ -396,6 +396,8 @@ class Stats:
     firings_overdue: int = 0
     """The number of a schedule's calls that cannot start now, because an earlier firing is
     unfinished or too few nodes respond. Standbys of a firing that runs elsewhere are not counted.
+    Also counts the unfinished firings that a run of this client has overtaken, until they are
+    completed, discarded or older than the retention.
     """
 
     @classmethod
@@ -460,7 +462,7 @@ class Event:
       has a separate copy, so its locks do not exclude the other processes.
     - ``left_behind``: the client closed before the node had confirmed every release.
     - ``warned``: the first connection to the node found a configuration problem that makes locks
-      less safe.
+      less safe, or a run of the schedule ``resource`` seems to hang.
     - ``node_lost``, ``node_slow``, ``node_back``: the node became unavailable, became slow, or
       recovered.
     """
@@ -473,7 +475,7 @@ class Event:
     - ``lost``: the reason, such as ``expired``.
     - ``released``: the result, which is ``released``, ``already_expired`` or ``unknown``.
     - ``detached``: the ticket's ID.
-    - ``warned``: the name of the health warning, such as ``evicts``.
+    - ``warned``: the name of the health warning, such as ``evicts``, or ``schedule_hung``.
     - Other events about a node: the node's address.
     - Other events about a lock: empty.
     """
@@ -497,7 +499,7 @@ class Event:
 
     - ``lost``: who broke the lock and why, or the node errors that prevented the renewal, if
       there were any.
-    - ``warned``: the node, its problem, and the fix.
+    - ``warned``: the node or schedule, its problem, and the fix.
     - ``node_lost``, ``node_slow``, ``node_back``: what happened, and how many nodes still count
       towards a majority.
     - Other kinds: empty.

@@ -98,7 +98,8 @@ class Schedule:
                 older than the schedule's `retention`, at most 7 days. The client's `wait` does not
                 apply.
             ttl: How long the lease lasts without renewal, in seconds. A takeover takes about this long.
-            hold_max: The maximum duration of a run in seconds. Default: 24 hours.
+            hold_max: The maximum duration of a run in seconds. A longer run loses its lock and counts
+                as failed. Default: 24 hours.
             on_lost: Called with the guard if the lock is lost.
             inspect_result: Whether running work in the result, such as a future, keeps the lock.
 
@@ -191,8 +192,18 @@ class Schedule:
         except Stopped:
             raise _firings.stopped_error(self._name) from None
 
+    def unfinished(self) -> list[datetime]:
+        """Returns the due times of the firings that `resume` would run, oldest first and in UTC.
+
+        Another replica may be running one of them. To drop a firing, use the command
+        `quorlock discard`. See `last_run` for the errors.
+        """
+        return _firings.due_times_of(self._client._run(self._native.unfinished, time.time(), wait=0))
+
     def last_run(self) -> ScheduleRun | None:
         """Returns the latest run on any replica, or `None` if the nodes have no record of a run.
+
+        The run of a firing does not count if a newer firing has already started.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.
@@ -271,7 +282,9 @@ class Schedule:
             if not guard._is_abandoned or guard.loss is not None:
                 if not has_failed:
                     raise
-                _firings.log_unrecorded(self._name, due, error)
+                # The engine records a run that exceeds `hold_max` as failed.
+                if guard.loss != "hold_limit":
+                    _firings.log_unrecorded(self._name, due, error)
         if raised is not None:
             raise raised
         return True

@@ -36,8 +36,10 @@ pub(crate) enum Command {
     Ls(Ls),
     /// Take a stuck lock from its holder, without creating a second holder
     Break(Break),
-    /// Show the holders and waiters of a lock on each node, and a schedule's last run
+    /// Show the holders and waiters of a lock on each node, and a schedule's runs
     Inspect(Inspect),
+    /// Discard an unfinished firing of a schedule, so that it never runs
+    Discard(Discard),
     /// Check that the nodes are reachable and safely configured
     Health(Health),
     /// Let a node that restarted without its data vote immediately
@@ -59,6 +61,7 @@ impl Command {
             | Command::Ls(Ls { nodes, .. })
             | Command::Break(Break { nodes, .. })
             | Command::Inspect(Inspect { nodes, .. })
+            | Command::Discard(Discard { nodes, .. })
             | Command::Health(Health { nodes, .. })
             | Command::Admit(Admit { nodes, .. })
             | Command::Watch(Watch { nodes, .. })
@@ -313,6 +316,22 @@ pub(crate) enum Sort {
     Wait,
     Held,
     Name,
+}
+
+/// Arguments of `discard`.
+#[derive(Args, Debug)]
+#[command(after_help = help::DISCARD_HELP)]
+pub(crate) struct Discard {
+    /// Name of the schedule
+    pub(crate) key: String,
+    /// Due time of the firing, as shown by `quorlock inspect`, or in Unix seconds
+    #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp::parse)]
+    pub(crate) due: SystemTime,
+    /// How long to wait for a run in progress
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "30s")]
+    pub(crate) wait: Duration,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
 }
 
 /// Arguments of `break`.

@@ -17,6 +17,8 @@ pub(crate) const NOT_ACQUIRED: u8 = 75;
 pub(crate) const NOT_FREE_YET: u8 = NOT_ACQUIRED;
 /// `break` found no matching holder. Like a refused ticket, this means that the lock is not held as expected.
 pub(crate) const NOTHING_TO_BREAK: u8 = TICKET_REFUSED;
+/// `discard` found no such unfinished firing.
+pub(crate) const NOTHING_TO_DISCARD: u8 = TICKET_REFUSED;
 /// The ticket's job is already completed or running elsewhere, so the caller can drop the job.
 pub(crate) const TICKET_REFUSED: u8 = 77;
 /// The ticket has expired or its command failed. The caller can acquire the lock again.

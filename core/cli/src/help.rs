@@ -37,7 +37,7 @@ Exit codes:
   75     lock not acquired: another client held it until --wait expired
          (`break`: the lock is broken, but not free yet)
   77     the ticket's job is already completed or running elsewhere
-         (`break`: the lock was not held)
+         (`break`: the lock was not held. `discard`: the firing is not unfinished)
   78     the ticket has expired or its command failed: acquire the lock again
   79     the scheduled firing was skipped, because it has already run and did not succeed
   80     the lock was lost while the command ran
@@ -121,6 +121,19 @@ Exit codes:
   69  no quorum: too few nodes are available. Run the command again
   75  the lock was broken, but was not free when --wait expired
   77  the lock was not held, or no holder matched. Nothing was changed";
+
+pub(crate) const DISCARD_HELP: &str = "\
+Example:
+  quorlock discard backup --due 2027-01-31T03:00:00Z
+
+`quorlock inspect` lists the unfinished firings. A discarded firing counts as done in every
+language, so no machine resumes it or takes it over.
+
+Exit codes:
+  0   the firing was discarded
+  69  no quorum: too few nodes are available. Run the command again
+  75  a run was still in progress when --wait expired. Nothing was changed
+  77  the schedule has no unfinished firing with this due time. Nothing was changed";
 
 pub(crate) const HEALTH_HELP: &str = "\
 Exits with 0 if a quorum of nodes can grant locks, or with --all if every node can. Otherwise exits

@@ -6,6 +6,7 @@
 
 use quorlock::{
     Fault, FencingToken, FullInspection, HeldSlot, Inspection, NodeView, ScheduleRun, SharerView,
+    UnfinishedFiring,
 };
 use serde::Serialize;
 
@@ -45,7 +46,7 @@ pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
     counters.map(FencingToken::get).max()
 }
 
-/// Formats the inspection as a summary line, a table of nodes and the last run of a schedule.
+/// Formats the inspection as a summary line, a table of nodes, and a schedule's last run and unfinished firings.
 fn render(all: &FullInspection) -> String {
     let mut rows = vec![row([
         "node",
@@ -88,11 +89,33 @@ fn render(all: &FullInspection) -> String {
         )
     });
     format!(
-        "{}: {}{}\n\n{}{note}{last_run}",
+        "{}: {}{}\n\n{}{note}{last_run}{}",
         escape::name(&all.lock.resource),
         escape::text(&summary(all)),
         waiting_suffix(all),
-        table(&rows)
+        table(&rows),
+        render_unfinished(&all.unfinished)
+    )
+}
+
+/// Formats one line for each unfinished firing, followed by advice.
+fn render_unfinished(firings: &[UnfinishedFiring]) -> String {
+    if firings.is_empty() {
+        return String::new();
+    }
+    let line = |firing: &UnfinishedFiring| {
+        let state = firing.last_run.as_ref().map_or_else(
+            || "not started".to_owned(),
+            |run| format!("interrupted {}", schedule::describe(run)),
+        );
+        format!(
+            "unfinished: due {}, {state}\n",
+            timestamp::format(firing.due)
+        )
+    };
+    format!(
+        "\n{}Resume the schedule to run its unfinished firings, or drop one with `quorlock discard`.\n",
+        firings.iter().map(line).collect::<String>()
     )
 }
 
@@ -137,9 +160,17 @@ pub(crate) struct InspectionJson<'a> {
     semaphore_waiters: u64,
     done_for_ms: Option<u64>,
     last_run: Option<RunJson<'a>>,
+    unfinished: Vec<UnfinishedJson<'a>>,
 }
 
-/// The last run of the schedule. The times have the format of `QUORLOCK_DUE`.
+/// An unfinished firing of the schedule.
+#[derive(Serialize)]
+struct UnfinishedJson<'a> {
+    due: String,
+    last_run: Option<RunJson<'a>>,
+}
+
+/// A run of the schedule. The times have the format of `QUORLOCK_DUE`.
 #[derive(Serialize)]
 struct RunJson<'a> {
     due: String,
@@ -211,7 +242,12 @@ impl<'a> From<&'a FullInspection> for InspectionJson<'a> {
             slot: held.slot,
             holder: &held.holder,
         });
+        let unfinished = all.unfinished.iter().map(|firing| UnfinishedJson {
+            due: timestamp::format(firing.due),
+            last_run: firing.last_run.as_ref().map(RunJson::from),
+        });
         InspectionJson {
+            unfinished: unfinished.collect(),
             state: state(all),
             slots: slots.collect(),
             semaphore_waiters: waiters(&all.semaphore),

@@ -12,6 +12,7 @@ mod arguments;
 mod bench;
 mod break_lock;
 mod certificates;
+mod discard;
 mod duration;
 mod env_file;
 mod escape;
@@ -67,6 +68,7 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
                 Command::Ls(arguments) => interruptible(ls::run(arguments)).await,
                 Command::Break(arguments) => interruptible(break_lock::run(arguments)).await,
                 Command::Inspect(arguments) => interruptible(inspect::run(arguments)).await,
+                Command::Discard(arguments) => interruptible(discard::run(arguments)).await,
                 Command::Health(arguments) => interruptible(health::run(arguments)).await,
                 Command::Admit(arguments) => interruptible(admit::run(arguments)).await,
                 Command::Watch(arguments) => interruptible(watch::run(arguments)).await,

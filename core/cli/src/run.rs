@@ -27,6 +27,7 @@ use quorlock::{
 use tokio::time::Instant;
 
 use crate::arguments::Run;
+use crate::escape;
 use crate::exit;
 use crate::failure::{Failure, with_flags};
 use crate::health::merge_warnings;
@@ -42,7 +43,7 @@ use crate::schedule;
 use crate::summary::{contention_reason, limit_reason};
 
 /// The maximum time to wait for slow nodes before exiting. Any key that remains expires after its TTL.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Problems with the nodes, collected from the client's events and printed after the command exits.
 #[derive(Default)]
@@ -204,8 +205,15 @@ async fn run_locked(
         let code = detach(client, &guard, arguments.ticket_ttl).await?;
         return Ok(Outcome::from_code(code));
     }
+    let acquired_at = Instant::now();
     let command = prepare(&guard, &arguments.command, due)?;
     let outcome = supervise(command, &guard, arguments, signals).await;
+    if let (Some(_), Ok(ended)) = (&firing, &outcome)
+        && schedule::has_timed_out(ended, &guard, acquired_at.elapsed(), arguments)
+    {
+        schedule::record_timeout(&guard, arguments).await;
+        return outcome;
+    }
     let is_unfinished = match firing {
         Some(_) => !schedule::has_run(&outcome, arguments),
         None => release_marks_completion(&guard) && !has_completed(&outcome, arguments),
@@ -365,7 +373,7 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
     });
     let label = arguments.lock.label()?.or(program);
     let label = label.unwrap_or_else(|| "quorlock ticket".to_owned());
-    let warnings = Arc::clone(warnings);
+    let (warnings, quiet) = (Arc::clone(warnings), arguments.lock.quiet);
     arguments.nodes.connect(|builder| {
         let builder = builder
             .label(label)
@@ -373,7 +381,12 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
             .renewals_max(arguments.renewals_max.unwrap_or(u32::MAX))
             .fencing(arguments.lock.fencing.unwrap_or_default())
             .on_event(move |event| {
-                if let Ok(mut warnings) = warnings.lock() {
+                if event.kind == EventKind::Warned && !event.resource.is_empty() {
+                    // Print even without a terminal, because the exit code does not show that the job has not run.
+                    if !quiet {
+                        output::log(&format!("warning: {}", escape::text(&event.cause)));
+                    }
+                } else if let Ok(mut warnings) = warnings.lock() {
                     warnings.record(event);
                 }
             });

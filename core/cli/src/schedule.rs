@@ -4,10 +4,12 @@
 //! command for that firing. The other machines wait, so that one of them can take over, and then report
 //! whether the command succeeded.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use quorlock::{
-    AcquireOptions, Client, Error, ErrorKind, Firing, Overlap, RunOutcome, Schedule, ScheduleRun,
+    AcquireOptions, Client, Error, ErrorKind, Firing, Guard, Loss, Overlap, RunOutcome, Schedule,
+    ScheduleRun,
 };
 use tokio::time::{Instant, sleep};
 
@@ -35,6 +37,7 @@ pub(crate) fn from_flags(client: &Client, arguments: &Run) -> Result<Option<Sche
     };
     let mut schedule = client
         .schedule(key)
+        .command(checksum(&arguments.command))
         .takeover(!flags.no_takeover)
         .retry_failed(flags.retry_failed);
     if let Some(window) = window {
@@ -52,6 +55,16 @@ pub(crate) fn from_flags(client: &Client, arguments: &Run) -> Result<Option<Sche
         schedule = schedule.overlap(overlap);
     }
     Ok(Some(schedule))
+}
+
+/// Returns the FNV-1a hash of a command line, folded to 16 bits. The nodes store it, and a longer hash could be used to
+/// recover a secret argument.
+fn checksum(command: &[OsString]) -> u16 {
+    let bytes = (command.iter()).flat_map(|word| word.as_encoded_bytes().iter().chain(&[0]));
+    let hash = bytes.fold(0x811c_9dc5_u32, |hash, byte| {
+        (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
+    });
+    (hash >> 16 ^ hash) as u16
 }
 
 /// Returns the firings for `--resume`, oldest first.
@@ -175,6 +188,36 @@ pub(crate) fn describe(run: &ScheduleRun) -> String {
         timestamp::format(run.started),
         took.unwrap_or_default()
     )
+}
+
+/// Returns true if quorlock terminated the command because of `--hold-max`. `held_for` is the time since the acquire.
+pub(crate) fn has_timed_out(
+    outcome: &Outcome,
+    guard: &Guard,
+    held_for: Duration,
+    arguments: &Run,
+) -> bool {
+    let was_terminated = !outcome.has_exited && outcome.code == exit::LOST;
+    was_terminated
+        && match guard.loss() {
+            Some(loss) => loss == Loss::HoldLimit,
+            None => held_for + arguments.end_before >= arguments.hold_max,
+        }
+}
+
+/// Records a run that has exceeded `--hold-max` as failed, so that the other machines do not repeat it in turn.
+pub(crate) async fn record_timeout(guard: &Guard, arguments: &Run) {
+    guard.mark_failed();
+    // If the lock has reached the limit, the engine records the failure. With `--end-before`, the lock is still held.
+    let is_recorded = guard.complete().await.is_ok() || guard.loss() == Some(Loss::HoldLimit);
+    if !arguments.lock.quiet {
+        output::log(match is_recorded {
+            true => "the command exceeded --hold-max, so this firing counts as failed",
+            false => {
+                "the command exceeded --hold-max, but its run may not be recorded, so the firing can run again"
+            }
+        });
+    }
 }
 
 /// Returns true if the firing has run: the command exited with any code, and was not interrupted.

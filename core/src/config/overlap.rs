@@ -11,7 +11,7 @@ pub enum Overlap {
     /// Every firing waits, and the oldest runs first.
     #[default]
     Wait,
-    /// A firing is skipped if an earlier one runs.
+    /// A firing is skipped if an earlier one runs. An interrupted firing is dropped when a newer one starts.
     Skip,
     /// Only the newest firing waits. A firing that has not started is skipped once a newer one is called.
     Latest,

@@ -16,6 +16,7 @@ pub(crate) use firing_order::FiringPosition;
 
 pub(crate) use wakeups::WakeListener;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -68,6 +69,10 @@ pub(crate) struct Engine {
     pub(crate) context: Arc<LeaseContext>,
     pub(crate) local_queues: Arc<LocalQueues>,
     pub(crate) firing_order: firing_order::FiringOrder,
+    /// The schedules whose unfinished firings a task is counting.
+    pub(crate) watched_schedules: std::sync::Mutex<BTreeSet<String>>,
+    /// The number of the last run that was reported as hung, by schedule name.
+    pub(crate) hung_runs: std::sync::Mutex<BTreeMap<String, u64>>,
     /// The unused part of [`IN_FLIGHT_MAX`].
     pub(crate) in_flight: Semaphore,
     pub(crate) wakeups: Arc<WakeUps>,
@@ -137,6 +142,8 @@ impl Engine {
             context,
             local_queues: Arc::default(),
             firing_order: firing_order::FiringOrder::default(),
+            watched_schedules: std::sync::Mutex::default(),
+            hung_runs: std::sync::Mutex::default(),
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             wakeups,
             bypassed_queue_nodes: ContentionCache::default(),

@@ -49,6 +49,7 @@ use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::lease::local_handover::LocalHandover;
 use crate::lease::migration::LeaseNodes;
 use crate::lease::release::{End, LossCallback};
+use crate::protocol::HistoryChange;
 use crate::quorum::{
     Acquired, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released, Sent,
 };
@@ -128,6 +129,8 @@ struct State {
     done_ms: Option<u64>,
     /// The run of a schedule that this lease protects.
     run: Option<Box<Run>>,
+    /// The record of that run's success, while a majority has not confirmed it.
+    success: Option<Box<HistoryChange>>,
     /// The number of guards that currently hold the lease.
     guards: u32,
     /// The ID of the most recently created share. The first share has ID 0.
@@ -241,6 +244,7 @@ impl Lease {
                 released: None,
                 done_ms: None,
                 run: None,
+                success: None,
                 guards: 1,
                 shares: 0,
                 on_lost: Vec::new(),
@@ -467,6 +471,9 @@ impl Lease {
     fn lose(&self, state: &mut State, loss: Loss) {
         state.lease.lose(loss);
         self.stop_holding(state);
+        if loss == Loss::HoldLimit {
+            self.time_out_run(state);
+        }
         if let Some(local_waiter) = &mut state.local_waiter {
             local_waiter.stop_holding();
             // The lock cannot be handed over locally any more, so the next local caller must ask the nodes.

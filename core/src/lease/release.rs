@@ -7,7 +7,7 @@
 //! Releasing and abandoning differ only for jobs (an adopted ticket or a run-once job). Releasing records on the nodes
 //! that the job is done. Abandoning does not, so the job can run again. A release records the job even after a loss,
 //! so that finished work is not repeated. A schedule's firing is the exception: a firing is released even if it failed,
-//! so after a loss it may have stopped partway.
+//! so after a loss it may have stopped partway. A firing that has exceeded `hold_max` is always recorded, as failed.
 
 use std::sync::{Arc, OnceLock};
 
@@ -330,7 +330,11 @@ impl Lease {
             self.abandon_in_background();
             return Err(error);
         }
-        let released = self.finish_release(self.begin_release(End::Released)).await;
+        let pending_release = self.begin_release(End::Released);
+        if self.options.firing_ms.is_some() && pending_release.is_some() {
+            self.store_success();
+        }
+        let released = self.finish_release(pending_release).await;
         // The job was not recorded if it is a lost firing, or if `close` or another guard abandoned the lease.
         let was_abandoned = locked(&self.state).end == Some(End::Abandoned);
         match released {
@@ -381,7 +385,8 @@ impl Lease {
             }
         }
         let is_repeatable = run.as_ref().is_some_and(|run| !run.writes_mark());
-        if (end == End::Abandoned || is_repeatable) && held.ticket.is_some() {
+        let has_timed_out = run.as_ref().is_some_and(|run| run.timeout.is_some());
+        if (end == End::Abandoned && !has_timed_out || is_repeatable) && held.ticket.is_some() {
             held.to_mut().leave_job_undone();
         }
         if let Some(run) = run {

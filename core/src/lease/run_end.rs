@@ -1,20 +1,67 @@
-//! Records how the run of a schedule ends, before its lease is released.
+//! Records how the run of a schedule ends.
 
-use tokio::time::{Instant, sleep};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::lease::Lease;
 use crate::lease::run::Run;
+use crate::lease::{Lease, LeaseContext, State};
+use crate::protocol::HistoryChange;
 use crate::quorum::{
-    DONE_POLL_INTERVAL, NodeSet, exchange_history, no_quorum_message, send_history_change,
+    DONE_POLL_INTERVAL, NodeSet, exchange_history, mark_job_done, no_quorum_message,
+    send_history_change,
 };
 use crate::runtime::locked;
-use crate::types::{InjectedBug, RunState};
+use crate::types::{InjectedBug, Keys, RunState};
+
+/// How long the outcome of a run is retried after its lease has ended.
+const RETRY_PERIOD: Duration = Duration::from_secs(60);
+/// The longest pause between two of those retries.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl Lease {
     /// Makes the end of this lease the end of `run`.
     pub(crate) fn start_run(&self, run: Run) {
         locked(&self.state).run = Some(Box::new(run));
+    }
+
+    /// Notes that the job of this lease's run starts, so that reaching `hold_max` is the job's failure.
+    pub(crate) fn start_job(&self) {
+        if let Some(run) = &mut locked(&self.state).run {
+            run.is_job_started = true;
+        }
+    }
+
+    /// Records a job that has reached `hold_max` as failed, because every replica would reach that limit in turn.
+    /// Does not wait for the release, which a hung job never sends.
+    pub(super) fn time_out_run(&self, state: &mut State) {
+        let env = &self.context.nodes.env;
+        let Some(run) = state.run.as_mut().filter(|run| run.is_job_started) else {
+            return;
+        };
+        if env.bugs.has(InjectedBug::TimedOutRunRepeated) {
+            return;
+        }
+        if !std::mem::replace(&mut run.has_failed, true) {
+            self.context.events.firing_failed();
+        }
+        let change = run.end(RunState::Failed, env.now());
+        run.timeout = Some(change.clone());
+        let mark_ms = self.options.once_retention_ms.filter(|_| run.writes_mark());
+        let (context, nodes) = (Arc::clone(&self.context), Arc::clone(state.nodes.nodes()));
+        let (keys, mark) = (self.held.keys.clone(), self.options.done_mark());
+        env.spawn(async move {
+            store(&context, &nodes, &keys, &change).await;
+            if let Some(ms) = mark_ms {
+                let (nodes, keys, mark) = (&nodes, &keys, &mark);
+                retry(&context, || async move {
+                    mark_job_done(nodes, keys, mark, ms).await.is_ok()
+                })
+                .await;
+            }
+        });
     }
 
     /// Notes that the job of this lease's run has failed. Does nothing for other leases, or after the release.
@@ -60,14 +107,68 @@ impl Lease {
 
     /// Sends the end of `run` ahead of the release, unless [`Lease::record_failure`] has stored it.
     pub(super) fn report_end(&self, nodes: &NodeSet, run: &Run, is_released: bool) {
-        let state = match (is_released, run.has_failed) {
-            (false, _) => RunState::Interrupted,
-            (true, false) => RunState::Succeeded,
-            (true, true) if nodes.env.bugs.has(InjectedBug::FailureNotConfirmed) => {
-                RunState::Failed
+        let (now, bugs) = (nodes.env.now(), &nodes.env.bugs);
+        let change = match (&run.timeout, is_released, run.has_failed) {
+            (Some(timeout), ..) => timeout.clone(),
+            (None, false, _) => run.end(RunState::Interrupted, now),
+            (None, true, false) => {
+                let success = run.end(RunState::Succeeded, now);
+                if !bugs.has(InjectedBug::SuccessSentOnce) {
+                    locked(&self.state).success = Some(Box::new(success.clone()));
+                }
+                success
             }
-            (true, true) => return,
+            (None, true, true) if bugs.has(InjectedBug::FailureNotConfirmed) => {
+                run.end(RunState::Failed, now)
+            }
+            (None, true, true) => return,
         };
-        send_history_change(nodes, &self.held.keys, run.end(state, nodes.env.now()));
+        send_history_change(nodes, &self.held.keys, change);
+    }
+
+    /// Repeats the success that [`Lease::report_end`] has sent, until a majority confirms it. The release does not wait
+    /// for this, because a success needs no order with the completion mark.
+    pub(super) fn store_success(self: &Arc<Self>) {
+        let Some(change) = locked(&self.state).success.clone() else {
+            return;
+        };
+        let lease = Arc::clone(self);
+        self.context.nodes.env.spawn(async move {
+            store(&lease.context, &lease.nodes(), &lease.held.keys, &change).await;
+            locked(&lease.state).success = None;
+            lease.changed.notify_waiters();
+        });
+    }
+
+    /// Waits until [`Lease::store_success`] has finished, or until `deadline`.
+    pub(crate) async fn wait_for_success(&self, deadline: Instant) {
+        loop {
+            let changed = self.changed.notified();
+            let is_stored = locked(&self.state).success.is_none();
+            if is_stored || timeout_at(deadline, changed).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Stores `change` on a majority, unless the nodes deny it or [`retry`] gives up.
+async fn store(context: &LeaseContext, nodes: &NodeSet, keys: &Keys, change: &HistoryChange) {
+    retry(context, || async move {
+        let result = exchange_history(nodes, keys, change).await;
+        result.err().is_none_or(|failure| failure.permanent)
+    })
+    .await;
+}
+
+/// Repeats `attempt` until it returns true, the client closes or [`RETRY_PERIOD`] ends.
+async fn retry<F: Future<Output = bool>>(context: &LeaseContext, attempt: impl Fn() -> F) {
+    let (deadline, mut delay) = (Instant::now() + RETRY_PERIOD, DONE_POLL_INTERVAL);
+    while !attempt().await && Instant::now() < deadline {
+        tokio::select! {
+            biased;
+            _ = context.calls.closed() => return,
+            () = sleep(delay) => delay = RETRY_DELAY_MAX.min(delay * 2),
+        }
     }
 }

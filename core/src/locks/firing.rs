@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::config::{AcquireOptions, LeaseOptions};
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::Guard;
-use crate::locks::firing_start::{Plan, begin};
+use crate::locks::firing_plan::Plan;
+use crate::locks::firing_start::begin;
 use crate::locks::lock::Mutex;
 use crate::locks::once;
 use crate::report::{ScheduleRun, last_run};
@@ -89,7 +90,7 @@ impl Firing {
     }
 
     /// Returns the latest run of this firing. Returns `None` if it has not started, if an older version of Quorlock ran
-    /// it, or if the history has dropped it: the nodes keep the last 8 successful and 32 other firings.
+    /// it, or if the history has dropped it: the nodes keep the last 8 successful, 32 failed and 32 interrupted firings.
     /// If a retry of a failed firing was interrupted, returns the failed run.
     ///
     /// # Errors

@@ -16,7 +16,11 @@ use crate::engine::{Engine, FiringPosition};
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::Guard;
 use crate::lease::Run;
+use crate::locks::firing_plan::{Plan, millis, unix_ms};
 use crate::locks::once;
+use crate::locks::schedule_alerts::{
+    OVERDUE_CHECK, warn_if_hung, warn_if_other_command, watch_unfinished,
+};
 use crate::protocol::HistoryChange;
 use crate::quorum::{DONE_POLL_INTERVAL, exchange_history, send_history_change};
 use crate::report::{history_error, may_hold_lock};
@@ -33,36 +37,10 @@ const OUTAGE: Duration = Duration::from_secs(1);
 const GIVE_WAY: Duration = Duration::from_millis(100);
 /// A call gives way to at most this many firings at once.
 const GIVE_WAY_MAX: usize = 20;
-/// How often an overdue call checks whether the earlier firings have ended.
-const OVERDUE_CHECK: Duration = Duration::from_secs(10);
 /// The due time plus this number names the mark of a failed firing that has since succeeded.
 const RETRY_MARK: u64 = 1 << 62;
 /// Names the mark of a run by hand. It is never written.
 const MANUAL_MARK: u64 = 1 << 63;
-
-/// A firing with the settings of its schedule. Times are Unix milliseconds on the application's clock.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Plan {
-    pub(super) due_ms: u64,
-    pub(super) called_ms: u64,
-    /// How far the application's clock is ahead of the engine's. It is nonzero only under fake timers.
-    pub(super) clock_offset_ms: i64,
-    pub(super) window: Duration,
-    pub(super) retention: Duration,
-    pub(super) takeover: bool,
-    pub(super) overlap: Overlap,
-    pub(super) retry_failed: bool,
-    pub(super) is_manual: bool,
-    /// True if the firing comes from the history. It then counts as called when `begin` starts.
-    pub(super) is_resumed: bool,
-}
-
-impl Plan {
-    /// Returns the last time at which the firing may start.
-    pub(super) fn deadline_ms(&self) -> u64 {
-        (self.due_ms).saturating_add(millis(self.window + self.retention))
-    }
-}
 
 /// How the first attempt to run a firing ended.
 enum Decision {
@@ -109,14 +87,16 @@ pub(super) async fn begin(
             start.engine.events.firing_skipped();
             Ok(None)
         }
-        Decision::Done if plan.retry_failed => {
-            let history = start.history(HistoryChange::default(), None).await?;
-            match history.has_failed(plan.due_ms) {
-                true => Box::pin(start.run_again(plan.due_ms + RETRY_MARK)).await,
-                false => Ok(None),
+        Decision::Done => {
+            if plan.retry_failed {
+                let history = start.history(HistoryChange::default(), None).await?;
+                if history.has_failed(plan.due_ms) {
+                    return Box::pin(start.run_again(plan.due_ms + RETRY_MARK)).await;
+                }
             }
+            Box::pin(warn_if_other_command(&start.engine, &start.keys, &plan)).await;
+            Ok(None)
         }
-        Decision::Done => Ok(None),
     }
 }
 
@@ -179,6 +159,7 @@ impl Start {
             return Ok(Decision::Done);
         }
         let mut history = self.report_call().await?;
+        Box::pin(warn_if_hung(engine, &self.keys, &self.plan, &history)).await;
         let (keeps_order, mut gave_way_to, mut last_number) =
             (self.keeps_order(), Vec::new(), None);
         loop {
@@ -291,7 +272,14 @@ impl Start {
     fn is_skipped(&self, history: &RunHistory) -> bool {
         match self.plan.overlap {
             Overlap::Wait => false,
-            Overlap::Skip => history.has_earlier_run_since(self.plan.due_ms, self.plan.called_ms),
+            Overlap::Skip => {
+                let due_ms = self.plan.due_ms;
+                // A firing that has never started still runs late, because its caller may be filling a gap.
+                let is_replay = history.last_run(Some(due_ms)).is_some()
+                    && history.is_overtaken(due_ms, self.now_ms())
+                    && !self.has_bug(InjectedBug::OvertakenFiringResumed);
+                is_replay || history.has_earlier_run_since(due_ms, self.plan.called_ms)
+            }
             Overlap::Latest => history.has_newer(self.plan.due_ms, self.now_ms()),
         }
     }
@@ -363,13 +351,22 @@ impl Start {
                 ..HistoryChange::add(start.clone(), self.history_ms())
             };
             guard.lease().start_run(Run {
-                start,
+                start: start.clone(),
                 started: engine.env.now(),
                 history_ms: self.history_ms(),
                 is_retry,
                 has_failed: false,
+                is_job_started: false,
+                timeout: None,
             });
-            self.history(change, Some(guard)).await?;
+            let history = self.history(change, Some(guard)).await?;
+            if let Some(checksum) = plan.command {
+                self.send(HistoryChange::add(
+                    start.command(checksum),
+                    self.history_ms(),
+                ));
+            }
+            self.handle_overtaken(&history);
         }
         if !guard.is_held() {
             engine.calls.check_open()?;
@@ -385,7 +382,40 @@ impl Start {
         if marks_first && !plan.is_manual {
             once::record_early(engine, guard, self.mark_ms).await?;
         }
+        guard.lease().start_job();
         Ok(true)
+    }
+
+    /// Drops the unfinished firings that a newer run has overtaken, or with [`Overlap::Wait`] reports them as overdue.
+    fn handle_overtaken(&self, history: &RunHistory) {
+        let (plan, now_ms) = (&self.plan, self.now_ms());
+        let mut overtaken = history.unfinished();
+        overtaken.retain(|&due_ms| {
+            // An interrupted retry leaves its firing failed.
+            let is_other = due_ms != plan.due_ms && !history.has_failed(due_ms);
+            is_other && history.is_overtaken(due_ms, now_ms)
+        });
+        // An operator's script may have other settings than the application.
+        if overtaken.is_empty() || plan.is_manual || !plan.takeover {
+            return;
+        }
+        if plan.overlap == Overlap::Wait {
+            return watch_unfinished(&self.engine, &self.keys, *plan);
+        }
+        if self.has_bug(InjectedBug::OvertakenFiringResumed) {
+            return;
+        }
+        for due_ms in overtaken {
+            let skipped = history.last_run(Some(due_ms)).map(|run| RunEntry {
+                state: RunState::Skipped,
+                ..run.clone()
+            });
+            // An older version ignores the new entry, and would resume the firing if the others remained.
+            self.send(HistoryChange {
+                add: skipped.map(|entry| (entry, self.history_ms())),
+                remove: history.planned(due_ms).cloned().collect(),
+            });
+        }
     }
 
     /// Applies `change` and returns the history. Retries until the call's deadline, or until `guard` is lost.
@@ -414,10 +444,13 @@ impl Start {
     }
 
     fn stop_waiting(&self) {
-        let change = HistoryChange {
+        self.send(HistoryChange {
             remove: vec![RunEntry::waiting(self.plan.due_ms)],
             ..HistoryChange::default()
-        };
+        });
+    }
+
+    fn send(&self, change: HistoryChange) {
         send_history_change(&self.engine.membership.current(), &self.keys, change);
     }
 
@@ -441,13 +474,4 @@ impl Start {
     fn has_bug(&self, bug: InjectedBug) -> bool {
         self.engine.env.bugs.has(bug)
     }
-}
-
-/// Returns the Unix time in milliseconds on a clock that is `offset_ms` ahead of the engine's.
-pub(super) fn unix_ms(engine: &Engine, offset_ms: i64) -> u64 {
-    (engine.env.clock.wall_micros() / 1000).saturating_add_signed(offset_ms)
-}
-
-pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -5,11 +5,13 @@
 
 mod election;
 mod firing;
+mod firing_plan;
 mod firing_start;
 mod lock;
 mod once;
 mod publish;
 mod schedule;
+mod schedule_alerts;
 mod turn;
 
 pub use election::Election;

@@ -10,27 +10,28 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Instant, sleep};
 
-use crate::config::{AcquireOptions, Overlap};
+use crate::config::{AcquireOptions, LeaseOptions, Overlap};
 use crate::engine::Engine;
 use crate::error::{Error, Result, check_duration};
 use crate::guard::Guard;
 use crate::locks::firing::{Firing, start_last_run};
-use crate::locks::firing_start::{Plan, millis, unix_ms};
+use crate::locks::firing_plan::{DEFAULT_WINDOW, Plan, millis, unix_ms};
 use crate::locks::lock::{Mutex, while_held};
 use crate::locks::once;
 use crate::protocol::HistoryChange;
 use crate::quorum::exchange_history;
 use crate::report::{ScheduleRun, history_error};
 use crate::runtime::Pending;
-use crate::types::{Keys, TicketId};
+use crate::types::{InjectedBug, Keys, TicketId};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-const DEFAULT_WINDOW: Duration = Duration::from_secs(60);
 const WINDOW_MIN: Duration = Duration::from_millis(10);
 const WINDOW_MAX: Duration = DAY.saturating_mul(31);
 const RETENTION_MIN: Duration = Duration::from_secs(1);
 /// With this limit, the record of a firing that is due a whole retention from now still lasts less than a year.
 const RETENTION_MAX: Duration = DAY.saturating_mul(100);
+/// How long a discarded firing stays marked. It exceeds the longest window plus the longest retention.
+const DISCARD_RETENTION: Duration = DAY.saturating_mul(135);
 /// A firing is not resumed after this many of its runners have died, because its job may be what kills them.
 const DEATHS_MAX: usize = 10;
 /// The pause between reads of the run history while too few nodes respond.
@@ -66,6 +67,7 @@ pub struct Schedule {
     retention: Duration,
     overlap: Overlap,
     retry_failed: bool,
+    command: Option<u16>,
     /// The time that [`Schedule::with_clock`] has set.
     now: Option<SystemTime>,
     history: Arc<CallHistory>,
@@ -88,6 +90,7 @@ impl Schedule {
             retention: DAY,
             overlap: Overlap::Wait,
             retry_failed: false,
+            command: None,
             now: None,
             history: Arc::default(),
         }
@@ -133,6 +136,14 @@ impl Schedule {
             retry_failed,
             ..self
         }
+    }
+
+    /// Sets the checksum of the command that `quorlock run` executes. A call warns if another command has run its firing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn command(self, checksum: u16) -> Self {
+        let command = Some(checksum);
+        Schedule { command, ..self }
     }
 
     /// Returns a copy for one call, for which the time is `now`. A binding passes its language's clock, which a test
@@ -215,6 +226,7 @@ impl Schedule {
             retry_failed: self.retry_failed,
             is_manual: false,
             is_resumed: false,
+            command: self.command,
         };
         Ok(Firing {
             mutex: self.mutex.clone(),
@@ -322,7 +334,8 @@ impl Schedule {
     /// Returns the firings that a replica has called but none has finished, oldest first. One of them may be running,
     /// and [`Firing::begin`] then waits as its standby.
     ///
-    /// Leaves out firings that are older than the retention, and a firing whose runners have died 10 times. With
+    /// Leaves out firings that are older than the retention, and a firing whose runners have died 10 times. Unless
+    /// `overlap` is [`Overlap::Wait`], also leaves out firings that a newer run has overtaken. With
     /// takeover off, there are none. Only `wait` is used from `options`: it limits the retries during an outage, and
     /// has the same default as in [`Firing::begin`].
     ///
@@ -349,7 +362,31 @@ impl Schedule {
             })
     }
 
-    /// Returns the schedule's latest run on any replica, or `None` if it has not run for 35 days.
+    /// Marks the unfinished firing `due` as done without running it. Returns false if that firing is not unfinished.
+    /// Waits for a run in progress, for at most `wait`. Implements `quorlock discard`.
+    ///
+    /// # Errors
+    /// Same as [`Schedule::last_run`] and [`Lock::acquire`](crate::Lock::acquire).
+    #[doc(hidden)]
+    pub async fn discard(&self, due: SystemTime, wait: Duration) -> Result<bool> {
+        let ready = self.firing_now().and_then(|mut firing| {
+            firing.plan.due_ms = unix_millis(due);
+            firing.request(AcquireOptions::new().wait(wait))
+        });
+        let call = ("discard", Some(self.name()));
+        let client = &self.mutex.client;
+        let begun = client.start_call(call, ready, |engine, (keys, options)| {
+            let calls = Arc::clone(&engine.calls);
+            calls.run(begin_discard(engine, keys, options, unix_millis(due)))
+        });
+        match begun.await? {
+            Some(guard) => guard.complete().await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// Returns the schedule's latest run on any replica, or `None` if it has not run for 35 days. The run of a firing
+    /// does not count if a newer firing has already started.
     ///
     /// # Errors
     /// * `QuorumUnavailable` if too few nodes responded.
@@ -384,6 +421,26 @@ async fn run_firing<T, E: From<Error>>(
     Ok(Some(value))
 }
 
+/// Returns a guard whose completion marks the firing `due_ms` as done, or `None` if that firing is not unfinished.
+async fn begin_discard(
+    engine: Arc<Engine>,
+    keys: Keys,
+    mut options: LeaseOptions,
+    due_ms: u64,
+) -> Result<Option<Guard>> {
+    once::connect(&engine).await;
+    let nodes = engine.membership.current();
+    let history = exchange_history(&nodes, &keys, &HistoryChange::default()).await;
+    let history = history.map_err(|failure| history_error(&nodes, &keys, "discard", failure))?;
+    if !history.unfinished().contains(&due_ms) {
+        return Ok(None);
+    }
+    // The caller does not know the settings of the replicas.
+    let time_to_due = Duration::from_millis(due_ms.saturating_sub(unix_ms(&engine, 0)));
+    options.once_retention_ms = Some(millis(DISCARD_RETENTION + time_to_due.min(RETENTION_MAX)));
+    once::begin(engine, keys, options).await
+}
+
 /// Returns the unfinished firings of the schedule that `now` belongs to.
 async fn unfinished(
     engine: Arc<Engine>,
@@ -414,7 +471,12 @@ async fn unfinished(
             ..now.plan
         };
         let now_ms = unix_ms(&engine, plan.clock_offset_ms);
-        let is_replaced = plan.overlap == Overlap::Latest && history.has_newer(due_ms, now_ms);
+        let is_replaced = match plan.overlap {
+            Overlap::Wait => false,
+            Overlap::Skip if engine.env.bugs.has(InjectedBug::OvertakenFiringResumed) => false,
+            Overlap::Skip => history.is_overtaken(due_ms, now_ms),
+            Overlap::Latest => history.has_newer(due_ms, now_ms),
+        };
         let is_expired = now_ms > plan.deadline_ms();
         if is_replaced || is_expired || history.runs_without_end(due_ms) >= DEATHS_MAX {
             continue;

@@ -65,7 +65,8 @@ pub enum EventKind {
     /// The client closed before a node had confirmed every release.
     LeftBehind,
     /// A node has a configuration problem that makes locks less safe, such as an eviction policy that can delete them.
-    /// Emitted once, after the first connection to the node.
+    /// Emitted once, after the first connection to the node. Also emitted with a `resource` if a schedule's run seems
+    /// to hang.
     Warned,
     /// A node is unreachable or unusable. It does not count towards a majority until the client emits
     /// [`EventKind::NodeBack`] for it.
@@ -121,7 +122,8 @@ report! {
         /// - `unshared`: a `memory://` node is used in a program with several processes. Each process has a separate
         ///   copy, so its locks do not exclude the other processes.
         /// - `left_behind`: the client closed before the node had confirmed every release.
-        /// - `warned`: the first connection to the node found a configuration problem that makes locks less safe.
+        /// - `warned`: the first connection to the node found a configuration problem that makes locks less safe,
+        ///   or a run of the schedule `resource` seems to hang.
         /// - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or recovered.
         pub kind: EventKind,
         /// The name of the lock. Empty for an event about a node.
@@ -132,14 +134,14 @@ report! {
         /// - `lost`: the reason, such as `expired`.
         /// - `released`: the result, which is `released`, `already_expired` or `unknown`.
         /// - `detached`: the ticket's ID.
-        /// - `warned`: the name of the health warning, such as `evicts`.
+        /// - `warned`: the name of the health warning, such as `evicts`, or `schedule_hung`.
         /// - Other events about a node: the node's address.
         /// - Other events about a lock: empty.
         pub detail: Cow<'static, str>,
         /// An explanation for people to read, which depends on `kind`:
         ///
         /// - `lost`: who broke the lock and why, or the node errors that prevented the renewal, if there were any.
-        /// - `warned`: the node, its problem, and the fix.
+        /// - `warned`: the node or schedule, its problem, and the fix.
         /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count towards a majority.
         /// - Other kinds: empty.
         pub cause: String as Kind::Message,
@@ -203,6 +205,7 @@ impl Event {
     #[doc(hidden)]
     pub fn alert(&self) -> Option<Alert<'_>> {
         let (code, once_key) = match self.kind {
+            EventKind::Warned if !self.resource.is_empty() => ("QUORLOCK_SCHEDULE_HUNG", None),
             EventKind::Warned => ("QUORLOCK_WEAK_LOCKS", Some(&*self.detail)),
             EventKind::Unverified => ("QUORLOCK_UNVERIFIED", Some(self.kind.name())),
             EventKind::NodeLost => ("QUORLOCK_NODE_LOST", None),
@@ -359,7 +362,7 @@ impl EventEmitter {
         WaitingCall(Arc::clone(self))
     }
 
-    /// Counts a call of a schedule as overdue, until the result is dropped.
+    /// Counts a firing as overdue, until the result is dropped.
     pub(crate) fn firing_overdue(&self) -> OverdueFiring<'_> {
         self.counters.firings_overdue.add(1);
         gauge!("quorlock_firings_overdue").increment(1);
@@ -369,6 +372,19 @@ impl EventEmitter {
     pub(crate) fn firing_failed(&self) {
         self.counters.firings_failed.add(1);
         counter!("quorlock_firings_failed_total").increment(1);
+    }
+
+    pub(crate) fn schedule_warned(&self, keys: &Keys, warning: ScheduleWarning, cause: String) {
+        let name = match warning {
+            ScheduleWarning::Hung => "schedule_hung",
+            ScheduleWarning::OtherCommand => "schedule_shared",
+        };
+        warn!(target: "quorlock", resource = keys.name(), warning = name, "{cause}");
+        self.notify_observer(|| Event {
+            detail: Cow::Borrowed(name),
+            cause,
+            ..Event::for_lock(EventKind::Warned, keys)
+        });
     }
 
     pub(crate) fn firing_skipped(&self) {
@@ -601,7 +617,16 @@ impl Drop for WaitingCall {
     }
 }
 
-/// A call of a schedule that counts as overdue.
+/// A problem that a call of a schedule has found.
+#[derive(Clone, Copy)]
+pub(crate) enum ScheduleWarning {
+    /// An earlier run has lasted for many periods.
+    Hung,
+    /// Another command has run the firing. Only `quorlock run` records its command.
+    OtherCommand,
+}
+
+/// A firing that counts as overdue.
 pub(crate) struct OverdueFiring<'a>(&'a EventEmitter);
 
 impl Drop for OverdueFiring<'_> {

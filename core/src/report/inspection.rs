@@ -17,7 +17,7 @@ use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus,
 use crate::node::Node;
 use crate::protocol::{Command, LockView, Reply, RwLockHolder, RwLockView};
 use crate::quorum::{NodeSet, Round, ask_all};
-use crate::report::schedule_run::ScheduleRun;
+use crate::report::schedule_run::{ScheduleRun, UnfinishedFiring};
 use crate::report::schema::{Kind, Value, field_types, report};
 use crate::types::{FencingToken, Keys, Mode, OwnerLabel, TicketId, is_newer_format};
 
@@ -133,6 +133,8 @@ pub struct FullInspection {
     pub is_other_type: bool,
     /// The last run of the schedule with this name. `None` if there is none, or its history could not be read.
     pub last_run: Option<ScheduleRun>,
+    /// The unfinished firings of the schedule with this name, oldest first. Empty if its history could not be read.
+    pub unfinished: Vec<UnfinishedFiring>,
 }
 
 /// Whether a lock is free, held or in an unknown state, according to the nodes. See [`Inspection::state`].
@@ -247,7 +249,7 @@ pub(super) async fn inspect_locks(
     let ((lock, is_other_type), semaphore, done_for) = tokio::join!(
         inspect_with_type(nodes, mutex),
         inspect(nodes, semaphore),
-        done_for(nodes, mutex)
+        done_for(nodes, mutex, TicketId::once())
     );
     FullInspection {
         lock,
@@ -255,6 +257,7 @@ pub(super) async fn inspect_locks(
         done_for,
         is_other_type,
         last_run: None,
+        unfinished: Vec::new(),
     }
 }
 
@@ -355,13 +358,13 @@ async fn read_rwlock(nodes: &NodeSet, keys: &Keys) -> Vec<Option<RwLockView>> {
 }
 
 /// Returns the remaining retention of a completed job. One node's record is enough, as it is for `Once::begin`.
-async fn done_for(nodes: &NodeSet, keys: &Keys) -> Option<Duration> {
+pub(super) async fn done_for(nodes: &NodeSet, keys: &Keys, mark: TicketId) -> Option<Duration> {
     nodes
         .wait_connected(Instant::now() + nodes.env.settings.connect_timeout)
         .await;
     let command = Command::CheckDone {
         keys: keys.clone(),
-        mark: TicketId::once(),
+        mark,
         owner: None,
     };
     let mut round = send_to_all(nodes, command);

@@ -19,18 +19,20 @@ mod stats;
 mod warnings;
 
 pub use events::{Alert, Event, EventKind, LogLevel};
-pub(crate) use events::{EventEmitter, Observer, WaitingCall};
+pub(crate) use events::{EventEmitter, Observer, ScheduleWarning, WaitingCall};
 pub use health::{Health, NodeHealth};
 pub(crate) use health::{InfoCache, check_health};
 pub use inspection::{FullInspection, HeldSlot, Inspection, LockState, NodeView, SharerView};
 pub(crate) use inspection::{inspect, is_locked};
-pub(crate) use last_run::{history_error, inspect_all, last_run, may_hold_lock};
+pub(crate) use last_run::{
+    history_error, inspect_all, last_run, may_hold_lock, unfinished_firings,
+};
 pub use listed::{
     BreakOutcome, BreakReport, HolderState, ListedHolder, ListedLock, ListedNode, Listing, LockKind,
 };
 pub(crate) use listing::list_locks;
 pub(crate) use node_events::{warn_on_first_connect, watch_nodes};
-pub use schedule_run::{RunOutcome, ScheduleRun};
+pub use schedule_run::{RunOutcome, ScheduleRun, UnfinishedFiring};
 pub use schema::{Field, Fields, Kind, Report, Schema, Value};
 pub use stats::Stats;
 pub use warnings::Warning;

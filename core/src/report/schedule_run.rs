@@ -44,3 +44,14 @@ impl RunOutcome {
         RunOutcome::Interrupted => "interrupted",
     }
 }
+
+/// A firing that was called, and is neither completed nor running. See
+/// [`FullInspection::unfinished`](crate::FullInspection::unfinished).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnfinishedFiring {
+    /// The firing's due time.
+    pub due: SystemTime,
+    /// The firing's latest run, which was interrupted. `None` if the firing has not started.
+    pub last_run: Option<ScheduleRun>,
+}

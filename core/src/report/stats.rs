@@ -87,7 +87,8 @@ stats! {
         /// The number of a schedule's calls that its `overlap` option skipped.
         pub firings_skipped: u64,
         /// The number of a schedule's calls that cannot start now, because an earlier firing is unfinished or too few
-        /// nodes respond. Standbys of a firing that runs elsewhere are not counted.
+        /// nodes respond. Standbys of a firing that runs elsewhere are not counted. Also counts the unfinished firings
+        /// that a run of this client has overtaken, until they are completed, discarded or older than the retention.
         pub firings_overdue: u64,
     }
 }

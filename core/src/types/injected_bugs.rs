@@ -244,6 +244,14 @@ injected_bugs! {
     FiringsInAnyOrder,
     /// A failed firing gets its completion mark before a majority has stored the failure.
     FailureNotConfirmed,
+    /// The success of a run is sent only once.
+    SuccessSentOnce,
+    /// A run that reaches `hold_max` leaves its firing unfinished.
+    TimedOutRunRepeated,
+    /// A firing that a newer run has overtaken runs again, although its schedule skips firings.
+    OvertakenFiringResumed,
+    /// Inspection omits an unfinished firing that a newer run has overtaken.
+    OvertakenFiringHidden,
     /// A schedule's lock has ten times the configured TTL, which delays a takeover.
     ScheduleIgnoresTtl,
     /// The job at the front of the line runs under a separate lock instead of waiting for a permit.

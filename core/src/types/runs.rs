@@ -8,8 +8,10 @@ use std::fmt;
 
 /// How many successful firings the history keeps.
 const SUCCEEDED_MAX: usize = 8;
-/// How many failed or interrupted firings the history keeps.
+/// How many failed or skipped firings the history keeps.
 const UNSUCCESSFUL_MAX: usize = 32;
+/// How many interrupted firings the history keeps.
+const INTERRUPTED_MAX: usize = 32;
 
 /// How far ahead of the reader's clock a due time can be, and still replace earlier firings.
 const EARLY_MAX_MS: u64 = 60_000;
@@ -19,21 +21,27 @@ const EARLY_MAX_MS: u64 = 60_000;
 pub enum RunState {
     /// A replica has called the firing.
     Waiting,
+    /// The run executes a command. The entry has the command's checksum instead of a runner.
+    Command,
     /// The run has started.
     Running,
     /// The job ended with an error.
     Failed,
     /// The runner gave up or lost the lock.
     Interrupted,
+    /// The run was interrupted, and `overlap` dropped its firing when a newer one started.
+    Skipped,
     /// The job ended without an error.
     Succeeded,
 }
 
-const STATES: [(RunState, &str); 5] = [
+const STATES: [(RunState, &str); 7] = [
     (RunState::Waiting, "waiting"),
+    (RunState::Command, "command"),
     (RunState::Running, "running"),
     (RunState::Failed, "failed"),
     (RunState::Interrupted, "interrupted"),
+    (RunState::Skipped, "skipped"),
     (RunState::Succeeded, "succeeded"),
 ];
 
@@ -92,8 +100,22 @@ impl RunEntry {
         (is_printable && entry.to_string() == text).then_some(entry)
     }
 
+    /// Returns the entry which records that this run executes the command with `checksum`.
+    pub fn command(&self, checksum: u16) -> Self {
+        RunEntry {
+            state: RunState::Command,
+            runner: format!("{checksum:04x}"),
+            ..self.clone()
+        }
+    }
+
+    fn is_run(&self) -> bool {
+        self.state >= RunState::Running
+    }
+
     fn is_unfinished(&self) -> bool {
-        !self.is_manual && !matches!(self.state, RunState::Failed | RunState::Succeeded)
+        use RunState::{Failed, Skipped, Succeeded};
+        !self.is_manual && !matches!(self.state, Failed | Skipped | Succeeded)
     }
 
     fn firing(&self) -> (u64, bool) {
@@ -128,7 +150,35 @@ impl RunHistory {
     /// Returns the latest run of the planned firing `due_ms`, or without it the latest run of the schedule.
     pub fn last_run(&self, due_ms: Option<u64>) -> Option<&RunEntry> {
         let matches = |entry: &RunEntry| due_ms.is_none_or(|due| entry.firing() == (due, false));
-        (self.0.iter()).rfind(|entry| entry.state != RunState::Waiting && matches(entry))
+        (self.0.iter()).rfind(|entry| entry.is_run() && matches(entry))
+    }
+
+    /// Returns the latest run of the schedule, without the runs of [overtaken](Self::is_overtaken) firings.
+    pub fn newest_run(&self, now_ms: u64) -> Option<&RunEntry> {
+        let newest_ms = self.newest_started(now_ms);
+        (self.0.iter()).rfind(|run| run.is_run() && (run.is_manual || run.due_ms >= newest_ms))
+    }
+
+    /// Returns true if a planned firing after `due_ms` has started.
+    pub fn is_overtaken(&self, due_ms: u64, now_ms: u64) -> bool {
+        due_ms < self.newest_started(now_ms)
+    }
+
+    /// Returns the latest run of the firing `due_ms` if that run executed another command than `checksum`.
+    pub fn run_of_other_command(&self, due_ms: u64, checksum: u16) -> Option<&RunEntry> {
+        let run = self.last_run(Some(due_ms))?;
+        let is_command = |entry: &&RunEntry| entry.state == RunState::Command;
+        let mut commands = self.planned(due_ms).filter(is_command);
+        let command = commands.find(|entry| entry.number == run.number)?;
+        (command.runner != run.command(checksum).runner).then_some(run)
+    }
+
+    /// Returns the shortest time in milliseconds between two planned firings of the history.
+    pub fn shortest_period_ms(&self) -> Option<u64> {
+        let planned = self.0.iter().filter(|entry| !entry.is_manual);
+        let times: BTreeSet<u64> = planned.map(|entry| entry.due_ms).collect();
+        let pairs = times.iter().zip(times.iter().skip(1));
+        pairs.map(|(earlier, later)| later - earlier).min()
     }
 
     /// Returns true if the firing has failed, and has not succeeded since.
@@ -190,26 +240,35 @@ impl RunHistory {
             .max(now_ms)
     }
 
+    /// Returns the entries of the planned firing `due_ms`.
+    pub fn planned(&self, due_ms: u64) -> impl Iterator<Item = &RunEntry> {
+        (self.0.iter()).filter(move |entry| entry.firing() == (due_ms, false))
+    }
+
     /// Returns the entries that a new run can delete. Firings that are due before `oldest_ms` can no longer start.
     pub fn obsolete(&self, oldest_ms: u64) -> Vec<RunEntry> {
         let mut latest = self.latest_by_firing();
-        let (mut succeeded, mut unsuccessful) = (0, 0);
+        let (mut succeeded, mut unsuccessful, mut interrupted) = (0, 0, 0);
+        let newest_ms = self.newest_started(u64::MAX);
         let mut newest_first: Vec<&RunEntry> = latest.values().copied().collect();
         newest_first.sort_by(|one, other| other.cmp(one));
         for entry in newest_first {
-            succeeded += usize::from(entry.state == RunState::Succeeded);
-            unsuccessful += usize::from(entry.number > 0 && entry.state != RunState::Succeeded);
-            let is_kept = match entry.state {
-                RunState::Waiting => true,
-                RunState::Succeeded => succeeded <= SUCCEEDED_MAX,
-                _ => unsuccessful <= UNSUCCESSFUL_MAX,
+            let (count, limit) = match entry.state {
+                RunState::Waiting => (&mut 0, usize::MAX),
+                RunState::Succeeded => (&mut succeeded, SUCCEEDED_MAX),
+                _ if entry.is_unfinished() => (&mut interrupted, INTERRUPTED_MAX),
+                _ => (&mut unsuccessful, UNSUCCESSFUL_MAX),
             };
-            if !is_kept || entry.due_ms < oldest_ms {
+            *count += 1;
+            // The newest firing stays, so that runs of older firings do not become the last run.
+            let is_newest = entry.firing() == (newest_ms, false);
+            if *count > limit && !is_newest || entry.due_ms < oldest_ms {
                 latest.remove(&entry.firing());
             }
         }
         let is_needed = |entry: &RunEntry| match latest.get(&entry.firing()) {
             Some(&last) if last == entry => true,
+            Some(last) if entry.state == RunState::Command => entry.number == last.number,
             // `has_failed` and `runs_without_end` still read these entries.
             Some(last) if last.is_unfinished() => {
                 entry.state == RunState::Failed || self.is_without_end(entry)
@@ -219,8 +278,12 @@ impl RunHistory {
         (self.0.iter().filter(|entry| !is_needed(entry)).cloned()).collect()
     }
 
-    fn planned(&self, due_ms: u64) -> impl Iterator<Item = &RunEntry> {
-        (self.0.iter()).filter(move |entry| entry.firing() == (due_ms, false))
+    /// Returns the due time of the newest planned firing that has started, or 0. Ignores a firing that started long
+    /// before its due time, or is due long after `now_ms`, because its due time is probably invalid.
+    fn newest_started(&self, now_ms: u64) -> u64 {
+        let runs = self.0.iter().filter(|run| run.is_run() && !run.is_manual);
+        let timely = runs.filter(|run| run.due_ms <= run.started_ms.min(now_ms) + EARLY_MAX_MS);
+        timely.map(|run| run.due_ms).max().unwrap_or(0)
     }
 
     fn is_without_end(&self, start: &RunEntry) -> bool {
@@ -262,6 +325,25 @@ mod tests {
         ] {
             assert_eq!(RunEntry::parse(unknown.as_bytes()), None, "{unknown}");
         }
+    }
+
+    #[test]
+    fn failures_and_old_firings_do_not_displace_an_interrupted_or_the_newest_run() {
+        let mut history = RunHistory::default();
+        history.merge([
+            run(500, 1, RunState::Interrupted),
+            run(900, 2, RunState::Succeeded),
+        ]);
+        for due in 3..200 {
+            let state = [RunState::Failed, RunState::Succeeded][due as usize % 2];
+            history.merge([run(due, due, state), run(due, due, state).command(7)]);
+            for entry in history.obsolete(0) {
+                history.0.remove(&entry);
+            }
+        }
+        assert_eq!(history.0.len(), 2 + 2 * (SUCCEEDED_MAX + UNSUCCESSFUL_MAX));
+        assert_eq!(history.unfinished(), [500]);
+        assert_eq!(history.newest_run(1000).map(|run| run.due_ms), Some(900));
     }
 
     #[test]

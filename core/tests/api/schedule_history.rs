@@ -379,3 +379,133 @@ async fn due_time_in_the_future_does_not_replace_current_firings() {
     early.complete().await.expect("held");
     assert!(attempt(&schedule, false).await);
 }
+
+/// Starts the firing `due` and abandons it.
+async fn interrupt(schedule: &Schedule, due: u64) {
+    let guard = begin(schedule, due).await.expect("the call runs");
+    guard.start_abandon().await.expect("the nodes respond");
+    sleep(SECOND).await;
+}
+
+async fn succeed(schedule: &Schedule, due: u64) {
+    let guard = begin(schedule, due).await.expect("the call runs");
+    guard.complete().await.expect("held");
+    sleep(SECOND).await;
+}
+
+async fn inspected_unfinished(client: &Client) -> Vec<SystemTime> {
+    let all = client.inspect_all("report").await.expect("responds");
+    all.unfinished.iter().map(|firing| firing.due).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn overtaken_firing_is_inspected_and_overdue_until_it_is_resumed_or_discarded() {
+    let servers = Servers::start();
+    let (client, operator) = (servers.healthy_client(), replica(&servers));
+    let schedule = client.schedule("report");
+    let overdue = async || {
+        sleep(11 * SECOND).await;
+        client.stats().expect("open").firings_overdue
+    };
+    let discard = async |due| operator.discard(at(due), SECOND).await;
+    interrupt(&schedule, 0).await;
+    interrupt(&schedule, 1).await;
+    let running = begin(&schedule, 2).await.expect("the call runs");
+    assert_eq!(inspected_unfinished(&client).await, [at(0), at(1)]);
+    assert_eq!(
+        discard(2).await.expect_err("held").kind(),
+        ErrorKind::Timeout
+    );
+    running.complete().await.expect("held");
+    assert_eq!(overdue().await, 2);
+
+    for (due, is_discarded) in [(1, true), (1, false), (2, false), (3, false)] {
+        assert_eq!(discard(due).await.expect("responds"), is_discarded, "{due}");
+    }
+    assert!(begin(&schedule, 1).await.is_none());
+    assert_eq!(inspected_unfinished(&client).await, [at(0)]);
+    assert_eq!(overdue().await, 1);
+
+    let resumed = operator.resume((), async |_, _| Ok::<(), Error>(()));
+    assert_eq!(resumed.await.expect("no error"), 1);
+    assert_eq!(inspected_unfinished(&client).await, []);
+    assert_eq!(overdue().await, 0);
+    let run = schedule.last_run().await.expect("responds");
+    assert_eq!(run.expect("a run").due, at(2));
+    succeed(&schedule, 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn skip_and_latest_drop_a_firing_that_a_newer_run_has_overtaken() {
+    for overlap in [Overlap::Skip, Overlap::Latest] {
+        let client = Servers::start().healthy_client();
+        let schedule = client.schedule("report").overlap(overlap);
+        interrupt(&schedule, 1).await;
+        assert_eq!(unfinished(&schedule).await, [at(1)]);
+        succeed(&schedule, 2).await;
+        assert_eq!(unfinished(&schedule).await, []);
+        assert_eq!(inspected_unfinished(&client).await, []);
+        // A binding that has listed the firing earlier resumes it by its due time.
+        assert!(begin(&schedule, 1).await.is_none());
+        assert_eq!(
+            begin(&schedule, 0).await.is_some(),
+            overlap == Overlap::Skip
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn skip_does_not_resume_a_firing_that_the_newer_run_has_not_dropped() {
+    let schedule = replica(&Servers::start());
+    interrupt(&schedule, 0).await;
+    succeed(&schedule, 1).await;
+    let schedule = schedule.overlap(Overlap::Skip);
+    assert_eq!(unfinished(&schedule).await, []);
+    assert!(begin(&schedule, 0).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn success_is_stored_before_complete_returns() {
+    let (servers, is_blocked) = (Servers::start(), Arc::new(AtomicBool::new(false)));
+    let blocks = Arc::clone(&is_blocked);
+    let client = servers.client(move |_, command| match command {
+        Command::Runs { .. } if blocks.load(Ordering::Relaxed) => Delivery::Stalled,
+        _ => Delivery::Normal,
+    });
+    let guard = begin(&client.schedule("report"), 0).await.expect("runs");
+    is_blocked.store(true, Ordering::Relaxed);
+    let complete = async {
+        guard.complete().await.expect("held");
+        outcome(&replica(&servers)).await
+    };
+    let recover = async {
+        sleep(2 * SECOND).await;
+        is_blocked.store(false, Ordering::Relaxed);
+    };
+    assert_eq!(
+        tokio::join!(complete, recover).0,
+        Some(RunOutcome::Succeeded)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_that_exceeds_hold_max_fails_and_is_not_taken_over() {
+    for is_hung in [false, true] {
+        let servers = Servers::start();
+        let (client, standby) = (servers.healthy_client(), replica(&servers));
+        let firing = client.schedule("report").firing(Some(at(0)));
+        let options = AcquireOptions::new().hold_max(60 * SECOND);
+        let guard = firing.expect("a valid time").begin(options).await;
+        let guard = guard.expect("the nodes respond").expect("the call runs");
+        let job = async {
+            guard.lost().await;
+            if !is_hung {
+                guard.abandon();
+            }
+        };
+        assert!(tokio::join!(begin(&standby, 0), job).0.is_none());
+        assert_eq!(outcome(&standby).await, Some(RunOutcome::Failed));
+        assert_eq!(client.stats().expect("open").firings_failed, 1);
+        assert!(attempt(&standby.retry_failed(true), false).await);
+    }
+}

@@ -19,6 +19,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | ChangedModeNotRestored
         | EagerStartOvertakes
         | FiringMarkExpiresEarly
+        | TimedOutRunRepeated
         | RetireBeforeSend => 1,
         NoDrift
         | RenewFirstOfMulti
@@ -36,7 +37,9 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         ShortenedTooLate | WorkerLockNotRenewed => 7,
         WaitersOfHeldLockHidden | SentinelFailoverIgnored | FiringsInAnyOrder => 8,
         LossNeverSignalled | MarkPerAttempt => 9,
+        OvertakenFiringHidden => 10,
         FirstWaiterNeverPolls => 14,
+        SuccessSentOnce => 16,
         BlankByMajority => 17,
         SlotsPickedPerNode | NotVotingAnswersCount => 19,
         OldConnectionNotKilled => 24,
@@ -266,6 +269,10 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         FiringNotInHistory => Scenario::deployed_schedules(),
         FiringsInAnyOrder => Scenario::backlogged_schedules(),
         FailureNotConfirmed => Scenario::failing_schedules(),
+        SuccessSentOnce => Scenario::succeeding_schedules(),
+        TimedOutRunRepeated | OvertakenFiringResumed | OvertakenFiringHidden => {
+            Scenario::interrupted_schedules()
+        }
         TurnSkipsPermit | TurnNumberLost => Scenario::calm_turns(),
         BreakByDelete | BreakFreedBeforeRelease => Scenario::broken_locks(),
         // A renewal must run between the read and the swap.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorlock::{AcquireOptions, Firing, Guard, Schedule};
+use quorlock::{AcquireOptions, Firing, Guard, Loss, Overlap, Schedule};
 use tokio::time::sleep;
 
 use crate::clock::BEGAN_MICROS;
@@ -19,6 +19,9 @@ use crate::world::World;
 /// Longer than any run. The Progress oracle limits the wait of a replica that can use a majority.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
+/// The limit of a job that may hang. It exceeds every TTL and every other job.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+
 /// The replica that is never killed and never abandons a firing.
 const SURVIVOR: usize = 0;
 
@@ -31,6 +34,7 @@ struct Timer {
     takeover: bool,
     by_window: bool,
     retry_failed: bool,
+    skips: bool,
     /// True if the survivor has no timer, like a replica that a deployment starts after the timers have fired.
     has_new_replica: bool,
 }
@@ -59,10 +63,11 @@ pub(crate) fn start_replicas(stage: &Arc<Stage>, scenario: ScheduleScenario, see
         by_window: rng.chance(scenario.by_window),
         retry_failed: rng.chance(scenario.retry_failed) && takeover && plan.calm,
         has_new_replica: rng.chance(scenario.new_replica) && takeover,
+        skips: scenario.skip > 0 && rng.chance(scenario.skip),
     };
-    if plan.calm && timer.has_new_replica {
+    if plan.calm && !timer.skips && timer.has_new_replica {
         stage.world.judge().expect_resume();
-    } else if plan.calm {
+    } else if plan.calm && !timer.skips {
         let mut judge = stage.world.judge();
         judge.expect_firings(timer.planned(), timer.takeover);
     }
@@ -82,6 +87,11 @@ impl User {
             .window(timer.period)
             .takeover(timer.takeover)
             .retry_failed(timer.retry_failed)
+            .overlap(if timer.skips {
+                Overlap::Skip
+            } else {
+                Overlap::Wait
+            })
     }
 
     /// Resumes unfinished firings while the other replicas run, and again after they have all stopped.
@@ -145,7 +155,11 @@ impl User {
         let world = Arc::clone(&self.stage.world);
         let due = unix_micros(firing.due());
         world.judge().firing_called(world.now(), self.client, due);
-        let begun = self.call("begin", WAIT_MAX, None, firing.begin(()));
+        let options = match timer.scenario.hang {
+            0 => AcquireOptions::new(),
+            _ => AcquireOptions::new().hold_max(HOLD_MAX),
+        };
+        let begun = self.call("begin", WAIT_MAX, None, firing.begin(options));
         // Without takeover, a replica that may have recorded the firing must not try again.
         let demand = Demand {
             may_fail_early: !timer.takeover,
@@ -154,8 +168,8 @@ impl User {
         let begun = self.demand(demand, |_| false, begun).await;
         world.judge().firing_returned(self.client, due);
         match begun {
-            Some(Ok(Some(guard))) => self.run_firing(timer, due, Arc::new(guard)).await,
-            Some(Ok(None)) => self.check_skipped(timer, &firing).await,
+            Some(Ok(Some(guard))) => self.run_firing(timer, &firing, Arc::new(guard)).await,
+            Some(Ok(None)) if !timer.skips => self.check_skipped(timer, &firing).await,
             Some(Err(error)) if world.plan.calm => {
                 let what = format!("nothing failed, but {error}");
                 world.judge().object(world.now(), Oracle::Schedule, what);
@@ -181,7 +195,8 @@ impl User {
         }
     }
 
-    async fn run_firing(&mut self, timer: Timer, due: u64, guard: Arc<Guard>) {
+    async fn run_firing(&mut self, timer: Timer, firing: &Firing, guard: Arc<Guard>) {
+        let due = unix_micros(firing.due());
         let (world, client) = (Arc::clone(&self.stage.world), self.client);
         // All firings count as holders of one resource, so the Exclusion oracle reports runs that overlap.
         let number = self.watch(&[0], &guard);
@@ -189,14 +204,23 @@ impl User {
         if world.plan.calm && !timer.retry_failed && !timer.has_new_replica {
             world.judge().check_firing_order(world.now(), client, due);
         }
+        if timer.skips {
+            world.judge().check_not_replayed(world.now(), client, due);
+        }
         world
             .judge()
             .firing_started(world.now(), client, due, timer.takeover);
         world.stop_if_violated();
+        if timer.scenario.audits && world.plan.calm {
+            self.inspect_schedule(timer, due).await;
+        }
+        if timer.scenario.hang > 0 && self.rng.chance(timer.scenario.hang) {
+            return self.hang(due, number, &guard).await;
+        }
         sleep(self.some_ms(world.plan.scenario.hold_ms)).await;
         world.judge().write(world.now(), number);
         if client != SURVIVOR && self.rng.chance(timer.scenario.kill) {
-            if world.plan.calm && timer.takeover {
+            if world.plan.calm && timer.takeover && !timer.skips {
                 let ttl = world.plan.ttl;
                 world.judge().runner_killed(world.now(), client, due, ttl);
             }
@@ -216,13 +240,49 @@ impl User {
         // `complete` retries an unconfirmed record until the lease's deadline, and each retry takes two rounds.
         // It stores a failure in the same way before that.
         let limit = (world.plan.ttl + world.plan.call_slack()) * (1 + u32::from(has_failed));
+        let deadline = world.now() + micros(guard.remaining()) * 9 / 10;
         let completed = self.call("complete", limit, None, guard.complete());
-        if let Some(Ok(())) = completed.await {
-            let mut judge = world.judge();
-            match has_failed && timer.retry_failed {
-                true => judge.retry_allowed(due),
-                false => judge.firing_completed(world.now(), (client, ended), due),
-            }
+        let Some(Ok(())) = completed.await else {
+            return;
+        };
+        match has_failed && timer.retry_failed {
+            true => world.judge().retry_allowed(due),
+            false => (world.judge()).firing_completed(world.now(), (client, ended), due),
+        }
+        // `complete` waits for the record of a success only until the lease's deadline.
+        if timer.scenario.audits
+            && !has_failed
+            && world.now() < deadline
+            && let Some(Ok(run)) = (self.call("last_run", WAIT_MAX, None, firing.last_run())).await
+            && keeps_history(&world)
+        {
+            (world.judge()).success_read(world.now(), due, run.map(|run| run.outcome));
+        }
+    }
+
+    /// Inspects the schedule while this replica runs the firing `due`, so that no other run changes the result.
+    async fn inspect_schedule(&self, timer: Timer, due: u64) {
+        let (world, client) = (&self.stage.world, &self.stage.clients[self.client]);
+        let inspection = client.inspect_all(&self.stage.names[0]);
+        if let Some(Ok(all)) = self.call("inspect_all", WAIT_MAX, None, inspection).await
+            && keeps_history(world)
+        {
+            let last_run = all.last_run.map(|run| unix_micros(run.due));
+            let unfinished = all.unfinished.iter().map(|firing| unix_micros(firing.due));
+            let unfinished = (!timer.skips).then(|| unfinished.collect());
+            (world.judge()).schedule_inspected(world.now(), due, last_run, unfinished);
+        }
+    }
+
+    /// Hangs until the lock is lost. The job then stops immediately, or only after its keys have expired.
+    async fn hang(&mut self, due: u64, number: u64, guard: &Guard) {
+        let world = Arc::clone(&self.stage.world);
+        if guard.lost().await == Loss::HoldLimit {
+            world.judge().firing_timed_out(due);
+        }
+        world.judge().giving_up(number, true);
+        if self.rng.chance(500) {
+            sleep(2 * world.plan.ttl).await;
         }
     }
 }

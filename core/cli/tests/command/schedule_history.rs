@@ -245,6 +245,23 @@ fn inspect_shows_the_last_run() {
     assert!(shown.contains(&line), "{shown}");
 }
 
+#[test]
+fn inspect_shows_an_unfinished_firing_until_it_is_discarded() {
+    let (key, due) = ("history:discard", time(*DUE - 60));
+    interrupt(key, *DUE - 60..*DUE - 59);
+    assert_ended(&start(key, *DUE, &[], "true").end(), 0, "");
+    let shown = run(&["inspect", key]).out;
+    let line = format!("unfinished: due {due}, interrupted on ");
+    assert!(shown.contains(&line), "{shown}");
+    let json: Value = serde_json::from_str(&run(&["inspect", key, "--json"]).out).expect("JSON");
+    assert_eq!(json["unfinished"][0]["due"], *due);
+
+    assert_eq!(run(&["discard", key, "--due", &due]).code, Some(0));
+    assert_eq!(run(&["discard", key, "--due", &due]).code, Some(77));
+    assert!(!run(&["inspect", key]).out.contains("unfinished"));
+    assert_ended(&resume(key, "echo ran").end(), 0, "");
+}
+
 /// Runs the container's command like a Job that fails once and is retried.
 #[test]
 fn the_documented_cronjob_retries_a_failed_firing() {

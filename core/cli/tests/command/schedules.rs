@@ -96,9 +96,61 @@ fn a_command_that_is_killed_or_missing_has_not_run() {
     let killed = start(key, *DUE, &[], "kill -KILL $$").end();
     assert_ended(&killed, 137, "");
     assert!(killed.err.contains("another machine may run"), "{killed:?}");
-    let flags = ["--ttl=1s", "--hold-max=1s", "--end-before=500ms"];
-    assert_eq!(start(key, *DUE, &flags, ENDLESS).end().code, Some(80));
     assert_ended(&start(key, *DUE, &[], "echo ran").end(), 0, "ran\n");
+}
+
+#[test]
+fn a_command_that_exceeds_hold_max_has_failed() {
+    for end_before in ["--end-before=0", "--end-before=500ms"] {
+        let key = &format!("timer:limit{end_before}");
+        let first = start(
+            key,
+            *DUE,
+            &["--ttl=3s", "--hold-max=3s", end_before],
+            ENDLESS,
+        );
+        assert_eq!(first.line(), "started");
+        assert_ended(&start(key, *DUE, &[], "echo ran").end(), 79, "");
+        let first = first.end();
+        assert_eq!(first.code, Some(80));
+        assert!(first.err.contains("counts as failed"), "{first:?}");
+    }
+}
+
+#[test]
+fn a_firing_that_another_command_has_used_is_skipped_with_a_warning() {
+    let key = "timer:shared";
+    assert_ended(&start(key, *DUE, &[], "echo hourly").end(), 0, "hourly\n");
+    for (flags, script, warns) in [
+        (&[][..], "echo hourly", false),
+        (&[], "echo nightly", true),
+        (&["--quiet"], "echo nightly", false),
+    ] {
+        let skipped = start(key, *DUE, flags, script).end();
+        assert_ended(&skipped, 0, "");
+        assert_eq!(
+            skipped.err.contains("a different command"),
+            warns,
+            "{skipped:?}"
+        );
+    }
+}
+
+#[test]
+fn a_firing_behind_a_hung_run_is_skipped_with_a_warning() {
+    let flags = [
+        "run",
+        "timer:hung",
+        "--scheduled=20ms",
+        "--overlap=skip",
+        "--",
+    ];
+    let hung = Running::start(&[&flags[..], &["sh", "-c", ENDLESS]].concat());
+    assert_eq!(hung.line(), "started");
+    std::thread::sleep(Duration::from_millis(200));
+    let skipped = run(&[&flags[..], &["echo", "ran"]].concat());
+    assert_ended(&skipped, 0, "");
+    assert!(skipped.err.contains("If that run hangs"), "{skipped:?}");
 }
 
 #[test]

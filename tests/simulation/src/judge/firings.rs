@@ -1,5 +1,5 @@
 //! The Schedule oracle: each firing is completed once and in order, none is missed, a dead runner is replaced in time,
-//! and a failure is visible to all replicas.
+//! and its outcome is visible to all replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +41,7 @@ struct FiringLog {
     /// One of those runners had a job that succeeded.
     has_succeeded: bool,
     is_completed: bool,
+    has_timed_out: bool,
     /// A replica that found the firing done after a failure, and the other outcome that it read.
     misread: Option<(usize, Option<RunOutcome>)>,
 }
@@ -109,6 +110,51 @@ impl Judge {
         }
     }
 
+    /// Checks that a schedule which skips firings does not repeat `due` after a newer firing has started.
+    pub(crate) fn check_not_replayed(&mut self, now: u64, client: usize, due: u64) {
+        if self.firing(due).starts > 0 && self.newest_started() > due {
+            let what = format!("client {client} repeats it after a newer firing has started");
+            self.object_to_firing(now, due, &what);
+        }
+    }
+
+    /// Checks the inspection that the runner of `due` has made while it held the lock.
+    pub(crate) fn schedule_inspected(
+        &mut self,
+        now: u64,
+        due: u64,
+        last_run: Option<u64>,
+        unfinished: Option<Vec<u64>>,
+    ) {
+        if last_run != Some(self.newest_started()) {
+            let what = format!("the last run is {last_run:?}, which is not the newest firing");
+            self.object_to_firing(now, due, &what);
+        }
+        let Some(unfinished) = unfinished else {
+            return;
+        };
+        let is_misreported = |(other, log): &(&u64, &FiringLog)| {
+            log.starts > 0 && unfinished.contains(other) == (log.was_ended || **other == due)
+        };
+        if let Some((&other, _)) = self.firings.by_due.iter().find(is_misreported) {
+            let what = format!("inspection reports {unfinished:?} as unfinished");
+            self.object_to_firing(now, other, &what);
+        }
+    }
+
+    /// Checks the outcome that a runner has read after `complete` confirmed its success.
+    pub(crate) fn success_read(&mut self, now: u64, due: u64, outcome: Option<RunOutcome>) {
+        if self.firing(due).starts == 1 && outcome != Some(RunOutcome::Succeeded) {
+            self.object_to_firing(now, due, &format!("it succeeded, but reads as {outcome:?}"));
+        }
+    }
+
+    /// Records that a job has reached `hold_max`, which completes its firing as failed.
+    pub(crate) fn firing_timed_out(&mut self, due: u64) {
+        let log = self.firing(due);
+        (log.was_ended, log.is_completed, log.has_timed_out) = (true, true, true);
+    }
+
     /// Checks a `begin` that returned a guard.
     pub(crate) fn firing_started(&mut self, now: u64, client: usize, due: u64, takeover: bool) {
         if self.firings.takeover_by.take().is_some() {
@@ -121,6 +167,10 @@ impl Judge {
         log.starts += 1;
         let again = (!takeover && log.starts > 1)
             .then(|| format!("client {client} starts it again although takeover is off"));
+        let again = again.or_else(|| {
+            let what = || format!("client {client} starts it again after it reached hold_max");
+            log.has_timed_out.then(what)
+        });
         if let Some(what) = again.or(log.job.begin(now, client)) {
             self.object_to_repeat(now, Oracle::Schedule, format!("firing {due}: {what}"));
         }
@@ -189,6 +239,11 @@ impl Judge {
                 self.object_to_firing(now, due, "it was missed although a replica was alive");
             }
         }
+    }
+
+    fn newest_started(&self) -> u64 {
+        let newest = (self.firings.by_due.iter()).rfind(|(_, log)| log.starts > 0);
+        newest.map_or(0, |(due, _)| *due)
     }
 
     fn firing(&mut self, due: u64) -> &mut FiringLog {

@@ -326,6 +326,8 @@ impl Scenario {
             ),
             ("turns", Scenario::turns()),
             ("calm-schedules", Scenario::calm_schedules()),
+            ("interrupted-schedules", Scenario::interrupted_schedules()),
+            ("succeeding-schedules", Scenario::succeeding_schedules()),
             ("broken-locks", Scenario::broken_locks()),
             ("broken-rwlocks", Scenario::broken_rwlocks()),
             ("broken-tickets", Scenario::broken_tickets()),

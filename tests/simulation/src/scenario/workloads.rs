@@ -37,6 +37,12 @@ pub struct ScheduleScenario {
     pub new_replica: u64,
     /// The chance that a timer misses a firing. The survivor's timer misses none.
     pub miss: u64,
+    /// The chance that a run has `overlap` set to skip.
+    pub skip: u64,
+    /// The chance that a job hangs until it reaches `hold_max`.
+    pub hang: u64,
+    /// True if a runner reads the schedule's state when its job starts, and its outcome after a success.
+    pub audits: bool,
 }
 
 /// The parameters of a job queue.
@@ -97,6 +103,9 @@ const SCHEDULE: ScheduleScenario = ScheduleScenario {
     retry_failed: 250,
     new_replica: 300,
     miss: 0,
+    skip: 0,
+    hang: 0,
+    audits: false,
 };
 
 impl Scenario {
@@ -139,6 +148,37 @@ impl Scenario {
                 ..SCHEDULE
             }),
             ..Scenario::calm_schedules()
+        }
+    }
+
+    /// Runners die and hang, and newer firings overtake the interrupted ones before a new replica resumes them.
+    pub fn interrupted_schedules() -> Self {
+        Scenario {
+            workload: Workload::Schedule(ScheduleScenario {
+                no_takeover: 0,
+                abandon: 400,
+                retry_failed: 0,
+                new_replica: 1000,
+                miss: 500,
+                skip: 500,
+                hang: 150,
+                audits: true,
+                ..SCHEDULE
+            }),
+            deaths: (0, 0),
+            ..Scenario::calm_schedules()
+        }
+    }
+
+    /// Every job succeeds while nodes and networks fail.
+    pub fn succeeding_schedules() -> Self {
+        Scenario {
+            workload: Workload::Schedule(ScheduleScenario {
+                fail: 0,
+                audits: true,
+                ..SCHEDULE
+            }),
+            ..Scenario::failing_schedules()
         }
     }
 
