@@ -2799,7 +2799,8 @@ export interface Stats {
     /**
      * The number of a schedule's calls that cannot start now, because an earlier firing is
      * unfinished or too few nodes respond. Standbys of a firing that runs elsewhere are not
-     * counted.
+     * counted. Also counts the unfinished firings that a run of this client has overtaken, until
+     * they are completed, discarded or older than the retention.
      */
     readonly firingsOverdue: number;
     /** An alias of `renewalMarginMinMs`, with the same value. */
@@ -2818,7 +2819,7 @@ export interface LockEvent {
      *   has a separate copy, so its locks do not exclude the other processes.
      * - `left_behind`: the client closed before the node had confirmed every release.
      * - `warned`: the first connection to the node found a configuration problem that makes locks
-     *   less safe.
+     *   less safe, or a run of the schedule `resource` seems to hang.
      * - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or
      *   recovered.
      */
@@ -2832,7 +2833,7 @@ export interface LockEvent {
      * - `lost`: the reason, such as `expired`.
      * - `released`: the result, which is `released`, `already_expired` or `unknown`.
      * - `detached`: the ticket's ID.
-     * - `warned`: the name of the health warning, such as `evicts`.
+     * - `warned`: the name of the health warning, such as `evicts`, or `schedule_hung`.
      * - Other events about a node: the node's address.
      * - Other events about a lock: empty.
      */
@@ -2842,7 +2843,7 @@ export interface LockEvent {
      *
      * - `lost`: who broke the lock and why, or the node errors that prevented the renewal, if
      *   there were any.
-     * - `warned`: the node, its problem, and the fix.
+     * - `warned`: the node or schedule, its problem, and the fix.
      * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count
      *   towards a majority.
      * - Other kinds: empty.
@@ -3118,8 +3119,11 @@ export declare class Schedule {
      * Runs `work` unless the firing has already run. If another replica is running the schedule, waits for the outcome.
      *
      * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
-     * so that the replicas do not repeat the failure in turn. Another replica can take over if `work` throws after
-     * `options.signal` was aborted or after it called `guard.abandon()`, or if the lock is lost or the client is closed.
+     * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`. An
+     * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded.
+     *
+     * Another replica can take over if `work` calls `guard.abandon()`, if it throws after `options.signal` was aborted, if
+     * the lock is lost for another reason, or if the client is closed.
      *
      * If `work` returns running work, such as a child process or a pipe, the run lasts until that work has finished.
      *
@@ -3133,7 +3137,7 @@ export declare class Schedule {
     /**
      * Runs `work` for each unfinished firing, oldest first. A firing is unfinished if a replica started it or was waiting
      * to start it, and it is neither recorded as run nor older than `retentionMs`. With `takeover: false`, no firing is
-     * unfinished.
+     * unfinished. Unless `overlap` is `'wait'`, a firing is dropped when a newer one starts.
      *
      * Call it once at startup, after the timer has started. If another replica is running a firing, the call waits for
      * the outcome, so do not await it before your application serves requests.
@@ -3176,7 +3180,15 @@ export declare class Schedule {
      */
     isDone(due: Date | number | string): Promise<boolean>;
     /**
-     * Returns the schedule's most recent run on any replica, or `null` if it has not run in the last 35 days.
+     * Returns the due times of the firings that {@link Schedule.resume} would run, oldest first. Another replica may be
+     * running one of them. To drop a firing, use the command `quorlock discard`.
+     *
+     * @throws the same errors as {@link Schedule.lastRun}
+     */
+    unfinished(): Promise<Date[]>;
+    /**
+     * Returns the schedule's most recent run on any replica, or `null` if it has not run in the last 35 days. The run of a
+     * firing does not count if a newer firing has already started.
      *
      * @throws {ConfigError} if the ACL of the nodes denies access to the run history
      * @throws {QuorumUnavailableError | ClientClosedError}

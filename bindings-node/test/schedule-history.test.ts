@@ -3,9 +3,11 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { test, type TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 
 import {
   AbortError,
+  AlreadyDoneError,
   Client,
   type Guard,
   type Schedule,
@@ -14,6 +16,7 @@ import {
 } from 'quorlock'
 
 import { later, memory, waitUntil } from './nodes.js'
+import { captureWarnings } from './process-warnings.js'
 
 const DAY_MS = 86_400_000
 
@@ -198,3 +201,46 @@ for (const now of [0, Date.UTC(2024, 0, 1), Date.UTC(2050, 0, 1)]) {
     assert.deepEqual(dues, [now, now + DAY_MS, now + 2 * DAY_MS])
   })
 }
+
+test('work that abandons its guard resolves, and its firing stays unfinished', async (t) => {
+  const [runner, reader] = replicas(t)
+  const due = Date.now() - 1000
+  const abandon: ScheduledWork = (guard) => {
+    guard.abandon()
+  }
+  assert.equal(await runner.run({ due }, abandon), true)
+  assert.equal(await runner.run({ due: due + 1 }, () => undefined), true)
+  assert.deepEqual(await reader.unfinished(), [new Date(due)])
+  assert.equal(await reader.resume(() => undefined), 1)
+  assert.deepEqual(await reader.unfinished(), [])
+  assert.deepEqual((await reader.lastRun())?.due, new Date(due + 1))
+})
+
+test('AlreadyDoneError is passed through, and the run is recorded as succeeded', async (t) => {
+  const [runner, reader] = replicas(t)
+  const work = (): never => {
+    throw new AlreadyDoneError('an earlier run has committed')
+  }
+  await assert.rejects(runner.run(work), AlreadyDoneError)
+  assert.equal(await outcomeOf(reader), 'succeeded')
+})
+
+test('work that exceeds holdMaxMs has failed, and no replica repeats it', async (t) => {
+  const [runner, standby] = replicas(t)
+  const due = Date.now()
+  const run = runner.run({ due, ttlMs: 1500, holdMaxMs: 1500 }, (guard) => guard.waitForLoss())
+  await assert.rejects(run, { code: 'QUORLOCK_LEASE_LOST' })
+  assert.equal(await standby.run({ due }, () => undefined), false)
+  assert.equal(await outcomeOf(standby), 'failed')
+})
+
+test('a hung run causes one warning', async (t) => {
+  const [runner, other] = replicas(t, { windowMs: 10, overlap: 'skip' })
+  const warnings = captureWarnings(t, 'QUORLOCK_SCHEDULE_HUNG')
+  const guard = await begin(runner, Date.now())
+  await sleep(120)
+  for (let call = 0; call < 3; call++) assert.equal(await other.begin(), null)
+  await guard.complete()
+  await waitUntil('the warning is emitted', () => warnings().length > 0)
+  assert.equal(warnings().length, 1)
+})

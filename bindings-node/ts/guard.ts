@@ -582,6 +582,11 @@ export class Guard {
     this.#native.spare()
   }
 
+  /** @internal True if this guard ended by being abandoned. */
+  get isAbandoned(): boolean {
+    return this.#isAbandoned
+  }
+
   /** @internal True once this guard was released, abandoned or detached. */
   get isEnded(): boolean {
     return this.#isEnded

@@ -6,7 +6,7 @@ import type { NativeGuard, NativeSchedule, RunReport } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion, type ResultOptions } from './deferred-results.js'
-import { errorOf, InternalError, invalid } from './errors.js'
+import { AlreadyDoneError, errorOf, InternalError, invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import type { InspectOptions } from './lock.js'
@@ -129,8 +129,11 @@ export class Schedule {
    * Runs `work` unless the firing has already run. If another replica is running the schedule, waits for the outcome.
    *
    * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
-   * so that the replicas do not repeat the failure in turn. Another replica can take over if `work` throws after
-   * `options.signal` was aborted or after it called `guard.abandon()`, or if the lock is lost or the client is closed.
+   * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`. An
+   * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded.
+   *
+   * Another replica can take over if `work` calls `guard.abandon()`, if it throws after `options.signal` was aborted, if
+   * the lock is lost for another reason, or if the client is closed.
    *
    * If `work` returns running work, such as a child process or a pipe, the run lasts until that work has finished.
    *
@@ -152,7 +155,7 @@ export class Schedule {
   /**
    * Runs `work` for each unfinished firing, oldest first. A firing is unfinished if a replica started it or was waiting
    * to start it, and it is neither recorded as run nor older than `retentionMs`. With `takeover: false`, no firing is
-   * unfinished.
+   * unfinished. Unless `overlap` is `'wait'`, a firing is dropped when a newer one starts.
    *
    * Call it once at startup, after the timer has started. If another replica is running a firing, the call waits for
    * the outcome, so do not await it before your application serves requests.
@@ -233,7 +236,21 @@ export class Schedule {
   }
 
   /**
-   * Returns the schedule's most recent run on any replica, or `null` if it has not run in the last 35 days.
+   * Returns the due times of the firings that {@link Schedule.resume} would run, oldest first. Another replica may be
+   * running one of them. To drop a firing, use the command `quorlock discard`.
+   *
+   * @throws the same errors as {@link Schedule.lastRun}
+   */
+  async unfinished(): Promise<Date[]> {
+    const times = await call<number[]>((id) => {
+      this.#native.unfinished(bridge, id, Date.now(), { waitMs: 0 })
+    })
+    return times.map((dueMs) => new Date(dueMs))
+  }
+
+  /**
+   * Returns the schedule's most recent run on any replica, or `null` if it has not run in the last 35 days. The run of a
+   * firing does not count if a newer firing has already started.
    *
    * @throws {ConfigError} if the ACL of the nodes denies access to the run history
    * @throws {QuorumUnavailableError | ClientClosedError}
@@ -272,7 +289,9 @@ export class Schedule {
         errors.push(error)
       }
     }
-    if (errors.length > 0) throw errors[0]
+    // A firing that was already done must not hide the failure of another.
+    if (errors.length > 0)
+      throw errors.find((error) => !(error instanceof AlreadyDoneError)) ?? errors[0]
     return count
   }
 
@@ -339,19 +358,26 @@ async function runAndRecord<T>(guard: Guard, run: RunCall<T>, dueMs: number): Pr
     try {
       result = await runToCompletion(guard, () => work(guard, guard.signal, new Date(dueMs)), run)
     } catch (error) {
-      if (signal?.aborted !== true) {
+      if (error instanceof AlreadyDoneError) {
+        await complete(guard)
+      } else if (signal?.aborted !== true) {
         guard.markFailed()
         await guard.complete().catch(() => undefined)
       }
       throw error
     }
-    await guard.complete()
+    await complete(guard)
     return result
   } catch (error) {
     // Awaited, because a serverless function may be frozen as soon as this call rejects.
     await guard[Symbol.asyncDispose]().catch(() => undefined)
     throw error
   }
+}
+
+/** Records the run as succeeded. If the work has abandoned the guard, only waits for that release. */
+function complete(guard: Guard): Promise<void> {
+  return guard.isAbandoned && guard.loss === null ? guard[Symbol.asyncDispose]() : guard.complete()
 }
 
 /** Matches an ISO 8601 date and time with a time zone. `Date.parse` would read one without a zone as local time. */
