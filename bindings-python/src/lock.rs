@@ -1,5 +1,7 @@
 //! The compiled part of the lock classes. Every kind of lock is acquired through [`NativeLock`].
 
+use std::time::Duration;
+
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::{Lock, RwLock};
@@ -54,16 +56,20 @@ impl NativeLock {
     }
 
     /// The result is a guard, or the tuple `(turn, delay in seconds)`.
-    #[pyo3(signature = (turn, **options))]
+    #[pyo3(signature = (turn, *, late, starving_wait, **options))]
     fn acquire_in_turn(
         &self,
         turn: Option<u64>,
+        late: f64,
+        starving_wait: f64,
         options: Option<&Bound<'_, PyDict>>,
     ) -> Raising<NativeCall> {
         let options = acquire_options(options)?;
-        Ok(NativeCall::new(
-            self.lock.start_acquire_in_turn(turn, options),
-        ))
+        let [late, starving_wait] = [late, starving_wait]
+            .map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
+        let lock = &self.lock;
+        let pending = lock.start_acquire_for_job(turn, late, starving_wait, options);
+        Ok(NativeCall::new(pending))
     }
 }
 

@@ -150,7 +150,9 @@ class NativeLock:
         expires: _Span | None,
         **options: Unpack[LockOptions],
     ) -> NativeCall: ...
-    def acquire_in_turn(self, turn: int | None, **options: Unpack[LockOptions]) -> NativeCall: ...
+    def acquire_in_turn(
+        self, turn: int | None, *, late: float, starving_wait: float, **options: Unpack[LockOptions]
+    ) -> NativeCall: ...
 
 @final
 class NativeRwLock:

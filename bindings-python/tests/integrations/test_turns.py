@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 from unittest import mock
 
@@ -203,6 +204,21 @@ def test_a_job_that_cannot_be_requeued_sleeps_briefly_and_keeps_its_turn(
     assert passed == [None, 40, 41]
 
 
+@pytest.mark.parametrize("queue", QUEUES)
+def test_a_job_waits_in_its_worker_after_other_callers_overtook_it(
+    queue: str, memory: list[str], client: Client
+) -> None:
+    job = QUEUES[queue](memory)
+    with client.mutex("a"):
+        assert job.deliver() is not None
+    with client.mutex("a"):
+        started = time.monotonic()
+        # The job is too late for the wait of a job whose turn is near.
+        with mock.patch.object(_jobs, "time", time=lambda: time.time() + 60):
+            assert job.deliver() is not None
+        assert time.monotonic() - started >= 0.5
+
+
 def test_a_damaged_turn_counts_as_none() -> None:
     assert {stored_turn(stored) for stored in (None, "3", -1, 2**64, 1.0, True, [3])} == {None}
 
@@ -234,3 +250,19 @@ def test_the_wait_in_the_worker_ends_soon_after_the_job_became_ready(
 ) -> None:
     with mock.patch.object(_jobs, "time", time=lambda: 100):
         assert delivery.turn_options()["wait"] == pytest.approx(wait)
+
+
+@pytest.mark.parametrize(
+    ("delivery", "late", "starving_wait"),
+    [
+        (Delivery(turn=1, ready_at=70, limit=600), 30, 60),
+        (Delivery(turn=1, ready_at=500, limit=600, soft_limit=10), 0, 1),
+        (Delivery(ready_at=70), 0, float("inf")),
+    ],
+)
+def test_the_engine_learns_how_late_a_job_is_and_how_long_it_may_wait(
+    delivery: Delivery, late: float, starving_wait: float
+) -> None:
+    with mock.patch.object(_jobs, "time", time=lambda: 100):
+        options = delivery.turn_options()
+    assert (options["late"], options["starving_wait"]) == (late, starving_wait)

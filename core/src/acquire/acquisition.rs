@@ -439,7 +439,8 @@ impl Acquisition {
 
     pub(super) fn waiter(&self) -> Waiter {
         let request = &self.request;
-        Waiter::new(&self.engine, &self.nodes, &request.keys, request.rw_state)
+        let (keys, score) = (&request.keys, self.options.queue_score.map(u64::from));
+        Waiter::new(&self.engine, &self.nodes, keys, request.rw_state, score)
     }
 
     pub(super) fn begin_lease(

@@ -95,7 +95,7 @@ pub(crate) struct Waiter {
     allowance: Duration,
     /// The node that reported its position in the last attempt.
     pub(super) confirmed_by: Option<usize>,
-    /// The waiter's sort key in the queue, lowest first. `None` until a queue node assigns one, except for an upgrade.
+    /// The waiter's sort key in the queue, lowest first. Usually `None` until a queue node assigns one.
     score: Option<u64>,
     /// The nodes on which it may have a queue position.
     queued_on: BTreeSet<usize>,
@@ -134,6 +134,7 @@ impl Waiter {
         nodes: &Arc<NodeSet>,
         keys: &Keys,
         rw_state: Option<RwState>,
+        score: Option<u64>,
     ) -> Self {
         // An upgrade goes before every other writer, so it gets the lowest score. Operation 1 is the acquisition, so a
         // higher `op` is a mode change of a lock that is already held.
@@ -153,7 +154,7 @@ impl Waiter {
             round_trip: Duration::MAX,
             allowance: Duration::ZERO,
             confirmed_by: None,
-            score: upgrades.then_some(0),
+            score: upgrades.then_some(0).or(score),
             queued_on: BTreeSet::new(),
             avoided_until: vec![None; nodes.size()],
             can_defer_polls: false,

@@ -284,6 +284,7 @@ impl AcquireOptions {
             firing_ms: None,
             is_publisher: false,
             reports_job_time: false,
+            queue_score: None,
             is_background: self.is_background,
             ticket_retention_ms: settings.ticket_retention_ms(),
             local_handover: settings.local_handover,
@@ -333,6 +334,8 @@ pub struct LeaseOptions {
     pub is_publisher: bool,
     /// Whether the release reports the holding time to the line of requeued jobs.
     pub reports_job_time: bool,
+    /// The caller's score in the wait queue, in place of its arrival time. In microseconds on the queue node's clock.
+    pub queue_score: Option<std::num::NonZeroU64>,
     /// Whether a job queue adapter waits on behalf of requeued jobs.
     pub is_background: bool,
     /// For an adopted ticket, how long the nodes remember that its job has completed.

@@ -31,6 +31,14 @@ pub enum Turn<G = Guard> {
     },
 }
 
+/// One delivery of a job. See [`Lock::start_acquire_for_job`].
+#[derive(Clone, Copy)]
+struct Job {
+    turn: u64,
+    late: Duration,
+    starving_wait: Duration,
+}
+
 impl<K> Lock<K> {
     /// Acquires the lock for a job of a job queue, or returns how long to requeue the job. With a semaphore, this
     /// limits the number of concurrent jobs for a key without blocking the workers.
@@ -69,10 +77,29 @@ impl<K> Lock<K> {
         turn: Option<u64>,
         options: AcquireOptions,
     ) -> Pending<Turn> {
+        self.start_acquire_for_job(turn, Duration::ZERO, Duration::ZERO, options)
+    }
+
+    /// Starts [`Lock::acquire_in_turn`] for a job that reached its worker `late` after the end of its delay. If other
+    /// callers keep acquiring the lock, the job may wait for `starving_wait`, even if the `wait` in `options` is
+    /// shorter. Only job queue adapters need this method.
+    #[doc(hidden)]
+    pub fn start_acquire_for_job(
+        &self,
+        turn: Option<u64>,
+        late: Duration,
+        starving_wait: Duration,
+        options: AcquireOptions,
+    ) -> Pending<Turn> {
+        let job = Job {
+            turn: turn.unwrap_or(0),
+            late,
+            starving_wait,
+        };
         let call = ("acquire", Some(self.name()));
         let ready = self.request(options.with_default_wait(WAIT_MAX));
         self.client
-            .start_call(call, ready, |engine, (request, options)| {
+            .start_call(call, ready, move |engine, (request, options)| {
                 let options = LeaseOptions {
                     reports_job_time: true,
                     // A local handover would skip the release that reports the job's time.
@@ -80,7 +107,7 @@ impl<K> Lock<K> {
                     ..options
                 };
                 let calls = Arc::clone(&engine.calls);
-                calls.run(acquire_in_turn(engine, request, options, turn.unwrap_or(0)))
+                calls.run(acquire_in_turn(engine, request, options, job))
             })
     }
 
@@ -104,8 +131,9 @@ async fn acquire_in_turn(
     engine: Arc<Engine>,
     mut request: LockRequest,
     options: LeaseOptions,
-    mut turn: u64,
+    job: Job,
 ) -> Result<Turn> {
+    let mut turn = job.turn;
     if engine.env.bugs.has(InjectedBug::TurnNumberLost) {
         turn = 0;
     }
@@ -119,8 +147,9 @@ async fn acquire_in_turn(
     if let Some(share) = try_acquire(Arc::clone(&engine), request.clone(), options).await? {
         return Ok(started(share, turn));
     }
-    let advice = ask_for_turn(&engine.membership.current(), &keys, turn).await;
-    let wait = advice.wait.min(options.wait);
+    let advice = ask_for_turn(&engine.membership.current(), &keys, turn, job.late).await;
+    let patience = advice.patience.min(job.starving_wait.max(options.wait));
+    let wait = advice.wait.min(options.wait).max(patience);
     if !wait.is_zero() {
         if engine.env.bugs.has(InjectedBug::TurnSkipsPermit) {
             request = Keys::new("", &format!("{}:{}", keys.name(), advice.turn))?.into();
@@ -128,7 +157,11 @@ async fn acquire_in_turn(
         match acquire(
             Arc::clone(&engine),
             request,
-            LeaseOptions { wait, ..options },
+            LeaseOptions {
+                wait,
+                queue_score: advice.queue_score,
+                ..options
+            },
         )
         .await
         {

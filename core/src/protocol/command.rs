@@ -287,8 +287,9 @@ pub enum Scan {
 /// An event in the line of requeued jobs for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TurnAction {
-    /// The job with this turn number did not get the lock, and asks for its position. A new job passes 0.
-    Ask(u64),
+    /// The job with this turn number did not get the lock, and asks for its position. A new job passes 0. The
+    /// duration is how long after the end of its delay the job reached a worker.
+    Ask(u64, Duration),
     /// The job with this turn number has acquired the lock.
     Start(u64),
     /// A job has released the lock after holding it for this long.

@@ -207,17 +207,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
         }
         Command::ReadParked { keys } => out.command(&["ZRANGE", &keys.parked(), "0", "-1"]),
         Command::Runs { keys, change } => runs(out, keys, change),
-        Command::Turn { keys, action } => {
-            let (word, number) = match *action {
-                TurnAction::Ask(turn) => ("ask", turn),
-                TurnAction::Start(turn) => ("start", turn),
-                TurnAction::End(held) => ("end", u64::try_from(held.as_micros()).unwrap_or(0)),
-            };
-            out.call_script(&script::TURN, [keys.turns()].iter());
-            out.arg(word.as_bytes());
-            out.number(number);
-            out.number(keys.holders_max().into());
-        }
+        Command::Turn { keys, action } => append_turn(out, keys, *action),
         Command::Break {
             keys,
             owner,
@@ -644,5 +634,37 @@ impl Deref for Request {
 
     fn deref(&self) -> &Command {
         &self.command
+    }
+}
+
+/// Encodes a call of `turn.lua`. A multi-resource lock uses the line of its first resource.
+fn append_turn(out: &mut Encoded, keys: &Keys, action: TurnAction) {
+    let mut names = vec![keys.queue_at(0).turns()];
+    let (word, number, late_ms) = match action {
+        TurnAction::Ask(turn, late) => {
+            names.extend(holder_keys(keys));
+            ("ask", turn, u32::try_from(late.as_millis()).unwrap_or(0))
+        }
+        TurnAction::Start(turn) => ("start", turn, 0),
+        TurnAction::End(held) => ("end", u64::try_from(held.as_micros()).unwrap_or(0), 0),
+    };
+    out.call_script(&script::TURN, names.iter());
+    out.arg(word.as_bytes());
+    out.number(number);
+    out.number(keys.holders_max().into());
+    out.number(late_ms.into());
+}
+
+/// Returns the keys in which `turn.lua` detects a change of holders. A sample of a large semaphore is enough.
+fn holder_keys(keys: &Keys) -> Vec<String> {
+    const SLOTS_MAX: u32 = 16;
+    if keys.is_semaphore() {
+        let slots = 0..keys.total_permits().min(SLOTS_MAX);
+        slots.map(|slot| keys.slot(slot)).collect()
+    } else if keys.is_rwlock() {
+        vec![keys.exclusive(), keys.readers()]
+    } else {
+        let parts = keys.parts().iter();
+        parts.map(|part| part.lock().to_owned()).collect()
     }
 }

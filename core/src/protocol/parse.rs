@@ -264,6 +264,11 @@ fn parse_turn(list: &[RespValue]) -> Result<Reply, Fault> {
         mean: Duration::from_micros(number(3)?),
         since_end: Duration::from_millis(number(4)?),
         served: u32::try_from(number(5)?).unwrap_or(u32::MAX),
+        late: Duration::from_millis(number(6)?),
+        overdue: Duration::from_millis(number(7)?),
+        overtaken: u32::try_from(number(8)?).unwrap_or(u32::MAX),
+        patience: Duration::from_millis(number(9)?),
+        ended_ms: number(10)?,
     }))
 }
 

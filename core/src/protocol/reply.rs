@@ -79,6 +79,16 @@ pub struct TurnStatus {
     pub since_end: std::time::Duration,
     /// The number of jobs that have left the line since it began.
     pub served: u32,
+    /// The maximum time by which a job returned late. It shrinks with the line.
+    pub late: std::time::Duration,
+    /// `late`, or the time by which the front is overdue if that is longer. Zero if jobs have stopped arriving.
+    pub overdue: std::time::Duration,
+    /// How many jobs have started since this job reached position 1.
+    pub overtaken: u32,
+    /// How long the job should wait in its worker because other callers keep acquiring the lock. Usually zero.
+    pub patience: std::time::Duration,
+    /// When a job last released the lock or the line began, in Unix milliseconds on the node's clock.
+    pub ended_ms: u64,
 }
 
 /// A waiter's view of its queue.

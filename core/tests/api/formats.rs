@@ -298,7 +298,10 @@ fn stored(row: &Row) -> Value {
         }
         "the turns of a mutex and a semaphore" => {
             let job_time = TurnAction::End(Duration::from_millis(1500));
-            let (ask, start) = (TurnAction::Ask(0), TurnAction::Start(NOW / 1000 + 1));
+            let (ask, start) = (
+                TurnAction::Ask(0, Duration::ZERO),
+                TurnAction::Start(NOW / 1000 + 1),
+            );
             for keys in [door, slots("pool", 1, &[]), slots("{user42}:pool", 1, &[])] {
                 for action in [ask, ask, job_time, start] {
                     let keys = keys.clone();

@@ -97,7 +97,9 @@ class Attempt(ABC, Generic[G]):
                         raise
                 elif isinstance(cause, ClientClosedError):
                     raise cause from None
-            self.delivery = replace(self.delivery, turn=None if turn is None else turn.number)
+            # The job stays in this worker, so the time since `ready_at` is not a delay of its queue.
+            number = None if turn is None else turn.number
+            self.delivery = replace(self.delivery, turn=number, ready_at=None)
             delay = requeue_delay(self.busy_delay, next(waits), turn)
             await pause(self.client, worker_pause(self.busy_delay, delay))
 

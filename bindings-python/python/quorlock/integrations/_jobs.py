@@ -7,6 +7,7 @@ contain the field names defined here, so the names must never change.
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
@@ -190,15 +191,18 @@ class Delivery:
     turn_wait: float = _TURN_WAIT_SECONDS
     """The seconds after `ready_at` until which the job may wait in its worker."""
     ready_at: float | None = None
-    """The Unix time at which the job's delay ended. Without it, the job does not wait in its worker."""
+    """The Unix time at which the job's delay ended. Without it, `turn_wait` does not apply."""
 
     def turn_options(self) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring the job's lock in turn."""
-        wait = 0.0
+        wait = late = 0.0
         if self.turn is not None and self.ready_at is not None:
-            wait = max(self.turn_wait - max(time.time() - self.ready_at, 0), 0)
+            late = max(time.time() - self.ready_at, 0)
+            wait = max(self.turn_wait - late, 0)
         shares = [seconds * _TURN_WAIT_SHARE for seconds in (self.limit, self.soft_limit) if seconds]
-        return {**self.acquire_options(), "wait": min([wait, *shares])}
+        longest = min(shares, default=math.inf)
+        timing = {"wait": min(wait, longest), "late": late, "starving_wait": longest}
+        return {**self.acquire_options(), **timing}
 
     def acquire_options(self, ticket: Ticket | None = None) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring or adopting the job's lock."""

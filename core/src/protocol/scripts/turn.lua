@@ -1,21 +1,22 @@
 -- Maintains the line of requeued jobs for one lock, and the mean time for which a job holds that lock. The value is
 -- only a hint for when a job should return. It never grants the lock.
--- KEYS 1 the lock's turns
+-- KEYS 1 the lock's turns  from 2, for 'ask': keys that name the lock's holders, which are only read
 -- ARGV 1 'ask' | 'start' | 'end'  2 the job's turn number or 0; for 'end', the microseconds that it held the lock
---      3 how many jobs can hold the lock concurrently
+--      3 how many jobs can hold the lock concurrently  4 for 'ask': by how many ms the job returned late
 -- -> 'ask': {turn number, position in the line, number of samples, mean microseconds, ms since a job last ended,
---    number of jobs that have left the line}
+--    number of jobs that have left the line, ms by which jobs return late, ms that a new job will be late,
+--    number of jobs that started in this job's place, ms that the front may wait for the lock, `ended`}
 --    otherwise: {}
--- Value: 'issued started dropped samples mean ended seen'. `issued` is the last turn number, `started` advances by one
--- for each job that leaves the line, and turn numbers up to `dropped` are void. `ended` is when a job last released the
--- lock, and `seen` is when a job at the front of the line last appeared.
-local ABSENT_MS, KEEP_MS, SAMPLES_MAX, SAMPLES_FAST = 5000, 300000, 32, 4
+-- Value: 'issued started dropped samples mean ended seen', and unless all are 0 ' late asked losses holders'.
+-- See "Turns" in docs/internals/wire-format.md.
+local ABSENT_MS, QUIET_MS, KEEP_MS, SAMPLES_MAX, SAMPLES_FAST = 5000, 1000, 300000, 32, 4
+local PATIENCE_MS, LOSSES_MAX = 500, 10
 local action, number, limit = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
 local stored = redis.call('GET', KEYS[1]) or ''
 -- A number with 16 digits may be inexact as a double, here and in the bindings. Such a value is damaged.
 if string.match(stored, '%d%d%d%d%d%d%d%d%d%d%d%d%d%d%d%d') then stored = '' end
-local issued, started, dropped, samples, mean, ended, seen =
-  string.match(stored, '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+)')
+local issued, started, dropped, samples, mean, ended, seen, rest =
+  string.match(stored, '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+)(.*)')
 -- A lock that no job has waited for stores nothing.
 if not issued and action ~= 'ask' then return {} end
 local time = redis.call('TIME')
@@ -24,6 +25,33 @@ local now = time[1] * 1000 + math.floor(time[2] / 1000)
 issued, started, dropped = tonumber(issued or now), tonumber(started or now), tonumber(dropped or now)
 samples, mean = tonumber(samples or 0), tonumber(mean or 0)
 ended, seen = math.min(tonumber(ended or now), now), math.min(tonumber(seen or now), now)
+local late, asked, losses, holders = string.match(rest or '', '^ (%d+) (%d+) (%d+) (%d+)')
+late, asked = tonumber(late or 0), seen + tonumber(asked or 0)
+losses, holders = math.min(tonumber(losses or 0), LOSSES_MAX), tonumber(holders or 0)
+
+-- Returns a number that changes when the lock changes hands, or 0 if the lock is free.
+local function holders_checksum()
+  local sum = 0
+  for key = 2, #KEYS do
+    local value = redis.pcall('GET', KEYS[key])
+    -- The readers of a read/write lock are a sorted set.
+    local owners = type(value) == 'table' and redis.pcall('ZRANGE', KEYS[key], 0, 15) or {value or ''}
+    for _, owner in ipairs(owners) do
+      local hash = 0
+      for digit in string.gmatch(string.sub(owner, 1, 100), '%d') do hash = (hash * 31 + digit + 1) % 999999937 end
+      sum = sum + hash
+    end
+  end
+  return sum
+end
+
+-- Returns how long a job at the front may wait in its worker. The time doubles whenever the front loses the lock.
+local function patience_ms()
+  local ms = losses > 0 and PATIENCE_MS or 0
+  for _ = 2, losses do ms = ms * 2 end
+  return ms
+end
+
 local reply = {}
 if action == 'end' then
   samples = math.min(samples + 1, SAMPLES_MAX)
@@ -33,21 +61,36 @@ if action == 'end' then
 elseif action == 'start' then
   if number <= dropped or number > issued then return reply end
   if number - started <= limit then seen = now end
-  started = math.min(started + 1, issued)
+  -- A shorter line needs less of the workers' time.
+  late = math.floor(late - late / math.max(issued - started, 1))
+  started, losses, holders = math.min(started + 1, issued), math.max(losses - 1, 0), 0
 else
-  -- Start a new line if this one is empty, or if the jobs at its front do not return, for example after a purge.
-  if started >= issued or now - seen > ABSENT_MS then
-    started, dropped, ended = issued, issued, now
-  end
+  local own_late = tonumber(ARGV[4])
+  -- Start a new line if this one is empty, or if the jobs at its front do not return, for example after a purge. They
+  -- may only be stuck in the job queue, like the jobs that have returned, or behind a stream of new jobs.
+  local overdue = now - seen - ABSENT_MS - patience_ms()
+  if started >= issued then late, losses, holders = 0, 0, 0 end
+  local is_absent, is_quiet = overdue > own_late, now - asked > QUIET_MS
+  if number == 0 then is_absent = overdue > late and is_quiet end
+  if started >= issued or is_absent then started, dropped, ended, overdue = issued, issued, now, 0 end
   if number <= dropped or number > issued then
     issued = issued + 1
     number = issued
   end
+  late, asked = math.max(late, own_late), now
   local position = math.max(number - started, 1)
-  if position <= limit then seen = now end
-  reply = {number, position, samples, mean, now - ended, math.max(started - dropped, 0)}
+  if position <= limit then
+    local before = holders
+    seen, holders = now, holders_checksum()
+    -- The lock has changed hands, but no job from the line has started.
+    if before > 0 and holders ~= before then losses = math.min(losses + 1, LOSSES_MAX) end
+  end
+  reply = {number, position, samples, mean, now - ended, math.max(started - dropped, 0), late,
+    is_quiet and 0 or math.max(overdue, late), math.max(started + 1 - number, 0), position <= limit and patience_ms() or 0, ended}
 end
 local value = string.format('%.0f %.0f %.0f %.0f %.0f %.0f %.0f', issued, started, dropped, samples, mean, ended, seen)
+rest = string.format(' %.0f %.0f %.0f %.0f', late, math.max(asked - seen, 0), losses, holders)
+if rest ~= ' 0 0 0 0' then value = value .. rest end
 -- Only a waiting job keeps the line alive.
 local keep_ms = action == 'ask' and KEEP_MS or math.max(redis.call('PTTL', KEYS[1]), 1)
 redis.call('SET', KEYS[1], value, 'PX', keep_ms)

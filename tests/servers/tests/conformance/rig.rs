@@ -291,6 +291,7 @@ fn blur(reply: &mut Reply) -> Option<u64> {
         Reply::Turn(status) => {
             // The numbers of a new line start at the server's time.
             status.turn = status.turn.min(CLOCK_SCORE_MIN);
+            status.ended_ms = status.ended_ms.min(CLOCK_SCORE_MIN);
             u64::try_from(std::mem::take(&mut status.since_end).as_millis()).ok()
         }
         Reply::Marker(marker) => Some(std::mem::take(&mut marker.left_ms)),

@@ -20,7 +20,7 @@ fn store(value: &'static str) -> Step {
 
 /// Asks every target, and returns the turn number, the position, the samples and the mean in milliseconds.
 fn ask(rig: &mut Rig, number: u64) -> (u64, u32, u32, u128) {
-    match rig.step(&turn(TurnAction::Ask(number))) {
+    match rig.step(&turn(TurnAction::Ask(number, Duration::ZERO))) {
         Some(Reply::Turn(at)) => (at.turn, at.position, at.samples, at.mean.as_millis()),
         other => panic!("{other:?}"),
     }
@@ -68,7 +68,33 @@ fn line_of_requeued_jobs() {
         assert_eq!((position, samples), (1, 0), "{damaged}");
     }
     rig.run([Step::SetHash(keys(POOL).turns())]);
-    assert_eq!(rig.step(&turn(TurnAction::Ask(0))), None);
+    assert_eq!(rig.step(&turn(TurnAction::Ask(0, Duration::ZERO))), None);
+}
+
+#[test]
+fn line_measures_late_jobs_and_changes_of_holders() {
+    let rig = &mut Rig::new("turn-feedback", ABLE);
+    let ask = |rig: &mut Rig, number, late| {
+        let action = TurnAction::Ask(number, Duration::from_secs(late));
+        match rig.step(&turn(action)) {
+            Some(Reply::Turn(at)) => (at.late.as_secs(), at.patience.as_millis()),
+            other => panic!("{other:?}"),
+        }
+    };
+    let holder = |owner| Step::Set(keys(POOL).slot(1), owner, Some(LONG_MS));
+    rig.run([store("104 100 90 0 0 9000000000000 9000000000000")]);
+    for (owner, late, expected) in [
+        ("q1.1a", 8, (8, 0)),
+        ("q1.1a", 0, (8, 0)),
+        ("q1.2b", 0, (8, 500)),
+        ("q1.3c", 0, (8, 1000)),
+    ] {
+        rig.run([holder(owner)]);
+        assert_eq!(ask(rig, 101, late), expected);
+    }
+    assert_eq!(ask(rig, 104, 0), (8, 0));
+    rig.run([turn(TurnAction::Start(101)), holder("q1.4d")]);
+    assert_eq!(ask(rig, 102, 0), (6, 500));
 }
 
 #[test]
@@ -76,7 +102,10 @@ fn backlog_of_requeued_jobs() {
     let rig = &mut Rig::new("backlog", ABLE);
     let read = Step::Run(Command::ReadBacklog { keys: keys(POOL) });
     assert_eq!(rig.step(&read), Some(Reply::Backlog(0)));
-    rig.run([turn(TurnAction::Ask(0)), turn(TurnAction::Ask(0))]);
+    rig.run([
+        turn(TurnAction::Ask(0, Duration::ZERO)),
+        turn(TurnAction::Ask(0, Duration::ZERO)),
+    ]);
     assert_eq!(rig.step(&read), Some(Reply::Backlog(2)));
     for (stored, jobs) in [
         ("103 100 90 0 0 0 0", 3),
