@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
 import limits_busy
+import limits_fairness
 import limits_fleet
 from limits_fleet import BULLMQ, CELERY, LIMIT, Case, Event, Job
 
@@ -151,7 +152,8 @@ def main() -> None:
     cases = [case_of(queue, load) for queue in (BULLMQ, CELERY) for load in LOADS] + backlog_cases()
     cases = [case for case in cases if words <= set(case.title.split())]
     busy = [case for case in limits_busy.cases() if words <= set(case.title.split())]
-    if not cases and not busy:
+    fairness = [case for case in limits_fairness.cases() if words <= set(case.title.split())]
+    if not cases and not busy and not fairness:
         parser.error("no row contains all these words")
     is_correct = True
     with ThreadPoolExecutor(arguments.parallel) as pool:
@@ -166,6 +168,12 @@ def main() -> None:
             events, control = pool.map(limits_fleet.run, [case, limits_busy.control_of(case)])
             broken = violations(case, events) + violations(case, control)
             print(limits_busy.row(case, events, control, broken), flush=True)
+            is_correct &= not broken
+        if fairness:
+            print(f"\n{limits_fairness.HEADER}", flush=True)
+        for case, events in zip(fairness, pool.map(limits_fleet.run, fairness), strict=True):
+            broken = violations(case, events)
+            print(limits_fairness.row(case, events, broken), flush=True)
             is_correct &= not broken
     sys.exit(0 if is_correct else 1)
 

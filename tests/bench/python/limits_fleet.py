@@ -63,6 +63,8 @@ class Case(NamedTuple):
     busy_delay: float | None = None
     # Whether a client outside the queue also competes for the permits of customer 0.
     has_requests: bool = False
+    # Seconds that each delivery occupies a Celery worker's slot, as if the worker were short of CPU.
+    overhead: float = 0
 
     @property
     def title(self) -> str:
@@ -100,6 +102,7 @@ def run(case: Case) -> list[Event]:
             "limit": LIMIT,
             "slots": case.slots,
             "busyDelay": case.busy_delay,
+            "overhead": case.overhead,
             "events": str(events),
         }
         output = stack.enter_context(log.open("ab"))

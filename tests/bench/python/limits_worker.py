@@ -37,6 +37,7 @@ def on_ready(**_: Any) -> None:
 def on_delivery(kwargs: dict[str, Any], **_: Any) -> None:
     """Records a delivery, whether or not the job gets a permit."""
     record("delivery", kwargs["number"])
+    time.sleep(SETTINGS["overhead"])
 
 
 def on_failure(kwargs: dict[str, Any], **_: Any) -> None:
