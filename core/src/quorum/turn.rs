@@ -158,8 +158,10 @@ fn wait(status: &TurnStatus, limit: u32, is_new: bool) -> Duration {
 /// with the same cap from returning together.
 fn delay(status: &TurnStatus, limit: u32, spread: f64) -> Duration {
     let step = status.mean / limit;
+    // No job could end while the jobs were waiting for a worker, for example during an outage of all workers.
+    let blocked = status.since_end.saturating_sub(status.late);
     // The longer no job has ended, the less often the waiting jobs return.
-    let backoff = status.since_end / 4;
+    let backoff = blocked / 4;
     let stretch = stretch(status.late.max(status.overdue));
     if status.position <= limit {
         // Late jobs start out of order, so many jobs can share position 1. They must not fill the workers either.
@@ -171,7 +173,7 @@ fn delay(status: &TurnStatus, limit: u32, spread: f64) -> Duration {
     }
     let (rounds, samples) = (rounds_ahead(status, limit), f64::from(status.samples));
     let estimate = match status.samples {
-        0 => scaled(status.since_end.max(JOB_TIME_GUESS), rounds),
+        0 => scaled(blocked.max(JOB_TIME_GUESS), rounds),
         // An early job costs one more requeue, but a late job leaves a permit unused. So aim earlier, the fewer jobs
         // were measured, and later if the workers are too busy for more requeues.
         _ => {

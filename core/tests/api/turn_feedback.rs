@@ -65,6 +65,28 @@ async fn backlog_stops_filling_the_queue_of_a_slow_worker() {
     assert!(finished.get() * 4 >= possible * 3, "{finished:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn outage_of_the_workers_does_not_lengthen_the_delays() {
+    let lock = Servers::start().healthy_client().mutex("customer");
+    let (outage, mut turns) = (200 * SECOND, Vec::new());
+    let holder = deliver(&lock, None, Duration::ZERO).await;
+    for _ in 0..5 {
+        if let Turn::Later { turn, .. } = deliver(&lock, None, Duration::ZERO).await {
+            turns.push(turn);
+        }
+    }
+    drop(holder);
+    sleep(outage).await;
+    let first = deliver(&lock, Some(turns[0]), outage).await;
+    assert!(matches!(first, Turn::Acquired(_)));
+    for &turn in &turns[1..5] {
+        let Turn::Later { delay, .. } = deliver(&lock, Some(turn), outage - SECOND).await else {
+            panic!("the first job holds the lock");
+        };
+        assert!(delay <= 5 * SECOND, "{delay:?}");
+    }
+}
+
 /// Runs a job while `rivals` always wait for its lock, and hold it for `hold`. Each delivery of the job is `late`.
 /// Checks the documented bound.
 async fn check_job_runs<K, R>(lock: &Lock<K>, rivals: &[Lock<R>], hold: Duration, late: Duration) {
