@@ -292,7 +292,9 @@ impl RunHistory {
     }
 
     fn latest_by_firing(&self) -> BTreeMap<(u64, bool), &RunEntry> {
-        self.0.iter().map(|entry| (entry.firing(), entry)).collect()
+        // An older version leaves the `command` entry behind when it deletes a run.
+        let entries = (self.0.iter()).filter(|entry| entry.state != RunState::Command);
+        entries.map(|entry| (entry.firing(), entry)).collect()
     }
 }
 
@@ -344,6 +346,15 @@ mod tests {
         assert_eq!(history.0.len(), 2 + 2 * (SUCCEEDED_MAX + UNSUCCESSFUL_MAX));
         assert_eq!(history.unfinished(), [500]);
         assert_eq!(history.newest_run(1000).map(|run| run.due_ms), Some(900));
+    }
+
+    #[test]
+    fn command_of_a_deleted_run_is_not_an_unfinished_firing() {
+        let command = run(5, 7, RunState::Succeeded).command(1);
+        let mut history = RunHistory::default();
+        history.merge([command.clone()]);
+        assert!(history.unfinished().is_empty());
+        assert_eq!(history.obsolete(0), [command]);
     }
 
     #[test]
