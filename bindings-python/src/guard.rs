@@ -95,6 +95,10 @@ impl NativeGuard {
         self.guard.is_adopted()
     }
 
+    fn repeat_after_hold_max(&self) {
+        self.guard.repeat_after_hold_max();
+    }
+
     fn mark_failed(&self) {
         self.guard.mark_failed();
     }

@@ -225,6 +225,14 @@ impl Guard {
         }
     }
 
+    /// Leaves the firing unfinished if this run reaches `hold_max`, so that the firing can run again.
+    #[doc(hidden)]
+    pub fn repeat_after_hold_max(&self) {
+        if !self.is_stale() {
+            self.lease().set_fails_at_hold_max(false);
+        }
+    }
+
     /// Waits until the lock is lost, and returns the reason. Never completes if the lock is released or detached first.
     ///
     /// An expiry is reported within 50 ms of the deadline, even if every node hangs. Dropping the future has no effect

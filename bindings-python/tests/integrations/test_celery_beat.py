@@ -145,6 +145,22 @@ def test_failed_send_is_not_a_run(fleet: Fleet, sender: int) -> None:
     assert len(fleet.sent) == 1
 
 
+def test_send_that_fails_after_hold_max_is_retried(fleet: Fleet) -> None:
+    with Client(["memory://slow-broker"], ttl=0.5, hold_max=1) as client:
+
+        def block(*args: Any, **options: Any) -> None:
+            wait_until("the lock is lost", lambda: client.stats().lost > 0)
+            raise ConnectionError("the broker is unreachable")
+
+        fleet.app.conf.quorlock_client = client
+        scheduler = fleet.beat(crontab(minute=0))
+        fleet.app.send_task = block
+        fleet.advance(HOUR, scheduler)
+        fleet.app.send_task = fleet._send
+        wait_until("beat is idle", lambda: scheduler.tick() > 60)
+    assert len(fleet.sent) == 1
+
+
 @pytest.mark.parametrize("when", [crontab(minute=0), 3600], ids=["crontab", "interval"])
 def test_new_beat_sends_a_firing_that_a_stopped_beat_began(fleet: Fleet, when: Any) -> None:
     stopped = fleet.beat(when)

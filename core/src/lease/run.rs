@@ -14,8 +14,8 @@ pub(crate) struct Run {
     /// True if the run repeats a failed firing.
     pub(crate) is_retry: bool,
     pub(crate) has_failed: bool,
-    /// True once the caller has received the guard.
-    pub(crate) is_job_started: bool,
+    /// True once the caller has received the guard, unless the caller wants the firing repeated after `hold_max`.
+    pub(crate) fails_at_hold_max: bool,
     /// The record of the failure, if the job has exceeded `hold_max`.
     pub(crate) timeout: Option<HistoryChange>,
 }

@@ -27,10 +27,10 @@ impl Lease {
         locked(&self.state).run = Some(Box::new(run));
     }
 
-    /// Notes that the job of this lease's run starts, so that reaching `hold_max` is the job's failure.
-    pub(crate) fn start_job(&self) {
+    /// Sets whether reaching `hold_max` is a failure of this lease's run. Otherwise, it interrupts the run.
+    pub(crate) fn set_fails_at_hold_max(&self, fails: bool) {
         if let Some(run) = &mut locked(&self.state).run {
-            run.is_job_started = true;
+            run.fails_at_hold_max = fails;
         }
     }
 
@@ -38,7 +38,7 @@ impl Lease {
     /// Does not wait for the release, which a hung job never sends.
     pub(super) fn time_out_run(&self, state: &mut State) {
         let env = &self.context.nodes.env;
-        let Some(run) = state.run.as_mut().filter(|run| run.is_job_started) else {
+        let Some(run) = state.run.as_mut().filter(|run| run.fails_at_hold_max) else {
             return;
         };
         if env.bugs.has(InjectedBug::TimedOutRunRepeated) {

@@ -356,7 +356,7 @@ impl Start {
                 history_ms: self.history_ms(),
                 is_retry,
                 has_failed: false,
-                is_job_started: false,
+                fails_at_hold_max: false,
                 timeout: None,
             });
             let history = self.history(change, Some(guard)).await?;
@@ -382,7 +382,7 @@ impl Start {
         if marks_first && !plan.is_manual {
             once::record_early(engine, guard, self.mark_ms).await?;
         }
-        guard.lease().start_job();
+        guard.lease().set_fails_at_hold_max(true);
         Ok(true)
     }
 

@@ -221,6 +221,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             has_started = True
             if firing.is_sent:
                 return
+            # A broker outage can block the send for longer than the client's `hold_max`.
+            guard._native.repeat_after_hold_max()
             try:
                 send_entry(self, apply_entry, entry, firing.producer)
             except beat.SchedulingError as error:
