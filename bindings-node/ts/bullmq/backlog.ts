@@ -130,11 +130,6 @@ function track(running: Set<Promise<void>>, task: Promise<void>): void {
   void task.finally(() => running.delete(task))
 }
 
-/** Waits until a closed worker has promoted its parked jobs and passed on its locks. */
-export async function waitForPromotions(worker: Worker): Promise<void> {
-  if (backlogs.has(worker)) await worker.close()
-}
-
 /** Returns false for a sandboxed job and for a mock job, because neither has access to its worker. */
 export function canPark(job: Job): boolean {
   return canRequeue(job) && 'getNextJob' in (workerOf(job) ?? {})

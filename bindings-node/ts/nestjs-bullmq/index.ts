@@ -10,7 +10,6 @@ import { Optional, type OnModuleDestroy } from '@nestjs/common'
 import type { Job, Worker } from 'bullmq'
 
 import { checkClient } from '../bullmq/arguments.js'
-import { waitForPromotions } from '../bullmq/backlog.js'
 import type { AnyProcessorOptions, UnlockedProcessorOptions } from '../bullmq/processor-options.js'
 import { lockedProcessor, type LockedProcessor, type LockedWork } from '../bullmq/processor.js'
 import type { Locked } from '../bullmq/locked-data.js'
@@ -120,10 +119,7 @@ export abstract class LockedWorkerHost<T extends object, R>
    * busy `key` are promoted for other workers.
    */
   async onModuleDestroy(): Promise<void> {
-    const worker = this.#worker()
-    if (worker === undefined) return
-    await worker.close()
-    await waitForPromotions(worker)
+    await this.#worker()?.close()
   }
 
   #lockOverrides(): void {
