@@ -294,15 +294,22 @@ void describe('limits per key', { concurrency: 4, timeout: 120_000 }, () => {
   })
 
   for (const force of [false, true]) {
-    test(`close(${force}) resolves only after the parked jobs are promoted`, async (t) => {
+    test(`close(${force}) ${force ? 'does not wait' : 'waits'} for slow promotions`, async (t) => {
+      const warnings = t.mock.method(process, 'emitWarning')
       const fleet = new Fleet(t)
       const held = await fleet.client.mutex('customer:a').acquire()
       const [worker, processor] = [fleet.start(), fleet.processor(resourceOf)]
       for (const _ of await fleet.add('a', 3))
         await assert.rejects(processor((await worker.getNextJob('token')) as Job<Data>))
       const promotions = slowPromotions(fleet.queue)
-      worker.once('closed', promotions.resume)
+      if (!force) worker.once('closed', promotions.resume)
       await Promise.race([worker.close(force), worker.close(force)])
+      if (force) {
+        // After the timeout of an ordinary close, the worker would have warned.
+        assert.equal(warnings.mock.callCount(), 0)
+        promotions.resume()
+        await waitUntil('the jobs are promoted', () => promotions.finished === 3)
+      }
       assert.equal(promotions.finished, 3)
       await held.release()
     })

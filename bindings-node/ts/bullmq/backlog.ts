@@ -38,6 +38,8 @@ const PRUNE_INTERVAL_MS = 300_000
 const REPORT_INTERVAL_MS = 2_000
 /** The time until a waiter repeats a failed step, or checks again whether the lock is free in a busy queue. */
 const RETRY_MS = 1_000
+/** How long `worker.close(true)` waits for the promotions. They then continue in the background. */
+const FORCED_CLOSE_MS = 100
 /** The longest single wait of a job inside its worker. The job then checks whether its worker is closing. */
 const WAIT_IN_WORKER_MS = 2_000
 /** In a busy queue, a job that was requeued this many times may wait in its worker, for this share of one slot's time. */
@@ -79,7 +81,8 @@ class Backlogs {
     let handedOver: Promise<unknown> | undefined
     worker.close = async (...args) => {
       await close(...args)
-      await (handedOver ??= Promise.all([settleInTime(this.waiters), ...this.promotions]))
+      handedOver ??= Promise.all([settleInTime(this.waiters), ...this.promotions])
+      await (args[0] ? settleInTime([handedOver], FORCED_CLOSE_MS) : handedOver)
     }
   }
 

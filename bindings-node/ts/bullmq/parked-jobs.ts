@@ -25,10 +25,13 @@ export async function load(queue: Queue | Worker, parked: Parked): Promise<Job |
   return parked.delays.some((delay) => Math.abs(delay - (job.delay || 0)) < 1_000) ? job : undefined
 }
 
-/** Waits for `tasks` to settle. Returns false if that takes more than 10 s. */
-export function settleInTime(tasks: Iterable<Promise<unknown>>): Promise<boolean> {
+/** Waits for `tasks` to settle. Returns false if that takes more than `ms`. */
+export function settleInTime(
+  tasks: Iterable<Promise<unknown>>,
+  ms = RESPONSE_MAX_MS,
+): Promise<boolean> {
   return new Promise((resolve) => {
-    const timer = setTimeout(resolve, RESPONSE_MAX_MS, false).unref()
+    const timer = setTimeout(resolve, ms, false).unref()
     void Promise.allSettled(tasks).then(() => {
       clearTimeout(timer)
       resolve(true)
