@@ -6,7 +6,8 @@
  * `dispatch` in batches, so many results cost one wake-up of the event loop. The Rust side is `src/bridge.rs`, and the
  * WebAssembly equivalent is `wasm/session.ts`.
  */
-import { Bridge, type NativeGuard } from '../native/index.js';
+import { Bridge, type Failure, type NativeGuard } from '../native/index.js';
+import { type QuorlockError } from './errors.js';
 import type { LossReason } from './reports.js';
 /** A receiver of engine events: a client, or a guard that waits for the loss of its lock. */
 export interface Listener {
@@ -17,6 +18,10 @@ export interface Abortable {
     readonly signal: AbortSignal | undefined;
     readonly operation: string;
     readonly resource?: string;
+    /** The client, if the call acquires a lock. See {@link waitsOf}. */
+    readonly client?: object;
+    /** True if the call waits only to take over a schedule's firing. */
+    readonly isStandby?: boolean;
 }
 /** The guard on which a method was called. If the call fails, the error includes why the guard's lock was lost. */
 export interface Holder {
@@ -28,12 +33,18 @@ export declare const bridge: Bridge;
 export declare function call<T>(start: (id: number) => void, abortable?: Abortable, holder?: Holder): Promise<T>;
 /** Resolves the call `id`, which has finished without a result, and saves an iteration of the event loop. */
 export declare function resolveNow(id: number): void;
+/** Returns the pending calls of `client` that acquire a lock, by id. */
+export declare function waitsOf(client: object): Map<number, Abortable>;
+/** Cancels the call `id`, which then rejects with the result of `error`. */
+export declare function cancelWait(id: number, error: () => QuorlockError): void;
 /** Registers `listener` and returns its id. The listener is held weakly. */
 export declare function listen(listener: Listener): number;
 /** Guards whose `signal` is in use. This map prevents their garbage collection while they hold their lock. */
 export declare const pinned: Map<Listener, NativeGuard>;
 export declare function pin(listener: Listener, guard: NativeGuard): void;
 export declare function unpin(listener: Listener): void;
+/** Returns the error for `failure`, with the details of the loss of `holder`. */
+export declare function errorFor(failure: Failure, holder: Holder | undefined): QuorlockError;
 
 // bullmq/index.d.ts
 /**
@@ -1386,7 +1397,7 @@ import type { Guard } from '../guard.js';
  * acquires the lock. If the override calls neither method and completes a job that needs a lock, the job runs unlocked
  * and the process emits the warning `QUORLOCK_LOCK_BYPASSED`.
  *
- * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 5 s and requeued. To set another limit
+ * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 30 s and requeued. To set another limit
  * for all jobs, use `shutdownMs`.
  */
 export declare abstract class LockedWorkerHost<T extends object, R> extends WorkerHost implements OnModuleDestroy {
@@ -1742,7 +1753,8 @@ export interface QuorlockOptions extends ClientOptions {
      * `LeaseLostError`. Each lock is kept until its method ends or the process exits.
      *
      * By default, requests and jobs have no limit, as in plain NestJS, and locks can be acquired until the client closes.
-     * Only work that uses its signal is aborted, after 5 s.
+     * Elections, schedule standbys and methods that use their signal end after 5 s. Queue jobs that use their signal, work
+     * that keeps polling `isHeld` or `check()`, and other waits for a lock end after 30 s.
      */
     readonly shutdownMs?: number | undefined;
 }

@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import { Readable } from 'node:stream'
 import { after, before, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { inspect } from 'node:util'
 
 import { BullModule, Processor, WorkerHost } from '@nestjs/bullmq'
 import { Controller, Get, Global, Module, StreamableFile } from '@nestjs/common'
@@ -26,6 +27,8 @@ const SLOW_MS = 6_500
 let broker: Server
 let last = 0
 const cases = new Map<string, () => Promise<void>>()
+/** The cases that reach the limit of 30 s. */
+const longCases: typeof cases = new Map()
 
 before(async () => {
   ;[broker] = await startServers(1)
@@ -57,6 +60,8 @@ async function closeDuringJob(processor: Type): Promise<[state: string, failures
     await waitUntil('the job holds a lock', () => app.get(Client).stats().acquired > 0)
     await app.close()
     const state = await job.getState()
+    if (state !== 'completed')
+      assert.match((await queue.getJobLogs(job.id ?? '')).logs.join(), /shutdownMs/)
     return [state === 'delayed' ? 'waiting' : state, await queue.getFailedCount()]
   } finally {
     await queue.close()
@@ -84,6 +89,7 @@ const FINISHING: Record<string, Body> = {
     signal.throwIfAborted()
     await later(SLOW_MS)
   },
+  'passes its signal on': (_, signal) => sleep(SLOW_MS, undefined, { signal }),
   'checks its lock at the end': async (guard) => {
     await later(SLOW_MS)
     guard.check()
@@ -102,6 +108,10 @@ class Nested {
   }
 }
 
+async function pollLock(guard: Guard): Promise<void> {
+  while (guard.isHeld) await later(50)
+}
+
 const UNTIL_ABORTED: Record<string, Body> = {
   'polls its signal': async (_, signal) => {
     while (!signal.aborted) await later(50)
@@ -117,15 +127,30 @@ const UNTIL_ABORTED: Record<string, Body> = {
     await sleep(600_000, undefined, { signal })
   },
   'waits for the loss': (guard) => guard.waitForLoss(),
-  'calls using() with such a function': (guard) =>
-    guard.client.mutex('inner').using((_, signal) => once(signal, 'abort')),
+  'polls its lock': pollLock,
   'hangs after the abort': (_, signal) => once(signal, 'abort').then(() => new Promise(() => 0)),
 }
 for (const [name, body] of Object.entries(UNTIL_ABORTED)) {
-  cases.set(`a job that ${name} is stopped and requeued`, async () => {
+  longCases.set(`a job that ${name} is stopped and requeued`, async () => {
     assert.deepEqual(await closeDuringJob(lockedHost(body)), ['waiting', 0])
   })
 }
+
+cases.set('a job whose nested function waits for its signal is stopped and requeued', async () => {
+  const body: Body = (guard) =>
+    guard.client.mutex('inner').using((_, signal) => once(signal, 'abort'))
+  assert.deepEqual(await closeDuringJob(lockedHost(body)), ['waiting', 0])
+})
+
+longCases.set('a job that never checks its lock has no limit', async () => {
+  const body: Body = async (guard) => {
+    for (let step = 0; step < 32; step++) {
+      guard.keepUntil(Promise.resolve())
+      await guard.client.mutex('inner').using(() => sleep(1_000, inspect(guard)))
+    }
+  }
+  assert.deepEqual(await closeDuringJob(lockedHost(body)), ['completed', 0])
+})
 
 cases.set(
   'an ordinary processor keeps acquiring locks, with signals that are not aborted',
@@ -274,9 +299,7 @@ cases.set('a hung method does not block the shutdown, and is recorded if it ends
 
 const ENDLESS: Record<string, Body> = {
   'its signal is aborted': (_, signal) => once(signal, 'abort'),
-  'its lock is lost': async (guard) => {
-    while (guard.isHeld) await later(50)
-  },
+  'its lock is lost': pollLock,
 }
 for (const [name, body] of Object.entries(ENDLESS)) {
   cases.set(`a scheduled method that runs until ${name} is stopped and not recorded`, async () => {
@@ -338,30 +361,109 @@ cases.set('the shutdown of one application does not affect another', async () =>
   await apps[1]?.close()
 })
 
-test('a shutdown with default settings', { concurrency: true, timeout: 60_000 }, async (t) => {
+class Background {
+  task: Promise<unknown> | undefined
+
+  @Locked({ key: 'method', waitMs: 600_000 })
+  async run(body: Body): Promise<void> {
+    await body(currentGuard(), currentGuard().signal)
+  }
+
+  async onModuleDestroy(): Promise<void> {
+    await this.task?.catch(() => undefined)
+  }
+}
+
+/** Closes an application whose hook awaits `task`. Another client holds the lock `held`. */
+async function closeDuringTask(
+  task: (client: Client, service: Background, other: Client) => Promise<unknown>,
+  held = 'held',
+): Promise<unknown> {
+  const nodes = memory()
+  await using other = new Client(nodes)
+  await using _ = await other.mutex(held).acquire()
+  const app = await start({ providers: [Background] }, nodes)
+  const service = app.get(Background)
+  service.task = task(app.get(Client), service, other)
+  await app.close()
+  return await service.task
+}
+
+const CLOSED = { code: 'QUORLOCK_CLOSED' }
+const INTERRUPTED = { code: 'QUORLOCK_LEASE_LOST', message: /shutdownMs/ }
+
+cases.set('a leader is stopped, keeps its lock meanwhile, and cannot campaign again', async () => {
+  await closeDuringTask(async (client, _, other) => {
+    const election = client.elect('leader')
+    await using term = await election.waitUntilLeader()
+    while (election.isLeader) await later(50)
+    assert.equal(term.loss, 'closed')
+    await assert.rejects(election.waitUntilLeader(), CLOSED)
+    assert.throws(() => client.elect('another'), CLOSED)
+    await later(200)
+    assert.equal(await other.mutex('leader').tryAcquire(), null)
+  })
+})
+
+cases.set('the standby of an election is stopped', () =>
+  assert.rejects(
+    closeDuringTask((client) => client.elect('held').waitUntilLeader()),
+    CLOSED,
+  ),
+)
+
+cases.set('the standby of a schedule is stopped', () =>
+  assert.rejects(
+    closeDuringTask((client) => client.schedule('held').run(() => 0)),
+    { ...CLOSED, message: /within 5000 ms/ },
+  ),
+)
+
+cases.set('the error of an interrupted method names shutdownMs', () =>
+  assert.rejects(
+    closeDuringTask((_, service) => service.run((_, signal) => once(signal, 'abort'))),
+    INTERRUPTED,
+  ),
+)
+
+longCases.set('a method that polls its lock is stopped', () =>
+  assert.rejects(
+    closeDuringTask((_, service) => service.run(pollLock)),
+    INTERRUPTED,
+  ),
+)
+
+longCases.set('a check() loop on an acquired guard is stopped', async () => {
+  const loop = async (client: Client): Promise<void> => {
+    await using guard = await client.mutex('free').acquire()
+    for (;;) {
+      guard.check()
+      await later(50)
+    }
+  }
+  await assert.rejects(closeDuringTask(loop), INTERRUPTED)
+})
+
+longCases.set('a method that waits for its lock is stopped', () =>
+  assert.rejects(
+    closeDuringTask((_, service) => service.run(pollLock), 'method'),
+    CLOSED,
+  ),
+)
+
+longCases.set('a waiting acquire() is stopped', () =>
+  assert.rejects(
+    closeDuringTask((client) => client.mutex('held').acquire({ waitMs: 600_000 })),
+    CLOSED,
+  ),
+)
+
+const CONCURRENT = { concurrency: true, timeout: 60_000 }
+
+test('a shutdown with default settings', CONCURRENT, async (t) => {
   await Promise.all([...cases].map(([name, run]) => t.test(name, run)))
 })
 
-test('a call that waits for a lock cannot block the shutdown', long('waits for 20 s'), async () => {
-  class Standby {
-    waiting: Promise<void> | undefined
-
-    @Locked({ key: 'primary', waitMs: 3_600_000 })
-    run(): Promise<void> {
-      return Promise.reject(new Error('ran without the lock'))
-    }
-
-    async onModuleDestroy(): Promise<void> {
-      await assert.rejects(async () => this.waiting, { code: 'QUORLOCK_CLOSED' })
-    }
-  }
-
-  const nodes = memory()
-  const other = new Client(nodes)
-  const guard = await other.mutex('primary').acquire()
-  const app = await start({ providers: [Standby] }, nodes)
-  app.get(Standby).waiting = app.get(Standby).run()
-  await app.close()
-  await guard.release()
-  await other.close()
+test('the longer default limit', { ...CONCURRENT, ...long('waits for 30 s') }, async (t) => {
+  await Promise.all([...longCases].map(([name, run]) => t.test(name, run)))
 })

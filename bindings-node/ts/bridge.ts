@@ -33,11 +33,17 @@ export interface Abortable {
   readonly signal: AbortSignal | undefined
   readonly operation: string
   readonly resource?: string
+  /** The client, if the call acquires a lock. See {@link waitsOf}. */
+  readonly client?: object
+  /** True if the call waits only to take over a schedule's firing. */
+  readonly isStandby?: boolean
 }
 
 /** The guard on which a method was called. If the call fails, the error includes why the guard's lock was lost. */
 export interface Holder {
   readonly loss: LossReason | null
+  /** @internal */
+  readonly lossAdvice: string
 }
 
 /** A pending call. */
@@ -46,6 +52,8 @@ interface Call {
   readonly resolve: (result: unknown) => void
   readonly abortable: Abortable | undefined
   readonly holder: Holder | undefined
+  /** Creates the error of a call that {@link cancelWait} has cancelled. */
+  cancelled?: () => QuorlockError
 }
 
 /** The pending calls of one signal. They share one listener, because Node warns of a leak above ten. */
@@ -96,6 +104,22 @@ export async function call<T>(
 /** Resolves the call `id`, which has finished without a result, and saves an iteration of the event loop. */
 export function resolveNow(id: number): void {
   settle(id, false, undefined)
+}
+
+/** Returns the pending calls of `client` that acquire a lock, by id. */
+export function waitsOf(client: object): Map<number, Abortable> {
+  const waits = new Map<number, Abortable>()
+  for (const [id, { abortable }] of calls)
+    if (abortable?.client === client) waits.set(id, abortable)
+  return waits
+}
+
+/** Cancels the call `id`, which then rejects with the result of `error`. */
+export function cancelWait(id: number, error: () => QuorlockError): void {
+  const pendingCall = calls.get(id)
+  if (pendingCall === undefined) return
+  pendingCall.cancelled = error
+  bridge.cancel(id)
 }
 
 /** Registers `listener` and returns its id. The listener is held weakly. */
@@ -166,7 +190,7 @@ function settle(id: number, failed: boolean, value: unknown): void {
   const pendingCall = calls.get(id)
   if (pendingCall === undefined) return
   calls.delete(id)
-  const { resolve, abortable, holder } = pendingCall
+  const { resolve, abortable, holder, cancelled } = pendingCall
   if (abortable?.signal !== undefined) unwatchSignal(abortable.signal, id)
   if (abortable?.signal?.aborted === true && (failed || isGuard(value))) {
     // If the lock was acquired just as the signal was aborted, release it without marking its work as done. Other
@@ -174,10 +198,16 @@ function settle(id: number, failed: boolean, value: unknown): void {
     if (isGuard(value)) value.abandon()
     resolve(new Failed(() => aborted(abortable)))
   } else if (failed) {
-    resolve(new Failed(() => errorOf(value as Failure, { loss: holder?.loss ?? null })))
+    resolve(new Failed(cancelled ?? (() => errorFor(value as Failure, holder))))
   } else {
     resolve(value)
   }
+}
+
+/** Returns the error for `failure`, with the details of the loss of `holder`. */
+export function errorFor(failure: Failure, holder: Holder | undefined): QuorlockError {
+  const message = failure.message + (holder?.lossAdvice ?? '')
+  return errorOf({ ...failure, message }, { loss: holder?.loss ?? null })
 }
 
 /** Checks the shape instead of `instanceof`, because the class changes if the native addon is loaded again. */

@@ -73,6 +73,14 @@ const WARNING_INTERVAL_MS = 60_000
 export class Client {
   /** @internal Called when a wrapper such as `using` starts to run a function under `guard`. */
   declare onWork?: (guard: Guard) => void
+  /** @internal Called when work reads `guard.isHeld` or calls `guard.check()`. */
+  declare onCheck?: (guard: Guard) => void
+  /** @internal Called before the client joins an election, which it can prevent by throwing. */
+  declare beforeElect?: () => void
+  /** @internal Called with each new election. */
+  declare onElect?: (election: Election) => void
+  /** @internal Set during a shutdown. See `Guard.lossAdvice`. */
+  declare shutdownAdvice?: string
   readonly #native: NativeClient
   readonly #onEvent: ((event: LockEvent) => void) | undefined
   readonly #credentials: CredentialsProvider | undefined
@@ -213,9 +221,12 @@ export class Client {
   elect(name: string, options?: ElectOptions): Election {
     const checked = nameOf('name', name)
     const given = input.options('elect', options, ELECT_OPTIONS.names)
+    this.beforeElect?.()
     const made = this.#native.elect(checked, engineOptions(given, ELECT_OPTIONS))
     if ('code' in made) throw errorOf(made)
-    return new Election(made, this, checked)
+    const election = new Election(made, this, checked)
+    this.onElect?.(election)
+    return election
   }
 
   /**

@@ -3,9 +3,10 @@
 import type { NativeElection, NativeGuard } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
-import { errorOf, type QuorlockError } from './errors.js'
+import { ClientClosedError, errorOf, type QuorlockError } from './errors.js'
 import { guardOf, releasedOf, type Guard } from './guard.js'
 import * as input from './input.js'
+import { waitUntilFreed } from './loss-signal.js'
 import type { Released } from './reports.js'
 
 /** Options of {@link Client.elect}. */
@@ -32,6 +33,14 @@ export interface WonOptions {
 }
 
 const WON_OPTIONS: ReadonlySet<string> = new Set(['waitMs', 'signal'])
+/** How long an interruption waits for a guard of the current term, which may have just ended. */
+const TERM_WAIT_MS = 100
+
+/** @internal Returns the error for a campaign after a shutdown has ended the client's elections. */
+export function electionsEnded(): ClientClosedError {
+  const message = 'the application is shutting down, so its elections have ended'
+  return new ClientClosedError(message, { code: 'QUORLOCK_CLOSED' })
+}
 
 /**
  * A candidate in a leader election. Create one with {@link Client.elect}.
@@ -55,6 +64,7 @@ export class Election {
   readonly name: string
   readonly #native: NativeElection
   readonly #client: Client
+  #isInterrupted = false
 
   /** @internal */
   constructor(native: NativeElection, client: Client, name: string) {
@@ -68,7 +78,7 @@ export class Election {
    * paused.
    */
   get isLeader(): boolean {
-    return this.#native.isLeader()
+    return !this.#isInterrupted && this.#native.isLeader()
   }
 
   /**
@@ -76,7 +86,7 @@ export class Election {
    * not the leader, or fencing is unavailable. Does no I/O.
    */
   get fencingToken(): number | null {
-    return this.#native.fencingToken()
+    return this.#isInterrupted ? null : this.#native.fencingToken()
   }
 
   /**
@@ -104,12 +114,19 @@ export class Election {
     const typed = input.aliasOf(given, 'waitMs') ?? 'waitMs'
     const wait = input.optionalNumber('won.limit_ms', given.waitMs, typed)
     const signal = input.optionalSignal('won.signal', given.signal)
-    const guard = await call<NativeGuard>(
-      (id) => {
-        this.#native.won(bridge, id, wait, typed)
-      },
-      { signal, operation: 'won', resource: this.name },
-    )
+    this.#throwIfInterrupted()
+    let guard: NativeGuard | undefined
+    try {
+      guard = await call<NativeGuard>(
+        (id) => {
+          this.#native.won(bridge, id, wait, typed)
+        },
+        { signal, operation: 'won', resource: this.name },
+      )
+    } finally {
+      if (this.#isInterrupted) guard?.abandon()
+      this.#throwIfInterrupted()
+    }
     return guardOf(guard, this.#client, this.name, this)
   }
 
@@ -142,5 +159,23 @@ export class Election {
   /** Resigns at the end of an `await using` block. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.resign()
+  }
+
+  /** @internal Leaves the election in a shutdown. A term's guards report the loss `closed`, but keep the lock. */
+  async interrupt(): Promise<void> {
+    const waiting = this.isLeader ? this.waitUntilLeader({ waitMs: TERM_WAIT_MS }) : undefined
+    const term = await waiting?.catch(() => undefined)
+    this.#isInterrupted = true
+    if (term !== undefined) {
+      term.interrupt()
+      term.abandon()
+      // Resigning now would free the lock while the leader's work is still stopping.
+      await waitUntilFreed(term)
+    }
+    await this.resign()
+  }
+
+  #throwIfInterrupted(): void {
+    if (this.#isInterrupted) throw electionsEnded()
   }
 }

@@ -9,7 +9,17 @@ import { AsyncResource } from 'node:async_hooks'
 import { inspect } from 'node:util'
 
 import type { Failure, NativeGuard, TicketReport } from '../native/index.js'
-import { bridge, call, pin, pinned, unpin, listen, resolveNow, type Abortable } from './bridge.js'
+import {
+  bridge,
+  call,
+  errorFor,
+  pin,
+  pinned,
+  unpin,
+  listen,
+  resolveNow,
+  type Abortable,
+} from './bridge.js'
 import type { Client } from './client.js'
 import { errorOf, invalid, type QuorlockError } from './errors.js'
 import { runFence, type FenceOptions } from './fence.js'
@@ -165,6 +175,8 @@ export class Guard {
    * blocked, it is `false` immediately, even before {@link Guard.signal} is aborted.
    */
   get isHeld(): boolean {
+    // Quorlock's own code reads `remainingMs` instead, so that a shutdown sees only the checks of the work.
+    this.#client.onCheck?.(this)
     return this.#native.isHeld()
   }
 
@@ -232,7 +244,7 @@ export class Guard {
         // `AsyncLocalStorage.snapshot()` is many times slower, and `using()` reads the signal on every call.
         this.#context = new AsyncResource('QuorlockGuard')
         // The work may hold only the signal, so prevent the guard from being garbage-collected.
-        if (this.isHeld) pin(this, this.#native)
+        if (this.#native.isHeld()) pin(this, this.#native)
         this.#native.watch(bridge, listen(this))
         if (this.remainingMs <= EXPIRES_SOON_MS) keepAliveForListeners(this, controller.signal)
       }
@@ -316,7 +328,8 @@ export class Guard {
     }
     let inner: Guard
     try {
-      this.check()
+      if (this.remainingMs === 0) this.check()
+      if (this.#shared.other?.remainingMs === 0) this.#shared.other.check()
       inner = this.reenter()
     } catch (error) {
       // The work has already started.
@@ -395,7 +408,7 @@ export class Guard {
       (id) => {
         this.#native.upgrade(bridge, id, terms)
       },
-      { signal, operation: 'upgrade', resource: this.resource },
+      { signal, operation: 'upgrade', resource: this.resource, client: this.#client },
     )
   }
 
@@ -577,6 +590,11 @@ export class Guard {
     if (this.loss !== null) this.handleEvent()
   }
 
+  /** @internal The text to append to a message about this lock's loss. Empty unless a shutdown caused the loss. */
+  get lossAdvice(): string {
+    return this.loss === 'closed' ? (this.#client.shutdownAdvice ?? '') : ''
+  }
+
   /** @internal Exempts this lock from `Client.interrupt`. */
   spare(): void {
     this.#native.spare()
@@ -628,7 +646,8 @@ export class Guard {
   }
 
   [inspect.custom](): string {
-    const { resource, isHeld, remainingMs, fencingToken } = this
+    const { resource, remainingMs, fencingToken } = this
+    const isHeld = this.#native.isHeld()
     return `Guard ${inspect({ resource, isHeld, remainingMs, fencingToken })}`
   }
 
@@ -669,7 +688,7 @@ export class Guard {
   /** Returns the error that explains why the lock is not held, or `undefined` if it is held. */
   #error(): QuorlockError | undefined {
     const failure = this.#native.check()
-    return failure === null ? undefined : errorOf(failure, { loss: this.loss })
+    return failure === null ? undefined : errorFor(failure, this)
   }
 }
 
@@ -679,7 +698,7 @@ export function callToAcquire<T>(
   start: (id: number) => void,
   abortable: Abortable,
 ): Promise<T> {
-  return (client.tracedCall ?? call)(start, abortable)
+  return (client.tracedCall ?? call)(start, { ...abortable, client })
 }
 
 /** Wraps a guard from the engine. `owner` is kept alive for as long as the guard. */

@@ -11,7 +11,6 @@ const POLL_MS = 20
 
 /** The members of a guard that this module reads. */
 interface Lease {
-  readonly isHeld: boolean
   readonly isEnded: boolean
   readonly remainingMs: number
   readonly loss: unknown
@@ -55,7 +54,7 @@ export function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
  * released first.
  */
 function isOpen(lease: Lease, signal: AbortSignal): boolean {
-  return !signal.aborted && !lease.isEnded && (lease.isHeld || lease.loss !== null)
+  return !signal.aborted && !lease.isEnded && (lease.remainingMs > 0 || lease.loss !== null)
 }
 
 /** Resolves once the lock of `guard` is released or has expired. Does not keep the process alive. */

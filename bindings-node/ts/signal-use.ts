@@ -18,6 +18,11 @@ export function markAsForwarder(listener: object, target: AbortSignal): void {
   forwarders.set(listener, target)
 }
 
+/** Returns true if `signal` is forwarded to the signal of a queue job. */
+export function isForwarded(signal: AbortSignal): boolean {
+  return getEventListeners(signal, 'abort').some((listener) => forwarders.has(listener))
+}
+
 /** Calls `callback` now if code is waiting for `signal`. Otherwise, calls it just before `signal` is next used. */
 export function onSignalUse(signal: AbortSignal, callback: () => void): void {
   const listeners = getEventListeners(signal, 'abort')
@@ -31,7 +36,7 @@ export function onSignalUse(signal: AbortSignal, callback: () => void): void {
 }
 
 /** Calls `callback` once, just before one of the properties `names` of `object` is next accessed. */
-export function onNextRead(object: object, names: readonly string[], callback: () => void): void {
+function onNextRead(object: object, names: readonly string[], callback: () => void): void {
   const saved = names.map((name) => [name, Object.getOwnPropertyDescriptor(object, name)] as const)
   const trigger = (): void => {
     for (const [name, descriptor] of saved) {

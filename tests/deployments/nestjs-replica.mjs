@@ -25,16 +25,19 @@ async function run(job, step = (_, ms) => sleep(ms)) {
     await step(job.data.key, Math.min(leftMs, STEP_MS))
 }
 
-/** Returns a processor that locks in the given style: with a ticket, with a key, or in a method that it calls. */
+/**
+ * Returns a processor that locks in the given style: with a ticket, with a key, or in a method that it calls.
+ * The style `signal` has a key, and passes the job's signal to each step.
+ */
 function processorOf(style) {
   if (locks && style !== 'method') {
     return class extends locks.LockedWorkerHost {
       constructor() {
-        super(undefined, style === 'key' ? { key: (job) => job.data.key } : undefined)
+        super(undefined, style === 'ticket' ? undefined : { key: (job) => job.data.key })
       }
 
-      work(job) {
-        return run(job)
+      work(job, _guard, signal) {
+        return run(job, (_, ms) => sleep(ms, undefined, style === 'signal' ? { signal } : {}))
       }
     }
   }

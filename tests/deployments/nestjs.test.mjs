@@ -16,7 +16,7 @@ const REPLICAS = 2
 const KILL_MS = 30_000
 /** Each queue starts with enough jobs to keep all replicas busy for this long. */
 const BACKLOG_MS = 200_000
-const QUEUES = ['ticket', 'key', 'method'].flatMap((style) =>
+const QUEUES = ['ticket', 'key', 'signal', 'method'].flatMap((style) =>
   [300, 8_000, 25_000].map((ms) => ({ name: `${style}-${ms}`, style, ms })),
 )
 

@@ -377,15 +377,18 @@ export class JobRules<T, R> {
     const { queued } = this
     const losses = second === undefined ? [guard.signal] : [guard.signal, second.signal]
     const { signal, close } = jobSignal(losses, queued.signal, () => {
-      queued.log(`the lock was lost: ${guard.loss ?? second?.loss ?? 'unknown'}`)
+      const lost = guard.loss === null ? (second ?? guard) : guard
+      // The guard may come from an older copy of this package.
+      const advice = (lost as Partial<Guard>).lossAdvice ?? ''
+      queued.log(`the lock was lost: ${lost.loss ?? 'unknown'}${advice}`)
     })
     const run = async (): Promise<R | undefined> => {
       try {
         // The second lock may have been lost while the worker waited for the published lock.
-        second?.check()
+        if (second?.remainingMs === 0) second.check()
         const result = await this.#call(work, guard, signal)
         if (guard.loss !== null) guard.check()
-        second?.check()
+        if (second?.remainingMs === 0) second.check()
         // Record the key first. A redelivery that finds a spent ticket would not record it.
         if (second?.isOnce === true) await second.release()
         return result
@@ -448,7 +451,8 @@ export class JobRules<T, R> {
     }
     const isSwitching = this.#hasKeyChanged()
     const delayMs = isSwitching ? null : isRequeued ? 0 : await queued.retryDelayMs(error)
-    if (delayMs !== null && guard.isHeld && (await this.#sendRetry(guard, lock, delayMs))) return
+    if (delayMs !== null && guard.remainingMs > 0 && (await this.#sendRetry(guard, lock, delayMs)))
+      return
     const isKept = delayMs !== null || needsTicket
     // If the job cannot be updated, it still has its unspent ticket, with which the next attempt acquires the lock.
     await queued

@@ -58,7 +58,7 @@ export function lockOverrides(host: object, lockedProcess: Method, isOptional: b
     // The caller is the locked processor, or a unit test.
     if (delivery?.host !== host) return work(job, guard, signal)
     // The override has acquired a lock itself.
-    if (guard instanceof Guard && guard.isHeld) {
+    if (guard instanceof Guard && guard.remainingMs > 0) {
       return underProcessor(() => work(job, guard, signal))
     }
     return Reflect.apply(lockedProcess, host, [job, delivery.token, delivery.signal]) as unknown

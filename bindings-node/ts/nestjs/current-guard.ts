@@ -36,7 +36,9 @@ export class Holder {
     this.guard = guard
     this.methodCall = methodCall
     // Drop finished callers. A call that schedules its own successor would otherwise grow the list without limit.
-    const others = (enclosingHolders.getStore() ?? []).filter((holder) => holder.guard.isHeld)
+    const others = (enclosingHolders.getStore() ?? []).filter(
+      (holder) => holder.guard.remainingMs > 0,
+    )
     this.#chain = [...others, this]
   }
 
@@ -82,7 +84,7 @@ export type Kind = 'mutex' | 'semaphore' | 'rwlock'
 /** Returns the enclosing calls that already hold any of `names`. */
 export function holdersOf(client: Client, kind: Kind, names: readonly string[]): Holder[] {
   return (enclosingHolders.getStore() ?? []).filter(({ guard }) => {
-    if (guard.client !== client || kindOf(guard) !== kind || !guard.isHeld) return false
+    if (guard.client !== client || kindOf(guard) !== kind || guard.remainingMs === 0) return false
     return guard.resources.some((name) => names.includes(name))
   })
 }

@@ -14,7 +14,8 @@ export interface QuorlockOptions extends ClientOptions {
    * `LeaseLostError`. Each lock is kept until its method ends or the process exits.
    *
    * By default, requests and jobs have no limit, as in plain NestJS, and locks can be acquired until the client closes.
-   * Only work that uses its signal is aborted, after 5 s.
+   * Elections, schedule standbys and methods that use their signal end after 5 s. Queue jobs that use their signal, work
+   * that keeps polling `isHeld` or `check()`, and other waits for a lock end after 30 s.
    */
   readonly shutdownMs?: number | undefined
 }

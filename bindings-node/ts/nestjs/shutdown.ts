@@ -2,8 +2,8 @@
  * Tracks the locked calls of one client, so that a shutdown can wait for them.
  *
  * By default, NestJS decides how long requests and jobs may run, and locks stay available until the last hook. Only
- * work that uses its signal is interrupted, after {@link SHUTDOWN_MS}. With `shutdownMs`, the whole client is interrupted
- * after that time, and rejects new calls.
+ * work that may be waiting for the client to close has a limit: {@link SHUTDOWN_MS} or {@link LONG_MS}. With
+ * `shutdownMs`, the whole client is interrupted after that time, and rejects new calls.
  *
  * Interrupted work is not recorded as completed, but its lock is renewed until the work ends or the process exits. A
  * call that is still running a second later is rejected, so that it cannot block the shutdown. The client closes after
@@ -16,16 +16,20 @@
 import { setTimeout as later } from 'node:timers/promises'
 import { inspect } from 'node:util'
 
+import { cancelWait, waitsOf } from '../bridge.js'
 import type { Client } from '../client.js'
+import { electionsEnded, type Election } from '../election.js'
 import { ClientClosedError, LeaseLostError } from '../errors.js'
 import { guardsWithSignalOf, type Guard } from '../guard.js'
 import { waitUntilFreed } from '../loss-signal.js'
-import { onNextRead, onSignalUse } from '../signal-use.js'
+import { isForwarded, onSignalUse } from '../signal-use.js'
 
-/** Without `shutdownMs`, how long work may run during a shutdown before a use of its signal interrupts it. */
+/** The default limit for elections, for schedule standbys, and for methods that use their signal. */
 const SHUTDOWN_MS = 5_000
-/** Without `shutdownMs`, how long a call may wait for its lock during a shutdown. Kubernetes kills a pod after 30 s. */
-const LOCK_WAIT_MS = 20_000
+/** The default limit for queue jobs that use their signal, for work that polls its lock, and for other waits. */
+const LONG_MS = 30_000
+const ADVICE =
+  '. The application is shutting down. To give work more time, set shutdownMs in QuorlockModule.forRoot().'
 /** How long a call may keep running after its signal was aborted, before its promise is rejected. */
 const GRACE_MS = 1_000
 /** The timeout for closing the client, which releases the remaining locks. */
@@ -68,9 +72,15 @@ export class Shutdown {
   #working: WeakRef<Guard>[] = []
   /** The length of `#working` above which released guards are removed. */
   #pruneAbove = 0
+  readonly #elections = new Set<WeakRef<Election>>()
+  readonly #collected = new FinalizationRegistry<WeakRef<Election>>((one) =>
+    this.#elections.delete(one),
+  )
+  /** When each guard's checks start to interrupt its work, as a value of `performance.now()`. */
+  readonly #checkDeadlines = new WeakMap<Guard, number>()
   readonly #started = new AbortController()
   #startedMs = 0
-  /** The timers of the shutdown, by the guard, call or shutdown that each applies to. Fired timers stay in the map. */
+  /** The timers of the shutdown, by the guard, call, wait or shutdown that each applies to. Fired timers stay in the map. */
   readonly #timers = new Map<object, NodeJS.Timeout>()
   #poller: NodeJS.Timeout | undefined
   /**
@@ -84,6 +94,11 @@ export class Shutdown {
     this.#client = client
     client.onWork = (guard) => {
       if (this.#working.push(new WeakRef(guard)) > this.#pruneAbove) this.#pruneWorking()
+    }
+    client.onElect = (election) => {
+      const reference = new WeakRef(election)
+      this.#elections.add(reference)
+      this.#collected.register(election, reference)
     }
   }
 
@@ -140,7 +155,7 @@ export class Shutdown {
       return
     }
     // Closing now would free the locks of work that is still running.
-    for (const guard of running) finishInBackground(guard)
+    for (const guard of running) this.#finishInBackground(guard)
     this.#client.interrupt()
     void Promise.all(inUse.map(waitUntilFreed)).then(() => this.#close())
     const isStopping = (): boolean =>
@@ -154,9 +169,14 @@ export class Shutdown {
   #start(): void {
     this.#started.abort()
     this.#startedMs = performance.now()
+    this.#client.shutdownAdvice = ADVICE
+    this.#client.onCheck = this.#onCheck.bind(this)
     const { limitMs } = this
     if (limitMs === undefined) {
-      this.#after(this, SHUTDOWN_MS, () => this.onExpired?.())
+      this.#after(this, SHUTDOWN_MS, () => {
+        this.onExpired?.()
+        this.#whenHooksHaveStarted(this.#endElections.bind(this))
+      })
       this.#poller = setInterval(() => {
         this.#startTimers()
       }, POLL_MS).unref()
@@ -183,13 +203,49 @@ export class Shutdown {
     else this.#postponed.push(interrupt)
   }
 
+  #endElections(): void {
+    this.#client.beforeElect = () => {
+      throw electionsEnded()
+    }
+    for (const election of this.#elections)
+      election
+        .deref()
+        ?.interrupt()
+        .catch(() => undefined)
+  }
+
+  /** Interrupts work that keeps checking its lock, because it may run until the check fails. */
+  #onCheck(guard: Guard): void {
+    if (this.limitMs !== undefined || !isHeld(guard)) return
+    const deadlineMs = this.#checkDeadlines.get(guard)
+    if (deadlineMs === undefined) this.#checkDeadlines.set(guard, performance.now() + LONG_MS)
+    else if (performance.now() >= deadlineMs) guard.interrupt()
+  }
+
+  /**
+   * Lets a call finish after the application has closed, as it would without a lock. A call that checks its lock is
+   * interrupted, because it may run until the check fails and would keep the process alive.
+   */
+  #finishInBackground(guard: Guard): void {
+    guard.spare()
+    onSignalUse(guard.signal, guard.interrupt.bind(guard))
+    this.#checkDeadlines.set(guard, 0)
+  }
+
   /** Starts the default time limits of new guards, of waiting calls and of interrupted calls. */
   #startTimers(): void {
     const guards = guardsWithSignalOf(this.#client)
-    const current = new Set<unknown>([this, this.#postponed, ...guards, ...this.#calls])
+    const waits = waitsOf(this.#client)
+    const current = new Set<unknown>([
+      this,
+      this.#postponed,
+      ...guards,
+      ...this.#calls,
+      ...waits.values(),
+    ])
     for (const subject of this.#timers.keys()) if (!current.has(subject)) this.#cancel(subject)
     for (const guard of guards) {
-      this.#after(guard, SHUTDOWN_MS, () => {
+      this.#after(guard, isForwarded(guard.signal) ? LONG_MS : SHUTDOWN_MS, () => {
         const interruptOnUse = (): void => {
           onSignalUse(guard.signal, guard.interrupt.bind(guard))
         }
@@ -203,11 +259,15 @@ export class Shutdown {
         this.#after(call, GRACE_MS, () => {
           this.#reject(call)
         })
-      } else if (call.guard === undefined && call.resource !== null) {
-        this.#after(call, LOCK_WAIT_MS, () => {
-          this.#cancelWait(call)
-        })
       }
+    }
+    for (const [id, wait] of waits) {
+      const { resource = null, isStandby } = wait
+      const ms = isStandby === true ? SHUTDOWN_MS : LONG_MS
+      this.#after(wait, ms, () => {
+        const message = `the lock ${inspect(resource)} was not acquired within ${ms} ms${ADVICE}`
+        cancelWait(id, () => new ClientClosedError(message, { code: 'QUORLOCK_CLOSED', resource }))
+      })
     }
   }
 
@@ -227,7 +287,6 @@ export class Shutdown {
           guard.abandon()
           throw new ClientClosedError()
         }
-        this.#cancel(call)
         call.guard = guard
       })
     } finally {
@@ -262,7 +321,7 @@ export class Shutdown {
     const work = resource === null ? 'the work' : `the work on ${inspect(resource)}`
     const problem =
       this.limitMs === undefined
-        ? `did not stop within ${GRACE_MS} ms after its signal was aborted`
+        ? `did not stop within ${GRACE_MS} ms after it was interrupted. To give work more time, set shutdownMs`
         : `did not finish within shutdownMs (${this.limitMs} ms)`
     const message = `the application shut down, and ${work} ${problem}`
     const details = { code: 'QUORLOCK_LEASE_LOST', loss: 'closed', resource } as const
@@ -270,13 +329,6 @@ export class Shutdown {
     call.guard?.retainUntil(new Promise<void>((resolve) => (call.onEnd = resolve)))
     this.#overdue.add(call)
     call.reject?.(new LeaseLostError(message, details))
-    this.#finish(call)
-  }
-
-  #cancelWait(call: Call): void {
-    const { resource } = call
-    const message = `the application is shutting down, and the lock ${inspect(resource)} was not acquired within ${LOCK_WAIT_MS} ms`
-    call.reject?.(new ClientClosedError(message, { code: 'QUORLOCK_CLOSED', resource }))
     this.#finish(call)
   }
 
@@ -308,18 +360,7 @@ export function isCausedByShutdown(error: unknown): boolean {
   )
 }
 
-/**
- * Lets a call finish after the application has closed, as it would without a lock. A call that checks its lock is
- * interrupted, because it may run until the check fails and would keep the process alive.
- */
-function finishInBackground(guard: Guard): void {
-  const interrupt = guard.interrupt.bind(guard)
-  guard.spare()
-  onSignalUse(guard.signal, interrupt)
-  onNextRead(guard, ['isHeld', 'check'], interrupt)
-}
-
-/** Works like `guard.isHeld`, but does not count as a check in {@link finishInBackground}. */
+/** Works like `guard.isHeld`, but does not count as a check by the work. */
 function isHeld(guard: Guard): boolean {
   return guard.remainingMs > 0
 }
