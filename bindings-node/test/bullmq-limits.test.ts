@@ -295,7 +295,6 @@ void describe('limits per key', { concurrency: 4, timeout: 120_000 }, () => {
 
   for (const force of [false, true]) {
     test(`close(${force}) ${force ? 'does not wait' : 'waits'} for slow promotions`, async (t) => {
-      const warnings = t.mock.method(process, 'emitWarning')
       const fleet = new Fleet(t)
       const held = await fleet.client.mutex('customer:a').acquire()
       const [worker, processor] = [fleet.start(), fleet.processor(resourceOf)]
@@ -303,10 +302,10 @@ void describe('limits per key', { concurrency: 4, timeout: 120_000 }, () => {
         await assert.rejects(processor((await worker.getNextJob('token')) as Job<Data>))
       const promotions = slowPromotions(fleet.queue)
       if (!force) worker.once('closed', promotions.resume)
+      const startedMs = performance.now()
       await Promise.race([worker.close(force), worker.close(force)])
       if (force) {
-        // After the timeout of an ordinary close, the worker would have warned.
-        assert.equal(warnings.mock.callCount(), 0)
+        assert.ok(performance.now() - startedMs < 9_000, 'waited for the timeout of 10 s')
         promotions.resume()
         await waitUntil('the jobs are promoted', () => promotions.finished === 3)
       }
