@@ -653,13 +653,19 @@ fn append_turn(out: &mut Encoded, keys: &Keys, action: TurnAction) {
     out.number(number);
     out.number(keys.holders_max().into());
     out.number(late_ms.into());
+    out.number((sampled_slots(keys).saturating_sub(keys.requested_permits())).into());
 }
 
-/// Returns the keys in which `turn.lua` detects a change of holders. A sample of a large semaphore is enough.
+/// Returns how many slots `turn.lua` reads, or 0 for other lock types. A sample of a large semaphore is enough.
+fn sampled_slots(keys: &Keys) -> u32 {
+    const SPARE_MAX: u32 = 15;
+    (keys.total_permits()).min(keys.requested_permits() + SPARE_MAX)
+}
+
+/// Returns the keys in which `turn.lua` detects a change of holders.
 fn holder_keys(keys: &Keys) -> Vec<String> {
-    const SLOTS_MAX: u32 = 16;
     if keys.is_semaphore() {
-        let slots = 0..keys.total_permits().min(SLOTS_MAX);
+        let slots = 0..sampled_slots(keys);
         slots.map(|slot| keys.slot(slot)).collect()
     } else if keys.is_rwlock() {
         vec![keys.exclusive(), keys.readers()]

@@ -184,3 +184,48 @@ async fn one_long_holder_never_keeps_a_job_in_its_worker() {
         stored = Some(turn);
     }
 }
+
+/// Checks that a job which a long holder blocks does not wait in its worker while `busy` changes hands.
+async fn check_job_never_waits<K, B>(lock: &Lock<K>, options: AcquireOptions, busy: &Lock<B>) {
+    let mut stored = None;
+    for _ in 0..8 {
+        let short = busy.acquire(()).await.expect("free");
+        let started = Instant::now();
+        let options = options.clone().wait(Duration::ZERO);
+        let pending = lock.start_acquire_for_job(stored, Duration::ZERO, Duration::MAX, options);
+        let Turn::Later { turn, .. } = pending.await.expect("responds") else {
+            panic!("the lock is held");
+        };
+        assert!(started.elapsed() < SECOND / 10, "{}", lock.name());
+        stored = Some(turn);
+        short.release().await.expect("held");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_holders_next_to_a_long_holder_never_keep_a_job_in_its_worker() {
+    let servers = Servers::start();
+    let [long, short, ours] = [(); 3].map(|()| servers.healthy_client());
+    let _key = long.mutex("a").acquire(()).await.expect("free");
+    check_job_never_waits(
+        &ours.multi(["a", "b"]),
+        AcquireOptions::new(),
+        &short.mutex("b"),
+    )
+    .await;
+    let _reader = long.rwlock("rw").read().acquire(()).await.expect("free");
+    check_job_never_waits(
+        &ours.rwlock("rw").write(),
+        AcquireOptions::new(),
+        &short.rwlock("rw").read(),
+    )
+    .await;
+    for (name, limit) in [("small", 3), ("large", 40)] {
+        let _permit = long.semaphore(name, limit).acquire(()).await.expect("free");
+        let (lock, all) = (
+            ours.semaphore(name, limit),
+            AcquireOptions::new().permits(limit),
+        );
+        check_job_never_waits(&lock, all, &short.semaphore(name, limit)).await;
+    }
+}
