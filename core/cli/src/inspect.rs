@@ -84,7 +84,7 @@ fn render(all: &FullInspection) -> String {
     let last_run = all.last_run.as_ref().map_or_else(String::new, |run| {
         let (due, outcome) = (timestamp::format(run.due), run.outcome.name());
         format!(
-            "\nlast run: due {due}, {outcome} {}\n",
+            "\nlast run: due {due} - {outcome} {}\n",
             schedule::describe(run)
         )
     });
@@ -109,7 +109,7 @@ fn render_unfinished(firings: &[UnfinishedFiring]) -> String {
             |run| format!("interrupted {}", schedule::describe(run)),
         );
         format!(
-            "unfinished: due {}, {state}\n",
+            "unfinished: due {} - {state}\n",
             timestamp::format(firing.due)
         )
     };

@@ -6,6 +6,10 @@ use crate::input::unquote;
 
 const INVALID: &str = "must be a time with a time zone, such as 2027-01-31T03:00:00Z or \
                        2027-01-31T04:00:00+01:00, or Unix seconds, such as 1801364400";
+const OUT_OF_RANGE: &str =
+    "must be in the years 1970 to 9999. Pass a Unix time in seconds, not in milliseconds";
+/// The Unix time of the year 10000, which RFC 3339 cannot express.
+const END: Duration = Duration::from_secs(253_402_300_800);
 
 /// Parses Unix seconds, or an RFC 3339 time. Rejects a time without a zone, which machines could read differently.
 pub(crate) fn parse(text: &str) -> Result<SystemTime, String> {
@@ -14,7 +18,11 @@ pub(crate) fn parse(text: &str) -> Result<SystemTime, String> {
         Ok(seconds) => UNIX_EPOCH.checked_add(Duration::from_secs(seconds)),
         Err(_) => parse_rfc3339(text),
     };
-    time.ok_or_else(|| INVALID.to_owned())
+    let time = time.ok_or(INVALID)?;
+    match time.duration_since(UNIX_EPOCH) {
+        Ok(since) if since < END => Ok(time),
+        _ => Err(OUT_OF_RANGE.to_owned()),
+    }
 }
 
 /// Formats `time` as RFC 3339 in UTC. Includes milliseconds only if they are not zero.

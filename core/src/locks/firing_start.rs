@@ -19,7 +19,7 @@ use crate::lease::Run;
 use crate::locks::firing_plan::{Plan, millis, unix_ms};
 use crate::locks::once;
 use crate::locks::schedule_alerts::{
-    OVERDUE_CHECK, warn_if_hung, warn_if_other_command, watch_unfinished,
+    OVERDUE_CHECK, warn_if_hung, warn_if_other_command, warn_if_taken_over, watch_unfinished,
 };
 use crate::protocol::HistoryChange;
 use crate::quorum::{DONE_POLL_INTERVAL, exchange_history, send_history_change};
@@ -85,6 +85,13 @@ pub(super) async fn begin(
         Decision::Run(guard) => Ok(Some(guard)),
         Decision::Skipped => {
             start.engine.events.firing_skipped();
+            Box::pin(warn_if_other_command(
+                &start.engine,
+                &start.keys,
+                &plan,
+                None,
+            ))
+            .await;
             Ok(None)
         }
         Decision::Done => {
@@ -94,7 +101,14 @@ pub(super) async fn begin(
                     return Box::pin(start.run_again(plan.due_ms + RETRY_MARK)).await;
                 }
             }
-            Box::pin(warn_if_other_command(&start.engine, &start.keys, &plan)).await;
+            let due_ms = Some(plan.due_ms);
+            Box::pin(warn_if_other_command(
+                &start.engine,
+                &start.keys,
+                &plan,
+                due_ms,
+            ))
+            .await;
             Ok(None)
         }
     }
@@ -382,6 +396,7 @@ impl Start {
         if marks_first && !plan.is_manual {
             once::record_early(engine, guard, self.mark_ms).await?;
         }
+        warn_if_taken_over(engine, &self.keys, plan, history);
         guard.lease().set_fails_at_hold_max(true);
         Ok(true)
     }

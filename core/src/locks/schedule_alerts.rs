@@ -48,23 +48,46 @@ pub(super) async fn warn_if_hung(engine: &Engine, keys: &Keys, plan: &Plan, hist
     (engine.events).schedule_warned(keys, ScheduleWarning::Hung, message);
 }
 
-/// Warns if the firing of `plan`, which is done, was run with another command.
-pub(super) async fn warn_if_other_command(engine: &Engine, keys: &Keys, plan: &Plan) {
+/// Warns if a call does not run because of another command. That command ran the firing `due_ms`, or without it the
+/// schedule's latest run.
+pub(super) async fn warn_if_other_command(
+    engine: &Engine,
+    keys: &Keys,
+    plan: &Plan,
+    due_ms: Option<u64>,
+) {
     let Some(checksum) = plan.command else {
         return;
     };
     let nodes = engine.membership.current();
     let history = exchange_history(&nodes, keys, &HistoryChange::default()).await;
     let history = history.unwrap_or_default();
-    if let Some(run) = history.run_of_other_command(plan.due_ms, checksum) {
-        let message = format!(
-            "skipped {:?}: this firing was used by a different command, on {}. Give each job a separate name, and use \
-             the same command line on every machine",
-            keys.name(),
-            run.runner
-        );
-        (engine.events).schedule_warned(keys, ScheduleWarning::OtherCommand, message);
+    let run = history.last_run(due_ms);
+    if let Some(run) = run.and_then(|run| history.run_of_other_command(run.due_ms, checksum)) {
+        let reason = match due_ms {
+            Some(_) => "was used by",
+            None => "overlaps a run of",
+        };
+        let problem = format!("skipped {:?}: this firing {reason}", keys.name());
+        warn_of_command(engine, keys, &problem, &run.runner);
     }
+}
+
+/// Warns if `history` shows that another command has started the firing that this call now runs.
+pub(super) fn warn_if_taken_over(engine: &Engine, keys: &Keys, plan: &Plan, history: &RunHistory) {
+    let other = |checksum| history.run_of_other_command(plan.due_ms, checksum);
+    if let Some(run) = plan.command.and_then(other) {
+        let problem = format!("taking over {:?}: this firing was started by", keys.name());
+        warn_of_command(engine, keys, &problem, &run.runner);
+    }
+}
+
+fn warn_of_command(engine: &Engine, keys: &Keys, problem: &str, runner: &str) {
+    let message = format!(
+        "{problem} a different command, on {runner}. Give each job a separate name, and use the same command line on \
+         every machine"
+    );
+    (engine.events).schedule_warned(keys, ScheduleWarning::OtherCommand, message);
 }
 
 /// Counts the unfinished firings that a newer run has overtaken as overdue, until none is left.

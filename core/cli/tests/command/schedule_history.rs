@@ -133,7 +133,7 @@ fn overlap_skip_exits_with_0_while_an_earlier_firing_runs() {
     let (key, flags) = ("history:skip", ["--overlap=skip"]);
     let first = start(key, *DUE, &flags, ENDLESS);
     assert_eq!(first.line(), "started");
-    let skipped = start(key, *DUE + 1, &flags, "echo ran").end();
+    let skipped = start(key, *DUE + 1, &flags, ENDLESS).end();
     assert_ended(&skipped, 0, "");
     assert_eq!(skipped.err, "");
 }
@@ -237,7 +237,7 @@ fn inspect_shows_the_last_run() {
     assert!(failed["duration_ms"].as_u64() > Some(0), "{failed}");
     assert!(text("started") > text("due"), "{failed}");
     let line = format!(
-        "\nlast run: due {due}, failed on {} (started {}, took ",
+        "\nlast run: due {due} - failed on {} (started {}, took ",
         text("runner"),
         text("started")
     );
@@ -251,7 +251,7 @@ fn inspect_shows_an_unfinished_firing_until_it_is_discarded() {
     interrupt(key, *DUE - 60..*DUE - 59);
     assert_ended(&start(key, *DUE, &[], "true").end(), 0, "");
     let shown = run(&["inspect", key]).out;
-    let line = format!("unfinished: due {due}, interrupted on ");
+    let line = format!("unfinished: due {due} - interrupted on ");
     assert!(shown.contains(&line), "{shown}");
     let json: Value = serde_json::from_str(&run(&["inspect", key, "--json"]).out).expect("JSON");
     assert_eq!(json["unfinished"][0]["due"], *due);
@@ -260,6 +260,34 @@ fn inspect_shows_an_unfinished_firing_until_it_is_discarded() {
     assert_eq!(run(&["discard", key, "--due", &due]).code, Some(77));
     assert!(!run(&["inspect", key]).out.contains("unfinished"));
     assert_ended(&resume(key, "echo ran").end(), 0, "");
+}
+
+#[test]
+fn discard_reports_why_nothing_was_changed() {
+    let (key, due) = ("history:not-discarded", time(*DUE));
+    let check = |due: &str, wait: &str, code: i32, reason: &str| {
+        let ran = run(&["discard", key, "--due", due, "--wait", wait]);
+        assert_ended(&ran, code, "");
+        assert!(ran.err.contains(reason), "{due}: {ran:?}");
+    };
+    for due in [
+        "1798549074000",
+        "253402300800",
+        "9223372036854775807",
+        "1970-01-01T00:00:00+01:00",
+        "9999-12-31T23:59:59-01:00",
+    ] {
+        check(due, "0", 2, "1970 to 9999");
+    }
+    check(&due, "0", 77, "no recorded runs");
+    let running = start(key, *DUE, &[], ENDLESS);
+    assert_eq!(running.line(), "started");
+    for due in ["0", "253402300799", "9999-12-31T23:59:59.999999999Z"] {
+        check(due, "0", 77, "no unfinished firing");
+    }
+    for wait in ["0", "300ms"] {
+        check(&due, wait, 75, "is in progress, so nothing was changed");
+    }
 }
 
 /// Runs the container's command like a Job that fails once and is retried.

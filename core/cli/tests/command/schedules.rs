@@ -137,6 +137,32 @@ fn a_firing_that_another_command_has_used_is_skipped_with_a_warning() {
 }
 
 #[test]
+fn taking_over_the_firing_of_another_command_prints_a_warning() {
+    let key = "timer:taken-over";
+    for (script, code, warns) in [
+        ("kill -KILL $$", 137, false),
+        ("kill -KILL $$", 137, false),
+        ("true", 0, true),
+    ] {
+        let ran = start(key, *DUE, &[], script).end();
+        assert_ended(&ran, code, "");
+        assert_eq!(ran.err.contains("a different command"), warns, "{ran:?}");
+    }
+}
+
+#[test]
+fn a_firing_that_overlaps_another_command_is_skipped_with_a_warning() {
+    let (key, flags) = ("timer:overlaps-other", ["--overlap=skip"]);
+    let first = start(key, *DUE, &flags, ENDLESS);
+    assert_eq!(first.line(), "started");
+    for (script, warns) in [(ENDLESS, false), ("echo other", true)] {
+        let ran = start(key, *DUE + 1, &flags, script).end();
+        assert_ended(&ran, 0, "");
+        assert_eq!(ran.err.contains("a different command"), warns, "{ran:?}");
+    }
+}
+
+#[test]
 fn a_firing_behind_a_hung_run_is_skipped_with_a_warning() {
     let flags = [
         "run",
