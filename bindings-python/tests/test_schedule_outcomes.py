@@ -56,6 +56,7 @@ ENDINGS: dict[str, tuple[Callable[[], object], str]] = {
     "empty message": (lambda: sys.exit(""), "failed"),
     "click": (click_command(lambda: None), "succeeded"),
     "click error": (click_command(lambda: throw(click.UsageError("no report"))), "failed"),
+    "click exit 1": (click_command(lambda: click.get_current_context().exit(1)), "failed"),
     "inside click, 0": (lambda: throw(click.exceptions.Exit(0)), "succeeded"),
     "inside click, 2": (lambda: throw(click.exceptions.Exit(2)), "failed"),
     "django error": (lambda: FailingCommand().run_from_argv(["manage.py", "report"]), "failed"),

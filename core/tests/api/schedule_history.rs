@@ -455,6 +455,29 @@ async fn skip_and_latest_drop_a_firing_that_a_newer_run_has_overtaken() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn dropped_firing_is_recovered_once_by_a_manual_run() {
+    for overlap in [Overlap::Skip, Overlap::Latest] {
+        let schedule = replica(&Servers::start()).overlap(overlap);
+        interrupt(&schedule, 0).await;
+        succeed(&schedule, 1).await;
+        let recovered = schedule.run_now((), async |_, _| Ok::<_, Error>("ran"));
+        assert_eq!(recovered.await.expect("no error"), "ran");
+        assert_eq!(unfinished(&schedule).await, []);
+        assert!(begin(&schedule, 0).await.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_includes_a_running_firing_and_depends_on_the_retention() {
+    let schedule = replica(&Servers::start());
+    let _running = begin(&schedule, 0).await.expect("the call runs");
+    assert_eq!(unfinished(&schedule).await, [at(0)]);
+    let later = schedule.with_clock(at(0) + 3600 * SECOND);
+    assert_eq!(unfinished(&later).await, [at(0)]);
+    assert_eq!(unfinished(&later.retention(SECOND)).await, []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn skip_does_not_resume_a_firing_that_the_newer_run_has_not_dropped() {
     let schedule = replica(&Servers::start());
     interrupt(&schedule, 0).await;
