@@ -1,8 +1,9 @@
-//! The C function that checks a guard's fencing token in the program's SQL database.
+//! The C functions that check a guard's fencing token in the program's SQL database.
 
 use std::ffi::{CStr, c_char, c_void};
+use std::ptr;
 
-use engine::{Dialect, ErrorKind};
+use engine::{Dialect, FenceOptions, SnapshotCheck};
 
 use crate::boundary::boundary;
 use crate::c_string::to_c_string;
@@ -15,21 +16,23 @@ use crate::status::Status;
 /// transaction. The statement has no parameters and no results.
 ///
 /// Return NULL on success. Otherwise, return the database's error message, which must stay valid until
-/// `quorlock_guard_fence` returns. The callback runs on the calling thread, and may block. It must not
-/// throw or `longjmp`.
+/// the next call or until `quorlock_guard_fence` returns. If the server translates its messages, start the
+/// message with the SQLSTATE or the MySQL error number. Some statements are meant to fail, so do not roll
+/// back in the callback. It runs on the calling thread, and may block. It must not throw or `longjmp`.
 pub type SqlCallback =
     Option<unsafe extern "C" fn(sql: *const c_char, user_data: *mut c_void) -> *const c_char>;
 
 /// Makes your SQL database reject this transaction if a newer holder of the lock has used the database.
-/// Call it first in the transaction, and roll back after any error. Create the tables with the output of
-/// `quorlock schema`.
+/// Call it first in the transaction, and roll back after any error except `QUORLOCK_ALREADY_DONE`. Create
+/// the tables with the output of `quorlock schema`.
 ///
 /// `dialect` is `postgresql`, `mysql` (also for MariaDB) or `sqlite`. NULL selects `postgresql`. `done`
-/// is NULL, or a job ID to record in the same transaction. The function passes up to four statements to
+/// is NULL, or a job ID to record in the same transaction. The function passes several statements to
 /// `execute`, and does no other I/O.
 ///
 /// Errors: `QUORLOCK_LEASE_LOST`, `QUORLOCK_ALREADY_DONE` if an earlier transaction has committed
-/// `done`, `QUORLOCK_CANCELLED` if `execute` reported another error such as a deadlock,
+/// `done`, `QUORLOCK_CONTENDED` for an outdated MySQL snapshot (see `quorlock_guard_fence_with`),
+/// `QUORLOCK_CANCELLED` if `execute` reported another error such as a deadlock,
 /// `QUORLOCK_INVALID_CONFIG` for a missing table or fencing token, `QUORLOCK_INVALID_ARGUMENT` for
 /// autocommit, a wrong dialect or a reader's guard, `QUORLOCK_NOT_HELD`, `QUORLOCK_FORKED`.
 ///
@@ -42,29 +45,65 @@ pub unsafe extern "C" fn quorlock_guard_fence(
     execute: SqlCallback,
     user_data: *mut c_void,
 ) -> Status {
+    // SAFETY: the caller's guarantees are the same.
+    unsafe {
+        quorlock_guard_fence_with(
+            guard,
+            dialect,
+            done,
+            ptr::null(),
+            ptr::null(),
+            execute,
+            user_data,
+        )
+    }
+}
+
+/// Works like `quorlock_guard_fence`, with two more options. Each can be NULL.
+///
+/// `unless_done` is a job ID to test without recording it. It cannot be combined with `done`.
+///
+/// `snapshot` applies if a MySQL transaction reads a snapshot from before the previous holder's commit.
+/// `warn` (the default) emits a `warned` event, `strict` returns `QUORLOCK_CONTENDED` so that you retry the
+/// transaction, and `off` is for transactions that read with `FOR UPDATE`. With `warn`, a transaction's
+/// second fence also returns `QUORLOCK_CONTENDED`.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_guard_fence_with(
+    guard: *const GuardHandle,
+    dialect: *const c_char,
+    done: *const c_char,
+    unless_done: *const c_char,
+    snapshot: *const c_char,
+    execute: SqlCallback,
+    user_data: *mut c_void,
+) -> Status {
     boundary((), |()| {
         let entry = guard_of(guard)?;
         let execute =
             execute.ok_or_else(|| CallError::invalid_argument("execute", "must not be NULL"))?;
-        // SAFETY: the caller passes NULL or a NUL-terminated string.
-        let dialect = unsafe { read_optional_str("dialect", dialect) }?;
-        let dialect = dialect.map_or(Ok(Dialect::default()), str::parse)?;
-        // SAFETY: the caller passes NULL or a NUL-terminated string.
-        let done = unsafe { read_optional_str("done", done) }?;
-        for statement in entry.guard.fence_statements(dialect, done)? {
+        // SAFETY: the caller passes NULL or a NUL-terminated string for each of the four options.
+        let read = |name, text| unsafe { read_optional_str(name, text) };
+        let dialect = read("dialect", dialect)?.map_or(Ok(Dialect::default()), str::parse)?;
+        let snapshot = read("snapshot", snapshot)?;
+        let mut options = FenceOptions::new(dialect)
+            .snapshot(snapshot.map_or(Ok(SnapshotCheck::default()), str::parse)?);
+        if let Some(id) = read("done", done)? {
+            options = options.done(id);
+        }
+        if let Some(id) = read("unless_done", unless_done)? {
+            options = options.unless_done(id);
+        }
+        let mut fence = entry.guard.start_fence(options)?;
+        while let Some(statement) = fence.next_statement()? {
             let sql = to_c_string(&statement);
             // SAFETY: the caller guarantees that `execute` accepts `user_data`.
             let message = unsafe { execute(sql.as_ptr(), user_data) };
-            if message.is_null() {
-                continue;
+            if !message.is_null() {
+                // SAFETY: the callback returns a NUL-terminated string that is valid until its next call.
+                fence.report_failure(&unsafe { CStr::from_ptr(message) }.to_string_lossy());
             }
-            // SAFETY: the callback returns a NUL-terminated string that outlives this call.
-            let message = unsafe { CStr::from_ptr(message) }.to_string_lossy();
-            return Err(match entry.guard.fence_error(&statement, &message) {
-                Some(error) => error.into(),
-                None => CallError::new(ErrorKind::Cancelled, "execute reported a database error")
-                    .with_subject("fence", entry.guard.resource()),
-            });
         }
         Ok(())
     })

@@ -874,15 +874,23 @@ export declare function aborted({ operation, resource, signal }: Abortable): Abo
 
 // fence.d.ts
 /** Runs the engine's fence statements with the application's SQL function. */
-/** Options of `Guard.fence()`. */
+/** Options of `Guard.fence()` and `Guard.fenceSync()`. */
 export interface FenceOptions {
-    /** The database's SQL dialect. Use `'mysql'` for MariaDB too. Default: `'postgresql'`. */
+    /** The database's SQL dialect. Use `'mysql'` for MariaDB too. Default: `'postgresql'`, or `'sqlite'` for `fenceSync`. */
     readonly dialect?: 'postgresql' | 'mysql' | 'sqlite' | undefined;
     /**
      * A job ID of at most 1,024 bytes to record in the same transaction, such as `charge:${orderId}`. Use an ID that is
      * the same for every attempt of the job, and pass it only to the job's last fence.
      */
     readonly done?: string | undefined;
+    /** A job ID to test without recording it, for example before a slow call. It cannot be combined with `done`. */
+    readonly unlessDone?: string | undefined;
+    /**
+     * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'warn'` emits a warning,
+     * `'strict'` throws `LockContendedError` so that you retry the transaction, and `'off'` is for transactions that read
+     * with `FOR UPDATE`. With `'warn'`, a transaction's second fence also throws. Default: `'warn'`.
+     */
+    readonly snapshot?: 'warn' | 'strict' | 'off' | undefined;
 }
 
 // guard.d.ts
@@ -986,8 +994,8 @@ export declare class Guard {
     check(): void;
     /**
      * Makes your SQL database reject this transaction if a newer holder of the lock has used the database. Call it first
-     * in the transaction, before any read, and roll back after any error. Create the tables with the output of
-     * `quorlock schema`.
+     * in the transaction, before any read, and roll back after any error except `AlreadyDoneError`. Create the tables with
+     * the output of `quorlock schema`.
      *
      * ```ts
      * await dataSource.transaction(async (tx) => {
@@ -998,12 +1006,25 @@ export declare class Guard {
      *
      * @param execute runs one SQL statement in the open transaction, and returns its promise
      * @throws {LeaseLostError} if the lock was lost
-     * @throws {AlreadyDoneError} if an earlier transaction has committed `done`
-     * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, or this is a reader's guard
+     * @throws {AlreadyDoneError} if an earlier transaction has committed the job ID
+     * @throws {LockContendedError} if MySQL's snapshot is outdated. Retry the transaction.
+     * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, the job ID lacks a value, or this is
+     * a reader's guard
      * @throws {ConfigError} if a table is missing, or the guard has no fencing token
      * @throws {NotHeldError} if the lock was released or detached
      */
     fence(execute: (sql: string) => unknown, options?: FenceOptions): Promise<void>;
+    /**
+     * Works like {@link Guard.fence} for a synchronous driver, such as better-sqlite3 or `node:sqlite`.
+     *
+     * ```ts
+     * db.transaction(() => {
+     *   guard.fenceSync((sql) => db.exec(sql), { done: `charge:${orderId}` })
+     *   // Read and write here.
+     * })()
+     * ```
+     */
+    fenceSync(execute: (sql: string) => unknown, options?: FenceOptions): void;
     /**
      * Returns another guard for the same lock, to pass to nested code that releases its guard itself. Does no I/O.
      *

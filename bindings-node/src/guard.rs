@@ -9,6 +9,7 @@ use quorlock::{Error, Guard, span_from_ms};
 use crate::answer::{Answer, Delivery};
 use crate::bridge::Bridge;
 use crate::failure::Failure;
+use crate::fence::{NativeFence, NativeFenceOptions, fence_options};
 use crate::options::{NativeTerms, NativeTicketOptions, acquire_options, publish_options};
 use crate::report::number_of;
 use crate::ticket::TicketReport;
@@ -128,23 +129,11 @@ impl NativeGuard {
     }
 
     #[napi]
-    pub fn fence_statements(
-        &self,
-        dialect: String,
-        done: Option<String>,
-    ) -> Either<Vec<String>, Failure> {
-        let generate = |dialect| self.guard.fence_statements(dialect, done.as_deref());
-        match dialect.parse().and_then(generate) {
-            Ok(statements) => Either::A(statements),
+    pub fn start_fence(&self, options: NativeFenceOptions) -> Either<NativeFence, Failure> {
+        match fence_options(options).and_then(|options| self.guard.start_fence(options)) {
+            Ok(fence) => Either::A(NativeFence::new(fence)),
             Err(error) => Either::B(Failure::from(&error)),
         }
-    }
-
-    /// Returns the failure for a fence statement that failed with `message`, if the engine recognises it.
-    #[napi]
-    pub fn fence_error(&self, statement: String, message: String) -> Option<Failure> {
-        let error = self.guard.fence_error(&statement, &message);
-        error.as_ref().map(Failure::from)
     }
 
     /// Sends an event to the listener `id` if the lock is lost.

@@ -26,6 +26,7 @@ mod election;
 #[cfg_attr(target_family = "wasm", path = "wasm/event_loop.rs")]
 mod event_loop;
 mod failure;
+mod fence;
 mod guard;
 mod link;
 mod lock;

@@ -264,7 +264,11 @@ test('fence and check cover both locks of a job, and done is recorded once', asy
       const tables: unknown[] = []
       const execute = (sql: string): unknown => tables.push(/INTO (\w+)/.exec(sql)?.[1])
       await nested.fence(execute, { dialect: 'sqlite', done: 'payment' })
-      assert.deepEqual(tables, ['quorlock_fences', 'quorlock_fences', 'quorlock_done'])
+      assert.deepEqual(tables.filter(Boolean), [
+        'quorlock_fences',
+        'quorlock_fences',
+        'quorlock_done',
+      ])
       await bench.client.simulateLoss('account')
       assert.ok(signal.aborted)
       await assert.rejects(guard.fence(execute, { dialect: 'sqlite' }), LeaseLostError)

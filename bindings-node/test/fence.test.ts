@@ -1,12 +1,15 @@
-/** `guard.fence()` on SQLite. tests/services covers PostgreSQL and MariaDB. */
+/** `guard.fence()` on SQLite. tests/services covers PostgreSQL, MySQL and MariaDB. */
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 
+import type { Job } from 'bullmq'
 import { Database } from 'node-sqlite3-wasm'
-import { AlreadyDoneError, Client, LeaseLostError, type FenceOptions } from 'quorlock'
+import { AlreadyDoneError, Client, LeaseLostError, type FenceOptions, type Guard } from 'quorlock'
+import { lockedProcessor } from 'quorlock/bullmq'
 
 import { memory } from './nodes.js'
 
@@ -32,8 +35,9 @@ function setUp(t: TestContext) {
 }
 
 test('the database rejects a holder that is paused inside the call', async (t) => {
-  const { client, execute, names } = setUp(t)
+  const { client, db, execute, names } = setUp(t)
   const stale = await client.mutex('a').acquire()
+  db.exec('BEGIN')
   const executeAfterNewerHolder = async (sql: string) => {
     await stale.release()
     await client.mutex('a').using((newer) => newer.fence(execute, { dialect }))
@@ -55,6 +59,7 @@ for (const { id, row } of VECTORS.done) {
       await guard.fence(execute, { dialect, done: id })
       db.exec(end)
     }
+    db.exec('BEGIN')
     await assert.rejects(guard.fence(execute, { dialect, done: id }), AlreadyDoneError)
     assert.deepEqual(names('quorlock_done'), [row])
     assert.deepEqual(names('quorlock_fences'), VECTORS.fences[0]?.rows)
@@ -68,6 +73,10 @@ test('an invalid option or guard writes nothing', async (t) => {
     [undefined, 'fence.dialect'],
     [{ dialect: 'oracle' }, 'fence.dialect'],
     [{ dialect, done: '' }, 'fence.done'],
+    [{ dialect, done: 'debit:undefined' }, 'fence.done'],
+    [{ dialect, done: 'debit-null' }, 'fence.done'],
+    [{ dialect, done: 'debit:[object Object]' }, 'fence.done'],
+    [{ dialect, unlessDone: 'NaN' }, 'fence.unless_done'],
     [{ dialect, done: 42 }, 'fence.done'],
   ] as const) {
     await assert.rejects(guard.fence(execute, options as FenceOptions), { field })
@@ -97,4 +106,101 @@ test('a wrapped error is explained, and other errors are unchanged', async (t) =
     guard.fence(() => Promise.reject(deadlock)),
     (error) => error === deadlock,
   )
+})
+
+test('a doubtful ID commits, and its repeat warns', async (t) => {
+  const { client, db, execute } = setUp(t)
+  const warn = t.mock.method(process, 'emitWarning', () => undefined)
+  await using guard = await client.mutex('a').acquire()
+  db.exec('BEGIN')
+  const options = { dialect, done: 'charge:42:null' } as const
+  await guard.fence(execute, options)
+  await assert.rejects(guard.fence(execute, options), AlreadyDoneError)
+  const messages = warn.mock.calls.map((call) => String(call.arguments[0]))
+  assert.equal(messages.filter((message) => message.includes('a missing value')).length, 1)
+})
+
+test('autocommit is rejected before done is written', async (t) => {
+  const { client, db, execute, names } = setUp(t)
+  await using guard = await client.mutex('a').acquire()
+  await assert.rejects(guard.fence(execute, { dialect, done: 'job' }), /outside a transaction/)
+  assert.deepEqual([names('quorlock_done'), db.inTransaction], [[], false])
+})
+
+test('fenceSync finishes inside a synchronous transaction', async (t) => {
+  const { client, db, execute, names } = setUp(t)
+  await using guard = await client.mutex('a').acquire()
+  db.exec('BEGIN')
+  guard.fenceSync(execute, { unlessDone: 'job' })
+  assert.deepEqual(names('quorlock_done'), [])
+  guard.fenceSync(execute, { done: 'job' })
+  db.exec('COMMIT; BEGIN')
+  for (const options of [{ done: 'job' }, { unlessDone: 'job' }]) {
+    assert.throws(() => {
+      guard.fenceSync(execute, options)
+    }, AlreadyDoneError)
+  }
+  assert.throws(() => {
+    guard.fenceSync(() => Promise.resolve())
+  }, /returned a promise/)
+})
+
+test('a missing await fails the block and records nothing', async (t) => {
+  const { client, db, execute, names } = setUp(t)
+  t.mock.method(process, 'emitWarning', () => undefined)
+  const block = client.mutex('a').using(async (guard) => {
+    db.exec('BEGIN')
+    void guard.fence(execute, { dialect, done: 'job' })
+    await setImmediate()
+  })
+  await assert.rejects(block, /not awaited/)
+  assert.deepEqual(names('quorlock_done'), [])
+})
+
+test('a fence can be awaited later', async (t) => {
+  const { client, db, execute, names } = setUp(t)
+  await client.mutex('a').using(async (guard) => {
+    db.exec('BEGIN')
+    const fence = guard.fence(execute, { dialect, done: 'job' })
+    await setImmediate()
+    await fence
+  })
+  assert.equal(names('quorlock_done').length, 1)
+})
+
+/** Runs a BullMQ processor on a mock job. */
+function runJob(client: Client, name: string, work: (guard: Guard) => unknown): Promise<unknown> {
+  const processor = lockedProcessor(client, (_job, guard) => work(guard), { key: () => 'a' })
+  return processor({ name, queueName: 'pay', data: {}, opts: {} } as Job)
+}
+
+test('a retried batch fails permanently, and a duplicate completes with a warning', async (t) => {
+  const { client, db, execute } = setUp(t)
+  const warn = t.mock.method(process, 'emitWarning', () => undefined)
+  const pay = (ids: string[]) => (guard: Guard) => {
+    for (const done of ids) {
+      db.exec('BEGIN')
+      try {
+        guard.fenceSync(execute, { done })
+      } finally {
+        db.exec('COMMIT')
+      }
+    }
+  }
+  await runJob(client, 'single', pay(['1']))
+  await runJob(client, 'single', pay(['1']))
+  assert.ok(warn.mock.calls.some((call) => String(call.arguments[0]).includes('already done')))
+  await runJob(client, 'batch', pay(['2', '3']))
+  const failure = { name: 'UnrecoverableError', message: /several done IDs/ }
+  await assert.rejects(runJob(client, 'batch', pay(['2', '3', '4'])), failure)
+  await assert.rejects(runJob(client, 'batch', pay(['5', '1', '6'])), failure)
+  await runJob(client, 'single', pay(['2']))
+})
+
+test('a job that does not await its fence is not retried', async (t) => {
+  const { client, db, execute } = setUp(t)
+  t.mock.method(process, 'emitWarning', () => undefined)
+  db.exec('BEGIN')
+  const job = runJob(client, 'single', (guard) => void guard.fence(execute, { dialect }))
+  await assert.rejects(job, { name: 'UnrecoverableError', message: /not awaited/ })
 })

@@ -13,6 +13,7 @@ import { deferredIterable } from './deferred/iterators.js'
 import { has, onAllFinished, Progress, type Deferred } from './deferred/progress.js'
 import { deferredResponse, deferredWebStream, FETCHED_UNREAD_MS } from './deferred/web-streams.js'
 import { invalid, NotHeldError } from './errors.js'
+import { rejectUnawaitedFence } from './fence.js'
 import type { Guard } from './guard.js'
 import { warnOnce } from './warnings.js'
 
@@ -154,6 +155,7 @@ export async function runToCompletion<T>(
   const keptError = await guard?.keptWork()
   const error = ownError ?? keptError
   if (error !== undefined) throw error
+  rejectUnawaitedFence(guard)
   return result.value
 }
 

@@ -1,69 +1,193 @@
 /** Runs the engine's fence statements with the application's SQL function. */
 
 import type { NativeGuard } from '../native/index.js'
-import { errorOf, invalid } from './errors.js'
+import { currentJob, jobIdOf, noteRepeat } from './done-ids.js'
+import { AlreadyDoneError, errorOf, invalid } from './errors.js'
 import * as input from './input.js'
 
-/** Options of `Guard.fence()`. */
+/** Options of `Guard.fence()` and `Guard.fenceSync()`. */
 export interface FenceOptions {
-  /** The database's SQL dialect. Use `'mysql'` for MariaDB too. Default: `'postgresql'`. */
+  /** The database's SQL dialect. Use `'mysql'` for MariaDB too. Default: `'postgresql'`, or `'sqlite'` for `fenceSync`. */
   readonly dialect?: 'postgresql' | 'mysql' | 'sqlite' | undefined
   /**
    * A job ID of at most 1,024 bytes to record in the same transaction, such as `charge:${orderId}`. Use an ID that is
    * the same for every attempt of the job, and pass it only to the job's last fence.
    */
   readonly done?: string | undefined
+  /** A job ID to test without recording it, for example before a slow call. It cannot be combined with `done`. */
+  readonly unlessDone?: string | undefined
+  /**
+   * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'warn'` emits a warning,
+   * `'strict'` throws `LockContendedError` so that you retry the transaction, and `'off'` is for transactions that read
+   * with `FOR UPDATE`. With `'warn'`, a transaction's second fence also throws. Default: `'warn'`.
+   */
+  readonly snapshot?: 'warn' | 'strict' | 'off' | undefined
 }
 
-const FENCE_OPTIONS: ReadonlySet<string> = new Set(['dialect', 'done'])
+const FENCE_OPTIONS: ReadonlySet<string> = new Set(['dialect', 'done', 'unlessDone', 'snapshot'])
 
 /** The number of errors that are read from a chain of causes. */
 const CAUSES_MAX = 5
 
-/** The second lock of a job. */
-interface Fenced {
-  fence(execute: (sql: string) => unknown, options: FenceOptions): Promise<void>
-}
+/** The engine's code for a failure that the application must handle as usual, such as a deadlock. */
+const UNEXPLAINED = 'QUORLOCK_CANCELLED'
 
-/** @internal Implements `Guard.fence()`. `other` is checked first, and `done` is recorded only once. */
-export async function runFence(
-  native: NativeGuard,
-  execute: (sql: string) => unknown,
-  options: FenceOptions | undefined,
-  other: Fenced | undefined,
-): Promise<void> {
-  input.callable('fence.execute', execute)
-  const { dialect = 'postgresql', done } = input.options('fence', options, FENCE_OPTIONS)
-  const statements = native.fenceStatements(
-    input.string('fence.dialect', dialect),
-    input.optionalString('fence.done', done),
-  )
-  if (!Array.isArray(statements)) throw errorOf(statements, { loss: native.loss() })
-  if (other !== undefined) await other.fence(execute, { dialect })
-  for (const statement of statements) {
-    let result: unknown
-    try {
-      result = execute(statement)
-      await result
-    } catch (cause) {
-      const failure = native.fenceError(statement, describe(cause))
-      throw failure === null ? cause : errorOf(failure, { cause })
-    }
-    // Only SQLite has synchronous drivers. With other drivers, a rejected token would go unnoticed.
-    const isPromise = typeof (result as Partial<PromiseLike<unknown>> | null)?.then === 'function'
-    if (!isPromise && dialect !== 'sqlite') {
-      throw invalid(
-        'fence.execute',
-        "must return the query's promise, as in (sql) => tx.query(sql)",
-      )
-    }
+/** @internal The problem of a fence whose promise was never used. */
+export const NOT_AWAITED =
+  'was not awaited, so the transaction was not fenced. Use "await guard.fence(...)", or fenceSync() with a synchronous driver'
+
+type Execute = (sql: string) => unknown
+type Outcome = { cause: unknown } | undefined
+type Statements = Generator<string, void, Outcome>
+
+/** The locks that one fence checks. `done` is recorded once, with the last. */
+type Locks = readonly NativeGuard[]
+
+/** The number of each guard's fences that nothing has awaited yet. */
+const unawaited = new WeakMap<object, number>()
+
+/** A promise that reports its first use. `await` calls `then` on a subclass of `Promise`. */
+class ObservedPromise extends Promise<void> {
+  onUse: (() => void) | undefined
+
+  static override get [Symbol.species](): PromiseConstructor {
+    return Promise
+  }
+
+  override then<A = void, B = never>(
+    ...handlers: Parameters<Promise<void>['then']>
+  ): Promise<A | B> {
+    this.onUse?.()
+    this.onUse = undefined
+    return super.then(...handlers) as Promise<A | B>
   }
 }
 
-/** Returns the messages and codes of `error` and of the errors that it wraps. */
+/**
+ * @internal Implements `Guard.fence()`. Only the first statement, which records nothing, runs before the promise is
+ * used. Without `await`, the others could run after the transaction has ended.
+ */
+export function runFence(
+  guard: object,
+  locks: Locks,
+  execute: Execute,
+  options: FenceOptions | undefined,
+): Promise<void> {
+  let onUse: (() => void) | undefined
+  const used = new Promise<void>((resolve) => (onUse = resolve))
+  const run = async (): Promise<void> => {
+    const statements = statementsOf(locks, execute, options, 'postgresql')
+    let step = statements.next()
+    unawaited.set(guard, (unawaited.get(guard) ?? 0) + 1)
+    const counted = used.then(() => unawaited.set(guard, (unawaited.get(guard) ?? 1) - 1))
+    while (step.done !== true) {
+      let result: unknown
+      let outcome: Outcome
+      try {
+        result = execute(step.value)
+        await result
+      } catch (cause) {
+        outcome = { cause }
+      }
+      await counted
+      // Only SQLite has synchronous drivers. With other drivers, a rejected token would go unnoticed.
+      if (outcome === undefined && !isPromise(result) && options?.dialect !== 'sqlite') {
+        const problem = "must return the query's promise, as in (sql) => tx.query(sql)"
+        throw invalid('fence.execute', problem)
+      }
+      step = statements.next(outcome)
+    }
+  }
+  const promise = new ObservedPromise((resolve) => {
+    resolve(run())
+  })
+  promise.onUse = onUse
+  return promise
+}
+
+/** @internal Implements `Guard.fenceSync()`. */
+export function runFenceSync(
+  locks: Locks,
+  execute: Execute,
+  options: FenceOptions | undefined,
+): void {
+  const statements = statementsOf(locks, execute, options, 'sqlite')
+  for (let step = statements.next(); step.done !== true;) {
+    let result: unknown
+    let outcome: Outcome
+    try {
+      result = execute(step.value)
+    } catch (cause) {
+      outcome = { cause }
+    }
+    if (isPromise(result)) {
+      const problem =
+        'returned a promise, which fenceSync() cannot wait for. Use "await guard.fence(...)"'
+      throw invalid('fence.execute', problem)
+    }
+    step = statements.next(outcome)
+  }
+}
+
+/** @internal Returns true if a fence of `guard` has not been awaited. */
+export function hasUnawaitedFence(guard: object | null): boolean {
+  return guard !== null && (unawaited.get(guard) ?? 0) > 0
+}
+
+/** @internal Throws if the work that held `guard` has not awaited a fence. */
+export function rejectUnawaitedFence(guard: object | null): void {
+  if (hasUnawaitedFence(guard)) throw invalid('fence', NOT_AWAITED)
+}
+
+/** Yields the statements to run, and receives the failure of each. Throws the fence's error. */
+function* statementsOf(
+  locks: Locks,
+  execute: Execute,
+  options: FenceOptions | undefined,
+  defaultDialect: string,
+): Statements {
+  input.callable('fence.execute', execute)
+  const given = input.options('fence', options, FENCE_OPTIONS)
+  const { dialect = defaultDialect, snapshot = 'warn' } = given
+  const common = {
+    dialect: input.string('fence.dialect', dialect),
+    snapshot: input.string('fence.snapshot', snapshot),
+  }
+  const done = jobIdOf('fence.done', given.done)
+  const unlessDone = jobIdOf('fence.unless_done', given.unlessDone)
+  const job = currentJob()
+  const last = { ...common, done, unlessDone, job: job?.name, firstId: job?.firstId }
+  const fences = locks.map((native, index) => {
+    const fence = native.startFence(index === locks.length - 1 ? (last as typeof common) : common)
+    if ('code' in fence) throw errorOf(fence, { loss: native.loss() })
+    return fence
+  })
+  for (const fence of fences) {
+    let latest: Outcome
+    let next = fence.nextStatement()
+    while (typeof next === 'string' && next !== '') {
+      const outcome = yield next
+      latest = outcome ?? latest
+      next = fence.nextStatement(outcome === undefined ? undefined : describe(outcome.cause))
+    }
+    if (typeof next === 'string') continue
+    if (next.code === UNEXPLAINED) throw latest?.cause
+    const error = errorOf(next, latest)
+    if (error instanceof AlreadyDoneError)
+      noteRepeat(error, done ?? unlessDone ?? '', fence.stopsBatch())
+    throw error
+  }
+  if (job !== undefined) job.firstId ??= done
+}
+
+function isPromise(value: unknown): boolean {
+  return typeof (value as Partial<PromiseLike<unknown>> | null)?.then === 'function'
+}
+
+/** Returns the messages and codes of `error` and of the errors that it wraps, one on each line. */
 function describe(error: unknown, depth = 1): string {
   if (typeof error !== 'object' || error === null) return String(error)
-  const { message, code, cause } = error as Record<string, unknown>
+  const { message, code, errno, cause } = error as Record<string, unknown>
   const inner = cause === undefined || depth === CAUSES_MAX ? '' : describe(cause, depth + 1)
-  return [message, code, inner].map(String).join('\n').toWellFormed()
+  return [message, code, errno, inner].map(String).join('\n').toWellFormed()
 }

@@ -22,7 +22,13 @@ import {
 } from './bridge.js'
 import type { Client } from './client.js'
 import { errorOf, invalid, type QuorlockError } from './errors.js'
-import { runFence, type FenceOptions } from './fence.js'
+import {
+  hasUnawaitedFence,
+  NOT_AWAITED,
+  runFence,
+  runFenceSync,
+  type FenceOptions,
+} from './fence.js'
 import * as input from './input.js'
 import { EXPIRES_SOON_MS, keepAliveForListeners, waitUntilEnded } from './loss-signal.js'
 import { ticketTerms, type Send, type TicketOptions } from './publishing.js'
@@ -266,8 +272,8 @@ export class Guard {
 
   /**
    * Makes your SQL database reject this transaction if a newer holder of the lock has used the database. Call it first
-   * in the transaction, before any read, and roll back after any error. Create the tables with the output of
-   * `quorlock schema`.
+   * in the transaction, before any read, and roll back after any error except `AlreadyDoneError`. Create the tables with
+   * the output of `quorlock schema`.
    *
    * ```ts
    * await dataSource.transaction(async (tx) => {
@@ -278,13 +284,29 @@ export class Guard {
    *
    * @param execute runs one SQL statement in the open transaction, and returns its promise
    * @throws {LeaseLostError} if the lock was lost
-   * @throws {AlreadyDoneError} if an earlier transaction has committed `done`
-   * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, or this is a reader's guard
+   * @throws {AlreadyDoneError} if an earlier transaction has committed the job ID
+   * @throws {LockContendedError} if MySQL's snapshot is outdated. Retry the transaction.
+   * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, the job ID lacks a value, or this is
+   * a reader's guard
    * @throws {ConfigError} if a table is missing, or the guard has no fencing token
    * @throws {NotHeldError} if the lock was released or detached
    */
-  async fence(execute: (sql: string) => unknown, options?: FenceOptions): Promise<void> {
-    await runFence(this.#native, execute, options, this.#shared.other)
+  fence(execute: (sql: string) => unknown, options?: FenceOptions): Promise<void> {
+    return runFence(this, this.#fencedLocks(), execute, options)
+  }
+
+  /**
+   * Works like {@link Guard.fence} for a synchronous driver, such as better-sqlite3 or `node:sqlite`.
+   *
+   * ```ts
+   * db.transaction(() => {
+   *   guard.fenceSync((sql) => db.exec(sql), { done: `charge:${orderId}` })
+   *   // Read and write here.
+   * })()
+   * ```
+   */
+  fenceSync(execute: (sql: string) => unknown, options?: FenceOptions): void {
+    runFenceSync(this.#fencedLocks(), execute, options)
   }
 
   /**
@@ -673,8 +695,17 @@ export class Guard {
     return result
   }
 
+  #fencedLocks(): NativeGuard[] {
+    const { other } = this.#shared
+    return other === undefined ? [this.#native] : [other.#native, this.#native]
+  }
+
   /** Marks the guard as ended, so that it can be garbage-collected without a warning. */
   #end(outcome: Outcome = 'released'): void {
+    if (!this.#isEnded && hasUnawaitedFence(this)) {
+      const message = `the fence of ${inspect(this.resource)} ${NOT_AWAITED}.`
+      process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_FENCE' })
+    }
     this.#native.trace?.end(this.#native, outcome)
     this.#isEnded = true
     unpin(this)

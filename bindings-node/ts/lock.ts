@@ -4,6 +4,7 @@ import type { NativeClient, NativeGuard, NativeLock } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { Result } from './deferred-results.js'
+import { rejectUnawaitedFence } from './fence.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { acquireCall, type AcquireCall, type AcquireOptions } from './options.js'
@@ -274,6 +275,7 @@ export async function hold<T>(
   }
   if ((result.deferred.size === 0 && !guard.hasKeptWork) || !isHeld) {
     await guard.release().catch(() => undefined)
+    rejectUnawaitedFence(guard)
     return result.value
   }
   return within(() => result.releaseLater(guard))

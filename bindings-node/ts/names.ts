@@ -77,6 +77,11 @@ export function computedNameOf(field: string, value: unknown): string {
   return name
 }
 
+/** Returns the mistake that `name` seems to contain, such as "a missing value". */
+export function describeMistake(name: string): string | undefined {
+  return findMatch(COMPUTED_NAME_PATTERNS, name)?.problem
+}
+
 let isWarned = false
 
 /** Throws if `name` is certainly a mistake. Warns, once per process, if it may be one. */

@@ -6,7 +6,8 @@ import type { NativeGuard, NativeSchedule, RunReport } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion, type ResultOptions } from './deferred-results.js'
-import { AlreadyDoneError, errorOf, InternalError, invalid } from './errors.js'
+import { completesJob, runAsJob } from './done-ids.js'
+import { errorOf, InternalError, invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import type { InspectOptions } from './lock.js'
@@ -290,8 +291,7 @@ export class Schedule {
       }
     }
     // A firing that was already done must not hide the failure of another.
-    if (errors.length > 0)
-      throw errors.find((error) => !(error instanceof AlreadyDoneError)) ?? errors[0]
+    if (errors.length > 0) throw errors.find((error) => !completesJob(error)) ?? errors[0]
     return count
   }
 
@@ -356,9 +356,10 @@ async function runAndRecord<T>(guard: Guard, run: RunCall<T>, dueMs: number): Pr
   try {
     let result: T
     try {
-      result = await runToCompletion(guard, () => work(guard, guard.signal, new Date(dueMs)), run)
+      const call = (): T | PromiseLike<T> => work(guard, guard.signal, new Date(dueMs))
+      result = await runAsJob(guard.resource, () => runToCompletion(guard, call, run), warnOfRepeat)
     } catch (error) {
-      if (error instanceof AlreadyDoneError) {
+      if (completesJob(error)) {
         await complete(guard)
       } else if (signal?.aborted !== true) {
         guard.markFailed()
@@ -398,4 +399,8 @@ function millisecondsOf(due: unknown): number {
   const ms = new Date(due).getTime()
   if (Number.isNaN(ms)) throw invalid(field, 'is not a valid date')
   return ms
+}
+
+function warnOfRepeat(message: string): void {
+  process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_ALREADY_DONE' })
 }

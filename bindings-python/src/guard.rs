@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use quorlock::{ErrorKind, Guard, Mode};
+use quorlock::{ErrorKind, FenceOptions, Guard, Mode};
 
 use crate::arguments::{acquire_options, publish_options, span, text};
 use crate::bridge::NativeBridge;
 use crate::call::NativeCall;
 use crate::client::NativeClient;
-use crate::errors::{Raising, exception};
+use crate::errors::Raising;
 use crate::exit::Detached;
+use crate::fence::NativeFence;
 use crate::outbox::Delivery;
 use crate::ticket::NativeTicket;
 
@@ -156,26 +157,27 @@ impl NativeGuard {
         Ok(self.guard.check()?)
     }
 
-    #[pyo3(signature = (dialect, done))]
-    fn fence_statements(
+    /// Starts a fence. `job` has the name of the running job, and the first ID that it has recorded.
+    fn start_fence(
         &self,
         dialect: &Bound<'_, PyAny>,
         done: Option<&Bound<'_, PyAny>>,
-    ) -> Raising<Vec<String>> {
-        let dialect = text("fence.dialect", dialect)?.parse()?;
-        let done = done.map(|done| text("fence.done", done)).transpose()?;
-        Ok(self.guard.fence_statements(dialect, done.as_deref())?)
-    }
-
-    /// Returns the exception for a fence statement that failed with `message`, if the engine recognises the failure.
-    fn fence_error<'py>(
-        &self,
-        py: Python<'py>,
-        statement: &str,
-        message: &str,
-    ) -> PyResult<Option<Bound<'py, PyAny>>> {
-        let error = self.guard.fence_error(statement, message);
-        error.map(|error| exception(py, &error)).transpose()
+        unless_done: Option<&Bound<'_, PyAny>>,
+        snapshot: &Bound<'_, PyAny>,
+        job: Option<(String, Option<String>)>,
+    ) -> Raising<NativeFence> {
+        let mut options = FenceOptions::new(text("fence.dialect", dialect)?.parse()?)
+            .snapshot(text("fence.snapshot", snapshot)?.parse()?);
+        if let Some(id) = done {
+            options = options.done(text("fence.done", id)?);
+        }
+        if let Some(id) = unless_done {
+            options = options.unless_done(text("fence.unless_done", id)?);
+        }
+        if let Some((name, first)) = job {
+            options = options.in_job(&name, first.as_deref());
+        }
+        Ok(NativeFence(self.guard.start_fence(options)?))
     }
 
     fn release(&self) -> NativeCall {

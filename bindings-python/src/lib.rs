@@ -14,6 +14,7 @@ mod credentials;
 mod election;
 mod errors;
 mod exit;
+mod fence;
 mod guard;
 mod host;
 mod lock;
@@ -45,6 +46,7 @@ fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<client::NativeClient>()?;
     module.add_class::<credentials::NativeAsked>()?;
     module.add_class::<election::NativeElection>()?;
+    module.add_class::<fence::NativeFence>()?;
     module.add_class::<guard::NativeGuard>()?;
     module.add_class::<lock::NativeLock>()?;
     module.add_class::<lock::NativeRwLock>()?;

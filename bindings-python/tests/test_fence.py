@@ -1,17 +1,20 @@
 # mypy: ignore-errors
-"""`guard.fence()` on SQLite. tests/services covers PostgreSQL and MariaDB."""
+"""`guard.fence()` on SQLite. tests/services covers PostgreSQL, MySQL and MariaDB."""
 
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from quorlock import (
     AlreadyDoneError,
+    AsyncGuard,
     Client,
     ConfigError,
     InvalidArgumentError,
@@ -90,6 +93,13 @@ def test_holders_of_different_permits_and_lock_types_do_not_reject_each_other(cl
         ({"dialect": "oracle"}, "fence.dialect"),
         ({"dialect": None}, "fence.dialect"),
         ({"dialect": "sqlite", "done": ""}, "fence.done"),
+        ({"dialect": "sqlite", "done": "debit:None"}, "fence.done"),
+        ({"dialect": "sqlite", "done": "debit-None"}, "fence.done"),
+        ({"dialect": "sqlite", "done": "debit:None:None"}, "fence.done"),
+        ({"dialect": "sqlite", "done": "Order object (None)"}, "fence.done"),
+        ({"dialect": "sqlite", "unless_done": "None"}, "fence.unless_done"),
+        ({"dialect": "sqlite", "done": "a", "unless_done": "b"}, "fence.unless_done"),
+        ({"dialect": "sqlite", "snapshot": "on"}, "fence.snapshot"),
         ({"dialect": "sqlite", "done": 42}, "fence.done"),
         ({"dialect": "sqlite", "done": "x" * 1025}, "fence.done"),
     ],
@@ -158,6 +168,84 @@ def test_async_guard_awaits_each_statement(async_client, db):
                 await guard.fence(execute, dialect="sqlite", done="job")
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("job", "warnings"), [("charge:42:None", 1), ("a:b:None", 1), ("debit:", 1), ("city:Nonesuch", 0)]
+)
+def test_doubtful_id_commits_and_its_repeat_warns(client, db, caplog, job, warnings):
+    with client.mutex("a") as guard:
+        with db:
+            guard.fence(db.execute, dialect="sqlite", done=job)
+        with pytest.raises(AlreadyDoneError), db:
+            guard.fence(db.execute, dialect="sqlite", done=job)
+    assert sum("missing value" in line for line in caplog.messages) == warnings
+
+
+def test_autocommit_is_rejected_before_done_is_written(client, db):
+    db.isolation_level = None
+    with client.mutex("a") as guard, pytest.raises(InvalidArgumentError, match="outside a transaction"):
+        guard.fence(db.execute, dialect="sqlite", done="job")
+    assert (names(db, "quorlock_done"), db.in_transaction) == ([], False)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_async_guard_fences_blocking_code_without_await(async_client, db):
+    async def main():
+        async with async_client, async_client.mutex("a") as guard:
+            guard.fence(db.execute, dialect="sqlite", done="job")
+            with pytest.raises(AlreadyDoneError):
+                guard.fence(db.execute, dialect="sqlite", done="job")
+
+    asyncio.run(main())
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_missing_await_fails_the_block_and_records_nothing(async_client, db, caplog):
+    async def execute(sql):
+        return db.execute(sql)
+
+    async def main():
+        async with async_client, async_client.mutex("a") as guard:
+            guard.fence(execute, dialect="sqlite", done="job")
+            await asyncio.sleep(0.01)
+
+    with pytest.raises(InvalidArgumentError, match="not awaited"):
+        asyncio.run(main())
+    assert names(db, "quorlock_done") == []
+    assert sum("not awaited" in line for line in caplog.messages) == 1
+
+
+def test_async_function_that_runs_no_statement_is_rejected(async_client):
+    async def main():
+        async with async_client, async_client.mutex("a") as guard:
+            await guard.fence(mock.AsyncMock(return_value=None))
+            with pytest.raises(InvalidArgumentError, match="runs no statements"):
+                await guard.fence(lambda sql: None)
+
+    asyncio.run(main())
+
+
+def test_async_fence_is_still_a_coroutine_function_for_mocks():
+    assert inspect.iscoroutinefunction(AsyncGuard.fence)
+    guard = mock.create_autospec(AsyncGuard, instance=True)
+    asyncio.run(guard.fence(print, done="job"))
+    guard.fence.assert_awaited_once_with(print, done="job")
+    with mock.patch.object(AsyncGuard, "fence") as patched:
+        assert isinstance(patched, mock.AsyncMock)
+
+
+def test_scheduled_batch_that_stops_at_a_repeat_is_recorded_as_failed(client, db):
+    def pay(guard, numbers):
+        for number in numbers:
+            with db:
+                guard.fence(db.execute, dialect="sqlite", done=f"pay:{number}")
+
+    payroll = client.schedule("payroll")
+    payroll.run_now(lambda guard, due: pay(guard, [1, 2]))
+    with pytest.raises(AlreadyDoneError):
+        payroll.run(lambda guard, due: pay(guard, [1, 2, 3]))
+    assert payroll.last_run().outcome == "failed"
 
 
 def test_guide_has_the_current_schema_and_prunes_only_old_rows(client, db):

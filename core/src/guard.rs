@@ -4,6 +4,8 @@
 //! and each owns one *share* of the lease. Each method checks that the guard is usable and then starts a task on the
 //! engine. The check for a fork always comes first, because a child must not lock the mutexes that it inherited.
 
+mod fence;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +21,6 @@ use crate::quorum::{
     DONE_POLL_INTERVAL, Loss, Released, is_job_done, no_quorum_message, start_release,
 };
 use crate::runtime::{CallStyle, Pending, forked_error};
-use crate::sql::{Dialect, explain_failure, fence_statements};
 use crate::types::{FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl};
 
 /// A held lock.
@@ -148,61 +149,6 @@ impl Guard {
     /// Returns `None` if fencing is off, or if the ACL on a majority of nodes denies the commands that fencing needs.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.share.fence.or_else(|| self.lease().fence())
-    }
-
-    /// Returns the SQL statements that make a database reject a transaction of this guard if a newer holder has used
-    /// that database. With `done`, they also record that job ID, and reject a repeat. Does no I/O.
-    ///
-    /// Run the statements one by one at the start of the transaction, before it reads anything. If one fails, roll back
-    /// and call [`Guard::fence_error`]. [`Dialect::schema`] returns the tables that the statements need.
-    ///
-    /// ```
-    /// # use quorlock::{Dialect, blocking::Client};
-    /// # fn execute(_: &str) -> Result<(), std::io::Error> { Ok(()) }
-    /// # let client = Client::connect(["memory://fence-doc"])?;
-    /// let guard = client.mutex("account:7").acquire(())?;
-    /// execute("BEGIN")?;
-    /// for statement in guard.fence_statements(Dialect::Postgresql, Some("charge:42"))? {
-    ///     if let Err(error) = execute(&statement) {
-    ///         execute("ROLLBACK")?;
-    ///         return Err(match guard.fence_error(&statement, &error.to_string()) {
-    ///             Some(explained) => explained.into(),
-    ///             None => error.into(),
-    ///         });
-    ///     }
-    /// }
-    /// // Read and write here.
-    /// execute("COMMIT")?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
-    /// # Errors
-    /// * The errors of [`Guard::check`].
-    /// * `InvalidArgument` for a read/write lock that is not in write mode, or if `done` is empty or longer than 1,024
-    ///   bytes.
-    /// * `Config` if the guard has no fencing token.
-    pub fn fence_statements(&self, dialect: Dialect, done: Option<&str>) -> Result<Vec<String>> {
-        self.check_for("fence")?;
-        let statements = match (self.mode(), self.fencing_token()) {
-            (Some(mode), _) if mode != Mode::Write => {
-                let message = "holds a read lock, and the tokens of readers have no order. Acquire the write lock, or upgrade first";
-                Err(Error::invalid("guard", message))
-            }
-            (_, None) => {
-                let message = "the lock has no fencing token. Turn fencing on, and allow the Redis user to run ZADD and ZSCORE in scripts";
-                Err(Error::new(ErrorKind::Config, message))
-            }
-            (_, Some(token)) => fence_statements(dialect, &self.lease().held.keys, token, done),
-        };
-        statements.map_err(|error| self.lease().annotate("fence", error))
-    }
-
-    /// Returns the reason why one of the [`Guard::fence_statements`] failed with the database's `message`.
-    ///
-    /// The error is `LeaseLost` for a stale token, `AlreadyDone` for a repeated job, `Config` for a missing table, and
-    /// `InvalidArgument` for autocommit or a wrong dialect. Returns `None` for other failures, such as a deadlock.
-    pub fn fence_error(&self, statement: &str, message: &str) -> Option<Error> {
-        explain_failure(statement, message).map(|error| self.lease().annotate("fence", error))
     }
 
     /// Returns true if the lock was adopted from a ticket, and so has been held continuously since the publisher

@@ -76,7 +76,7 @@ pub use crate::report::{
 pub use crate::runtime::{Canceller, Pending, Process, Pulse};
 #[doc(hidden)]
 pub use crate::runtime::{enable_fd_guard, lose_engine, start_batched};
-pub use crate::sql::Dialect;
+pub use crate::sql::{Dialect, Fence, FenceOptions, SnapshotCheck};
 pub use crate::types::{Fencing, FencingToken, Mode, Ticket};
 pub use error::{
     Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result, TicketState,

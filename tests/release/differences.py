@@ -84,6 +84,14 @@ PYTHON: dict[str, str] = {
 }
 
 NODE: dict[str, str] = {
+    **dict.fromkeys(
+        (
+            "fence.test.ts::the database rejects a holder that is paused inside the call",
+            "fence.test.ts::only a committed job is done: ca4f34b8ffde070dcf16c1e45dd806eb",
+            "fence.test.ts::only a committed job is done: 9d6520232b18eb389ea68aeb4153de46",
+        ),
+        "The test fences on SQLite in autocommit, which protects nothing and is now an error.",
+    ),
     "bullmq.test.ts::a job that cannot take its lock along fails for good, instead of looking done": (
         "The ticket now stays usable if the broker rejects the update, so BullMQ retries the job."
     ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from databases import Database, running_mariadb, running_postgresql
+from databases import Database, running_mariadb, running_mysql, running_postgresql
 from servers import Server, Servers
 
 if TYPE_CHECKING:
@@ -33,8 +33,29 @@ def mariadb(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
         yield database
 
 
+@pytest.fixture(scope="session")
+def mysql(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
+    """Starts MySQL. All tests share the database."""
+    with running_mysql(tmp_path_factory.mktemp("mysql")) as database:
+        yield database
+
+
+@pytest.fixture(scope="session", params=["mysql", "mariadb"])
+def innodb(request: pytest.FixtureRequest) -> Database:
+    """Runs a test once with MySQL and once with MariaDB."""
+    selected: Database = request.getfixturevalue(request.param)
+    return selected
+
+
+@pytest.fixture(scope="session", params=["postgresql", "mysql", "mariadb"])
+def any_database(request: pytest.FixtureRequest) -> Database:
+    """Runs a test once with each database."""
+    selected: Database = request.getfixturevalue(request.param)
+    return selected
+
+
 @pytest.fixture(scope="session", params=["postgresql", "mariadb"])
 def database(request: pytest.FixtureRequest) -> Database:
-    """Runs a test once with each database."""
+    """Runs a slow test once with each dialect."""
     selected: Database = request.getfixturevalue(request.param)
     return selected

@@ -1,4 +1,4 @@
-"""Starts PostgreSQL and MariaDB on free loopback ports, with Quorlock's tables and without fsync."""
+"""Starts PostgreSQL, MySQL and MariaDB on free loopback ports, with Quorlock's tables and without fsync."""
 
 from __future__ import annotations
 
@@ -139,6 +139,24 @@ def running_mariadb(directory: Path) -> Generator[Database, None, None]:
         command += [f"--user={UNPRIVILEGED.pw_name}"] if UNPRIVILEGED else []
         options = {"cwd": data, "env": environment}
         with _serving(server, command, directory / "mariadb.log", signal.SIGKILL, options):
+            yield server.create("app")
+
+
+@contextlib.contextmanager
+def running_mysql(directory: Path) -> Generator[Database, None, None]:
+    """Starts MySQL, which writes its log to `directory`."""
+    mysqld = program("mysqld", "mysql-server")
+    server = Database("mysql", free_port(), user="root", name="information_schema")
+    with tempfile.TemporaryDirectory(prefix="quorlock-database-") as data:
+        command = [mysqld, "--no-defaults", f"--datadir={data}/data", f"--tmpdir={data}"]
+        command += ["--innodb-flush-log-at-trx-commit=0", "--sync-binlog=0", "--innodb-doublewrite=OFF"]
+        command += ["--innodb-use-native-aio=0", "--innodb-redo-log-capacity=8M"]
+        # The user nobody may be unable to read the installation's plugins and messages.
+        command += ["--user=root"] if UNPRIVILEGED else []
+        subprocess.run([*command, "--initialize-insecure"], check=True, capture_output=True)
+        command += [f"--bind-address={server.host}", f"--port={server.port}", "--mysqlx=0"]
+        command += [f"--socket={data}/socket"]
+        with _serving(server, command, directory / "mysql.log", signal.SIGKILL, {"cwd": data}):
             yield server.create("app")
 
 

@@ -37,8 +37,8 @@ def empty(server: Database) -> Database:
 
 
 @pytest.fixture
-def db(database: Database) -> Database:
-    return empty(database)
+def db(any_database: Database) -> Database:
+    return empty(any_database)
 
 
 @pytest.fixture
@@ -230,7 +230,7 @@ def test_blocked_fence_reads_the_previous_holders_commit(
     older, newer = holders
     db.query("CREATE TABLE accounts AS SELECT 100 AS balance")
     if db.dialect == "mysql":
-        assert db.query("SELECT @@tx_isolation") == [("REPEATABLE-READ",)]
+        assert db.query("SHOW VARIABLES LIKE 't%\\_isolation'")[0][1] == "REPEATABLE-READ"
     if has_fence_row:
         commit_fence(older, db)
 

@@ -103,6 +103,10 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Handle("inspection") if function.name.ends_with("_slot") => "made.slots".to_owned(),
         Class::Handle(kind) => format!("made.{kind}"),
         Class::Text if name == "dialect" => "\"sqlite\"".to_owned(),
+        Class::Text if name == "snapshot" => "\"off\"".to_owned(),
+        Class::Text if name.ends_with("done") && function.name.ends_with("_with") => {
+            "NULL".to_owned()
+        }
         Class::Text if name == "text" => "made.text".to_owned(),
         Class::Text if function.name.ends_with("_simulate_loss") => "\"held\"".to_owned(),
         Class::Text => "\"free\"".to_owned(),
@@ -196,7 +200,7 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
             case(
                 "NULL",
                 "NULL".to_owned(),
-                Some(if function.name.ends_with("_fence") {
+                Some(if function.name.contains("_fence") {
                     OK
                 } else {
                     INVALID

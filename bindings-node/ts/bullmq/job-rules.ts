@@ -12,6 +12,7 @@
 
 import { Client } from '../client.js'
 import { runToCompletion } from '../deferred-results.js'
+import { BATCH_ADVICE, completesJob, runAsJob } from '../done-ids.js'
 import {
   AlreadyDoneError,
   ClientClosedError,
@@ -23,6 +24,7 @@ import {
   NotHeldError,
   QuorumUnavailableError,
 } from '../errors.js'
+import { hasUnawaitedFence } from '../fence.js'
 import type { Guard } from '../guard.js'
 import { hold, type Lock } from '../lock.js'
 import { waitUntilFreed } from '../loss-signal.js'
@@ -42,6 +44,7 @@ import {
 import { isOnce, keyOf, type Key } from './key.js'
 import { limitFor, rejectPublishedPermit } from './limit.js'
 import { DEFAULT_QUEUE_WAIT_MS, lockFromData, withTicket, type JobLock } from './locked-data.js'
+import { warn } from './log.js'
 import { isOlderCopy, publishGuard } from './older-copies.js'
 import type { Settings } from './processor-options.js'
 import type { QueuedJob } from './queued-job.js'
@@ -415,17 +418,29 @@ export class JobRules<T, R> {
   }
 
   /** Calls `work`, and waits for unfinished work that it returns. `AlreadyDoneError` completes the job. */
-  #call(work: Work<R>, guard: Guard | null, signal: AbortSignal): Promise<R | undefined> {
+  async #call(work: Work<R>, guard: Guard | null, signal: AbortSignal): Promise<R | undefined> {
+    const { queued } = this
+    const warnOfRepeat = (message: string): void => {
+      warn(this.client, 'QUORLOCK_ALREADY_DONE', message)
+    }
     const unlessDone = async (): Promise<R | undefined> => {
       try {
-        return await work(guard, signal)
+        return await runAsJob(queued.fullName, () => work(guard, signal), warnOfRepeat)
       } catch (error) {
+        if (completesJob(error))
+          return queued.skip(`the job's work is already done: ${error.message}`)
         if (!(error instanceof AlreadyDoneError)) throw error
-        return this.queued.skip(`the job's work is already done: ${error.message}`)
+        throw queued.permanent(error, BATCH_ADVICE)
       }
     }
     const { inspectResult } = this.settings
-    return runToCompletion(guard, unlessDone, { field: 'work', inspectResult })
+    try {
+      return await runToCompletion(guard, unlessDone, { field: 'work', inspectResult })
+    } catch (error) {
+      // The transaction has committed without its `done` ID, so each retry would repeat it.
+      const isUnfenced = error instanceof InvalidArgumentError && error.field === 'fence'
+      throw isUnfenced && hasUnawaitedFence(guard) ? queued.permanent(error) : error
+    }
   }
 
   // After a failure.

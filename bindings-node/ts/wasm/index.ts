@@ -22,6 +22,7 @@ export {
   NativeAsked,
   NativeClient,
   NativeElection,
+  NativeFence,
   NativeGuard,
   NativeSchedule,
 } from './proxies.js'

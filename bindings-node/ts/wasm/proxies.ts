@@ -27,6 +27,7 @@ export class Remote {
 
 export class NativeClient extends Remote {}
 export class NativeGuard extends Remote {}
+export class NativeFence extends Remote {}
 export class NativeElection extends Remote {}
 export class NativeSchedule extends Remote {}
 export class NativeAsked extends Remote {}
@@ -34,6 +35,7 @@ export class NativeAsked extends Remote {}
 export const CLASSES: Readonly<Record<string, typeof Remote>> = {
   NativeClient,
   NativeGuard,
+  NativeFence,
   NativeElection,
   NativeSchedule,
   NativeAsked,

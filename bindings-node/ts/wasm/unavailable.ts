@@ -50,6 +50,6 @@ export function engineStopped(reason: string): Failure {
 /** Returns the result of calling `method` on an engine that is unavailable because of `failure`. */
 export function unavailableResult(method: string, failure: Failure): unknown {
   if (method in GETTER_DEFAULTS) return GETTER_DEFAULTS[method]
-  const checksLock = method === 'check' || method === 'fenceStatements'
+  const checksLock = method === 'check' || method === 'startFence'
   return checksLock ? { ...failure, code: 'QUORLOCK_LEASE_LOST' } : failure
 }

@@ -47,6 +47,7 @@ class Holding:
     _is_in_step = False
     # The release has started in the background, and `is_held` may still be true for a moment.
     _is_releasing = False
+    _unawaited_fences = 0
 
     def __init__(
         self,

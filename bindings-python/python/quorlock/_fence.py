@@ -2,48 +2,144 @@
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
 import inspect
-from typing import TYPE_CHECKING
+import weakref
+from typing import TYPE_CHECKING, Any
 
-from quorlock.errors import invalid
+from quorlock import _done_ids
+from quorlock._events import logger
+from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Awaitable, Callable, Coroutine
+    from types import CodeType
 
-    from quorlock._quorlock import NativeGuard
+    from quorlock._base_guard import Holding
 
 # The number of exceptions that are read from a chain of causes.
 _CAUSES_MAX = 5
 
+NOT_AWAITED = "was not awaited, so the transaction was not fenced. Use `await guard.fence(...)`"
 
-def fence(
-    native: NativeGuard, execute: Callable[[str], object], dialect: str, done: str | None
-) -> None:
+# The functions that return no result, but have shown that they run their statements.
+_verified: weakref.WeakSet[CodeType] = weakref.WeakSet()
+
+
+def fence(guard: Holding, execute: Callable[[str], object], **options: Any) -> None:
     """Runs the statements with a blocking function."""
-    _check_function(execute)
-    for statement in native.fence_statements(dialect, done):
-        with _explaining(native, statement):
-            result = execute(statement)
-        if inspect.isawaitable(result):
-            if inspect.iscoroutine(result):
-                result.close()
-            raise invalid(
-                "fence.execute",
-                "is asynchronous, so it runs no statement in a blocking call. "
-                "Use AsyncClient and `await guard.fence(...)`",
-            )
+    if (pending := _Run(guard, execute, **options).advance()) is not None:
+        if inspect.iscoroutine(pending):
+            pending.close()
+        raise invalid(
+            "fence.execute",
+            "is asynchronous, so it runs no statement in a blocking call. "
+            "Use AsyncClient and `await guard.fence(...)`",
+        )
 
 
-async def fence_async(
-    native: NativeGuard, execute: Callable[[str], object], dialect: str, done: str | None
-) -> None:
-    """Runs the statements with an asynchronous or a blocking function."""
-    _check_function(execute)
-    for statement in native.fence_statements(dialect, done):
-        with _explaining(native, statement):
-            if inspect.isawaitable(result := execute(statement)):
-                await result
+def start_async(
+    guard: Holding, execute: Callable[[str], object], **options: Any
+) -> Coroutine[Any, Any, None]:
+    """Runs the statements of a blocking function now, and returns a coroutine for an async function.
+
+    A missing `await` therefore does no harm in blocking code. An async function gets only the first
+    statement, which records nothing, until the coroutine is awaited.
+    """
+    run = _Run(guard, execute, **options)
+    if inspect.isfunction(execute) and execute.__code__ not in _verified:
+        run.unverified = execute.__code__
+    first = run.advance()
+
+    async def fence() -> None:
+        pending = first
+        if pending is not None:
+            guard._unawaited_fences -= 1
+            report.detach()
+        while pending is not None:
+            try:
+                result = await pending
+            except Exception as error:
+                pending = run.advance(error)
+            else:
+                run.note_result(result)
+                pending = run.advance()
+
+    coroutine = fence()
+    if first is not None:
+        guard._unawaited_fences += 1
+        report = weakref.finalize(coroutine, logger.error, "fence %r %s", guard.resource, NOT_AWAITED)
+    return coroutine
+
+
+class _Run:
+    """One call of `guard.fence()`."""
+
+    unverified: CodeType | None = None
+    """The code of a function that may have dropped an async driver's coroutine."""
+
+    def __init__(
+        self,
+        guard: Holding,
+        execute: Callable[[str], object],
+        *,
+        dialect: str = "postgresql",
+        done: str | None = None,
+        unless_done: str | None = None,
+        snapshot: str = "warn",
+    ) -> None:
+        _check_function(execute)
+        _done_ids.check("fence.done", done)
+        _done_ids.check("fence.unless_done", unless_done)
+        self._execute, self._done, self._job_id = execute, done, done or unless_done or ""
+        self._job = job = _done_ids.current_job()
+        self._verifying: CodeType | None = None
+        self._cause: Exception | None = None
+        in_job = None if job is None else (job.name, job.first_id)
+        self._native = guard._native.start_fence(dialect, done, unless_done, snapshot, in_job)
+
+    def advance(self, failure: Exception | None = None) -> Awaitable[object] | None:
+        """Runs statements until one returns an awaitable, and returns that. Returns `None` at the end.
+
+        `failure` is the error of the previous awaitable.
+        """
+        while (statement := self._next_statement(failure)) is not None:
+            try:
+                result, failure = self._execute(statement), None
+            except Exception as error:
+                failure = error
+            else:
+                if inspect.isawaitable(result):
+                    return result
+                self.note_result(result)
+        # An expected failure's traceback would keep the caller's frames alive until the next collection.
+        self._cause = failure = None
+        if self._verifying is not None:
+            _verified.add(self._verifying)
+        if self._job is not None and self._job.first_id is None:
+            self._job.first_id = self._done
+        return None
+
+    def note_result(self, result: object) -> None:
+        """Makes a function that returns nothing show that it runs its statements."""
+        if result is None and self.unverified is not None:
+            self._verifying = self.unverified
+            self._native.verify_caller()
+        self.unverified = None
+
+    def _next_statement(self, failure: Exception | None) -> str | None:
+        if failure is not None:
+            self._cause = failure
+        try:
+            return self._native.next_statement(None if failure is None else _describe(failure))
+        except (QuorlockError, asyncio.CancelledError) as error:
+            explained = error
+        if failure is not None and isinstance(explained, asyncio.CancelledError):
+            # The application must handle this failure as usual, as it would a deadlock.
+            raise failure
+        if isinstance(explained, AlreadyDoneError):
+            _done_ids.note_repeat(explained, self._job_id, stops_batch=self._native.stops_batch())
+        raise explained from self._cause
 
 
 def _check_function(execute: Callable[[str], object]) -> None:
@@ -57,24 +153,14 @@ def _check_function(execute: Callable[[str], object]) -> None:
         )
 
 
-@contextlib.contextmanager
-def _explaining(native: NativeGuard, statement: str) -> Generator[None]:
-    """Replaces a database error with Quorlock's error, if the engine recognises it."""
-    try:
-        yield
-    except Exception as error:
-        explained = native.fence_error(statement, _describe(error))
-        if explained is None:
-            raise
-        raise explained from error
-
-
 def _describe(error: BaseException | None) -> str:
-    """Returns the messages and SQLSTATE codes of `error` and of the errors that it wraps."""
+    """Returns the messages and codes of `error` and of the errors that it wraps, one on each line."""
     parts: list[object] = []
     for _ in range(_CAUSES_MAX):
         if error is None:
             break
-        parts += [error, getattr(error, "sqlstate", ""), getattr(error, "pgcode", "")]
+        parts += [error, *(getattr(error, name, "") for name in ("sqlstate", "pgcode", "errno"))]
+        # The first argument of a MySQL driver's error is the error number.
+        parts += [number for number in error.args[:1] if isinstance(number, int)]
         error = error.__cause__
     return "\n".join(map(str, parts)).encode(errors="replace").decode()

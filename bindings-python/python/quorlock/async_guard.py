@@ -10,10 +10,11 @@ from weakref import WeakMethod
 
 from quorlock import _fence, _holders
 from quorlock._base_guard import Holding
+from quorlock._eager import started_by
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
 from quorlock._sending import check_send, warn_of_short_ticket
-from quorlock.errors import ForkedProcessError, QuorlockError
+from quorlock.errors import ForkedProcessError, QuorlockError, invalid
 from quorlock.guard import lost_in_block
 from quorlock.reports import Released
 from quorlock.ticket import Ticket
@@ -59,34 +60,46 @@ class AsyncGuard(Holding):
         """An event that is set when the lock is lost. You can check it or wait for it."""
         return AsyncLostEvent(self)
 
+    @started_by(_fence.start_async)
     async def fence(
         self,
         execute: Callable[[str], object],
         *,
         dialect: str = "postgresql",
         done: str | None = None,
+        unless_done: str | None = None,
+        snapshot: str = "warn",
     ) -> None:
         """Makes your SQL database reject this transaction if a newer holder has used the database.
 
-        Call it first in the transaction, before any read, and roll back after any error. Create the
-        tables with the output of `quorlock schema`.
+        Call it first in the transaction, before any read, and roll back after any error except
+        `AlreadyDoneError`. Create the tables with the output of `quorlock schema`.
 
         Args:
             execute: A function that runs one SQL statement in the open transaction, such as
-                `connection.execute`. Its result is awaited if it is awaitable.
+                `connection.execute`. Its result is awaited if it is awaitable. A blocking function
+                runs during the call, so blocking code under `sync_to_async` is fenced too.
             dialect: `postgresql`, `mysql` (also for MariaDB) or `sqlite`.
             done: A job ID of at most 1,024 bytes to record in the same transaction. Use an ID that is
                 the same for every attempt of the job, and pass it only to the job's last fence.
+            unless_done: A job ID to test without recording it, for example before a slow call.
+            snapshot: Applies if a MySQL transaction reads a snapshot from before the previous
+                holder's commit. `warn` logs a warning, `strict` raises `LockContendedError`, and `off`
+                is for transactions that read with `FOR UPDATE`. With `warn`, a transaction's second
+                fence also raises.
 
         Raises:
             LeaseLostError: The lock was lost.
-            AlreadyDoneError: An earlier transaction has committed `done`.
-            InvalidArgumentError: No transaction is open, the dialect is wrong, or this is a
-                reader's guard.
+            AlreadyDoneError: An earlier transaction has committed the job ID.
+            LockContendedError: The snapshot is outdated. Retry the transaction.
+            InvalidArgumentError: No transaction is open, the dialect is wrong, the job ID lacks a
+                value, or this is a reader's guard.
             ConfigError: A table is missing, or the guard has no fencing token.
             NotHeldError: The guard was released or detached.
         """
-        await _fence.fence_async(self._native, execute, dialect, done)
+        await _fence.start_async(
+            self, execute, dialect=dialect, done=done, unless_done=unless_done, snapshot=snapshot
+        )
 
     def reenter(self) -> AsyncGuard:
         """Returns another guard for the same lock, for nested use. Does no I/O.
@@ -361,6 +374,8 @@ class AsyncGuard(Holding):
             pass
         if is_lost and error is None:
             raise lost_in_block(self)
+        if self._unawaited_fences and error is None:
+            raise invalid("fence", _fence.NOT_AWAITED)
 
 
 class AsyncLostEvent:

@@ -8,7 +8,7 @@ import inspect
 import time
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock import _firings, _scheduled_calls, _scopes
+from quorlock import _done_ids, _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
 from quorlock._outcomes import outcome_of
 from quorlock._stopping import Stop, Stopped
@@ -212,9 +212,9 @@ class AsyncSchedule:
             async with guard:
                 scope_token = _scopes.begin(guard)
                 try:
-                    hold_for(
-                        await _awaited(work(guard, due)), guard, inspect_result=options.inspect_result
-                    )
+                    with _done_ids.running(self._name):
+                        result = await _awaited(work(guard, due))
+                    hold_for(result, guard, inspect_result=options.inspect_result)
                 except BaseException as error:
                     if (outcome := outcome_of(error)) == "interrupted":
                         raise

@@ -62,11 +62,13 @@ class Guard(Holding):
         *,
         dialect: str = "postgresql",
         done: str | None = None,
+        unless_done: str | None = None,
+        snapshot: str = "warn",
     ) -> None:
         """Makes your SQL database reject this transaction if a newer holder has used the database.
 
-        Call it first in the transaction, before any read, and roll back after any error. Create the
-        tables with the output of `quorlock schema`.
+        Call it first in the transaction, before any read, and roll back after any error except
+        `AlreadyDoneError`. Create the tables with the output of `quorlock schema`.
 
         Args:
             execute: A function that runs one SQL statement in the open transaction, such as
@@ -74,16 +76,24 @@ class Guard(Holding):
             dialect: `postgresql`, `mysql` (also for MariaDB) or `sqlite`.
             done: A job ID of at most 1,024 bytes to record in the same transaction. Use an ID that is
                 the same for every attempt of the job, and pass it only to the job's last fence.
+            unless_done: A job ID to test without recording it, for example before a slow call.
+            snapshot: Applies if a MySQL transaction reads a snapshot from before the previous
+                holder's commit. `warn` logs a warning, `strict` raises `LockContendedError`, and `off`
+                is for transactions that read with `FOR UPDATE`. With `warn`, a transaction's second
+                fence also raises.
 
         Raises:
             LeaseLostError: The lock was lost.
-            AlreadyDoneError: An earlier transaction has committed `done`.
-            InvalidArgumentError: No transaction is open, the dialect is wrong, or this is a
-                reader's guard.
+            AlreadyDoneError: An earlier transaction has committed the job ID.
+            LockContendedError: The snapshot is outdated. Retry the transaction.
+            InvalidArgumentError: No transaction is open, the dialect is wrong, the job ID lacks a
+                value, or this is a reader's guard.
             ConfigError: A table is missing, or the guard has no fencing token.
             NotHeldError: The guard was released or detached.
         """
-        _fence.fence(self._native, execute, dialect, done)
+        _fence.fence(
+            self, execute, dialect=dialect, done=done, unless_done=unless_done, snapshot=snapshot
+        )
 
     def reenter(self) -> Guard:
         """Returns another guard for the same lock, for nested use. Does no I/O.

@@ -7,7 +7,7 @@ import functools
 import time
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock import _firings, _scheduled_calls, _scopes
+from quorlock import _done_ids, _firings, _scheduled_calls, _scopes
 from quorlock._deferred_results import hold_for
 from quorlock._outcomes import outcome_of
 from quorlock._stopping import Stop, Stopped
@@ -267,7 +267,8 @@ class Schedule:
             with guard:
                 scope_token = _scopes.begin(guard)
                 try:
-                    hold_for(work(guard, due), guard, inspect_result=options.inspect_result)
+                    with _done_ids.running(self._name):
+                        hold_for(work(guard, due), guard, inspect_result=options.inspect_result)
                 except BaseException as error:
                     if (outcome := outcome_of(error)) == "interrupted":
                         raise

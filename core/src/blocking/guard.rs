@@ -7,7 +7,7 @@ use crate::config::{AcquireOptions, PublishOptions};
 use crate::error::{Error, Result};
 use crate::quorum::{Loss, Released};
 use crate::runtime::{Pending, start_and_wait};
-use crate::sql::Dialect;
+use crate::sql::{Dialect, Fence, FenceOptions};
 use crate::types::{FencingToken, Mode, Ticket};
 
 /// A held lock. Blocking version of [`crate::Guard`]. Dropping it releases the lock in the background.
@@ -77,6 +77,14 @@ impl Guard {
     /// Same as [`crate::Guard::check`].
     pub fn check(&self) -> Result<()> {
         self.inner.check()
+    }
+
+    /// Starts a fence, which makes a SQL database reject a stale holder and a repeated job. Does no I/O.
+    ///
+    /// # Errors
+    /// Same as [`crate::Guard::start_fence`].
+    pub fn start_fence(&self, options: FenceOptions) -> Result<Fence> {
+        self.inner.start_fence(options)
     }
 
     /// Returns the SQL statements that check the fencing token, and record the job `done`. Does no I/O.

@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
@@ -21,6 +22,7 @@ use crate::report::schema::{Kind, Value, field_types, report};
 use crate::report::stats::{Counters, Stats, micros};
 use crate::report::warnings::Warning;
 use crate::runtime::run_user_callback;
+use crate::sql::FenceWarning;
 use crate::types::{BreakNotice, Keys};
 
 // These messages follow a node's address. They are shared by `tracing` and `Event::message`.
@@ -66,7 +68,7 @@ pub enum EventKind {
     LeftBehind,
     /// A node has a configuration problem that makes locks less safe, such as an eviction policy that can delete them.
     /// Emitted once, after the first connection to the node. Also emitted with a `resource` if a schedule's run seems
-    /// to hang.
+    /// to hang, or if a fence may not protect its transaction.
     Warned,
     /// A node is unreachable or unusable. It does not count towards a majority until the client emits
     /// [`EventKind::NodeBack`] for it.
@@ -205,6 +207,7 @@ impl Event {
     #[doc(hidden)]
     pub fn alert(&self) -> Option<Alert<'_>> {
         let (code, once_key) = match self.kind {
+            EventKind::Warned if self.detail.starts_with("fence_") => ("QUORLOCK_FENCE", None),
             EventKind::Warned if !self.resource.is_empty() => ("QUORLOCK_SCHEDULE_HUNG", None),
             EventKind::Warned => ("QUORLOCK_WEAK_LOCKS", Some(&*self.detail)),
             EventKind::Unverified => ("QUORLOCK_UNVERIFIED", Some(self.kind.name())),
@@ -322,6 +325,8 @@ pub(crate) type Observer = Arc<dyn Fn(&Event) + Send + Sync>;
 pub(crate) struct EventEmitter {
     observer: Option<Observer>,
     counters: Counters,
+    /// One bit for each kind of fence warning that was emitted.
+    fence_warnings: AtomicU8,
 }
 
 impl EventEmitter {
@@ -329,6 +334,7 @@ impl EventEmitter {
         EventEmitter {
             observer,
             counters: Counters::default(),
+            fence_warnings: AtomicU8::new(0),
         }
     }
 
@@ -379,6 +385,19 @@ impl EventEmitter {
             ScheduleWarning::Hung => "schedule_hung",
             ScheduleWarning::OtherCommand => "schedule_shared",
         };
+        self.lock_warned(keys, name, cause);
+    }
+
+    /// Emits `warning`, unless this client has already emitted it.
+    pub(crate) fn fence_warned(&self, keys: &Keys, warning: FenceWarning) {
+        let bit = 1 << warning as u8;
+        if self.fence_warnings.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
+            let cause = format!("lock {:?}: {}", keys.name(), warning.text());
+            self.lock_warned(keys, warning.name(), cause);
+        }
+    }
+
+    fn lock_warned(&self, keys: &Keys, name: &'static str, cause: String) {
         warn!(target: "quorlock", resource = keys.name(), warning = name, "{cause}");
         self.notify_observer(|| Event {
             detail: Cow::Borrowed(name),

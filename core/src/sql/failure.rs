@@ -1,57 +1,115 @@
 //! Converts a database's error for a fence statement to Quorlock's error.
+//!
+//! Servers can translate their messages, so each failure is recognised by its SQLSTATE or MySQL error number too.
 
 use crate::error::{Error, ErrorKind};
 use crate::sql::dialect::{DONE, FENCES};
-use crate::sql::statements::{MYSQL_TRANSACTION_CHECK, POSTGRESQL_TRANSACTION_CHECK};
+use crate::sql::statements::{LOCK_TABLE, RELEASE, ROLLBACK_TO, SAVEPOINT};
+
+/// The codes and the English messages of one kind of failure, in lower case.
+struct Signs {
+    codes: &'static [&'static str],
+    phrases: &'static [&'static str],
+}
 
 /// The errors of the statements' failing expressions in MySQL and SQLite.
-const OVERFLOW: [&str; 2] = ["value is out of range in", "integer overflow"];
-/// The SQLSTATE codes cover servers that translate their messages.
-const NO_TRANSACTION: [&str; 3] = [
-    "25p01",
-    "only be used in transaction blocks",
-    "savepoint quorlock does not exist",
-];
-const NO_TABLE: [&str; 6] = [
-    "42p01",
-    "no such table",
-    "quorlock_fences\" does not exist",
-    "quorlock_done\" does not exist",
-    "quorlock_fences' doesn't exist",
-    "quorlock_done' doesn't exist",
-];
-const INVALID_SYNTAX: [&str; 2] = ["syntax error", "error in your sql syntax"];
+const OVERFLOW: Signs = Signs {
+    codes: &["1690"],
+    phrases: &["value is out of range in", "integer overflow"],
+};
+const NO_TRANSACTION: Signs = Signs {
+    codes: &["25p01", "1305"],
+    phrases: &[
+        "only be used in transaction blocks",
+        "savepoint quorlock does not exist",
+    ],
+};
+const NO_TABLE: Signs = Signs {
+    codes: &["42p01", "42s02", "1146"],
+    phrases: &[
+        "no such table",
+        "quorlock_fences\" does not exist",
+        "quorlock_done\" does not exist",
+        "quorlock_fences' doesn't exist",
+        "quorlock_done' doesn't exist",
+    ],
+};
+const INVALID_SYNTAX: Signs = Signs {
+    codes: &["42601", "1064"],
+    phrases: &["syntax error", "error in your sql syntax"],
+};
 
 /// Returns the error for a `statement` that failed with `message`. Returns `None` for other failures, such as a
 /// deadlock, which the application must handle as usual.
 pub(crate) fn explain_failure(statement: &str, message: &str) -> Option<Error> {
-    let message = message.to_ascii_lowercase();
-    let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
     // PostgreSQL's error names the table, because a pipelining driver can report it for a later statement.
     let is_rejected_by = |table: &str| {
         message.contains(&format!("{table}_rejected_"))
-            || statement.contains(&format!("INTO {table} ")) && mentions(&OVERFLOW)
+            || statement.contains(table) && is_overflow(message)
     };
-    let checks_transaction =
-        statement == POSTGRESQL_TRANSACTION_CHECK || MYSQL_TRANSACTION_CHECK.contains(&statement);
+    let checks_transaction = [LOCK_TABLE, SAVEPOINT, RELEASE, ROLLBACK_TO].contains(&statement);
     if is_rejected_by(FENCES) {
         let message = "the database has a newer holder's fencing token, so the lock was lost. Roll back the transaction";
         Some(Error::new(ErrorKind::LeaseLost, message))
     } else if is_rejected_by(DONE) {
-        let message = "the database has already recorded this job as done. Roll back the transaction, and do not retry the job";
+        let message = "the database has already recorded this job ID as done. Skip the writes that belong to it";
         Some(Error::new(ErrorKind::AlreadyDone, message))
-    } else if checks_transaction && mentions(&NO_TRANSACTION) {
-        let message = "ran outside a transaction, in which a fence protects nothing. Begin a transaction, and run the \
-                       statements on its connection instead of the pool";
-        Some(Error::invalid("fence.execute", message))
-    } else if mentions(&NO_TABLE) {
+    } else if checks_transaction && NO_TRANSACTION.are_in(message) {
+        Some(no_transaction())
+    } else if NO_TABLE.are_in(message) {
         let message = "the table quorlock_fences or quorlock_done is missing, or lacks a column. Add the output of \
                        `quorlock schema` to your migrations";
         Some(Error::new(ErrorKind::Config, message))
-    } else if mentions(&INVALID_SYNTAX) {
+    } else if INVALID_SYNTAX.are_in(message) {
         let message = r#"does not match the database, which reported a syntax error. Use "postgresql" (the default), "mysql" or "sqlite""#;
         Some(Error::invalid("fence.dialect", message))
     } else {
         None
     }
+}
+
+pub(super) fn no_transaction() -> Error {
+    let message = "ran outside a transaction, in which a fence protects nothing. Begin a transaction, and run the \
+                   statements on its connection instead of the pool";
+    Error::invalid("fence.execute", message)
+}
+
+/// Returns true if `message` reports a failing expression of MySQL or SQLite.
+pub(super) fn is_overflow(message: &str) -> bool {
+    OVERFLOW.are_in(message)
+}
+
+/// Returns the stored token that PostgreSQL's error for a stale holder contains.
+pub(super) fn rejecting_token(message: &str) -> Option<u64> {
+    let (_, rest) = message.split_once(&format!("{FENCES}_rejected_"))?;
+    rest.split(|each: char| !each.is_ascii_digit())
+        .next()?
+        .parse()
+        .ok()
+}
+
+impl Signs {
+    fn are_in(&self, message: &str) -> bool {
+        let message = message.to_ascii_lowercase();
+        self.phrases.iter().any(|phrase| message.contains(phrase))
+            || self.codes.iter().any(|code| has_code(&message, code))
+    }
+}
+
+/// Returns true if `code` appears as drivers print codes: on a separate line, first, or after "error" or "code".
+/// Another number, such as a process ID in a deadlock's details, must never be taken for a repeated job.
+fn has_code(message: &str, code: &str) -> bool {
+    let is_number = code.bytes().all(|byte| byte.is_ascii_digit());
+    message.lines().enumerate().any(|(index, line)| {
+        let words = line.split(|each: char| !each.is_ascii_alphanumeric());
+        let mut previous = None;
+        line.trim() == code
+            || words.filter(|word| !word.is_empty()).any(|word| {
+                let is_labelled = match previous.replace(word) {
+                    None => index == 0,
+                    Some(label) => ["error", "errno", "code", "sqlstate"].contains(&label),
+                };
+                word == code && (is_labelled || !is_number)
+            })
+    })
 }

@@ -5,8 +5,13 @@
 
 mod dialect;
 mod failure;
+mod fence;
+mod options;
 mod statements;
 
 pub use dialect::Dialect;
 pub(crate) use failure::explain_failure;
-pub(crate) use statements::fence_statements;
+pub use fence::Fence;
+pub(crate) use fence::{FenceWarning, Holder};
+pub use options::{FenceOptions, SnapshotCheck};
+pub(crate) use statements::Statements;

@@ -1,43 +1,181 @@
 //! Generates the statements of a fence.
 //!
 //! The statements have no parameters and no results, so that any driver can run them. They contain only digests and
-//! numbers, and never a user's text. Each dialect's first statements are invalid in the other databases.
+//! numbers, and never a user's text. Each dialect's first upsert is invalid in the other databases.
 
-use crate::error::{Error, Result};
 use crate::sql::dialect::{DONE, Dialect, FENCES};
-use crate::types::{FencingToken, KEY_BYTES_MAX, Keys};
+use crate::types::{FencingToken, Keys};
 
 /// Fails outside a transaction. The upsert takes the same lock anyway.
-pub(super) const POSTGRESQL_TRANSACTION_CHECK: &str =
-    "LOCK TABLE quorlock_fences IN ROW EXCLUSIVE MODE";
-/// The second statement fails outside a transaction.
-pub(super) const MYSQL_TRANSACTION_CHECK: [&str; 2] =
-    ["SAVEPOINT quorlock", "RELEASE SAVEPOINT quorlock"];
+pub(super) const LOCK_TABLE: &str = "LOCK TABLE quorlock_fences IN ROW EXCLUSIVE MODE";
+/// Fails outside a transaction in PostgreSQL. In MySQL, the next two statements do.
+pub(super) const SAVEPOINT: &str = "SAVEPOINT quorlock";
+pub(super) const RELEASE: &str = "RELEASE SAVEPOINT quorlock";
+pub(super) const ROLLBACK_TO: &str = "ROLLBACK TO SAVEPOINT quorlock";
 
-/// Returns the statements that store `token` for the lock `keys`, and record the job `done`.
-pub(crate) fn fence_statements(
-    dialect: Dialect,
-    keys: &Keys,
+/// The statements for one holder of a lock.
+#[derive(Debug)]
+pub(crate) struct Statements {
+    pub(super) dialect: Dialect,
+    names: Vec<String>,
     token: FencingToken,
-    done: Option<&str>,
-) -> Result<Vec<String>> {
-    if done.is_some_and(|id| id.is_empty() || id.len() > KEY_BYTES_MAX) {
-        let message = format!("must be a job ID of 1 to {KEY_BYTES_MAX} bytes");
-        return Err(Error::invalid("fence.done", message));
+}
+
+impl Statements {
+    pub(crate) fn new(dialect: Dialect, keys: &Keys, token: FencingToken) -> Self {
+        Statements {
+            dialect,
+            names: row_names(keys),
+            token,
+        }
     }
-    let mut statements: Vec<String> = match dialect {
-        Dialect::Postgresql => vec![POSTGRESQL_TRANSACTION_CHECK.into()],
-        Dialect::Mysql => MYSQL_TRANSACTION_CHECK.map(String::from).into(),
-        Dialect::Sqlite => Vec::new(),
-    };
-    let stale = failing_expression(dialect, FENCES);
-    let newest = format!("CASE WHEN {FENCES}.token <= {token} THEN {token} ELSE {stale} END");
-    statements.push(upsert(dialect, FENCES, &row_names(keys), token, &newest));
-    if let Some(id) = done {
-        let repeated = failing_expression(dialect, DONE);
-        statements.push(upsert(dialect, DONE, &[digest(id)], token, &repeated));
+
+    /// Returns a fixed list that stores the token and records `done`. Its caller must roll back after any failure.
+    pub(crate) fn list(&self, done: Option<&str>) -> Vec<String> {
+        let mut list: Vec<String> = match self.dialect {
+            Dialect::Postgresql => vec![LOCK_TABLE.into()],
+            Dialect::Mysql => vec![SAVEPOINT.into(), RELEASE.into()],
+            Dialect::Sqlite => Vec::new(),
+        };
+        list.push(self.store_token());
+        list.extend(done.map(|id| self.record(id, None)));
+        list
     }
-    Ok(statements)
+
+    /// Stores the token. Fails if a row has a larger token.
+    pub(super) fn store_token(&self) -> String {
+        self.store_token_if("")
+    }
+
+    /// Like `store_token`, but also fails if a row differs from what `read_snapshot` has read.
+    pub(super) fn store_token_if_unchanged(&self) -> String {
+        self.store_token_if(&format!(" AND FIND_IN_SET({}, @quorlock) > 0", version()))
+    }
+
+    /// MySQL: saves the versions of the lock's rows in the transaction's snapshot.
+    pub(super) fn read_snapshot(&self) -> String {
+        let rows = self.rows();
+        format!(
+            "SELECT GROUP_CONCAT({}) INTO @quorlock FROM {rows}",
+            version()
+        )
+    }
+
+    /// MySQL: locks the lock's rows without changing them, and creates the missing rows.
+    pub(super) fn lock_rows(&self) -> String {
+        self.upsert(FENCES, &self.names, &format!("token = {FENCES}.token"))
+    }
+
+    /// MySQL: fails if the lock's rows in the transaction's snapshot are outdated.
+    pub(super) fn compare_snapshot(&self) -> String {
+        let read = format!("SELECT SUM({}) FROM {}", version(), self.rows());
+        let is_current = format!("({read}) <=> ({read} FOR UPDATE)");
+        format!("SELECT (2 - ({is_current})) * {} INTO @quorlock", i64::MAX)
+    }
+
+    /// Fails if one of the lock's rows has a token above `limit`.
+    pub(super) fn test_token_above(&self, limit: u64) -> String {
+        let (fail, names) = (self.failing_expression(FENCES), quoted(&self.names));
+        format!("UPDATE {FENCES} SET token = {fail} WHERE name IN ({names}) AND token > {limit}")
+    }
+
+    /// Records `id` as done, and fails if it is already recorded. Also writes a row for `marker`, which may exist.
+    pub(super) fn record(&self, id: &str, marker: Option<&str>) -> String {
+        let (mut names, mut token) = (vec![digest(id)], self.failing_expression(DONE));
+        if let Some(marker) = marker.map(digest) {
+            token =
+                format!("CASE WHEN {DONE}.name = '{marker}' THEN {DONE}.token ELSE {token} END");
+            names.push(marker);
+        }
+        let update = format!("token = {token}, updated_at = {}", self.now());
+        self.upsert(DONE, &names, &update)
+    }
+
+    /// Fails if `id` is recorded as done.
+    pub(super) fn test_recorded(&self, id: &str) -> String {
+        let (fail, name) = (self.failing_expression(DONE), digest(id));
+        format!("UPDATE {DONE} SET token = {fail} WHERE name = '{name}'")
+    }
+
+    /// Like `test_recorded`, for a transaction that may still insert rows. In MySQL, an `UPDATE` would lock the gap of
+    /// a missing row, and two such transactions would deadlock.
+    pub(super) fn test_marker(&self, marker: &str) -> String {
+        if self.dialect != Dialect::Mysql {
+            return self.test_recorded(marker);
+        }
+        let (fail, name) = (self.failing_expression(DONE), digest(marker));
+        format!("SELECT MAX({fail}) INTO @quorlock FROM {DONE} WHERE name = '{name}'")
+    }
+
+    fn store_token_if(&self, condition: &str) -> String {
+        let (token, stale, now) = (self.token, self.failing_expression(FENCES), self.now());
+        let newest =
+            format!("CASE WHEN {FENCES}.token <= {token}{condition} THEN {token} ELSE {stale} END");
+        // A snapshot is compared by token and time, so a holder's second transaction within a second must change one.
+        let time = match self.dialect {
+            Dialect::Mysql => format!(
+                "IF(updated_at BETWEEN {now} AND {now} + INTERVAL 1 MINUTE, updated_at + INTERVAL 1 SECOND, {now})"
+            ),
+            _ => now.into(),
+        };
+        let update = format!("token = {newest}, updated_at = {time}");
+        self.upsert(FENCES, &self.names, &update)
+    }
+
+    fn rows(&self) -> String {
+        format!("{FENCES} WHERE name IN ({})", quoted(&self.names))
+    }
+
+    fn now(&self) -> &'static str {
+        match self.dialect {
+            // The precision is the default. It makes the statement invalid in SQLite.
+            Dialect::Postgresql => "CURRENT_TIMESTAMP(6)",
+            Dialect::Mysql => "UTC_TIMESTAMP()",
+            Dialect::Sqlite => "CURRENT_TIMESTAMP",
+        }
+    }
+
+    /// Returns an expression that raises an error, which `failure.rs` recognises.
+    ///
+    /// A `CHECK` constraint would be simpler, but older MySQL versions ignore it, and migrations that an ORM generates
+    /// can omit it. The expression reads a column, so that the database evaluates it only for an existing row. It must
+    /// not contain the error's text, because some drivers quote the statement in every error.
+    fn failing_expression(&self, table: &str) -> String {
+        let (token, max) = (format!("{table}.token"), i64::MAX);
+        match self.dialect {
+            Dialect::Postgresql => format!("CAST('{table}_' || 'rejected_' || {token} AS BIGINT)"),
+            Dialect::Mysql => format!("({token} + 4) * {max}"),
+            Dialect::Sqlite => format!("abs({token} - {token} - {max} - 1)"),
+        }
+    }
+
+    /// Returns a statement that inserts a row for each name, and applies the assignments `update` to an existing row.
+    fn upsert(&self, table: &str, names: &[String], update: &str) -> String {
+        let on_conflict = "ON CONFLICT (name) DO UPDATE SET";
+        let (insert, otherwise) = match self.dialect {
+            Dialect::Postgresql => ("INSERT", on_conflict),
+            Dialect::Mysql => ("INSERT", "ON DUPLICATE KEY UPDATE"),
+            Dialect::Sqlite => ("INSERT OR ABORT", on_conflict),
+        };
+        let (token, now) = (self.token, self.now());
+        let rows: Vec<String> = names
+            .iter()
+            .map(|name| format!("('{name}', {token}, {now})"))
+            .collect();
+        let rows = rows.join(", ");
+        format!(
+            "{insert} INTO {table} (name, token, updated_at) VALUES {rows} {otherwise} {update}"
+        )
+    }
+}
+
+/// MySQL: returns an expression whose value changes with every fence of a row.
+fn version() -> String {
+    format!("CRC32(CONCAT({FENCES}.name, {FENCES}.token, {FENCES}.updated_at))")
+}
+
+fn quoted(names: &[String]) -> String {
+    format!("'{}'", names.join("', '"))
 }
 
 /// Returns one name for each part of the lock that has its own sequence of tokens. The order prevents deadlocks.
@@ -65,42 +203,4 @@ fn digest(text: &str) -> String {
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect()
-}
-
-/// Returns an expression that raises an error, which `failure.rs` recognises.
-///
-/// A `CHECK` constraint would be simpler, but older MySQL versions ignore it, and migrations that an ORM generates can
-/// omit it. The expression reads a column, so that the database evaluates it only for an existing row. It must not
-/// contain the error's text, because some drivers quote the statement in every error.
-fn failing_expression(dialect: Dialect, table: &str) -> String {
-    let (token, max) = (format!("{table}.token"), i64::MAX);
-    match dialect {
-        Dialect::Postgresql => format!("CAST('{table}_' || 'rejected_' || {token} AS BIGINT)"),
-        Dialect::Mysql => format!("({token} + 4) * {max}"),
-        Dialect::Sqlite => format!("abs({token} - {token} - {max} - 1)"),
-    }
-}
-
-/// Returns a statement that inserts a row for each name, and sets the token of an existing row to `updated`.
-fn upsert(
-    dialect: Dialect,
-    table: &str,
-    names: &[String],
-    token: FencingToken,
-    updated: &str,
-) -> String {
-    let on_conflict = "ON CONFLICT (name) DO UPDATE SET";
-    let (insert, otherwise, now) = match dialect {
-        Dialect::Postgresql => ("INSERT", on_conflict, "CURRENT_TIMESTAMP"),
-        Dialect::Mysql => ("INSERT", "ON DUPLICATE KEY UPDATE", "UTC_TIMESTAMP()"),
-        Dialect::Sqlite => ("INSERT OR ABORT", on_conflict, "CURRENT_TIMESTAMP"),
-    };
-    let rows: Vec<String> = names
-        .iter()
-        .map(|name| format!("('{name}', {token}, {now})"))
-        .collect();
-    format!(
-        "{insert} INTO {table} (name, token, updated_at) VALUES {} {otherwise} token = {updated}, updated_at = {now}",
-        rows.join(", ")
-    )
 }

@@ -94,3 +94,25 @@ fn stale_token_is_not_reported_as_done_if_its_error_arrives_late() {
 fn mariadb_is_an_alias_of_mysql() {
     assert_eq!("mariadb".parse::<Dialect>().ok(), Some(Dialect::Mysql));
 }
+
+#[test]
+fn error_numbers_are_recognised_only_as_codes() {
+    let guard = guard("codes");
+    let statements = guard.fence_statements(Dialect::Mysql, Some("job"));
+    let last = statements.expect("held").pop().expect("a statement");
+    let kind = |message: &str| guard.fence_error(&last, message).map(|error| error.kind());
+    for message in [
+        "(1690, 'valor fuera de rango')",
+        "ERROR 1690 (22003): valor fuera de rango",
+        "Raw query failed. Code: `1690`.",
+        "valor fuera de rango\n1690",
+    ] {
+        assert_eq!(kind(message), Some(ErrorKind::AlreadyDone), "{message}");
+    }
+    for message in [
+        "Process 1690 waits for a lock",
+        "lost connection to db:1690",
+    ] {
+        assert_eq!(kind(message), None, "{message}");
+    }
+}

@@ -4,25 +4,26 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quorlock._events import logger
-from quorlock.errors import AlreadyDoneError
+from quorlock import _done_ids
 
 if TYPE_CHECKING:
     from types import TracebackType
 
 
 class SkipIfDone:
-    """Logs and suppresses an `AlreadyDoneError`, so that the adapter completes the job.
+    """Suppresses an `AlreadyDoneError` that stands for the whole job, so that the adapter completes it.
 
     Enter it inside the guard's block, so that the job's ticket is recorded as done. Do not use it for a
     direct call: the caller may have a transaction open, which the error must roll back.
+
+    `name` is the name of the job's function.
     """
 
-    def __init__(self, job: object) -> None:
-        self._job = job
+    def __init__(self, name: str) -> None:
+        self._running = _done_ids.running(name)
 
     def __enter__(self) -> None:
-        return None
+        self._running.__enter__()
 
     def __exit__(
         self,
@@ -30,12 +31,5 @@ class SkipIfDone:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> bool:
-        if not is_already_done(error):
-            return False
-        logger.info("skipped job %s, because its work is already done: %s", self._job, error)
-        return True
-
-
-def is_already_done(error: object) -> bool:
-    """Returns whether a job that raised `error` counts as a success."""
-    return isinstance(error, AlreadyDoneError)
+        self._running.__exit__(kind, error, traceback)
+        return _done_ids.completes_job(error)

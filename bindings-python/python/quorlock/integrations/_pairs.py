@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from quorlock._base_guard import Holding
-    from quorlock._quorlock import NativeBridge, NativeCall, NativeClient, NativeGuard
+    from quorlock._quorlock import NativeBridge, NativeCall, NativeClient, NativeFence, NativeGuard
     from quorlock.integrations._keys import Key
     from quorlock.options import Span
 
@@ -75,7 +75,6 @@ class _NativePair:
     def __init__(self, adopted: NativeGuard, keyed: NativeGuard) -> None:
         self.adopted = adopted
         self.keyed = keyed
-        self._key_statements: list[str] = []
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.adopted, name)
@@ -109,19 +108,20 @@ class _NativePair:
             self.adopted.check()
         self.keyed.check()
 
-    def fence_statements(self, dialect: str, done: str | None) -> list[str]:
+    def start_fence(
+        self,
+        dialect: str,
+        done: str | None,
+        unless_done: str | None,
+        snapshot: str,
+        job: tuple[str, str | None] | None,
+    ) -> NativeFence | _FencePair:
         self.check()
-        statements = self.adopted.fence_statements(dialect, done)
+        last = self.adopted.start_fence(dialect, done, unless_done, snapshot, job)
         # The tokens of readers have no order, so the database cannot check them.
-        is_reader = self.keyed.mode not in (None, "write")
-        first = [] if is_reader else self.keyed.fence_statements(dialect, None)
-        # Both lists start with the same check for an open transaction.
-        self._key_statements = [each for each in first if each not in statements]
-        return first + [each for each in statements if each not in first]
-
-    def fence_error(self, statement: str, message: str) -> BaseException | None:
-        native = self.keyed if statement in self._key_statements else self.adopted
-        return native.fence_error(statement, message)
+        if self.keyed.mode not in (None, "write"):
+            return last
+        return _FencePair(self.keyed.start_fence(dialect, None, None, snapshot, None), last)
 
     def reenter(self) -> _NativePair:
         self.check()
@@ -162,6 +162,23 @@ class _NativePair:
     def abandon(self) -> NativeCall:
         self.key_call = self.keyed.abandon()
         return self.adopted.abandon()
+
+
+class _FencePair:
+    """A `NativeFence` that runs the statements of two fences in order."""
+
+    def __init__(self, first: NativeFence, last: NativeFence) -> None:
+        self._current, self._last = first, last
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._current, name)
+
+    def next_statement(self, failure: str | None) -> str | None:
+        statement = self._current.next_statement(failure)
+        if statement is None and self._current is not self._last:
+            self._current = self._last
+            return self._last.next_statement(None)
+        return statement
 
 
 def _take_key_call(guard: Holding) -> NativeCall | None:

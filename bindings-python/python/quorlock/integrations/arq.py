@@ -318,7 +318,7 @@ def locked_job(
 
         async def run_job(ctx: dict[str, Any], args: Any, kwargs: Any) -> Any:
             """Runs a worker's job. If its work is already done, returns the job's earlier result."""
-            with SkipIfDone(ctx["job_id"]):
+            with SkipIfDone(getattr(function, "__qualname__", "job")):
                 return await function(ctx, *args, **kwargs)
             return await _result_of(ctx)
 

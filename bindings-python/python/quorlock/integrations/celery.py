@@ -48,9 +48,9 @@ from celery.utils import uuid
 from quorlock._events import logger
 from quorlock._mistakes import warn_of_old_version
 from quorlock.client import Client
-from quorlock.errors import QuorlockError, invalid
+from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 from quorlock.integrations._acquiring import abandon, run_blocking
-from quorlock.integrations._already_done import SkipIfDone, is_already_done
+from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._calls import (
     acquire_for_call,
     allow_blocking,
@@ -367,7 +367,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         is_job = is_message or (outer is None and batch_request(self) is not None)
 
         def run() -> Any:
-            with SkipIfDone(request.id or self.name) if is_job else contextlib.nullcontext():
+            with SkipIfDone(self.name) if is_job else contextlib.nullcontext():
                 return body(*args, **kwargs)
             return None
 
@@ -439,12 +439,12 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
 
         If new `args` or `kwargs` change the task's key, the next attempt acquires its own lock.
         A permit, or a key in addition to the ticket's lock, is released until the next attempt.
-        If `exc` is an `AlreadyDoneError`, raises that error instead of retrying, and the task succeeds.
+        If `exc` is an `AlreadyDoneError`, raises that error instead of retrying.
         """
         call, request = current_call(self), self.request
         guard = None if call is None else call.message_guard
         given = {**dict(zip(_RETRY_PARAMETERS, args, strict=False)), **options}
-        if is_already_done(given.get("exc")):
+        if isinstance(given.get("exc"), AlreadyDoneError):
             raise given["exc"]
         limit = self.max_retries if given.get("max_retries") is None else given["max_retries"]
         is_last = limit is not None and request.retries >= limit

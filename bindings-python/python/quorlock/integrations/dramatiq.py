@@ -352,7 +352,7 @@ class QuorlockMiddleware(Middleware):
                 return for_direct_call(*args, **kwargs)
             del self._starting[guard]
             try:
-                with SkipIfDone(attempt.message.message_id):
+                with SkipIfDone(actor.actor_name):
                     return for_message(*args, **kwargs)
             except SkipMessage:
                 raise

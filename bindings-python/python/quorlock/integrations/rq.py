@@ -477,7 +477,7 @@ async def _await_locked(lock: Key, policy: Policy, call: Callable[[], Any]) -> A
 
 def _unless_done(job: Job, run: Callable[[], R]) -> R | None:
     """Returns the result of `run`. If the work is already done, returns the job's earlier result."""
-    with SkipIfDone(job.id):
+    with SkipIfDone(str(job.func_name)):
         return run()
     earlier: R | None = job.return_value()
     return earlier

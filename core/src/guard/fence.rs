@@ -1,0 +1,90 @@
+//! The methods with which a [`Guard`] fences a transaction in the application's SQL database.
+
+use std::sync::Arc;
+
+use super::Guard;
+use crate::error::{Error, ErrorKind, Result};
+use crate::sql::{Dialect, Fence, FenceOptions, Holder, Statements, explain_failure};
+use crate::types::{FencingToken, Mode};
+
+impl Guard {
+    /// Starts a fence, whose SQL statements make a database reject this guard's transaction if a newer holder has used
+    /// that database. The fence can also record a job ID, and reject a repeat. Does no I/O.
+    ///
+    /// Run the statements at the start of the transaction, before it reads anything. [`Dialect::schema`] returns the
+    /// tables that they need.
+    ///
+    /// ```
+    /// # use quorlock::{Dialect, FenceOptions, blocking::Client};
+    /// # fn execute(_: &str) -> Result<(), std::io::Error> { Ok(()) }
+    /// # let client = Client::connect(["memory://fence-doc"])?;
+    /// let guard = client.mutex("account:7").acquire(())?;
+    /// execute("BEGIN")?;
+    /// let mut fence = guard.start_fence(FenceOptions::new(Dialect::Postgresql).done("charge:42"))?;
+    /// while let Some(statement) = fence.next_statement()? {
+    ///     if let Err(error) = execute(&statement) {
+    ///         fence.report_failure(&error.to_string());
+    ///     }
+    /// }
+    /// // Read and write here.
+    /// execute("COMMIT")?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// * The errors of [`Guard::check`].
+    /// * `InvalidArgument` for a read/write lock that is not in write mode, or for a job ID that is empty or longer
+    ///   than 1,024 bytes.
+    /// * `Config` if the guard has no fencing token.
+    pub fn start_fence(&self, options: FenceOptions) -> Result<Fence> {
+        let token = self.token_for(&options)?;
+        let (context, keys) = (&self.lease().context, &self.lease().held.keys);
+        let (events, warned_keys) = (Arc::clone(&context.events), keys.clone());
+        let holder = Holder {
+            keys,
+            token,
+            wall_micros: context.nodes.env.clock.wall_micros(),
+            warn: Box::new(move |warning| events.fence_warned(&warned_keys, warning)),
+        };
+        Ok(Fence::new(holder, options))
+    }
+
+    /// Returns the statements of a fence as a fixed list. If one fails, roll back and call [`Guard::fence_error`].
+    ///
+    /// Prefer [`Guard::start_fence`], which also detects autocommit in SQLite and an outdated snapshot in MySQL, and
+    /// keeps a PostgreSQL transaction usable after a repeated job.
+    ///
+    /// # Errors
+    /// Same as [`Guard::start_fence`].
+    pub fn fence_statements(&self, dialect: Dialect, done: Option<&str>) -> Result<Vec<String>> {
+        let mut options = FenceOptions::new(dialect);
+        options.done = done.map(String::from);
+        let token = self.token_for(&options)?;
+        Ok(Statements::new(dialect, &self.lease().held.keys, token).list(done))
+    }
+
+    /// Returns the reason why one of the [`Guard::fence_statements`] failed with the database's `message`.
+    ///
+    /// The error is `LeaseLost` for a stale token, `AlreadyDone` for a repeated job, `Config` for a missing table, and
+    /// `InvalidArgument` for autocommit or a wrong dialect. Returns `None` for other failures, such as a deadlock.
+    pub fn fence_error(&self, statement: &str, message: &str) -> Option<Error> {
+        explain_failure(statement, message).map(|error| self.lease().annotate("fence", error))
+    }
+
+    /// Returns the token that a fence with `options` stores, if this guard can fence.
+    fn token_for(&self, options: &FenceOptions) -> Result<FencingToken> {
+        self.check_for("fence")?;
+        let token = match (self.mode(), self.fencing_token()) {
+            (Some(mode), _) if mode != Mode::Write => {
+                let message = "holds a read lock, and the tokens of readers have no order. Acquire the write lock, or upgrade first";
+                Err(Error::invalid("guard", message))
+            }
+            (_, None) => {
+                let message = "the lock has no fencing token. Turn fencing on, and allow the Redis user to run ZADD and ZSCORE in scripts";
+                Err(Error::new(ErrorKind::Config, message))
+            }
+            (_, Some(token)) => options.validate().map(|()| token),
+        };
+        token.map_err(|error| self.lease().annotate("fence", error))
+    }
+}

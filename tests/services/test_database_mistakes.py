@@ -1,0 +1,292 @@
+"""Ordinary code around `guard.fence()` must not lose a payment silently, on real databases."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any
+
+import psycopg
+import pytest
+from celery import Celery
+from polling import wait_until
+from processes import TIMEOUT
+from quorlock import (
+    AlreadyDoneError,
+    AsyncClient,
+    Client,
+    ConfigError,
+    InvalidArgumentError,
+    LeaseLostError,
+    LockContendedError,
+)
+from quorlock.integrations.celery import locked_task
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from databases import Database
+
+
+def bank(server: Database) -> Database:
+    """Creates a database with two accounts of 100 and no payments."""
+    db = server.create(f"mistakes_{uuid.uuid4().hex}")
+    db.query("CREATE TABLE payments (id INT)")
+    db.query("CREATE TABLE accounts (id INT PRIMARY KEY, balance INT)")
+    db.query("INSERT INTO accounts VALUES (1, 100), (2, 100)")
+    return db
+
+
+@pytest.fixture
+def events() -> list[Any]:
+    return []
+
+
+@pytest.fixture
+def client(events: list[Any]) -> Iterator[Client]:
+    with Client([f"memory://{uuid.uuid4().hex}"], on_event=events.append) as client:
+        yield client
+
+
+def paid(db: Database) -> list[int]:
+    return [number for (number,) in db.query("SELECT id FROM payments ORDER BY id")]
+
+
+def balances(db: Database) -> list[int]:
+    return [balance for (balance,) in db.query("SELECT balance FROM accounts ORDER BY id")]
+
+
+def pay(client: Client, db: Database, number: int) -> None:
+    with client.mutex("a") as guard, db.connect() as connection:
+        guard.fence(connection.cursor().execute, dialect=db.dialect, done=f"pay:{number}")
+        connection.cursor().execute(f"INSERT INTO payments VALUES ({number})")
+        connection.commit()
+
+
+def withdraw(connection: Any, account: int, suffix: str = "") -> None:
+    cursor = connection.cursor()
+    cursor.execute(f"SELECT balance FROM accounts WHERE id = {account} {suffix}")
+    cursor.execute(f"UPDATE accounts SET balance = {cursor.fetchone()[0] - 1} WHERE id = {account}")
+
+
+def debit(client: Client, db: Database, account: int) -> None:
+    with client.mutex(f"account:{account}") as guard, db.connect() as connection:
+        guard.fence(connection.cursor().execute, dialect=db.dialect)
+        withdraw(connection, account)
+        connection.commit()
+
+
+@pytest.mark.parametrize("repeat", [0, 4, 9])
+def test_repeat_that_is_caught_inside_the_transaction_keeps_the_other_writes(
+    repeat: int, any_database: Database, client: Client
+) -> None:
+    db = bank(any_database)
+    pay(client, db, repeat)
+    with client.mutex("a") as guard, db.connect() as connection:
+        for number in range(10):
+            with contextlib.suppress(AlreadyDoneError):
+                guard.fence(connection.cursor().execute, dialect=db.dialect, done=f"pay:{number}")
+                connection.cursor().execute(f"INSERT INTO payments VALUES ({number})")
+        connection.commit()
+    assert paid(db) == list(range(10))
+
+
+def test_caught_repeat_still_stores_the_token(any_database: Database, client: Client) -> None:
+    db = bank(any_database)
+    pay(client, db, 1)
+    with client.mutex("a") as guard, db.connect() as connection:
+        with pytest.raises(AlreadyDoneError):
+            guard.fence(connection.cursor().execute, dialect=db.dialect, done="pay:1")
+        connection.commit()
+        assert db.query("SELECT token FROM quorlock_fences") == [(guard.fencing_token,)]
+
+
+def test_retried_batch_fails_but_a_duplicate_succeeds(any_database: Database, client: Client) -> None:
+    db, faults = bank(any_database), [3]
+    app = Celery(broker="memory://", set_as_current=False)
+
+    def payroll() -> None:
+        for number in range(10):
+            if number in faults:
+                raise ConnectionError(faults.pop())
+            pay(client, db, number)
+
+    def single() -> None:
+        pay(client, db, 0)
+
+    base = locked_task(client, key="job")
+    batch, one = (app.task(each, base=base, shared=False) for each in (payroll, single))
+    assert isinstance(batch.apply().result, ConnectionError)
+    retry = batch.apply()
+    assert (retry.state, type(retry.result), paid(db)) == ("FAILURE", AlreadyDoneError, [0, 1, 2])
+    assert one.apply().state == "SUCCESS"
+
+
+def test_id_can_be_tested_without_recording_it(any_database: Database, client: Client) -> None:
+    db, calls = bank(any_database), 0
+    for _ in range(5):
+        with contextlib.suppress(AlreadyDoneError):
+            with client.mutex("a") as guard, db.connect() as connection:
+                guard.fence(connection.cursor().execute, dialect=db.dialect, unless_done="pay:1")
+                connection.commit()
+            calls += 1
+            pay(client, db, 1)
+    assert (calls, paid(db)) == (1, [1])
+
+
+def test_token_from_the_future_names_the_clock(any_database: Database, client: Client) -> None:
+    db = bank(any_database)
+    pay(client, db, 1)
+    db.query("UPDATE quorlock_fences SET token = token + 28800000000")
+    with pytest.raises(LeaseLostError, match=r"clock.*delete the rows of quorlock_fences"):
+        pay(client, db, 2)
+
+
+def test_number_of_statements(any_database: Database, client: Client) -> None:
+    db, counts = bank(any_database), []
+    statements: list[str] = []
+
+    def execute(sql: str) -> None:
+        statements.append(sql)
+        connection.cursor().execute(sql)
+
+    for options in ({}, {}, {"done": "a"}, {"unless_done": "b"}):
+        statements.clear()
+        with client.mutex("a") as guard, db.connect() as connection:
+            guard.fence(execute, dialect=db.dialect, **options)
+            connection.commit()
+        counts.append(len(statements))
+    assert counts == ([2, 2, 4, 4] if db.dialect == "postgresql" else [5, 5, 6, 6])
+
+
+def test_async_function_that_drops_its_query_is_rejected(postgresql: Database) -> None:
+    db = bank(postgresql)
+
+    async def main() -> None:
+        async def drops(sql: str) -> None:
+            connection.execute(sql).close()
+
+        async def awaits(sql: str) -> None:
+            await connection.execute(sql)
+
+        async with (
+            AsyncClient(["memory://"]) as client,
+            client.mutex("a") as guard,
+            await psycopg.AsyncConnection.connect(db.url) as connection,
+        ):
+            with pytest.raises(InvalidArgumentError, match="runs no statements"):
+                await guard.fence(drops, done="pay:1")
+            await guard.fence(awaits, done="pay:1")
+            await connection.execute("INSERT INTO payments VALUES (1)")
+
+    asyncio.run(main())
+    assert (paid(db), db.query("SELECT count(*) FROM quorlock_done")) == ([1], [(1,)])
+
+
+@pytest.mark.parametrize("history", ["first use", "earlier holder", "same holder"])
+def test_strict_fence_rejects_an_outdated_snapshot(
+    history: str, innodb: Database, client: Client
+) -> None:
+    db = bank(innodb)
+    if history == "earlier holder":
+        debit(client, db, 1)
+    with db.connect() as late:
+        with client.mutex("account:1") as previous, db.connect() as connection:
+            if history == "same holder":
+                previous.fence(connection.cursor().execute, dialect="mysql")
+                connection.commit()
+            late.cursor().execute("SELECT * FROM payments")
+            previous.fence(connection.cursor().execute, dialect="mysql")
+            connection.commit()
+        with client.mutex("account:1") as guard:
+            with pytest.raises(LockContendedError, match="retry") as error:
+                guard.fence(late.cursor().execute, dialect="mysql", snapshot="strict")
+            assert error.value.code == "QUORLOCK_CONTENDED"
+            late.rollback()
+            guard.fence(late.cursor().execute, dialect="mysql", snapshot="strict")
+
+
+@pytest.mark.parametrize(("snapshot", "warnings"), [("warn", 1), ("off", 0)])
+def test_locking_read_works_after_an_earlier_query(
+    snapshot: str, warnings: int, innodb: Database, client: Client, events: list[Any]
+) -> None:
+    db = bank(innodb)
+    for _ in range(2):
+        with db.connect() as late:
+            late.cursor().execute("SELECT * FROM payments")
+            debit(client, db, 1)
+            with client.mutex("account:1") as guard:
+                guard.fence(late.cursor().execute, dialect="mysql", snapshot=snapshot)
+                withdraw(late, 1, "FOR UPDATE")
+                late.commit()
+    # Events arrive in order, so no warning can follow this one.
+    client.mutex("last").acquire().release()
+    wait_until("the last event arrives", lambda: any(e.resource == "last" for e in events), TIMEOUT)
+    assert [each.detail for each in events].count("fence_old_snapshot") == warnings
+    assert balances(db) == [96, 100]
+
+
+def test_fence_does_not_start_the_snapshot_for_a_second_lock(innodb: Database, client: Client) -> None:
+    db = bank(innodb)
+    with client.mutex("account:1") as first, db.connect() as connection:
+        first.fence(connection.cursor().execute, dialect="mysql")
+        debit(client, db, 2)
+        with client.mutex("account:2") as second:
+            second.fence(connection.cursor().execute, dialect="mysql")
+            withdraw(connection, 2)
+            connection.commit()
+    assert balances(db) == [100, 98]
+
+
+def test_snapshot_that_an_earlier_fence_started_is_an_error(innodb: Database, client: Client) -> None:
+    db = bank(innodb)
+    with client.mutex("x") as first, client.mutex("y") as second, db.connect() as connection:
+        for guard in (first, second):
+            guard.fence(connection.cursor().execute, dialect="mysql")
+        debit(client, db, 2)
+        with client.mutex("account:2") as third, pytest.raises(LockContendedError):
+            third.fence(connection.cursor().execute, dialect="mysql")
+
+
+def test_new_lock_names_do_not_deadlock_after_an_earlier_query(
+    innodb: Database, client: Client
+) -> None:
+    db = bank(innodb)
+
+    def work(thread: int) -> None:
+        with db.connect() as connection:
+            for number in range(thread * 25, thread * 25 + 25):
+                connection.cursor().execute("SELECT * FROM accounts")
+                with client.mutex(f"order:{number}") as guard:
+                    options = {"done": f"pay:{number}", "snapshot": "strict"}
+                    guard.fence(connection.cursor().execute, dialect="mysql", **options)
+                    connection.cursor().execute(f"INSERT INTO payments VALUES ({number})")
+                    connection.commit()
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(work, range(8)))
+    assert paid(db) == list(range(200))
+
+
+def test_translated_errors_are_recognised(innodb: Database, client: Client) -> None:
+    db = bank(innodb)
+    pay(client, db, 1)
+    with client.mutex("a") as guard, db.connect(autocommit=True) as connection:
+        execute = connection.cursor().execute
+        execute("SET lc_messages = 'es_ES'")
+        with pytest.raises(InvalidArgumentError, match="outside a transaction"):
+            guard.fence(execute, dialect="mysql")
+        execute("BEGIN")
+        with pytest.raises(InvalidArgumentError, match="dialect"):
+            guard.fence(execute)
+        with pytest.raises(AlreadyDoneError):
+            guard.fence(execute, dialect="mysql", done="pay:1")
+        execute("UPDATE quorlock_fences SET token = token + 1")
+        with pytest.raises(LeaseLostError, match="newer holder"):
+            guard.fence(execute, dialect="mysql")
+        execute("DROP TABLE quorlock_fences")
+        with pytest.raises(ConfigError) as error:
+            guard.fence(execute, dialect="mysql")
+        assert "no existe" in str(error.value.__cause__)
