@@ -1,4 +1,4 @@
-"""Starts PostgreSQL, MySQL and MariaDB on free loopback ports, with Quorlock's tables and without fsync."""
+"""Starts PostgreSQL, MySQL and MariaDB on loopback, with Quorlock's tables and without fsync."""
 
 from __future__ import annotations
 
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 #: The directory into which `make install-services` unpacks Debian's MariaDB packages.
 UNPACKED_MARIADB = ROOT / "target/mariadb"
+#: The directory into which `make install-services` installs MySQL.
+INSTALLED_MYSQL = ROOT / "target/mysql"
 #: The user that runs the databases if the tests run as root. PostgreSQL does not start as root.
 UNPRIVILEGED = pwd.getpwnam("nobody") if os.geteuid() == 0 else None
 
@@ -145,7 +147,7 @@ def running_mariadb(directory: Path) -> Generator[Database, None, None]:
 @contextlib.contextmanager
 def running_mysql(directory: Path) -> Generator[Database, None, None]:
     """Starts MySQL, which writes its log to `directory`."""
-    mysqld = program("mysqld", "mysql-server")
+    mysqld = program("mysqld", "mysql-server", str(INSTALLED_MYSQL / "bin"))
     server = Database("mysql", free_port(), user="root", name="information_schema")
     with tempfile.TemporaryDirectory(prefix="quorlock-database-") as data:
         command = [mysqld, "--no-defaults", f"--datadir={data}/data", f"--tmpdir={data}"]

@@ -4,6 +4,7 @@ SERVICES := target/services
 # Celery 5.5 handles RabbitMQ's delayed delivery differently from the version in .venv.
 OLD_CELERY := target/celery-5.5.3
 MARIADB := target/mariadb
+MYSQL := target/mysql
 DATABASE_DRIVERS := .venv/.database-drivers-ready
 
 # The size of the payment campaign.
@@ -17,13 +18,19 @@ check-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
 	$(IN_PYTHON) mypy ../tests/services
 
 .PHONY: install-services
-install-services: install-servers $(SERVICES)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready) ## Install the programs for test-long and test-services; needs micromamba
+install-services: install-servers $(SERVICES)/.ready $(MYSQL)/.ready $(if $(shell PATH=$$PATH:/usr/sbin command -v mariadbd),,$(MARIADB)/.ready) ## Install the programs for test-long and test-services; needs micromamba
 
 $(SERVICES)/.ready: tests/services/packages.txt
 	@command -v micromamba >/dev/null || \
 		{ echo 'micromamba is not on PATH. See tests/services/README.md for how to install the services.' >&2; exit 1; }
 	rm -rf $(SERVICES)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(SERVICES)" --override-channels --channel conda-forge --file $<
+	@touch $@
+
+# MySQL has a separate environment, because its libraries conflict with those of the other services.
+$(MYSQL)/.ready: | $(SERVICES)/.ready
+	rm -rf $(MYSQL)
+	micromamba create --yes --quiet --prefix "$(CURDIR)/$(MYSQL)" --override-channels --channel conda-forge mysql-server=8.4
 	@touch $@
 
 # conda-forge has no MariaDB server. Unpacking Debian's packages needs no root access and starts no service.

@@ -20,7 +20,7 @@ def started_by(start: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[[_F],
 
 
 class _EagerMethod:
-    """Passes for the async method, so that `inspect` and `unittest.mock` still see a coroutine function.
+    """Passes for the async method, so that `inspect` and mocks still see a coroutine function.
 
     `inspect.markcoroutinefunction` would be enough, but it needs Python 3.12.
     """

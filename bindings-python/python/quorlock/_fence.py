@@ -112,7 +112,7 @@ class _Run:
                 if inspect.isawaitable(result):
                     return result
                 self.note_result(result)
-        # An expected failure's traceback would keep the caller's frames alive until the next collection.
+        # An expected failure's traceback would keep the caller's frames alive in a reference cycle.
         self._cause = failure = None
         if self._verifying is not None:
             _verified.add(self._verifying)
