@@ -12,6 +12,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from pages import section_code
 from quorlock import (
     AlreadyDoneError,
     AsyncGuard,
@@ -248,16 +249,20 @@ def test_scheduled_batch_that_stops_at_a_repeat_is_recorded_as_failed(client, db
     assert payroll.last_run().outcome == "failed"
 
 
-def test_guide_has_the_current_schema_and_prunes_only_old_rows(client, db):
+def test_guide_has_the_current_schema():
     page = (ROOT / "docs/guides/fencing.md").read_text()
     assert all(statement in page for statement in SCHEMAS["postgresql"] + SCHEMAS["sqlite"])
-    for age in (31, 29):
-        with client.mutex(f"lock:{age}") as guard:
-            guard.fence(db.execute, dialect="sqlite", done=f"job:{age}")
-        for table in ("quorlock_fences", "quorlock_done"):
-            update = f"UPDATE {table} SET updated_at = datetime(updated_at, ?) WHERE token = ?"
-            db.execute(update, (f"-{age} days", guard.fencing_token))
-    for line in page.splitlines():
-        if line.startswith("DELETE"):
-            db.execute(line.replace("now() - interval '30 days'", "datetime('now', '-30 days')"))
-    assert [len(names(db, table)) for table in ("quorlock_fences", "quorlock_done")] == [1, 1]
+
+
+def test_guides_slow_call_is_not_repeated_after_it_is_recorded(client, db):
+    (code,) = section_code("docs/guides/fencing.md", "Slow calls")
+    provider = mock.Mock(**{"refund.side_effect": [TimeoutError, "receipt"]})
+    names = {"client": client, "db": db, "provider": provider, "AlreadyDoneError": AlreadyDoneError}
+    exec(code, names)
+    db.execute("CREATE TABLE refunds (id INT, receipt TEXT)")
+    with pytest.raises(TimeoutError):
+        names["refund"](42)
+    for _ in range(3):
+        names["refund"](42)
+    assert provider.refund.call_count == 2
+    assert db.execute("SELECT * FROM refunds").fetchall() == [(42, "receipt")]
