@@ -9,7 +9,7 @@ use quorlock::{Fence, FenceOptions, Result};
 use crate::failure::Failure;
 
 /// The options of `Guard.fence()`, and the job that calls it.
-#[napi(object)]
+#[napi(object, object_to_js = false)]
 pub struct NativeFenceOptions {
     pub dialect: String,
     pub done: Option<String>,

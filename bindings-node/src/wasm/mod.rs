@@ -24,6 +24,7 @@ use crate::bridge::Bridge;
 use crate::client::NativeClient;
 use crate::credentials::NativeAsked;
 use crate::election::NativeElection;
+use crate::fence::NativeFence;
 use crate::guard::NativeGuard;
 use crate::link::Link;
 use crate::schedule::NativeSchedule;
@@ -140,6 +141,7 @@ pub extern "C" fn describe() {
         ("Bridge", Bridge::METHODS),
         ("NativeClient", NativeClient::METHODS),
         ("NativeGuard", NativeGuard::METHODS),
+        ("NativeFence", NativeFence::METHODS),
         ("NativeElection", NativeElection::METHODS),
         ("NativeSchedule", NativeSchedule::METHODS),
         ("NativeAsked", NativeAsked::METHODS),
