@@ -6,7 +6,6 @@ import { resolve } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 
-import type { Job } from 'bullmq'
 import { Database } from 'node-sqlite3-wasm'
 import { AlreadyDoneError, Client, LeaseLostError, type FenceOptions, type Guard } from 'quorlock'
 import { lockedProcessor } from 'quorlock/bullmq'
@@ -170,8 +169,12 @@ test('a fence can be awaited later', async (t) => {
 
 /** Runs a BullMQ processor on a mock job. */
 function runJob(client: Client, name: string, work: (guard: Guard) => unknown): Promise<unknown> {
-  const processor = lockedProcessor(client, (_job, guard) => work(guard), { key: () => 'a' })
-  return processor({ name, queueName: 'pay', data: {}, opts: {} } as Job)
+  const processor = lockedProcessor(client, async (_job, guard) => await work(guard), {
+    key: () => 'a',
+  })
+  return processor({ name, queueName: 'pay', data: {}, opts: {} } as Parameters<
+    typeof processor
+  >[0])
 }
 
 test('a retried batch fails permanently, and a duplicate completes with a warning', async (t) => {
@@ -195,6 +198,26 @@ test('a retried batch fails permanently, and a duplicate completes with a warnin
   await assert.rejects(runJob(client, 'batch', pay(['2', '3', '4'])), failure)
   await assert.rejects(runJob(client, 'batch', pay(['5', '1', '6'])), failure)
   await runJob(client, 'single', pay(['2']))
+})
+
+test('a transaction that is retried inside a job does not make its duplicate fail', async (t) => {
+  const { client, db, execute } = setUp(t)
+  t.mock.method(process, 'emitWarning', () => undefined)
+  const pay = (guard: Guard) => {
+    for (const end of ['ROLLBACK', 'COMMIT']) {
+      db.exec('BEGIN')
+      guard.fenceSync(execute, { done: '1' })
+      db.exec(end)
+    }
+  }
+  await runJob(client, 'single', pay)
+  await runJob(client, 'single', pay)
+})
+
+test('an oversized ID is rejected for its size', async (t) => {
+  const { client, execute } = setUp(t)
+  await using guard = await client.mutex('a').acquire()
+  await assert.rejects(guard.fence(execute, { dialect, done: 'null-'.repeat(300) }), /1024 bytes/)
 })
 
 test('a job that does not await its fence is not retried', async (t) => {

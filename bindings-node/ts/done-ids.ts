@@ -23,6 +23,9 @@ interface Job {
 const WITHOUT_VALUE =
   /^([^\d:/|#=]*[^\p{L}\p{N}])?((undefined|null|NaN|Invalid Date|\[object \w+\])[^\p{L}\p{N}]*)+$/u
 
+/** The engine rejects longer IDs, on which `WITHOUT_VALUE` could take quadratic time. */
+const ID_LENGTH_MAX = 1024
+
 const ADVICE = 'Catch AlreadyDoneError around each transaction'
 
 /** The text to append to an error that has stopped a job with several IDs. */
@@ -64,7 +67,7 @@ export function completesJob(error: unknown): error is AlreadyDoneError {
 /** Validates an optional job ID. Throws if it has a missing value, and nothing else that could identify a job. */
 export function jobIdOf(field: string, value: unknown): string | undefined {
   const id = optionalString(field, value)
-  if (id === undefined || !WITHOUT_VALUE.test(id)) return id
+  if (id === undefined || id.length > ID_LENGTH_MAX || !WITHOUT_VALUE.test(id)) return id
   throw invalid(
     field,
     `is ${JSON.stringify(id)}. All jobs with a missing value would share this ID, and only the first would run. ` +

@@ -156,9 +156,11 @@ function* statementsOf(
   const done = jobIdOf('fence.done', given.done)
   const unlessDone = jobIdOf('fence.unless_done', given.unlessDone)
   const job = currentJob()
-  const last = { ...common, done, unlessDone, job: job?.name, firstId: job?.firstId }
+  // A transaction that is retried with the same ID does not make its job a batch.
+  const firstId = job?.firstId === done ? undefined : job?.firstId
+  const last = { ...common, done, unlessDone, job: job?.name, firstId }
   const fences = locks.map((native, index) => {
-    const fence = native.startFence(index === locks.length - 1 ? (last as typeof common) : common)
+    const fence = native.startFence(index === locks.length - 1 ? last : common)
     if ('code' in fence) throw errorOf(fence, { loss: native.loss() })
     return fence
   })

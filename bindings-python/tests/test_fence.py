@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import inspect
 import json
 import sqlite3
@@ -225,6 +226,53 @@ def test_async_function_that_runs_no_statement_is_rejected(async_client):
                 await guard.fence(lambda sql: None)
 
     asyncio.run(main())
+
+
+def test_method_that_runs_no_statement_is_rejected(async_client):
+    class Repository:
+        async def execute(self, sql):
+            pass
+
+    async def main():
+        async with async_client, async_client.mutex("a") as guard:
+            for execute in (Repository().execute, functools.partial(Repository.execute, None)):
+                with pytest.raises(InvalidArgumentError, match="runs no statements"):
+                    await guard.fence(execute)
+
+    asyncio.run(main())
+
+
+def test_coroutine_that_an_async_function_returns_is_awaited(async_client, db):
+    async def query(sql):
+        return db.execute(sql)
+
+    async def execute(sql):
+        return query(sql)
+
+    async def main():
+        async with async_client, async_client.mutex("a") as guard:
+            await guard.fence(execute, dialect="sqlite", done="job")
+
+    asyncio.run(main())
+    assert len(names(db, "quorlock_done")) == 1
+
+
+def test_oversized_id_is_rejected_for_its_size(client, db):
+    with client.mutex("a") as guard, pytest.raises(InvalidArgumentError, match="1024 bytes"):
+        guard.fence(db.execute, dialect="sqlite", done="None-" * 300)
+
+
+def test_transaction_that_is_retried_inside_a_job_does_not_fail_its_duplicate(client, db):
+    def pay(guard, due):
+        for end in (db.rollback, db.commit):
+            guard.fence(db.execute, dialect="sqlite", done="pay:1")
+            end()
+
+    payment = client.schedule("payment")
+    payment.run_now(pay)
+    with pytest.raises(AlreadyDoneError):
+        payment.run(pay)
+    assert payment.last_run().outcome == "succeeded"
 
 
 def test_async_fence_is_still_a_coroutine_function_for_mocks():

@@ -24,6 +24,9 @@ __all__: list[str] = []
 # Matches an ID that has only a label before `None`, such as "debit:None", and so identifies nothing.
 _WITHOUT_VALUE = re.compile(r"(?:[^\d:/|#=]*[\W_])?(?:None[\W_]*)+")
 
+# The engine rejects longer IDs, on which `_WITHOUT_VALUE` could take quadratic time.
+_ID_LENGTH_MAX = 1024
+
 _ADVICE = "Catch AlreadyDoneError around each transaction"
 
 
@@ -72,7 +75,9 @@ def completes_job(error: object) -> bool:
 
 def check(field: str, job_id: object) -> None:
     """Raises if `job_id` has a missing value, and nothing else that could identify a job."""
-    if isinstance(job_id, str) and "None" in job_id and _WITHOUT_VALUE.fullmatch(job_id):
+    if not isinstance(job_id, str) or len(job_id) > _ID_LENGTH_MAX:
+        return
+    if "None" in job_id and _WITHOUT_VALUE.fullmatch(job_id):
         raise invalid(
             field,
             f"is {job_id!r}. All jobs with a missing value would share this ID, and only the first "

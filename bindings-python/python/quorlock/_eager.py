@@ -16,7 +16,11 @@ _F = TypeVar("_F", bound="Callable[..., Any]")
 
 def started_by(start: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[[_F], _F]:
     """Returns a decorator that makes calls of an async method go to the plain function `start`."""
-    return lambda method: cast("_F", _EagerMethod(method, start))
+
+    def decorate(method: _F) -> _F:
+        return cast("_F", _EagerMethod(method, start))
+
+    return decorate
 
 
 class _EagerMethod:

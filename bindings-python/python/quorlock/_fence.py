@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import inspect
 import weakref
-from typing import TYPE_CHECKING, Any
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any, cast
 
 from quorlock import _done_ids
 from quorlock._events import logger
 from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import Awaitable, Callable
     from types import CodeType
 
     from quorlock._base_guard import Holding
@@ -47,8 +49,7 @@ def start_async(
     statement, which records nothing, until the coroutine is awaited.
     """
     run = _Run(guard, execute, **options)
-    if inspect.isfunction(execute) and execute.__code__ not in _verified:
-        run.unverified = execute.__code__
+    run.unverified = _unverified_code(execute)
     first = run.advance()
 
     async def fence() -> None:
@@ -59,6 +60,9 @@ def start_async(
         while pending is not None:
             try:
                 result = await pending
+                # An `async def` function can return the driver's coroutine without awaiting it.
+                while isinstance(result, Coroutine):
+                    result = await cast("Awaitable[object]", result)
             except Exception as error:
                 pending = run.advance(error)
             else:
@@ -70,6 +74,17 @@ def start_async(
         guard._unawaited_fences += 1
         report = weakref.finalize(coroutine, logger.error, "fence %r %s", guard.resource, NOT_AWAITED)
     return coroutine
+
+
+def _unverified_code(execute: object) -> CodeType | None:
+    """Returns the code of a function, method or partial function that has not been verified yet."""
+    while isinstance(execute, functools.partial):
+        execute = cast("object", execute.func)
+    if inspect.ismethod(execute):
+        execute = execute.__func__
+    if inspect.isfunction(execute) and execute.__code__ not in _verified:
+        return execute.__code__
+    return None
 
 
 class _Run:
@@ -95,7 +110,8 @@ class _Run:
         self._job = job = _done_ids.current_job()
         self._verifying: CodeType | None = None
         self._cause: Exception | None = None
-        in_job = None if job is None else (job.name, job.first_id)
+        # A transaction that is retried with the same ID does not make its job a batch.
+        in_job = None if job is None else (job.name, None if job.first_id == done else job.first_id)
         self._native = guard._native.start_fence(dialect, done, unless_done, snapshot, in_job)
 
     def advance(self, failure: Exception | None = None) -> Awaitable[object] | None:

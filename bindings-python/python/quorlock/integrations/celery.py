@@ -367,7 +367,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         is_job = is_message or (outer is None and batch_request(self) is not None)
 
         def run() -> Any:
-            with SkipIfDone(self.name) if is_job else contextlib.nullcontext():
+            with SkipIfDone(str(self.name)) if is_job else contextlib.nullcontext():
                 return body(*args, **kwargs)
             return None
 
