@@ -227,10 +227,14 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  *
  * ```ts
  * const processor = lockedProcessor<Order, void>(client, async (job, guard) => {
- *   await db.transaction(async (tx) => {
- *     await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
- *     await debit(tx, job.data)
- *   })
+ *   try {
+ *     await db.transaction(async (tx) => {
+ *       await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
+ *       await debit(tx, job.data)
+ *     })
+ *   } catch (error) {
+ *     if (!(error instanceof AlreadyDoneError)) throw error
+ *   }
  * })
  * const worker = new Worker('payments', processor, { connection })
  * ```
@@ -252,7 +256,8 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws `AlreadyDoneError`, the job completes like a duplicate delivery, and is not retried.
+ * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried. A job with several
+ *   `done` IDs fails instead.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
@@ -1404,11 +1409,14 @@ import type { Guard } from '../guard.js';
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
  *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
  *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
- *     await this.db.transaction(async (manager) => {
- *       // For a repeated job, this throws AlreadyDoneError, and the job completes.
- *       await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
- *       await manager.save(receipt)
- *     })
+ *     try {
+ *       await this.db.transaction(async (manager) => {
+ *         await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
+ *         await manager.save(receipt)
+ *       })
+ *     } catch (error) {
+ *       if (!(error instanceof AlreadyDoneError)) throw error
+ *     }
  *     return receipt
  *   }
  * }
@@ -3153,7 +3161,7 @@ export declare class Schedule {
      *
      * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
      * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`. An
-     * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded.
+     * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded, unless it has several `done` IDs.
      *
      * Another replica can take over if `work` calls `guard.abandon()`, if it throws after `options.signal` was aborted, if
      * the lock is lost for another reason, or if the client is closed.

@@ -131,7 +131,7 @@ export class Schedule {
    *
    * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
    * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`. An
-   * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded.
+   * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded, unless it has several `done` IDs.
    *
    * Another replica can take over if `work` calls `guard.abandon()`, if it throws after `options.signal` was aborted, if
    * the lock is lost for another reason, or if the client is closed.

@@ -1,7 +1,7 @@
 // Fencing: the database rejects the transaction of a stale lock holder.
 //
 // A process can pause between checking its lock and writing, and no lock service can prevent that.
-// Each new holder gets a larger token, and `guard.fence()` compares the token in the transaction.
+// Each new holder gets a larger token, and the fence compares the token in the transaction.
 import { setTimeout } from 'node:timers/promises'
 
 import sqlite from 'node-sqlite3-wasm'
@@ -19,10 +19,10 @@ db.exec(`
 `)
 
 /** Writes in a fenced transaction. Returns `false` if the lock was lost. */
-async function write(guard, text) {
+function write(guard, text) {
   db.exec('BEGIN')
   try {
-    await guard.fence((sql) => db.exec(sql), { dialect: 'sqlite' })
+    guard.fenceSync((sql) => db.exec(sql))
     db.run('UPDATE document SET text = ?', [text])
     db.exec('COMMIT')
     return true
@@ -43,10 +43,10 @@ while (!late.signal.aborted) await setTimeout(10)
 console.log(`slow: ${late.signal.reason.loss}`)
 
 const guard = await quick.mutex('example:document').acquire({ waitMs })
-console.log(`quick: write accepted: ${await write(guard, 'by quick')}`)
+console.log(`quick: write accepted: ${write(guard, 'by quick')}`)
 await guard.release()
 
-console.log(`slow: write accepted: ${await write(late, 'by slow')}`)
+console.log(`slow: write accepted: ${write(late, 'by slow')}`)
 console.log(`stored: ${db.get('SELECT text FROM document').text}`)
 db.close()
 await Promise.all([slow.close(), quick.close()])

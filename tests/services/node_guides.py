@@ -98,8 +98,11 @@ def _nestjs(database: str, *removed: str) -> dict[str, str]:
     app = _replace(app, r"imports: \[", "imports: [PaymentsModule,")
     service = block("nestjs.md", "ts", "class PaymentsService")
     module = block("nestjs.md", "ts", "class PaymentsModule")
+    # The guide advises against joining a caller's transaction, but doing so must not lose an update.
+    service = _replace(service, r"key: string\)", "key: string, manager = this.dataSource.manager)")
+    service = _replace(service, r"this\.dataSource\.transaction", "manager.transaction")
     if database == "mariadb":
-        service = _replace(service, "'postgresql'", "'mysql'")
+        service = _replace(service, "'postgresql'", "'mysql', snapshot: 'off'")
         module = _replace(module, "'postgres'", "'mariadb'")
     return {
         "package.json": '{ "type": "commonjs" }',

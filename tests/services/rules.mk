@@ -52,7 +52,7 @@ $(OLD_CELERY): | $(PYTHON_TOOLS)
 	.venv/bin/python3 -m pip install --quiet --no-deps --target $@ celery==5.5.3 kombu==5.5.4
 
 .PHONY: run-services
-run-services: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS) $(OLD_CELERY)
+run-services: library-c build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS) $(OLD_CELERY)
 	CAMPAIGN_PAYMENTS=$(CAMPAIGN_PAYMENTS) CAMPAIGN_ROUNDS=$(CAMPAIGN_ROUNDS) \
 		.venv/bin/python3 -m pytest tests/services $(ARGS)
 

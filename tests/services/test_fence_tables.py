@@ -2,19 +2,57 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from node_guides import block
-from quorlock import Client, LeaseLostError
+import sqlalchemy
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
+from node_guides import SOURCES, block
+from processes import TIMEOUT
+from quorlock import AlreadyDoneError, Client, LeaseLostError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
     from databases import Database
 
 PAGE = "fence-tables.md"
 TABLES = ("quorlock_fences", "quorlock_done")
+
+DJANGO_PROJECT = """
+import sys
+
+import django
+import pymysql
+from django.conf import settings
+from django.core.management import call_command
+from django.db import connection, transaction
+from django.test import TransactionTestCase
+from quorlock import Client
+
+pymysql.install_as_MySQLdb()
+dialect, port, user, name = sys.argv[1:]
+default = {"ENGINE": f"django.db.backends.{dialect}", "HOST": "127.0.0.1", "PORT": port}
+default |= {"USER": user, "NAME": name, "OPTIONS": {"ssl_disabled": True} if dialect == "mysql" else {}}
+settings.configure(DATABASES={"default": default}, INSTALLED_APPS=["shop"])
+django.setup()
+call_command("makemigrations", "shop")
+call_command("makemigrations", "--check")
+client = Client(["memory://django"])
+
+class Payments(TransactionTestCase):
+    def test_first(self):
+        with client.mutex("a") as guard, transaction.atomic():
+            guard.fence(connection.cursor().execute, dialect=dialect, done="pay:1", snapshot="strict")
+
+    test_second = test_first
+
+call_command("test", "__main__", interactive=False)
+"""
 
 
 @pytest.fixture
@@ -27,6 +65,69 @@ def commit_fence(client: Client, db: Database, name: str, done: str | None = Non
     with client.mutex(name) as guard, db.connect() as connection:
         guard.fence(connection.cursor().execute, dialect=db.dialect, done=done)
         connection.commit()
+
+
+def assert_fence_works(client: Client, db: Database) -> None:
+    commit_fence(client, db, "a", done="job")
+    with pytest.raises(AlreadyDoneError):
+        commit_fence(client, db, "a", done="job")
+    db.query("UPDATE quorlock_fences SET token = token + 50000000")
+    with pytest.raises(LeaseLostError):
+        commit_fence(client, db, "a")
+
+
+def test_django_models_are_stable_and_emptied_between_tests(database: Database, tmp_path: Path) -> None:
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/__init__.py").touch()
+    (tmp_path / "shop/models.py").write_text(block(PAGE, "python", "django"))
+    (tmp_path / "project.py").write_text(DJANGO_PROJECT)
+    address = [database.dialect, str(database.port), database.user, database.name]
+    command = [sys.executable, "project.py", *address]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "Ran 2 tests" in result.stderr
+
+
+def test_alembic_keeps_the_declared_tables(any_database: Database, client: Client) -> None:
+    db = any_database.create("alembic")
+    driver = "psycopg" if db.dialect == "postgresql" else "pymysql"
+    url = db.url.replace("://", f"+{driver}://")
+    engine = sqlalchemy.create_engine(url, poolclass=sqlalchemy.NullPool)
+    metadata = sqlalchemy.MetaData()
+
+    def changes() -> list[str]:
+        with engine.connect() as connection:
+            found = compare_metadata(MigrationContext.configure(connection), metadata)
+        return [change[0] for change in found]
+
+    assert changes() == ["remove_table"] * 2
+    code = block(PAGE, "python", "sqlalchemy").replace("from models import Base", "")
+    exec(code, {"Base": type("Base", (), {"metadata": metadata})})
+    assert changes() == []
+    metadata.drop_all(engine)
+    metadata.create_all(engine)
+    assert_fence_works(client, db)
+
+
+def test_drizzle_generates_working_tables_once(
+    database: Database, client: Client, tmp_path: Path
+) -> None:
+    code = block(PAGE, "ts", "pgTable")
+    if database.dialect == "mysql":
+        code = code.replace(", { withTimezone: true }", "").replace("timestamp", "datetime")
+        code = code.replace("pgTable", "mysqlTable").replace("pg-core", "mysql-core")
+    (tmp_path / "schema.ts").write_text(code)
+    (tmp_path / "node_modules").symlink_to(SOURCES / "node_modules")
+    command = ["node_modules/.bin/drizzle-kit", "generate", "--schema=schema.ts"]
+    command += [f"--dialect={database.dialect}"]
+    for expected in ("2 tables", "No schema changes"):
+        assert expected in subprocess.check_output(command, cwd=tmp_path, text=True, timeout=TIMEOUT)
+    db = database.create("drizzle")
+    db.query("DROP TABLE quorlock_fences, quorlock_done")
+    (migration,) = tmp_path.glob("drizzle/*.sql")
+    for statement in migration.read_text().split("--> statement-breakpoint"):
+        db.query(statement)
+    assert_fence_works(client, db)
 
 
 def test_pruning_deletes_only_old_rows_and_blocks_no_fence(

@@ -41,10 +41,14 @@ export type LockedProcessor<T, R> = (
  *
  * ```ts
  * const processor = lockedProcessor<Order, void>(client, async (job, guard) => {
- *   await db.transaction(async (tx) => {
- *     await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
- *     await debit(tx, job.data)
- *   })
+ *   try {
+ *     await db.transaction(async (tx) => {
+ *       await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
+ *       await debit(tx, job.data)
+ *     })
+ *   } catch (error) {
+ *     if (!(error instanceof AlreadyDoneError)) throw error
+ *   }
  * })
  * const worker = new Worker('payments', processor, { connection })
  * ```
@@ -66,7 +70,8 @@ export type LockedProcessor<T, R> = (
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws `AlreadyDoneError`, the job completes like a duplicate delivery, and is not retried.
+ * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried. A job with several
+ *   `done` IDs fails instead.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.

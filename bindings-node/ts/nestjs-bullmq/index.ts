@@ -44,11 +44,14 @@ const INJECTED = Symbol('quorlock.host')
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
  *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
  *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
- *     await this.db.transaction(async (manager) => {
- *       // For a repeated job, this throws AlreadyDoneError, and the job completes.
- *       await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
- *       await manager.save(receipt)
- *     })
+ *     try {
+ *       await this.db.transaction(async (manager) => {
+ *         await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
+ *         await manager.save(receipt)
+ *       })
+ *     } catch (error) {
+ *       if (!(error instanceof AlreadyDoneError)) throw error
+ *     }
  *     return receipt
  *   }
  * }
