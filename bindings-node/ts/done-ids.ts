@@ -21,7 +21,7 @@ interface Job {
 
 /** Matches an ID that has only a label before a missing value, such as `debit:undefined`, and so identifies nothing. */
 const WITHOUT_VALUE =
-  /^([^\d:/|#=]*[^\p{L}\p{N}])?((undefined|null|NaN|Invalid Date|\[object \w+\])[^\p{L}\p{N}]*)+$/u
+  /^([^\d:/|#=]*[:/|#=(] ?|\p{L}+[^\p{L}\p{N}])?((undefined|null|NaN|Invalid Date|\[object \w+\])[^\p{L}\p{N}]*)+$/u
 
 /** The engine rejects longer IDs, on which `WITHOUT_VALUE` could take quadratic time. */
 const ID_LENGTH_MAX = 1024

@@ -159,6 +159,9 @@ function* statementsOf(
   // A transaction that is retried with the same ID does not make its job a batch.
   const firstId = job?.firstId === done ? undefined : job?.firstId
   const last = { ...common, done, unlessDone, job: job?.name, firstId }
+  // A second check would fail instead of warning. The key's check suffices unless it is a permit.
+  if (snapshot === 'warn' && locks.length > 1 && locks[0]?.slots().length === 0)
+    last.snapshot = 'off'
   const fences = locks.map((native, index) => {
     const fence = native.startFence(index === locks.length - 1 ? last : common)
     if ('code' in fence) throw errorOf(fence, { loss: native.loss() })

@@ -173,7 +173,14 @@ def test_async_guard_awaits_each_statement(async_client, db):
 
 
 @pytest.mark.parametrize(
-    ("job", "warnings"), [("charge:42:None", 1), ("a:b:None", 1), ("debit:", 1), ("city:Nonesuch", 0)]
+    ("job", "warnings"),
+    [
+        ("charge:42:None", 1),
+        ("a:b:None", 1),
+        ("debit:", 1),
+        ("invoice-ACME-None", 1),
+        ("city:Nonesuch", 0),
+    ],
 )
 def test_doubtful_id_commits_and_its_repeat_warns(client, db, caplog, job, warnings):
     with client.mutex("a") as guard:
@@ -219,8 +226,12 @@ def test_missing_await_fails_the_block_and_records_nothing(async_client, db, cap
 
 
 def test_async_function_that_runs_no_statement_is_rejected(async_client):
+    async def awaits_a_mock(sql):
+        await mock.AsyncMock()(sql)
+
     async def main():
         async with async_client, async_client.mutex("a") as guard:
+            await guard.fence(awaits_a_mock)
             await guard.fence(mock.AsyncMock(return_value=None))
             with pytest.raises(InvalidArgumentError, match="runs no statements"):
                 await guard.fence(lambda sql: None)

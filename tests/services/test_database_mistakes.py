@@ -18,10 +18,12 @@ from quorlock import (
     AsyncClient,
     Client,
     ConfigError,
+    Guard,
     InvalidArgumentError,
     LeaseLostError,
     LockContendedError,
 )
+from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.celery import locked_task
 
 if TYPE_CHECKING:
@@ -228,6 +230,24 @@ def test_locking_read_works_after_an_earlier_query(
     assert balances(db) == [96, 100]
 
 
+def test_job_with_a_ticket_and_a_key_can_use_a_locking_read(innodb: Database, client: Client) -> None:
+    db = bank(innodb)
+
+    def job() -> None:
+        Guard.current().fence(late.cursor().execute, dialect="mysql")
+        withdraw(late, 1, "FOR UPDATE")
+        late.commit()
+
+    app = Celery(broker="memory://", set_as_current=False)
+    task = app.task(job, base=locked_task(client, key="customer"), shared=False)
+    with db.connect() as late:
+        late.cursor().execute("SELECT * FROM payments")
+        debit(client, db, 1)
+        ticket = client.mutex("account:1").acquire().detach()
+        task.apply(headers={FIELD: ticket.encode()}).get()
+    assert balances(db) == [98, 100]
+
+
 def test_fence_does_not_start_the_snapshot_for_a_second_lock(innodb: Database, client: Client) -> None:
     db = bank(innodb)
     with client.mutex("account:1") as first, db.connect() as connection:
@@ -250,13 +270,15 @@ def test_snapshot_that_an_earlier_fence_started_is_an_error(innodb: Database, cl
             third.fence(connection.cursor().execute, dialect="mysql")
 
 
+@pytest.mark.parametrize("isolation", ["REPEATABLE READ", "SERIALIZABLE"])
 def test_new_lock_names_do_not_deadlock_after_an_earlier_query(
-    innodb: Database, client: Client
+    isolation: str, innodb: Database, client: Client
 ) -> None:
     db = bank(innodb)
 
     def work(thread: int) -> None:
         with db.connect() as connection:
+            connection.cursor().execute(f"SET SESSION TRANSACTION ISOLATION LEVEL {isolation}")
             for number in range(thread * 25, thread * 25 + 25):
                 connection.cursor().execute("SELECT * FROM accounts")
                 with client.mutex(f"order:{number}") as guard:

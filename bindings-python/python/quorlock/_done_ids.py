@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 __all__: list[str] = []
 
 # Matches an ID that has only a label before `None`, such as "debit:None", and so identifies nothing.
-_WITHOUT_VALUE = re.compile(r"(?:[^\d:/|#=]*[\W_])?(?:None[\W_]*)+")
+_WITHOUT_VALUE = re.compile(r"(?:[^\d:/|#=]*[:/|#=(] ?|[^\W\d_]+[\W_])?(?:None[\W_]*)+")
 
 # The engine rejects longer IDs, on which `_WITHOUT_VALUE` could take quadratic time.
 _ID_LENGTH_MAX = 1024

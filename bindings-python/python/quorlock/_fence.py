@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dis
 import functools
 import inspect
 import weakref
@@ -83,7 +84,9 @@ def _unverified_code(execute: object) -> CodeType | None:
     if inspect.ismethod(execute):
         execute = execute.__func__
     if inspect.isfunction(execute) and execute.__code__ not in _verified:
-        return execute.__code__
+        # A function that awaits something has not forgotten to, and may be a test's wrapper of a mock.
+        is_awaiting = dis.opmap["GET_AWAITABLE"] in execute.__code__.co_code[::2]
+        return None if is_awaiting else execute.__code__
     return None
 
 

@@ -286,7 +286,8 @@ impl Fence {
     /// Fails the fence, but first checks the token, because a stale holder must not be invited to retry.
     fn reject_snapshot(&mut self) {
         let message = "this transaction reads a snapshot from before the previous holder's commit, so its reads are \
-                       outdated. Roll back and retry it. To prevent this, begin the transaction after acquiring the lock";
+                       outdated. Roll back and retry it. To prevent this, begin the transaction after acquiring the lock. \
+                       If you read with FOR UPDATE, set the option snapshot to \"off\"";
         let store = Purpose::Run.of(self.sql.store_token());
         self.fail(Error::new(ErrorKind::Contended, message), vec![store]);
     }

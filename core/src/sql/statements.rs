@@ -13,6 +13,11 @@ pub(super) const SAVEPOINT: &str = "SAVEPOINT quorlock";
 pub(super) const RELEASE: &str = "RELEASE SAVEPOINT quorlock";
 pub(super) const ROLLBACK_TO: &str = "ROLLBACK TO SAVEPOINT quorlock";
 
+/// MySQL: false for SERIALIZABLE, in which a read would lock the gap of a missing row and cause deadlocks. MariaDB and
+/// MySQL name the variable differently, and each runs only one of the comments.
+const HAS_SNAPSHOT: &str = "(TRUE /*M!100000 AND @@tx_isolation <> 'SERIALIZABLE' */ \
+                            /*!50720 AND @@transaction_isolation <> 'SERIALIZABLE' */)";
+
 /// The statements for one holder of a lock.
 #[derive(Debug)]
 pub(crate) struct Statements {
@@ -49,16 +54,15 @@ impl Statements {
 
     /// Like `store_token`, but also fails if a row differs from what `read_snapshot` has read.
     pub(super) fn store_token_if_unchanged(&self) -> String {
-        self.store_token_if(&format!(" AND FIND_IN_SET({}, @quorlock) > 0", version()))
+        let is_read = format!("FIND_IN_SET({}, @quorlock) > 0", version());
+        self.store_token_if(&format!(" AND (@quorlock = '*' OR {is_read})"))
     }
 
-    /// MySQL: saves the versions of the lock's rows in the transaction's snapshot.
+    /// MySQL: saves the versions of the lock's rows in the transaction's snapshot, or `*` if there is no snapshot.
     pub(super) fn read_snapshot(&self) -> String {
-        let rows = self.rows();
-        format!(
-            "SELECT GROUP_CONCAT({}) INTO @quorlock FROM {rows}",
-            version()
-        )
+        let (rows, version) = (self.rows(), version());
+        let versions = format!("IF({HAS_SNAPSHOT}, GROUP_CONCAT({version}), '*')");
+        format!("SELECT {versions} INTO @quorlock FROM {rows} AND {HAS_SNAPSHOT}")
     }
 
     /// MySQL: locks the lock's rows without changing them, and creates the missing rows.

@@ -117,10 +117,12 @@ class _NativePair:
         job: tuple[str, str | None] | None,
     ) -> NativeFence | _FencePair:
         self.check()
-        last = self.adopted.start_fence(dialect, done, unless_done, snapshot, job)
         # The tokens of readers have no order, so the database cannot check them.
         if self.keyed.mode not in (None, "write"):
-            return last
+            return self.adopted.start_fence(dialect, done, unless_done, snapshot, job)
+        # A second check would fail instead of warning. The key's check suffices unless it is a permit.
+        second = "off" if snapshot == "warn" and not self.keyed.slots else snapshot
+        last = self.adopted.start_fence(dialect, done, unless_done, second, job)
         return _FencePair(self.keyed.start_fence(dialect, None, None, snapshot, None), last)
 
     def reenter(self) -> _NativePair:
