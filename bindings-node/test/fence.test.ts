@@ -119,6 +119,15 @@ test('a doubtful ID commits, and its repeat warns', async (t) => {
   assert.equal(messages.filter((message) => message.includes('a missing value')).length, 1)
 })
 
+test('an undefined ID warns that nothing is recorded', async (t) => {
+  const { client, db, execute } = setUp(t)
+  const warn = t.mock.method(process, 'emitWarning', () => undefined)
+  await using guard = await client.mutex('a').acquire()
+  db.exec('BEGIN')
+  await guard.fence(execute, { dialect, done: undefined })
+  assert.ok(warn.mock.calls.some((call) => String(call.arguments[0]).includes('done is undefined')))
+})
+
 test('autocommit is rejected before done is written', async (t) => {
   const { client, db, execute, names } = setUp(t)
   await using guard = await client.mutex('a').acquire()

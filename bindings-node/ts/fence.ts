@@ -4,6 +4,7 @@ import type { NativeGuard } from '../native/index.js'
 import { currentJob, jobIdOf, noteRepeat } from './done-ids.js'
 import { AlreadyDoneError, errorOf, invalid } from './errors.js'
 import * as input from './input.js'
+import { warnOnce } from './warnings.js'
 
 /** Options of `Guard.fence()` and `Guard.fenceSync()`. */
 export interface FenceOptions {
@@ -34,7 +35,10 @@ const UNEXPLAINED = 'QUORLOCK_CANCELLED'
 
 /** @internal The problem of a fence whose promise was never used. */
 export const NOT_AWAITED =
-  'was not awaited, so the transaction was not fenced. Use "await guard.fence(...)", or fenceSync() with a synchronous driver'
+  'was not awaited, so the transaction was not fenced, and may have committed. Use "await guard.fence(...)", or fenceSync() with a synchronous driver'
+
+const UNDEFINED_ID =
+  "a fence's option done is undefined, so the job is not recorded and a duplicate runs again. If that is intended, omit the option."
 
 type Execute = (sql: string) => unknown
 type Outcome = { cause: unknown } | undefined
@@ -155,6 +159,8 @@ function* statementsOf(
   }
   const done = jobIdOf('fence.done', given.done)
   const unlessDone = jobIdOf('fence.unless_done', given.unlessDone)
+  if ('done' in given && done === undefined && unlessDone === undefined)
+    warnOnce('QUORLOCK_FENCE', UNDEFINED_ID)
   const job = currentJob()
   // A transaction that is retried with the same ID does not make its job a batch.
   const firstId = job?.firstId === done ? undefined : job?.firstId

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 # The number of exceptions that are read from a chain of causes.
 _CAUSES_MAX = 5
 
-NOT_AWAITED = "was not awaited, so the transaction was not fenced. Use `await guard.fence(...)`"
+NOT_AWAITED = "was not awaited, so the transaction was not fenced, and may have committed. Add `await`"
 
 # The functions that return no result, but have shown that they run their statements.
 _verified: weakref.WeakSet[CodeType] = weakref.WeakSet()
