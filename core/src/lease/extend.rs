@@ -26,6 +26,9 @@ const DETACH_ACTION: &str = "detaching it";
 
 /// Renews `lease` now. If `ttl` is given, it becomes the lease's TTL.
 pub(crate) async fn extend(lease: &Arc<Lease>, ttl: Option<Ttl>) -> Result<()> {
+    if let Some(ttl) = ttl.filter(|_| lease.is_held()) {
+        lease.warn_if_long(ttl);
+    }
     renew(lease, ttl, None, "extend").await
 }
 
@@ -230,6 +233,10 @@ async fn renew_once(
             let timeout = match nodes.env.settings.node_timeout {
                 Some(_) => nodes.env.settings.node_timeout(lease.ttl()),
                 None => deadline.saturating_duration_since(Instant::now()),
+            };
+            let renewal = match is_detach {
+                true => lease.for_ticket(renewal),
+                false => renewal,
             };
             let (leases, unsure) = (vec![renewal], turn.unsure);
             let mut round = RenewalRound::start(&nodes, leases, unsure, fill_in.clone(), timeout);

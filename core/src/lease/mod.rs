@@ -49,6 +49,7 @@ use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::lease::local_handover::LocalHandover;
 use crate::lease::migration::LeaseNodes;
 use crate::lease::release::{End, LossCallback};
+use crate::node::{Node, VoteStatus};
 use crate::protocol::HistoryChange;
 use crate::quorum::{
     Acquired, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released, Sent,
@@ -177,7 +178,17 @@ impl Lease {
             lease.abandon_in_background();
             return Err(closed);
         }
+        lease.warn_if_long(options.ttl);
         Ok(Share::new(&lease, 0, None))
+    }
+
+    /// Warns if `ttl` makes the restart guard exclude a restarted node for a long time.
+    fn warn_if_long(&self, ttl: Ttl) {
+        let has_marker = |status: VoteStatus| status.marker().is_some();
+        let is_guarded = |node: &Arc<dyn Node>| node.vote_status().is_some_and(has_marker);
+        if ttl > Ttl::MINUTE && self.nodes().all.iter().any(is_guarded) {
+            self.context.events.long_ttl_warned(&self.held.keys, ttl);
+        }
     }
 
     fn new(

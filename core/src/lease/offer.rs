@@ -133,6 +133,7 @@ impl Lease {
                 worker_lock: None,
                 ..self.renewal(&mut locked(&self.state), ticket.ttl)
             };
+            let renewal = self.for_ticket(renewal);
             // Only a valid lease may set missing keys. A node does not set them after a worker has tried the ticket.
             let fill_in = (nodes.env.now() < deadline).then(|| ticket.id.clone());
             let timeout = nodes.env.settings.node_timeout(ttl);

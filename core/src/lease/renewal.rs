@@ -384,6 +384,10 @@ impl Lease {
             keys: self.held.keys.first_only_if(first_only),
             token: self.held.token.clone(),
             ttl,
+            holder_ttl: match bugs.has(InjectedBug::HolderTtlNotCounted) {
+                true => Ttl::MIN,
+                false => ttl,
+            },
             needs_script: false,
             sequence: state.renewal_sequence,
             is_exact: state.renews_exactly,
@@ -391,6 +395,16 @@ impl Lease {
             rw_state: state.mode.as_ref().map(HeldMode::rw_state),
             worker_lock: self.held.worker_lock(),
         }
+    }
+
+    /// Marks `renewal` as carrying a ticket's TTL. The restart guard then records only the lease's own TTL, which
+    /// still limits the deadline if a detach fails.
+    pub(super) fn for_ticket(&self, mut renewal: Renewal) -> Renewal {
+        let bugs = &self.context.nodes.env.bugs;
+        if !bugs.has(InjectedBug::TicketTtlCounted) {
+            renewal.holder_ttl = renewal.holder_ttl.min(self.ttl());
+        }
+        renewal
     }
 
     /// Frees the renewal turn. After a renewal, delays the next one by at least [`min_renewal_interval`].

@@ -2,7 +2,7 @@
 //!
 //! A server that lost its data has forgotten the locks it granted, and could grant them again. The *restart guard*
 //! prevents that. Each server stores a *restart marker*, a key that identifies the server process and records the
-//! longest TTL in use. If the marker is missing or stale, the node may not vote until those TTLs have passed.
+//! longest TTL of a running holder. If the marker is missing or stale, the node may not vote until that TTL has passed.
 //!
 //! [`VoteStatus`] applies the latest marker to commands and replies. [`MarkerConfig`] decides when to read the marker
 //! again. Decisions that need the markers of all nodes are made in `quorum`.
@@ -167,7 +167,8 @@ impl VoteStatus {
                 let seconds = marker.left_ms.div_ceil(1000);
                 let why = format!(
                     "the node may have lost its locks in a restart or failover, so it \
-                     does not vote for another {seconds} s"
+                     does not vote for another {seconds} s. If no earlier lock can still be held, \
+                     `quorlock admit` ends the wait"
                 );
                 Fault::refused(FaultClass::Guarded, why)
             }
@@ -444,6 +445,7 @@ mod tests {
                 keys: Keys::new("", "a").expect("valid"),
                 token: OwnerToken::parse(&format!("q1.{:040x}.test/1/rust/", 1)).expect("formed"),
                 ttl: seconds(ttl),
+                holder_ttl: seconds(ttl),
                 needs_script: false,
                 sequence: 1,
                 is_exact: false,

@@ -495,6 +495,9 @@ pub struct Renewal {
     pub token: OwnerToken,
     /// The new TTL of the lock key.
     pub ttl: Ttl,
+    /// The TTL from which the holder computes its deadline, and which the restart guard must therefore record. It is
+    /// shorter than `ttl` only if the key gets a ticket's TTL, because no work runs under a ticket.
+    pub holder_ttl: Ttl,
     /// True if the key is not known to be this owner's on this node, for example after a reconnect. A script must then
     /// compare the owner before it sets the expiry.
     pub needs_script: bool,
@@ -539,7 +542,7 @@ impl Command {
             }
             Command::Extend { leases, .. } => Properties {
                 keys: None,
-                ttl_max: leases.iter().map(|lease| lease.ttl).max(),
+                ttl_max: leases.iter().map(|lease| lease.holder_ttl).max(),
                 leaves_state: true,
                 votes: true,
             },
@@ -605,7 +608,7 @@ impl Command {
         self.properties().votes
     }
 
-    /// Returns the maximum TTL that this command sets on a lock key.
+    /// Returns the maximum TTL for which a holder may rely on the reply. A ticket's TTL does not count.
     pub fn ttl_max(&self) -> Option<Ttl> {
         self.properties().ttl_max
     }

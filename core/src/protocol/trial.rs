@@ -44,6 +44,7 @@ pub(super) fn commands(
             keys: keys.clone(),
             token: token.clone(),
             ttl,
+            holder_ttl: ttl,
             needs_script,
             sequence: 1,
             worker_lock: None,

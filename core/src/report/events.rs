@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
@@ -23,7 +23,7 @@ use crate::report::stats::{Counters, Stats, micros};
 use crate::report::warnings::Warning;
 use crate::runtime::run_user_callback;
 use crate::sql::FenceWarning;
-use crate::types::{BreakNotice, Keys};
+use crate::types::{BreakNotice, Keys, Ttl};
 
 // These messages follow a node's address. They are shared by `tracing` and `Event::message`.
 const GUARDED: &str = "restarted without its data, or is new, and cannot vote";
@@ -327,6 +327,8 @@ pub(crate) struct EventEmitter {
     counters: Counters,
     /// One bit for each kind of fence warning that was emitted.
     fence_warnings: AtomicU8,
+    /// True once the `long_ttl` warning was emitted.
+    has_long_ttl_warning: AtomicBool,
 }
 
 impl EventEmitter {
@@ -335,6 +337,7 @@ impl EventEmitter {
             observer,
             counters: Counters::default(),
             fence_warnings: AtomicU8::new(0),
+            has_long_ttl_warning: AtomicBool::new(false),
         }
     }
 
@@ -395,6 +398,25 @@ impl EventEmitter {
             let cause = format!("lock {:?}: {}", keys.name(), warning.text());
             self.lock_warned(keys, warning.name(), cause);
         }
+    }
+
+    /// Reports the first lock of this client whose TTL makes the restart guard wait for a long time.
+    pub(crate) fn long_ttl_warned(&self, keys: &Keys, ttl: Ttl) {
+        if self.has_long_ttl_warning.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (name, seconds) = (keys.name(), ttl.as_millis().div_ceil(1000));
+        let cause = format!(
+            "lock {name:?} has a TTL of {seconds} s. After a restart or failover, the restart guard therefore keeps \
+             the server from granting any lock for up to {seconds} s. Use a short TTL with automatic renewal, or a \
+             ticket for queued work"
+        );
+        warn!(target: "quorlock", resource = name, warning = "long_ttl", "{cause}");
+        self.notify_observer(|| Event {
+            detail: Cow::Borrowed("long_ttl"),
+            cause,
+            ..Event::new(EventKind::Warned)
+        });
     }
 
     fn lock_warned(&self, keys: &Keys, name: &'static str, cause: String) {

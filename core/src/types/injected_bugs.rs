@@ -144,6 +144,10 @@ injected_bugs! {
     MarkerForgetsTooEarly,
     /// Votes count for a TTL that the node's restart marker has not recorded.
     TtlNotRecorded,
+    /// The restart guard treats every renewal like a ticket's, and does not count the TTL of a running holder.
+    HolderTtlNotCounted,
+    /// The restart guard counts the TTL of a queued ticket, so a restarted node waits that long.
+    TicketTtlCounted,
     /// The restart marker never forgets a TTL, so one long lease prolongs every later restart.
     MarkerNeverForgets,
     /// A holder of a read/write lock expires by the client's clock instead of the server's clock.

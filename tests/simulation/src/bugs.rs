@@ -33,6 +33,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | RaiseWithoutCounting
         | ReleaseFirstOfMulti
         | PositionIgnoresLatency
+        | HolderTtlNotCounted
         | NoMarkBeforeStart => 6,
         ShortenedTooLate | WorkerLockNotRenewed => 7,
         WaitersOfHeldLockHidden | SentinelFailoverIgnored | FiringsInAnyOrder => 8,
@@ -218,6 +219,17 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         MarkerForgetsTooEarly => Scenario {
             wall_ms: 0,
             wall_steps: (0, 0),
+            ..Scenario::remembering()
+        },
+        TicketTtlCounted => Scenario::restarting_tickets(),
+        // Holders extend their leases to a long TTL, which only their renewals record.
+        HolderTtlNotCounted => Scenario {
+            ttl_ms: (1500, 3000),
+            long_ttl: 0,
+            hand_over: 0,
+            extend: 1500,
+            retime: 1000,
+            resources: (1, 1),
             ..Scenario::remembering()
         },
         TtlNotRecorded | MarkerNeverForgets => Scenario::remembering(),

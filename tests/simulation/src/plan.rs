@@ -244,6 +244,7 @@ impl Plan {
             Workload::Publishing(jobs) => Rng::stream(seed, 45).within(jobs.ticket_ttls),
             _ => 2,
         };
+        let ticket_ttls = scenario.long_tickets.unwrap_or(ticket_ttls);
         Plan {
             nodes,
             relists: size(&mut Rng::stream(seed, 14), scenario.relists),
@@ -305,8 +306,8 @@ impl Plan {
     /// What a client's connections begin with, where nodes are guarded.
     pub fn guard(&self, client: usize) -> Option<MarkerConfig> {
         let is_on = self.restart_guard.is_on(self.nodes);
-        // A ticket may be good for twice the ttl.
-        let most = if self.scenario.hand_over > 0 {
+        // Without long tickets, clients record the TTL of their tickets, as older versions do.
+        let most = if self.scenario.hand_over > 0 && self.scenario.long_tickets.is_none() {
             self.ttl * 2
         } else {
             self.ttls[client]

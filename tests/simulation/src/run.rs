@@ -262,6 +262,9 @@ fn close_one(stage: &Arc<Stage>) {
 /// Waits for every user, then judges what is left behind.
 async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     let world = &stage.world;
+    if world.plan.scenario.long_tickets.is_some() {
+        resumes_despite_tickets(stage).await;
+    }
     if let Some(operating) = operating {
         // Where it panicked, that was reported.
         let _ = operating.await;
@@ -315,6 +318,27 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     sleep(world.plan.longest_life()).await;
     leftover(stage, "after every ttl", true);
     forgotten(stage).await;
+}
+
+/// Checks that an unused lock can be acquired about one holder's TTL after the last fault, whatever is queued.
+async fn resumes_despite_tickets(stage: &Arc<Stage>) {
+    let (world, plan) = (&stage.world, &stage.world.plan);
+    while !world.with_net(|net, _| net.is_quiet) {
+        sleep(plan.tick()).await;
+    }
+    if plan.hostile || stage.is_stranded(plan.clients) {
+        return;
+    }
+    let bound = plan.ttl * 11 / 10 + plan.recovery() + plan.call_slack() + RETRY_SLACK;
+    let lock = stage.clients[plan.clients].mutex("unused");
+    match lock.acquire(AcquireOptions::new().wait(bound)).await {
+        Ok(guard) => drop(guard.release().await),
+        Err(error) => {
+            let what = format!("locking has not resumed {bound:?} after the last fault: {error}");
+            world.judge().object(world.now(), Oracle::Wait, what);
+        }
+    }
+    world.stop_if_violated();
 }
 
 /// What nobody uses any more is forgotten after three times its length, so that no server has to wait for it.

@@ -462,7 +462,9 @@ impl User {
         let plan = &world.plan;
         world.judge().giving_up(number, true);
         let detaching = async {
-            if self.rng.clone().chance(300) {
+            if plan.scenario.long_tickets.is_some() {
+                guard.detach_for(plan.ticket_ttl).await
+            } else if self.rng.clone().chance(300) {
                 guard.detach_for(plan.ttl * 2).await
             } else {
                 guard.detach().await

@@ -140,8 +140,11 @@ impl World {
                 self.judge().observe_fencing(now, &net);
                 let losses = [Count::Wiped, Count::Tailed, Count::Replaced];
                 let has_lost_data = losses.iter().any(|loss| net.counts.of(*loss) > 0);
+                let has_old_data =
+                    net.counts.of(Count::Tailed) + net.counts.of(Count::Replaced) > 0;
                 self.tell(net);
                 let mut judge = self.judge();
+                judge.has_restored_keys = has_old_data;
                 judge.has_lost_records = has_lost_data && self.plan.scenario.may_lose_records;
                 if let Some((oracle, what)) = objection {
                     judge.object(now, oracle, what);

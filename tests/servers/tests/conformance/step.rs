@@ -149,6 +149,7 @@ pub(crate) fn renewal(name: &str, by: u64) -> Renewal {
         keys: keys(name),
         token: owner(by),
         ttl: ttl(LONG_MS),
+        holder_ttl: ttl(LONG_MS),
         needs_script: false,
         sequence: 1,
         is_exact: false,

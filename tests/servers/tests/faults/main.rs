@@ -16,6 +16,7 @@ mod fairness;
 mod forgetting;
 mod fork;
 mod grouped;
+mod guard_wait;
 mod guarded;
 mod guarded_renewal;
 mod handoff;

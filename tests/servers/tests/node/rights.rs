@@ -187,6 +187,7 @@ async fn two_commands_are_enough_on_valkey_9() {
         keys: keys("a"),
         token: mine.clone(),
         ttl: quorlock::testing::types::Ttl::from_millis(90_000).expect("in bounds"),
+        holder_ttl: quorlock::testing::types::Ttl::from_millis(90_000).expect("in bounds"),
         needs_script: false,
         sequence: 1,
         is_exact: false,

@@ -136,6 +136,8 @@ pub(crate) struct Judge {
     pub(crate) causes: Causes,
     /// True if a server has lost data, in a scenario that then allows a completed job to run again.
     pub(crate) has_lost_records: bool,
+    /// True if a server came back with older data, which can contain the keys of a ticket that was used since.
+    pub(crate) has_restored_keys: bool,
     pub(crate) arrivals: Arrivals,
     pub(crate) tickets: BTreeMap<String, TicketLog>,
     pub(crate) returns: Vec<Return>,
@@ -192,6 +194,7 @@ impl Judge {
             checks_deadlines: plan.scenario.lock_breaks.1 > 0,
             causes: Causes::new(plan),
             has_lost_records: false,
+            has_restored_keys: false,
             numbered: 0,
             calls_looked_at: 0,
         }

@@ -170,10 +170,12 @@ impl Judge {
         self.count(Count::Duplicate);
         self.expect_delay(index, now);
         let (payment, plan) = (&self.publishing.payments[index], &self.causes.plan);
+        // Older data can contain the ticket of a job that has finished since.
+        let restored = micros(plan.longest_life()) * u64::from(self.has_restored_keys);
         // The key of a worker that died, or whose release failed, stays until it expires.
         let keys_end = |removed_at: u64| match last_fault {
             0 => removed_at + in_flight(plan),
-            _ => removed_at.max(last_fault) + key_lifetime(plan),
+            _ => removed_at.max(last_fault) + key_lifetime(plan) + restored,
         };
         let has_job = payment.messages > 0
             || payment.removed_at.is_some_and(|at| began <= keys_end(at))
@@ -292,7 +294,7 @@ impl Judge {
             self.expect_delay(index, now);
         }
         let (payment, plan) = (&self.publishing.payments[index], &self.causes.plan);
-        // The restart guard excludes a node for the longest TTL in use, which is the ticket's.
+        // After a data loss, a node waits for the restart guard, and can have the keys of a ticket that was used.
         let guard_wait = 2 * plan.longest_life() * u32::from(plan.forgets());
         // While a node is unusable, a ticket's key on one other node can block every majority until it expires.
         let may_lack_node = plan.scenario.server_failures.1 + plan.scenario.rejections.1 > 0;

@@ -18,6 +18,8 @@ pub(crate) struct TicketLog {
     adopters: Vec<usize>,
     /// True where one of its deliveries must be taken: nothing fails and all come soon.
     must_be_taken: bool,
+    /// True if its workers may use `relock`.
+    is_relocked: bool,
     /// Its work.
     job: Job,
     /// The clients that received a guard for it, by adoption or by relock.
@@ -40,6 +42,7 @@ impl Judge {
                 resource,
                 adopters: Vec::new(),
                 must_be_taken: must,
+                is_relocked: false,
                 job: Job::default(),
                 workers: Vec::new(),
             },
@@ -53,7 +56,13 @@ impl Judge {
             return;
         };
         log.adopters.push(client);
-        if let Some(what) = log.job.begin(now, client) {
+        log.is_relocked |= relocks;
+        let repeated = log.job.begin(now, client);
+        // A restored ticket can be adopted again. `ticket_work_begins` still checks that its workers never overlap.
+        if self.has_restored_keys && !relocks {
+            return;
+        }
+        if let Some(what) = repeated {
             let what = format!("{}: {what}", self.resources[log.resource].name);
             return self.object_to_repeat(now, Oracle::Adoption, what);
         }
@@ -96,7 +105,8 @@ impl Judge {
         let Some(log) = self.tickets.get_mut(ticket) else {
             return;
         };
-        if let Some(what) = log.job.finish(now, by) {
+        let is_restored = self.has_restored_keys && !log.is_relocked;
+        if let Some(what) = log.job.finish(now, by).filter(|_| !is_restored) {
             let what = format!("{}: {what}", self.resources[log.resource].name);
             self.object_to_repeat(now, Oracle::Adoption, what);
         }

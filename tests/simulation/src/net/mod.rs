@@ -272,10 +272,11 @@ impl Net {
             format!("{late}{} {line:?} {result:?}", word_of(&arrival.command))
         });
         // A tombstone lives as long as the lease's own TTL, which can be shorter than the run's.
-        let ttl = arrival
-            .command
-            .ttl_max()
-            .map_or(self.plan.ttl, |ttl| ttl.as_duration().min(self.plan.ttl));
+        let key_ttl = match &**arrival.command {
+            Command::Extend { leases, .. } => leases.iter().map(|lease| lease.ttl).max(),
+            command => command.ttl_max(),
+        };
+        let ttl = key_ttl.map_or(self.plan.ttl, |ttl| ttl.as_duration().min(self.plan.ttl));
         let is_old = at > arrival.sent + self.stale_after * micros(ttl) / micros(self.plan.ttl);
         if is_old {
             self.stale.extend(owner_of(&arrival.command).cloned());

@@ -137,6 +137,8 @@ pub struct Scenario {
     pub retime: u64,
     /// Holders that hand over.
     pub hand_over: u64,
+    /// If set, long tickets last this many TTLs instead of two, and the restart guard must not wait for them.
+    pub long_tickets: Option<u64>,
     /// Deliveries of one ticket.
     pub deliveries: Span,
     /// Deliveries that come at nearly the same time.
@@ -233,6 +235,7 @@ impl Scenario {
             extend: 150,
             retime: 0,
             hand_over: 150,
+            long_tickets: None,
             deliveries: (1, 4),
             together: 500,
             delivered_percent: 25,
@@ -347,6 +350,8 @@ impl Scenario {
                 "publishing-without-faults",
                 Scenario::publishing_without_faults(),
             ),
+            ("restarting-tickets", Scenario::restarting_tickets()),
+            ("restarting-publishers", Scenario::restarting_publishers()),
         ]
     }
 

@@ -84,6 +84,43 @@ impl Scenario {
         }
     }
 
+    /// Servers restart empty or from a snapshot while tickets with a long TTL are created, queued and adopted.
+    pub fn restarting_tickets() -> Self {
+        Scenario {
+            nodes: (1, 5),
+            users: (3, 6),
+            steps: (2, 4),
+            ttl_ms: (200, 600),
+            hold_ms: (20, 400),
+            multi: 100,
+            semaphore: 100,
+            shared: 100,
+            hand_over: 700,
+            long_tickets: Some(20),
+            relock: 300,
+            together: 300,
+            delivered_percent: 400,
+            tails: (1, 6),
+            may_lose_records: true,
+            ..Scenario::restarting()
+        }
+    }
+
+    /// The same with publishers, retries and run-once tickets.
+    pub fn restarting_publishers() -> Self {
+        Scenario {
+            data_losses: (1, 4),
+            tails: (1, 4),
+            saves: (4, 16),
+            unguarded: 0,
+            calm: 0,
+            hostile: 0,
+            long_tickets: Some(20),
+            may_lose_records: true,
+            ..Scenario::publishing()
+        }
+    }
+
     /// A proxy goes on with replicas that lag, again and again, and its clients notice nothing.
     pub fn failing_over() -> Self {
         Scenario {

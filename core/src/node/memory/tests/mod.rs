@@ -212,6 +212,7 @@ fn renewal(owner: u8, fence: Option<FencingToken>) -> Renewal {
         keys: keys(),
         token: token(owner),
         ttl: Ttl::from_millis(TTL_MS).expect("in bounds"),
+        holder_ttl: Ttl::from_millis(TTL_MS).expect("in bounds"),
         needs_script: false,
         sequence: 1,
         is_exact: false,
