@@ -178,7 +178,7 @@ const DIFFERENCES: Record<string, Difference> = {
     original: redlock5,
     expected: [
       ['Error', 'ExecutionError', 'ExecutionError'],
-      ['ok', 'RangeError', 'ok'],
+      ['ok', 'RangeError', 'ExecutionError'],
     ],
     observe(library, redis) {
       const redlock = library.create([redis])

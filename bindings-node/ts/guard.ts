@@ -148,6 +148,8 @@ export class Guard {
   #isEnded = false
   /** True if the guard ended without marking its work as done. */
   #isAbandoned = false
+  /** True if the guard ended before any loss was known. */
+  #endedBeforeLoss = false
 
   private constructor(
     native: NativeGuard,
@@ -627,6 +629,11 @@ export class Guard {
     return this.#isAbandoned
   }
 
+  /** @internal True if the release was the first to find that the lock was lost. */
+  get hasLateLoss(): boolean {
+    return this.#endedBeforeLoss && this.loss !== null
+  }
+
   /** @internal True once this guard was released, abandoned or detached. */
   get isEnded(): boolean {
     return this.#isEnded
@@ -706,6 +713,7 @@ export class Guard {
       const message = `the fence of ${inspect(this.resource)} ${NOT_AWAITED}.`
       process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_FENCE' })
     }
+    this.#endedBeforeLoss ||= this.loss === null
     this.#native.trace?.end(this.#native, outcome)
     this.#isEnded = true
     unpin(this)

@@ -230,6 +230,9 @@ export abstract class Lock<Options extends AcquireOptions> {
   }
 }
 
+/** The line in the log of a queued job whose release found that the lock was lost. */
+export const LATE_LOSS = 'the lock was lost while the job ran, so another worker may have held it'
+
 /** Options of {@link hold}. */
 interface HoldOptions extends InspectOptions {
   /** The name that warnings about the result of `work` use for that function. Default: `using.work`. */
@@ -239,6 +242,8 @@ interface HoldOptions extends InspectOptions {
    * also wraps the generator's body.
    */
   readonly within?: <R>(part: () => R) => R
+  /** Reports a loss that only the release has found, instead of an error. A queue would repeat a job after an error. */
+  readonly onLateLoss?: (() => void) | undefined
 }
 
 /**
@@ -251,7 +256,7 @@ interface HoldOptions extends InspectOptions {
 export async function hold<T>(
   guard: Guard,
   work: () => T | PromiseLike<T>,
-  { field = 'using.work', within = (part) => part(), inspectResult }: HoldOptions = {},
+  { field = 'using.work', within = (part) => part(), inspectResult, onLateLoss }: HoldOptions = {},
 ): Promise<T> {
   guard.client.onWork?.(guard)
   let result: Result<T>
@@ -261,7 +266,7 @@ export async function hold<T>(
     // A guard that `work` released or detached is not held either, and that is not an error.
     // After a shutdown, reading `guard.isHeld` would interrupt the finished work.
     isHeld = guard.remainingMs > 0
-    if (!isHeld && guard.loss !== null) {
+    if (!isHeld && guard.loss !== null && !guard.hasLateLoss) {
       if (result.deferred.size > 0) {
         // Stop the returned work now, because the engine's notification may not have arrived yet.
         guard.handleEvent()
@@ -275,6 +280,10 @@ export async function hold<T>(
   }
   if ((result.deferred.size === 0 && !guard.hasKeptWork) || !isHeld) {
     await guard.release().catch(() => undefined)
+    if (guard.hasLateLoss) {
+      if (onLateLoss === undefined) guard.check()
+      else onLateLoss()
+    }
     rejectUnawaitedFence(guard)
     return result.value
   }

@@ -376,9 +376,10 @@ async function runAndRecord<T>(guard: Guard, run: RunCall<T>, dueMs: number): Pr
   }
 }
 
-/** Records the run as succeeded. If the work has abandoned the guard, only waits for that release. */
+/** Records the run as succeeded. If the work has already ended the guard, only waits for that release. */
 function complete(guard: Guard): Promise<void> {
-  return guard.isAbandoned && guard.loss === null ? guard[Symbol.asyncDispose]() : guard.complete()
+  const isEnded = guard.hasLateLoss || (guard.isAbandoned && guard.loss === null)
+  return isEnded ? guard[Symbol.asyncDispose]() : guard.complete()
 }
 
 /** Matches an ISO 8601 date and time with a time zone. `Date.parse` would read one without a zone as local time. */

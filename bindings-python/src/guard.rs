@@ -100,6 +100,14 @@ impl NativeGuard {
         self.guard.repeat_after_hold_max();
     }
 
+    fn keep_finished_work(&self) {
+        self.guard.keep_finished_work();
+    }
+
+    fn expect_missing_keys(&self) {
+        self.guard.expect_missing_keys();
+    }
+
     fn mark_failed(&self) {
         self.guard.mark_failed();
     }

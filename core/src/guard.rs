@@ -179,6 +179,22 @@ impl Guard {
         }
     }
 
+    /// Makes [`Guard::complete`] record a queued job even if it finds the lock's key gone, as it does for a firing.
+    #[doc(hidden)]
+    pub fn keep_finished_work(&self) {
+        if !self.is_stale() {
+            self.lease().keep_finished_work();
+        }
+    }
+
+    /// Notes that the caller deletes the lock's key through another connection, so that a missing key is not a loss.
+    #[doc(hidden)]
+    pub fn expect_missing_keys(&self) {
+        if !self.is_stale() {
+            self.lease().expect_missing_keys();
+        }
+    }
+
     /// Waits until the lock is lost, and returns the reason. Never completes if the lock is released or detached first.
     ///
     /// An expiry is reported within 50 ms of the deadline, even if every node hangs. Dropping the future has no effect
@@ -194,6 +210,9 @@ impl Guard {
     }
 
     /// Returns why the lock was lost. Returns `None` if it was not lost, and in a forked child.
+    ///
+    /// The release can be the first request to find the lock's key gone, for example after `FLUSHDB`. This method then
+    /// returns the loss, but [`Guard::lost`] and [`Guard::on_lost`] do not report it, because the work has ended.
     pub fn loss(&self) -> Option<Loss> {
         if self.is_stale() || self.share.has_left() {
             return None;
@@ -304,7 +323,8 @@ impl Guard {
     /// to be sure that a job is recorded as done.
     ///
     /// For a [`Once`](crate::Once) job, if too few nodes respond, this call keeps waiting for them until the lock's TTL
-    /// has passed.
+    /// has passed. A schedule's firing is recorded even if this call finds the lock's key gone, because its work has
+    /// finished. [`Guard::loss`] then returns the loss.
     ///
     /// # Errors
     /// * `LeaseLost` if the lock was lost first. The job is not marked as done, and another caller may run it.
@@ -374,7 +394,11 @@ impl Guard {
             let released = releasing.await?;
             let is_unconfirmed = matches!(released, Released::Unknown(_))
                 && lease.options.once_retention_ms.is_some();
-            if !(is_unconfirmed && wait_until_recorded(&lease, deadline).await) {
+            let is_recorded = match released {
+                Released::AlreadyExpired => lease.is_recorded_despite_loss(),
+                _ => is_unconfirmed && wait_until_recorded(&lease, deadline).await,
+            };
+            if !is_recorded {
                 check_completed(&released, lease.nodes().size())
                     .map_err(|error| lease.annotate("complete", error))?;
             }

@@ -92,6 +92,9 @@ NODE: dict[str, str] = {
         ),
         "The test fences on SQLite in autocommit, which protects nothing and is now an error.",
     ),
+    "redlock-differences.test.ts::documented difference: using": (
+        "`using()` now rejects if its release finds the key gone, as redlock does. It hid that loss."
+    ),
     "bullmq.test.ts::a job that cannot take its lock along fails for good, instead of looking done": (
         "The ticket now stays usable if the broker rejects the update, so BullMQ retries the job."
     ),

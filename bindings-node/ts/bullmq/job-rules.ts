@@ -26,7 +26,7 @@ import {
 } from '../errors.js'
 import { hasUnawaitedFence } from '../fence.js'
 import type { Guard } from '../guard.js'
-import { hold, type Lock } from '../lock.js'
+import { hold, LATE_LOSS, type Lock } from '../lock.js'
 import { waitUntilFreed } from '../loss-signal.js'
 import type { Once } from '../once.js'
 import { TTL_MAX_MS } from '../option-types.js'
@@ -390,7 +390,7 @@ export class JobRules<T, R> {
         // The second lock may have been lost while the worker waited for the published lock.
         if (second?.remainingMs === 0) second.check()
         const result = await this.#call(work, guard, signal)
-        if (guard.loss !== null) guard.check()
+        if (guard.loss !== null && !guard.hasLateLoss) guard.check()
         if (second?.remainingMs === 0) second.check()
         // Record the key first. A redelivery that finds a spent ticket would not record it.
         if (second?.isOnce === true) await second.release()
@@ -406,14 +406,18 @@ export class JobRules<T, R> {
         close()
       }
     }
+    const onLateLoss = (): void => {
+      queued.log(LATE_LOSS)
+    }
     try {
-      return await hold(guard, run, { inspectResult: false })
+      return await hold(guard, run, { inspectResult: false, onLateLoss })
     } finally {
       if (second !== undefined && !second.isEnded) {
         // Work that outlives a failed job keeps the job's lock, and needs the second lock for just as long.
         if (guard.msToDeadline > 0) second.retainUntil(waitUntilFreed(guard))
         await second[Symbol.asyncDispose]().catch(() => undefined)
       }
+      if (second?.hasLateLoss === true && !guard.hasLateLoss) onLateLoss()
     }
   }
 

@@ -11,12 +11,13 @@ import 'reflect-metadata'
 import { types } from 'node:util'
 
 import { isDelivery, isRedelivered } from '../bullmq/delivery.js'
+import { logToJob } from '../bullmq/log.js'
 import { storable } from '../bullmq/result.js'
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
-import { hold, type Lock } from '../lock.js'
+import { hold, LATE_LOSS, type Lock } from '../lock.js'
 import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from '../options.js'
 import { computedNameOf } from '../names.js'
 import type { Mode } from '../reports.js'
@@ -165,14 +166,16 @@ export function Locked<Args extends readonly any[]>(
         track(guard)
         const holder = new Holder(guard, methodCall)
         const field = `${target.constructor.name}.${String(property)}`
+        const [job, token] = args as unknown[]
+        const isQueued = property === 'process' && isDelivery(job, token)
         const result = await hold(guard, holder.withFrameName(work), {
           field,
           within: holder.within,
           inspectResult,
+          onLateLoss: isQueued ? logToJob.bind(null, job, LATE_LOSS) : undefined,
         })
         // BullMQ stores the result of a `@Processor()` class's `process` method.
-        const [job, token] = args as unknown[]
-        return property === 'process' && isDelivery(job, token) ? storable(job, result) : result
+        return isQueued ? storable(job, result) : result
       }
       return shutdownOf(owner).run([names].flat().join(', '), run, isScheduled)
     }

@@ -48,6 +48,9 @@ class Holding:
     # The release has started in the background, and `is_held` may still be true for a moment.
     _is_releasing = False
     _unawaited_fences = 0
+    _is_queued_job = False
+    # The guard was released or abandoned before any loss was known.
+    _ended_before_loss = False
 
     def __init__(
         self,
@@ -219,6 +222,22 @@ class Holding:
         self._native.mark_failed()
         if self._retention is not None:
             self._retention.mark_failed()
+
+    def _mark_queued_job(self) -> None:
+        """Keeps a loss that is found after the job's work has finished from failing the job."""
+        self._is_queued_job = True
+        self._native.keep_finished_work()
+
+    def _mark_ending(self) -> None:
+        """Records that the release begins, so that a loss which the release finds can be recognized."""
+        if self._native.loss() is None:
+            self._ended_before_loss = True
+
+    def _must_raise_loss(self) -> bool:
+        """Returns whether the block must raise. A finished job or firing only logs a late loss."""
+        if self._native.loss() is None:
+            return False
+        return not (self._ended_before_loss and (self._is_queued_job or self._due is not None))
 
     def _fail_kept_work(self) -> None:
         """Makes sure that work which keeps the lock does not mark the job as done."""

@@ -169,6 +169,7 @@ class AsyncGuard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        self._mark_ending()
         return Released._from_native(await self._end_by(self._native.release()))
 
     async def complete(self) -> None:
@@ -182,6 +183,7 @@ class AsyncGuard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        self._mark_ending()
         await self._end_by(self._native.complete())
 
     def abandon(self) -> None:
@@ -193,6 +195,7 @@ class AsyncGuard(Holding):
         if the guard was released or detached, or in a forked child.
         """
         self._is_abandoned = True
+        self._mark_ending()
         self._fail_kept_work()
         self._native.abandon()
         self._wake_waiters()
@@ -360,19 +363,19 @@ class AsyncGuard(Holding):
         if self._is_detached or self._defer_exit(error):
             return
         native = self._native
-        is_lost = self.loss is not None
-        if error is not None or is_lost:
+        if error is not None or self.loss is not None:
             # The caller gets an exception and treats the work as failed, so do not consume a ticket.
             # Wait for the release, because the process may exit immediately afterwards.
             ending = native.abandon()
         else:
+            self._ended_before_loss = True
             ending = native.complete() if native.is_once else native.release()
         try:  # noqa: SIM105 - `contextlib.suppress` would add three calls to every block.
             await self._end_by(ending)
         except ForkedProcessError:
             # A forked child can leave the block without an error. It releases nothing.
             pass
-        if is_lost and error is None:
+        if error is None and self._must_raise_loss():
             raise lost_in_block(self)
         if self._unawaited_fences and error is None:
             raise invalid("fence", _fence.NOT_AWAITED)

@@ -163,6 +163,7 @@ class Guard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        self._mark_ending()
         return Released._from_native(self._run(self._native.release))
 
     def complete(self) -> None:
@@ -176,6 +177,7 @@ class Guard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        self._mark_ending()
         self._run(self._native.complete)
 
     def abandon(self) -> None:
@@ -187,6 +189,7 @@ class Guard(Holding):
         forked child.
         """
         self._is_abandoned = True
+        self._mark_ending()
         self._fail_kept_work()
         try:
             self._run(self._native.abandon)
@@ -303,15 +306,17 @@ class Guard(Holding):
         if error is not None or self.loss is not None:
             # The caller gets an exception and treats the work as failed, so do not consume a ticket.
             self.abandon()
-            if error is None:
+            if error is None and self._must_raise_loss():
                 raise lost_in_block(self)
             return
-        native = self._native
+        native, self._ended_before_loss = self._native, True
         try:
             self._run(native.complete if native.is_once else native.release)
         except ForkedProcessError:
             # A forked child can leave the block without an error. It releases nothing.
             return
+        if self._must_raise_loss():
+            raise lost_in_block(self)
 
 
 class LostEvent:

@@ -21,8 +21,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorlock::{
-    AcquireOptions, Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Released, Schedule,
-    Ticket,
+    AcquireOptions, Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Loss, Released,
+    Schedule, Ticket,
 };
 use tokio::time::Instant;
 
@@ -237,6 +237,12 @@ async fn run_locked(
                 ));
             }
         })?;
+        if guard.loss().is_some() {
+            output::log(&format!(
+                "the lock on {:?} was lost while the command ran, so another client may have held it. The run is recorded",
+                guard.resource()
+            ));
+        }
         false
     } else if let Some(once) = arguments.once {
         guard
@@ -250,8 +256,12 @@ async fn run_locked(
     let code = outcome.code;
     // If this process was suspended, the release can be the first to detect that the lock expired.
     if code != exit::LOST && had_expired {
+        let cause = match guard.loss() {
+            Some(Loss::Majority | Loss::Broken) => "was lost",
+            _ => "expired",
+        };
         let message = format!(
-            "the lock on {:?} expired before the command exited with code {code}, so another client may have held it",
+            "the lock on {:?} {cause} before the command exited with code {code}, so another client may have held it",
             guard.resource()
         );
         return Err(Failure::new(exit::LOST, message));

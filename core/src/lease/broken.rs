@@ -24,14 +24,20 @@ impl Lease {
         if !votes.is_lost() || !self.is_held() || self.is_offered() {
             return;
         }
-        let limit = nodes
-            .env
-            .settings
-            .stall_timeout(self.ttl())
-            .min(LOOKUP_TIMEOUT_MAX);
-        if let Some(notice) = Box::pin(find_break_notice(nodes, &self.held, limit)).await {
+        if let Some(notice) = self.read_break_notice(nodes, LOOKUP_TIMEOUT_MAX).await {
             locked(&self.state).break_notice = Some(Box::new(notice));
         }
+    }
+
+    /// Returns who broke the lock and why, if the nodes report a break within `limit`.
+    pub(super) async fn read_break_notice(
+        &self,
+        nodes: &Arc<NodeSet>,
+        limit: Duration,
+    ) -> Option<BreakNotice> {
+        let stall_timeout = nodes.env.settings.stall_timeout(self.ttl());
+        let limit = limit.min(stall_timeout).min(LOOKUP_TIMEOUT_MAX);
+        Box::pin(find_break_notice(nodes, &self.held, limit)).await
     }
 
     /// Deletes the lease's placeholders in the background, if the result of its release suggests that there are any.

@@ -21,6 +21,7 @@ mod context;
 mod extend;
 mod local_handover;
 mod local_queue;
+mod loss_at_release;
 mod migration;
 mod offer;
 mod release;
@@ -39,7 +40,7 @@ pub(crate) use run::Run;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -72,6 +73,8 @@ pub(crate) struct Lease {
     is_spared: AtomicBool,
     /// See [`Lease::is_offered`]. It is written while `state` is locked.
     is_offered: AtomicBool,
+    /// The loss that the release found. See `loss_at_release.rs`.
+    loss_at_release: OnceLock<Loss>,
     state: Mutex<State>,
     /// Notified when the lease is lost, ends or migrates, and when its release finishes.
     pub(super) changed: Notify,
@@ -126,6 +129,12 @@ struct State {
     passive_guards: u32,
     /// The result of the release on the nodes, once it is known.
     released: Option<Released>,
+    /// See [`Lease::expect_missing_keys`].
+    is_deleted_by_holder: bool,
+    /// See [`Lease::keep_finished_work`].
+    keeps_finished_work: bool,
+    /// See [`Lease::accept_late_loss`].
+    has_late_loss: bool,
     /// The retention of a run-once job's completion record, if `complete_for` has overridden it.
     done_ms: Option<u64>,
     /// The run of a schedule that this lease protects.
@@ -227,6 +236,7 @@ impl Lease {
             is_interrupted: AtomicBool::new(false),
             is_spared: AtomicBool::new(false),
             is_offered: AtomicBool::new(false),
+            loss_at_release: OnceLock::new(),
             state: Mutex::new(State {
                 lease: LeaseState::held_until(acquired.deadline),
                 mode: acquired.held.rw_state.map(HeldMode::new),
@@ -253,6 +263,9 @@ impl Lease {
                 requested_end: None,
                 passive_guards: 0,
                 released: None,
+                is_deleted_by_holder: false,
+                keeps_finished_work: options.firing_ms.is_some(),
+                has_late_loss: false,
                 done_ms: None,
                 run: None,
                 success: None,
@@ -303,7 +316,7 @@ impl Lease {
         self.expire(&mut state);
         match self.reported_status(&state) {
             LeaseStatus::Lost(loss) => Some(loss),
-            LeaseStatus::Held | LeaseStatus::Ended => None,
+            LeaseStatus::Held | LeaseStatus::Ended => self.loss_at_release.get().copied(),
         }
     }
 

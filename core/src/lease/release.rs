@@ -105,9 +105,13 @@ impl Share {
 
     /// Returns true if this share was given up and the lease continued without it.
     pub(crate) fn has_left(&self) -> bool {
-        self.outcome
-            .get()
-            .is_some_and(|outcome| !outcome.ends_lease())
+        match self.outcome.get() {
+            // If no caller took the parked lock, its release was this share's release.
+            Some(LeaveOutcome::Parked(parked)) if self.lease.loss_at_release.get().is_some() => {
+                parked.has_left()
+            }
+            outcome => outcome.is_some_and(|outcome| !outcome.ends_lease()),
+        }
     }
 
     /// Returns true if this share was given up, and another caller of the same client received the lease.
@@ -265,7 +269,7 @@ impl Lease {
             return None;
         }
         let held = state.lease.end(self.context.nodes.env.now());
-        let is_lost_firing = !held && self.options.firing_ms.is_some();
+        let is_lost_firing = !held && self.options.firing_ms.is_some() && !state.has_late_loss;
         state.end = Some(match state.requested_end.unwrap_or(end) {
             _ if matches!(end, End::Detached(_)) => end,
             // An interrupt is the start of `close`, which abandons every lease.
@@ -314,12 +318,14 @@ impl Lease {
     /// Releases the lock. A repeated call returns the result of the first.
     ///
     /// With `confirm_first`, a job's lease is renewed before the release, and is abandoned if it turns out to be lost.
-    /// This is needed because a completion record cannot be withdrawn once it is written.
+    /// This is needed because a completion record cannot be withdrawn once it is written. For the exception, see
+    /// [`Lease::keep_finished_work`].
     pub(crate) async fn release(self: &Arc<Self>, confirm_first: bool) -> Result<Released> {
         if confirm_first
             && self.held.ticket.is_some()
             && let Err(lost) = confirm(self).await
             && lost.kind() == ErrorKind::LeaseLost
+            && !self.accept_late_loss()
         {
             self.finish_release(self.abandon()).await;
             return Err(lost);
@@ -421,12 +427,14 @@ impl Lease {
                 .unwrap_or_else(|_| Some(Released::Unknown(Vec::new())));
         };
         let released = release_outcome(&nodes, &held, cleanup, started, limit).await;
-        self.clear_placeholders(&nodes, &released);
         let took = nodes.env.clock.now().since(started);
-        let mut state = locked(&self.state);
-        let held_for = started.since(state.held_since);
-        state.released = Some(released.clone());
-        drop(state);
+        let held_for = started.since(locked(&self.state).held_since);
+        if released == Released::AlreadyExpired {
+            let time_left = limit.saturating_sub(took);
+            Box::pin(self.report_missing_keys(&nodes, held_for, time_left)).await;
+        }
+        self.clear_placeholders(&nodes, &released);
+        locked(&self.state).released = Some(released.clone());
         self.changed.notify_waiters();
         let events = &self.context.events;
         events.released(&self.held.keys, &released, took, held_for);

@@ -87,8 +87,8 @@ impl Lease {
         }
         let change = run.end(RunState::Failed, env.now());
         let deadline = Instant::now() + self.remaining();
-        // The release of a lost firing writes no mark.
-        while self.is_held() {
+        // The release of a lost firing writes no mark, unless the job had finished first.
+        while self.is_held() || locked(&self.state).has_late_loss {
             let nodes = self.nodes();
             match exchange_history(&nodes, &self.held.keys, &change).await {
                 Err(failure) if failure.permanent => break,

@@ -18,6 +18,7 @@ use crate::client::Client;
 use crate::config::{AcquireOptions, LeaseOptions};
 use crate::error::Result;
 use crate::guard::Guard;
+use crate::quorum::Loss;
 use crate::report::Inspection;
 use crate::runtime::{CallStyle, Pending};
 use crate::types::{Keys, Mode, RwState};
@@ -211,7 +212,11 @@ impl<K> Lock<K> {
         let result = while_held(&guard, "using", work).await;
         // The engine keeps retrying an unconfirmed release, so the caller has nothing to handle.
         let _ = guard.release().await;
-        result
+        let value = result?;
+        if let Some(Loss::Majority | Loss::Broken) = guard.loss() {
+            guard.check_for("using")?;
+        }
+        Ok(value)
     }
 
     /// Starts [`Lock::acquire`] and returns its [`Pending`] result.

@@ -245,6 +245,10 @@ impl User {
         let Some(Ok(())) = completed.await else {
             return;
         };
+        // The run is recorded, but another replica may have acquired the lock before that.
+        if guard.loss().is_some() {
+            return;
+        }
         match has_failed && timer.retry_failed {
             true => world.judge().retry_allowed(due),
             false => (world.judge()).firing_completed(world.now(), (client, ended), due),

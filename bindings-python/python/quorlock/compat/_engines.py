@@ -45,6 +45,8 @@ class Engine:
     def keep(self, guard: Any) -> bytes:
         """Stores `guard` and returns its token, which is the value of the lock's key."""
         token: bytes = guard._native.value().encode()
+        # The application's Redis client deletes the key, before the guard is abandoned.
+        guard._native.expect_missing_keys()
         self._guards[token] = guard
         return token
 

@@ -64,7 +64,7 @@ class Attempt(ABC, Generic[G]):
             JobRejected: The job was requeued if `requeue` is true. Otherwise, drop the job.
         """
         try:
-            return cast("G", await self._acquire_or_requeue(None if key is None else key()))
+            guard = await self._acquire_or_requeue(None if key is None else key())
         except JobRejected:
             raise
         except Exception:
@@ -73,6 +73,8 @@ class Attempt(ABC, Generic[G]):
                 with contextlib.suppress(QuorlockError):
                     await abandon_ticket(self.client, self.ticket)
             raise
+        guard._mark_queued_job()
+        return cast("G", guard)
 
     async def requeue_if_closed(self, guard: G) -> bool:
         """Requeues a job that raised after `close()` released its lock. Returns whether it did."""

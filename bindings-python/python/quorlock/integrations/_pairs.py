@@ -125,6 +125,10 @@ class _NativePair:
         last = self.adopted.start_fence(dialect, done, unless_done, second, job)
         return _FencePair(self.keyed.start_fence(dialect, None, None, snapshot, None), last)
 
+    def keep_finished_work(self) -> None:
+        for native in self.parts:
+            native.keep_finished_work()
+
     def reenter(self) -> _NativePair:
         self.check()
         return _NativePair(self.adopted.reenter(), self.keyed.reenter())

@@ -1,0 +1,152 @@
+"""A lock whose key is deleted before its first renewal is reported as lost by its release."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING, Any
+
+import pytest
+import redis
+from polling import wait_until
+from quorlock import AsyncClient, Client, Guard, LeaseLostError
+from quorlock.compat._engines import _engines
+from quorlock.compat.redis import Lock
+from servers import Server, Servers
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+# No lock with this TTL is renewed during a test.
+OPTIONS: dict[str, Any] = {"ttl": 120, "node_timeout": 5}
+LOCKS: dict[str, Callable[[Client], Any]] = {
+    "mutex": lambda client: client.mutex("a"),
+    "multi": lambda client: client.multi(["a", "b"]),
+    "semaphore": lambda client: client.semaphore("a", 2),
+    "reader": lambda client: client.rwlock("a").read(),
+    "writer": lambda client: client.rwlock("a").write(),
+}
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    with Servers(1) as servers:
+        yield servers.servers[0]
+
+
+@pytest.fixture
+def client(server: Server) -> Iterator[Client]:
+    with Client([server.url], **OPTIONS) as client:
+        yield client
+
+
+@pytest.mark.parametrize("kind", LOCKS)
+def test_block_raises_after_a_flush(client: Client, server: Server, kind: str) -> None:
+    with LOCKS[kind](client):
+        pass
+    with pytest.raises(LeaseLostError, match="majority"), LOCKS[kind](client):
+        server.command("FLUSHDB")
+    assert client.stats().lost == 1
+
+
+def test_block_raises_after_a_restart(client: Client, server: Server) -> None:
+    def restart() -> None:
+        server.kill()
+        server.start()
+        # A release without a connection has the result `unknown`, so wait for the reconnect.
+        client.mutex("other").acquire(wait=30).release()
+
+    with pytest.raises(LeaseLostError), client.mutex("a"):
+        restart()
+
+
+def test_async_function_raises_after_a_flush(server: Server) -> None:
+    async def main() -> None:
+        async with AsyncClient([server.url], **OPTIONS) as client:
+
+            @client.locked("a")
+            async def work() -> None:
+                server.command("FLUSHDB")
+
+            with pytest.raises(LeaseLostError):
+                await work()
+
+    asyncio.run(main())
+
+
+def test_last_guard_of_a_reentered_lock_reports_the_loss(client: Client, server: Server) -> None:
+    outer = client.mutex("a").acquire()
+    with outer.reenter():
+        server.command("FLUSHDB")
+    assert outer.release().result == "already_expired"
+    assert (outer.loss, client.stats().lost) == ("majority", 1)
+
+
+def test_error_of_the_block_is_kept_and_the_loss_is_counted(client: Client, server: Server) -> None:
+    def fail() -> None:
+        server.command("FLUSHDB")
+        raise KeyError
+
+    with pytest.raises(KeyError), client.mutex("a"):
+        fail()
+    assert client.stats().lost == 1
+
+
+def test_block_raises_after_a_break(client: Client, server: Server) -> None:
+    with ThreadPoolExecutor() as pool, Client([server.url], **OPTIONS) as operator:
+        guard = client.mutex("a").acquire()
+        value = server.command("GET", "a")
+        pool.submit(operator.break_lock, "a", reason="stuck", wait=240)
+        wait_until("the lock is broken", lambda: server.command("GET", "a") != value)
+        with pytest.raises(LeaseLostError, match=r"broken|majority"), guard:
+            pass
+
+
+def test_minority_without_the_key_is_no_loss() -> None:
+    with Servers(3) as servers, Client(servers.urls, **OPTIONS) as client:
+        servers.servers[0].command("SET", "a", "another owner")
+        with client.mutex("a").using(wait=0):
+            servers.servers[0].command("FLUSHDB")
+        assert client.stats().lost == 0
+
+
+def test_key_that_expires_during_a_slow_release_is_no_loss(client: Client, server: Server) -> None:
+    guard = client.mutex("a").acquire(ttl=2, renew=False)
+    server.pause()
+    releasing = guard._native.release()
+    time.sleep(2.1)
+    server.resume()
+    client._run(lambda: releasing)
+    assert (guard.loss, client.stats().lost) == (None, 0)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_finished_firing_is_recorded(client: Client, server: Server, fails: bool) -> None:
+    schedule, due = client.schedule("report"), datetime.now(timezone.utc)
+    runs: list[Guard] = []
+
+    def work(guard: Guard, _: datetime) -> None:
+        runs.append(guard)
+        server.command("FLUSHDB")
+        if fails:
+            raise KeyError
+
+    if fails:
+        with pytest.raises(KeyError):
+            schedule.run(work, due)
+    else:
+        assert schedule.run(work, due)
+    assert not schedule.run(work, due)
+    assert [guard.loss for guard in runs] == ["majority"]
+    wait_until("the loss is counted", lambda: client.stats().lost == 1)
+
+
+def test_release_of_the_redis_py_lock_is_no_loss(server: Server) -> None:
+    before = set(_engines)
+    with redis.Redis(port=server.port) as connection, Lock(connection, "a", timeout=120):
+        pass
+    (engine,) = (_engines[key].client for key in set(_engines) - before)
+    wait_until("the release has finished", lambda: engine.stats().released == 1)
+    assert engine.stats().lost == 0

@@ -1,0 +1,79 @@
+//! Detects a loss that only the release can find.
+//!
+//! A flush, an eviction or a restart deletes keys without notifying their holder. A renewal finds that out, but short
+//! work ends before its first renewal. The release is then the only request that shows the loss.
+//!
+//! The result `AlreadyExpired` counts only each node's first reply, so a release that is retried after a lost reply
+//! cannot cause it. A majority has confirmed the lease until its deadline, so the nodes that never had the key cannot
+//! cause it either. [`Lease::must_have_keys`] lists the exceptions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::lease::release::End;
+use crate::lease::{Lease, State};
+use crate::quorum::{LeaseStatus, Loss, NodeSet};
+use crate::runtime::locked;
+
+impl Lease {
+    /// Reports the loss of a lease whose release found too few keys on `nodes`, unless the keys may be gone for another
+    /// reason. Spends at most `limit` on finding out whether the lock was broken.
+    pub(super) async fn report_missing_keys(
+        &self,
+        nodes: &Arc<NodeSet>,
+        held_for: Duration,
+        limit: Duration,
+    ) {
+        if !self.must_have_keys(&locked(&self.state), nodes) {
+            return;
+        }
+        let notice = self.read_break_notice(nodes, limit).await;
+        let loss = notice.as_ref().map_or(Loss::Majority, |_| Loss::Broken);
+        locked(&self.state).break_notice = notice.clone().map(Box::new);
+        self.loss_at_release.get_or_init(|| loss);
+        let events = &self.context.events;
+        events.lost(&self.held.keys, loss, held_for, notice.as_ref(), &[]);
+    }
+
+    /// Returns true if a majority of `nodes` should have had the keys until now, and no loss was reported yet.
+    fn must_have_keys(&self, state: &State, nodes: &Arc<NodeSet>) -> bool {
+        // A node confirms a release only if it also has the worker lock, which may be on a different majority.
+        let is_split = self.held.worker_lock().is_some()
+            && (state.backed_by.count_ones() as usize) < nodes.quorum();
+        state.lease.status() == LeaseStatus::Ended
+            // A release that arrives after the deadline finds expired keys, although the work ended in time.
+            && nodes.env.now() < state.lease.deadline()
+            // During a migration, the release goes to a list that has not confirmed the lease.
+            && state.nodes.is_on(nodes)
+            // A worker may have adopted the offered ticket.
+            && !self.is_offered()
+            && !self.is_interrupted()
+            && !state.is_deleted_by_holder
+            && !is_split
+    }
+
+    /// Notes that the holder deletes the keys through another connection, so that missing keys are not a loss.
+    pub(crate) fn expect_missing_keys(&self) {
+        locked(&self.state).is_deleted_by_holder = true;
+    }
+
+    /// Makes `complete` record the job even if it finds the keys gone, as it does for a firing.
+    pub(crate) fn keep_finished_work(&self) {
+        locked(&self.state).keeps_finished_work = true;
+    }
+
+    /// Handles a loss that `complete` found after the work had finished. Returns true if the job is still recorded.
+    pub(super) fn accept_late_loss(&self) -> bool {
+        let mut state = locked(&self.state);
+        state.has_late_loss = state.keeps_finished_work
+            && self.reported_status(&state) == LeaseStatus::Lost(Loss::Majority);
+        state.has_late_loss
+    }
+
+    /// Returns true if the release has recorded the job although its keys were gone.
+    pub(crate) fn is_recorded_despite_loss(&self) -> bool {
+        let state = locked(&self.state);
+        let is_late = state.has_late_loss || self.loss_at_release.get() == Some(&Loss::Majority);
+        state.keeps_finished_work && is_late && state.end == Some(End::Released)
+    }
+}
