@@ -334,7 +334,7 @@ def locked_job(
                     "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
                     "or give locked_job() a key"
                 )
-                return _unless_done(job, call)
+                return _unless_done(job, function, call)
             attempt = _Attempt.of(job, client, declared, delay, retry_bounds)
             return attempt.run(call, None if lock is None else functools.partial(lock, args, kwargs))
 
@@ -401,7 +401,9 @@ class _Attempt(Attempt[Guard]):
             job.meta[_BEGUN] = True
             job.save_meta()  # type: ignore[no-untyped-call]
         try:
-            result = _unless_done(job, lambda: _final_result(call(), guard, policy, call.func))
+            result = _unless_done(
+                job, call.func, lambda: _final_result(call(), guard, policy, call.func)
+            )
         except Exception:
             if job.retries_left:
                 self._keep_lock(guard, getattr(job, "retry_intervals", None))
@@ -475,9 +477,9 @@ async def _await_locked(lock: Key, policy: Policy, call: Callable[[], Any]) -> A
     return result
 
 
-def _unless_done(job: Job, run: Callable[[], R]) -> R | None:
+def _unless_done(job: Job, function: object, run: Callable[[], R]) -> R | None:
     """Returns the result of `run`. If the work is already done, returns the job's earlier result."""
-    with SkipIfDone(str(job.func_name)):
+    with SkipIfDone(getattr(function, "__qualname__", "job")):
         return run()
     earlier: R | None = job.return_value()
     return earlier
