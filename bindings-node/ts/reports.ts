@@ -306,6 +306,7 @@ export interface HealthWarning {
     | 'sentinel_down'
     | 'sentinel_unwatched'
     | 'low_memory'
+    | 'slow_failover'
   /**
    * A description of the problem and its fix, for people to read. The wording can change
    * between versions.

@@ -90,6 +90,11 @@ pub trait Node: Send + Sync + 'static {
         SentinelProblems::default()
     }
 
+    /// Returns the highest `down-after-milliseconds` of the node's sentinels, or `None` if none has reported it.
+    fn sentinel_down_after(&self) -> Option<Duration> {
+        None
+    }
+
     /// Closes the connection after all earlier submissions have completed. Later submissions fail with
     /// [`crate::error::FaultClass::Closed`].
     fn close(&self);

@@ -44,6 +44,8 @@ pub struct Capabilities {
     pub sharded: bool,
     /// The server's sentinels do not let the client see a failover in progress.
     pub hides_failovers: bool,
+    /// The restart guard applies only because the server's sentinels deny `SENTINEL SENTINELS`.
+    pub guarded_for_sentinel_acl: bool,
 }
 
 impl Capabilities {
@@ -87,6 +89,8 @@ impl Capabilities {
             compare_delete: self.compare_delete.and(other.compare_delete),
             sharded: self.sharded,
             hides_failovers: self.hides_failovers || other.hides_failovers,
+            guarded_for_sentinel_acl: self.guarded_for_sentinel_acl
+                || other.guarded_for_sentinel_acl,
         }
     }
 }

@@ -248,6 +248,9 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.command(&["INFO", "replication"]);
             out.command(&["INFO", "memory"]);
             out.command(&["CONFIG", "GET", "appendonly"]);
+            if caps.sharded {
+                out.command(&["CONFIG", "GET", "cluster-node-timeout"]);
+            }
         }
         Command::MemoryInfo => out.command(&["INFO", "memory"]),
         // With XX on a missing key, nothing is persisted or replicated. A server that rejects writes still rejects it.

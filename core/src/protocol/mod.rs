@@ -30,7 +30,7 @@ pub use encode::encode;
 pub use error_reply::{Redirect, classify};
 pub(crate) use marker::START_TIME_PREFIX;
 pub use marker::{Marker, MarkerOp, MarkerState, MarkerUpdate, is_same_run};
-pub(crate) use parse::config_value;
+pub(crate) use parse::{config_duration, config_value};
 pub use parse::{parse, waiter_number};
 pub use reply::{
     FenceStatus, Grant, LockView, QueueStatus, Refusal, RefusalKind, ReleaseStatus, RenewStatus,

@@ -454,11 +454,12 @@ pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
         memory_percent: memory_used
             .and_then(|used| used.saturating_mul(100).checked_div(memory_max?)),
         replicas: number("connected_slaves"),
+        cluster_node_timeout: None,
     }
 }
 
-/// Parses the responses to `INFO replication`, `INFO memory` and `CONFIG GET appendonly`. If the server denies one of
-/// the last two commands, the fields from that command are `None`.
+/// Parses the responses to `INFO replication`, `INFO memory` and `CONFIG GET`. If the server denies any but the first
+/// command, the fields from that command are `None`.
 pub(super) fn parse_refresh(
     mut responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
@@ -474,7 +475,11 @@ pub(super) fn parse_refresh(
     let append_only = responses
         .next()
         .and_then(|response| Some(config_value(&response, "appendonly")? == "yes"));
+    let cluster_node_timeout = responses
+        .next()
+        .and_then(|response| config_duration(&response, "cluster-node-timeout"));
     Ok(Reply::Info(Box::new(ServerInfo {
+        cluster_node_timeout,
         role: info.role,
         replicas: info.replicas,
         eviction: memory.eviction,
@@ -482,6 +487,12 @@ pub(super) fn parse_refresh(
         append_only,
         ..ServerInfo::default()
     })))
+}
+
+/// Returns the value of the parameter `name`, which is in milliseconds.
+pub fn config_duration(response: &RespValue, name: &str) -> Option<std::time::Duration> {
+    let ms = config_value(response, name)?.parse().ok()?;
+    Some(std::time::Duration::from_millis(ms))
 }
 
 /// Returns the value of the parameter `name` in a `CONFIG GET` response.

@@ -308,6 +308,8 @@ pub struct ServerInfo {
     pub memory_percent: Option<u64>,
     /// The number of connected replicas.
     pub replicas: Option<u64>,
+    /// A cluster's `cluster-node-timeout`.
+    pub cluster_node_timeout: Option<std::time::Duration>,
 }
 
 /// Builds the reply for a successful claim.

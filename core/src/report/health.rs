@@ -19,8 +19,8 @@ use crate::protocol::{Command, Reply, Request, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::schema::report;
 use crate::report::warnings::{
-    Warning, handshake_warnings, hostname_warning, memory_warning, prefix_warning,
-    sentinel_warnings,
+    Warning, failover_warning, handshake_warnings, hostname_warning, memory_warning,
+    prefix_warning, sentinel_warnings,
 };
 use crate::runtime::locked;
 use crate::types::{Fencing, trial_key};
@@ -151,6 +151,14 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
         warnings.extend(memory_warning(&node.node, &infos[index]));
         warnings.extend(hostname_warning(address, settings));
         warnings.extend(sentinel_warnings(&*nodes.all[index]));
+        // With three or more nodes, the other nodes keep a lock alive during a failover.
+        if nodes.quorum() == nodes.size() {
+            let (down_after, ttl) = (
+                nodes.all[index].sentinel_down_after(),
+                settings.ttl.as_duration(),
+            );
+            warnings.extend(failover_warning(&node.node, down_after, &infos[index], ttl));
+        }
         if let Some(capabilities) = nodes.all[index].capabilities() {
             let status = statuses[index].as_ref();
             warnings.extend(handshake_warnings(
@@ -223,6 +231,25 @@ async fn probe_nodes(
         }
     }
     let mut outcomes = round.outcomes();
+    // `INFO` lacks `cluster-node-timeout`, so the first check of a cluster also needs a refresh.
+    for (node, info) in infos.iter_mut().enumerate() {
+        if !plans[node].full_info || info.mode.as_deref() != Some("cluster") {
+            continue;
+        }
+        let address = nodes.all[node].address();
+        let plan = ProbePlan {
+            write: false,
+            ..cache.plan(address, nodes.epoch(node))
+        };
+        if !plan.full_info {
+            let mut round = Round::new(nodes, probe_timeout);
+            round.send(node, &refresh);
+            if let Some(Ok(Reply::Info(reply))) = round.next().await.map(|response| response.result)
+            {
+                *info = cache.update(address, &plan, *reply);
+            }
+        }
+    }
     for _ in 1..PROBE_ATTEMPTS_MAX {
         let is_slow = |outcome: &NodeOutcome| {
             outcome.elapsed > node_timeout && !matches!(outcome.status, NodeStatus::Faulted(_))
@@ -423,6 +450,7 @@ impl InfoCache {
                     memory_percent: reply.memory_percent,
                     eviction: reply.eviction.or(entry.info.eviction),
                     append_only: reply.append_only.or(entry.info.append_only),
+                    cluster_node_timeout: reply.cluster_node_timeout,
                     ..entry.info
                 };
                 (info, can_read_config)

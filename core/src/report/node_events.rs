@@ -5,6 +5,7 @@
 //!   node that fails repeatedly.
 //! * [`warn_on_first_connect`] emits `Warned` for missing permissions and unsafe settings, once for each node.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::node::{ConnectionState, Degradation, Node, VoteStatus};
 use crate::protocol::{Command, Reply, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::events::{EventEmitter, EventKind};
-use crate::report::warnings::{Warning, can_evict, handshake_warnings};
+use crate::report::warnings::{Warning, can_evict, handshake_warnings, sentinel_warnings};
 
 /// A node that reconnects within this time is not reported as lost.
 const RECONNECT_GRACE: Duration = Duration::from_millis(500);
@@ -46,6 +47,7 @@ pub(crate) async fn watch_nodes(
     let _reset = ResetNodeGauges(&events);
     let mut nodes = Arc::clone(&node_lists.borrow_and_update());
     let mut debouncers = vec![Debouncer::default(); nodes.size()];
+    let mut warned = BTreeSet::new();
     loop {
         let current = Arc::clone(&node_lists.borrow_and_update());
         if !Arc::ptr_eq(&current, &nodes) {
@@ -70,6 +72,17 @@ pub(crate) async fn watch_nodes(
             || states.iter().all(|state| *state == Availability::Closed)
         {
             return;
+        }
+        // A sentinel can be replaced at any time, so `warn_on_first_connect` would miss this warning.
+        for node in &nodes.all {
+            let capabilities = node.capabilities();
+            if capabilities.is_some_and(|capabilities| capabilities.guarded_for_sentinel_acl)
+                && warned.insert(node.address().to_owned())
+            {
+                for warning in sentinel_warnings(&**node) {
+                    events.warned(node.address(), &warning);
+                }
+            }
         }
         let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
         events.nodes_counted(states.len(), count_voting(&states, timeout));

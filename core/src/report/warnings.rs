@@ -86,6 +86,9 @@ pub enum Warning {
     SentinelUnwatched(String, String),
     /// The node uses at least 80% of its `maxmemory`. The second value is the percentage.
     LowMemory(String, u64),
+    /// A failover after a crash can outlast a held lock, and the client needs this node for a majority. The values are
+    /// the address, the name of the server setting that delays the failover, its value, and the smallest sufficient TTL.
+    SlowFailover(String, String, Duration, Duration),
 }
 
 report! {
@@ -128,6 +131,7 @@ impl Warning {
         Warning::SentinelDown(..) => "sentinel_down",
         Warning::SentinelUnwatched(..) => "sentinel_unwatched",
         Warning::LowMemory(..) => "low_memory",
+        Warning::SlowFailover(..) => "slow_failover",
     }
 
     fn message(&self) -> String {
@@ -146,7 +150,7 @@ impl Warning {
             | Warning::SentinelDown(..)
             | Warning::SentinelUnwatched(..) => 5,
             Warning::NoPersistence(_) => 6,
-            Warning::WeakVote(_) | Warning::SentinelAcl(_) => 7,
+            Warning::WeakVote(_) | Warning::SentinelAcl(_) | Warning::SlowFailover(..) => 7,
             Warning::NoChannels(..) | Warning::UnreadableCa(..) | Warning::HostnameUnchecked(_) => {
                 8
             }
@@ -176,7 +180,8 @@ impl fmt::Display for Warning {
             Warning::Evicts(node, policy) => write!(
                 f,
                 "{node} has maxmemory-policy {policy} and may evict locks when its memory is full. Set the policy to \
-                 noeviction in the server's configuration, or in the parameter group or console of a managed service"
+                 noeviction in the server's configuration, or in the parameter group or console of a managed service. \
+                 A full server then rejects writes, so if it is also a cache, move the locks to a separate server instead"
             ),
             Warning::LowMemory(node, percent) => write!(
                 f,
@@ -226,12 +231,22 @@ impl fmt::Display for Warning {
                 "{node} has AOF persistence off, so a restart loses its locks and its records of completed jobs. The \
                  node then cannot vote until those locks have expired. If restart_guard is off (the default for 1 or 2 \
                  nodes), a lock can get two holders instead. Set appendonly yes and appendfsync always, or choose a \
-                 managed plan that persists every write"
+                 managed plan that persists every write. Turn AOF on while the server is running, because a restart \
+                 that turns it on discards the existing data. Every write then waits for the disk"
             ),
             Warning::WeakVote(node) => write!(
                 f,
                 "{node} votes without waiting for replicas, so a failover can lose a lock that was not yet replicated. \
-                 If each primary has a replica, add ?min_replicas=1 to the URL"
+                 If each primary has two or more replicas, add ?min_replicas=1 to the URL. With one replica, do not: \
+                 a failover leaves no replica, so held locks expire. Keep restart_guard on instead (it is off by \
+                 default for 1 or 2 nodes). After a failover, the node then cannot vote for the maximum TTL in use"
+            ),
+            Warning::SlowFailover(node, setting, value, ttl_needed) => write!(
+                f,
+                "{node} has {setting} {}, so held locks can expire before a crashed primary is replaced. Another \
+                 client can then start the same work. Set ttl to at least {} s, or lower {setting}",
+                value.as_millis(),
+                ttl_needed.as_millis().div_ceil(1000)
             ),
             Warning::FewReplicas(node, connected, required) => write!(
                 f,
@@ -256,12 +271,14 @@ impl fmt::Display for Warning {
             Warning::EvenNodes(count) => write!(
                 f,
                 "{count} nodes tolerate no more failures than {} nodes, but each lock needs one more vote. Use an \
-                 odd number of nodes",
+                 odd number of nodes. To change the nodes of running clients, follow \
+                 docs/operations/changing-servers.md",
                 count - 1
             ),
             Warning::NoSpare(count) => write!(
                 f,
-                "with only {count} node{}, a single failure stops all locking. To tolerate failures, use 3 or 5 nodes",
+                "with only {count} node{}, a single failure stops all locking. To tolerate failures, use 3 or 5 nodes. \
+                 To change the nodes of running clients, follow docs/operations/changing-servers.md",
                 if *count == 1 { "" } else { "s" }
             ),
             Warning::UnreadableCa(node, reason) => {
@@ -276,7 +293,8 @@ impl fmt::Display for Warning {
                 f,
                 "{node} has sentinels that are down: {sentinels}. Without a majority of the sentinels, automatic \
                  failover stops and new clients may be unable to connect. Restart these sentinels. If you removed \
-                 them, update the URL and run SENTINEL RESET on each remaining sentinel"
+                 them, update the URL and run SENTINEL RESET on each remaining sentinel, 30 s apart and only while \
+                 the primary is up"
             ),
             Warning::SentinelUnwatched(node, sentinels) => write!(
                 f,
@@ -306,6 +324,31 @@ const LOW_MEMORY_PERCENT: u64 = 80;
 pub(super) fn memory_warning(node: &str, info: &ServerInfo) -> Option<Warning> {
     let percent = info.memory_percent?;
     (percent >= LOW_MEMORY_PERCENT).then(|| Warning::LowMemory(node.to_owned(), percent))
+}
+
+/// The time allowed for the election, the promotion and the client's reconnect, after a crash has been detected.
+const PROMOTION_TIME: Duration = Duration::from_secs(4);
+
+/// Returns a warning if a lock with this `ttl` can expire while the node replaces a crashed primary. `down_after` is
+/// the sentinels' `down-after-milliseconds`.
+pub(super) fn failover_warning(
+    node: &str,
+    down_after: Option<Duration>,
+    info: &ServerInfo,
+    ttl: Duration,
+) -> Option<Warning> {
+    let (setting, value, detection) = match down_after {
+        Some(value) => ("down-after-milliseconds", value, value),
+        None => {
+            // The timeout starts with the first unanswered ping, which can be sent half a timeout after the crash.
+            let value = info.cluster_node_timeout?;
+            ("cluster-node-timeout", value, value * 3 / 2)
+        }
+    };
+    // A lock is renewed after a third of its TTL, so only two thirds may be left at the crash.
+    let ttl_needed = (detection + PROMOTION_TIME) * 3 / 2;
+    (ttl < ttl_needed)
+        .then(|| Warning::SlowFailover(node.to_owned(), setting.to_owned(), value, ttl_needed))
 }
 
 /// Returns a warning if the key prefix is probably not what the user meant.

@@ -43,6 +43,7 @@ const ABLE: Capabilities = Capabilities {
     compare_delete: None,
     sharded: false,
     hides_failovers: false,
+    guarded_for_sentinel_acl: false,
 };
 
 #[test]

@@ -196,6 +196,7 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn
                     compare_delete: None,
                     sharded: false,
                     hides_failovers: false,
+                    guarded_for_sentinel_acl: false,
                 };
                 let delay = net.wire_delay();
                 let wire = net.wires.len();

@@ -89,6 +89,12 @@ fn example_warnings() -> Vec<Warning> {
         Warning::NoSpare(1),
         Warning::HostnameUnchecked("rediss://127.0.0.1:7001".to_owned()),
         Warning::LowMemory(node(), 85),
+        Warning::SlowFailover(
+            node(),
+            "down-after-milliseconds".to_owned(),
+            ms(30_000),
+            ms(51_000),
+        ),
         Warning::PrefixWhitespace,
         Warning::UnreadableCa("rediss://127.0.0.1:7001".to_owned(), String::new()),
         Warning::SentinelAcl(node()),

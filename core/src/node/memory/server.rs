@@ -173,6 +173,7 @@ pub(super) const CAPABILITIES: Capabilities = Capabilities {
     compare_delete: Some(CompareDelete::DelIfEq),
     sharded: false,
     hides_failovers: false,
+    guarded_for_sentinel_acl: false,
 };
 
 /// One client's connection to a [`MemoryServer`].

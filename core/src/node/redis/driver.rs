@@ -102,6 +102,10 @@ impl Node for RedisNode {
         self.sentinels.borrow().problems()
     }
 
+    fn sentinel_down_after(&self) -> Option<Duration> {
+        self.sentinels.borrow().down_after()
+    }
+
     fn close(&self) {
         self.send_queue.close();
     }

@@ -271,7 +271,12 @@ impl InFlight {
         } else if self.stalled && submission.command.leaves_state() {
             stalled()
         } else if let Some(fault) = self.handshake.vote_status.rejection(&submission.command) {
-            fault
+            match self.handshake.capabilities.guarded_for_sentinel_acl
+                && fault.class == FaultClass::Guarded
+            {
+                true => blame_sentinel_acl(fault),
+                false => fault,
+            }
         } else {
             let capabilities = self.handshake.capabilities_for(&submission.command);
             let completed = self.handshake.server_id.specialize(&submission.command);
@@ -350,6 +355,19 @@ fn needs_source(frame: Frame, loaded: &mut Vec<&'static str>) -> bool {
     };
     loaded.push(script.name());
     true
+}
+
+/// Adds to a fault of the restart guard why the guard is on, although the user did not turn it on.
+fn blame_sentinel_acl(fault: Fault) -> Fault {
+    let detail = format!(
+        "{}. The restart guard is on because the sentinels count a peer that is not in the URL, and the sentinel \
+         user lacks +sentinel|sentinels to check it. Grant that permission",
+        fault.detail
+    );
+    Fault {
+        detail: detail.into(),
+        ..fault
+    }
 }
 
 /// Substitutes the details from `HELLO` if a request for server information was denied or is unsupported.

@@ -17,7 +17,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::SentinelProblems;
 use crate::node::redis::sentinel_group::{Coverage, Group, Member, parse_endpoint};
 use crate::node::redis::transport::Tls;
-use crate::protocol::{RespValue, classify, config_value};
+use crate::protocol::{RespValue, classify, config_duration, config_value};
 use crate::types::quorum;
 
 /// The latest reports of a node's sentinels. Empty for a node without sentinels.
@@ -98,6 +98,10 @@ async fn until(view: &watch::Sender<View>, condition: impl FnMut(&View) -> bool)
 /// How long a failover is assumed to continue if its sentinel stops reporting on it.
 const FAILOVER_REMEMBERED: Duration = Duration::from_secs(10);
 
+/// How long the listed sentinels must omit a discovered sentinel before the client stops watching it. After
+/// `SENTINEL RESET`, a sentinel needs 2 s to find its peers again, and the client 1 s to notice.
+const DETACHED_REMEMBERED: Duration = Duration::from_secs(5);
+
 /// A primary as the sentinels name it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Primary {
@@ -106,6 +110,8 @@ pub(super) struct Primary {
     epoch: Option<u64>,
     /// True if a sentinel that the client does not watch may replace this primary, or may have promoted it.
     pub(super) needs_guard: bool,
+    /// True if the sentinels count a peer that the URL omits, and deny `SENTINEL SENTINELS`.
+    pub(super) lacks_discovery: bool,
 }
 
 impl Primary {
@@ -114,6 +120,7 @@ impl Primary {
             at,
             epoch,
             needs_guard: false,
+            lacks_discovery: false,
         }
     }
 
@@ -128,8 +135,10 @@ pub(super) struct Sentinel {
     /// The number by which the sentinel's watcher finds this report. Later sentinels have larger keys.
     pub(super) key: usize,
     pub(super) member: Member,
-    /// The sentinel's `failover-timeout`, if it is known.
-    failover_timeout: Option<Duration>,
+    /// The latest reply to `SENTINEL MASTER`, if the sentinel allows that command.
+    progress: Option<Progress>,
+    /// Since when the listed sentinels have not led to this sentinel.
+    detached_since: Option<Instant>,
     /// `None` until the first reply or error.
     named: Option<Result<Primary, Fault>>,
     /// The primary that this sentinel has started to replace, and when that report expires.
@@ -152,7 +161,8 @@ impl Sentinel {
         let primary = Primary::new(at, epoch);
         (self.member.responds, self.member.has_ever_responded) = (Some(true), true);
         self.member.peer_count = progress.map_or(0, |progress| progress.peer_count.into());
-        self.failover_timeout = progress.and_then(|progress| progress.timeout);
+        self.member.is_primary_down = progress.is_some_and(|progress| progress.is_primary_down);
+        self.progress = progress;
         // Used only if the sentinel reports no promotion in progress. Without `progress` (`SENTINEL MASTER` is denied),
         // only a new address shows that the failover is over.
         let is_over = |(old, _): &(Primary, Instant)| progress.is_some() || old.at != primary.at;
@@ -223,7 +233,8 @@ impl View {
         self.sentinels.push(Sentinel {
             key: self.next_key,
             member,
-            failover_timeout: None,
+            progress: None,
+            detached_since: None,
             named: None,
             replacing: None,
             fresh_until: None,
@@ -236,9 +247,12 @@ impl View {
     }
 
     /// Changes the report with this `key`, and adds the sentinels that it reveals.
-    pub(super) fn update(&mut self, key: usize, change: impl FnOnce(&mut Sentinel)) {
+    pub(super) fn update(&mut self, key: usize, now: Instant, change: impl FnOnce(&mut Sentinel)) {
         if let Some(sentinel) = self.sentinels.iter_mut().find(|one| one.key == key) {
             change(sentinel);
+            if sentinel.member.is_listed {
+                self.remove_detached(now);
+            }
         }
         let epoch = self.named().filter_map(|primary| primary.epoch).max();
         if epoch > self.latest_failover.map(|(epoch, _)| epoch) {
@@ -251,6 +265,34 @@ impl View {
         if let Some(coverage) = group.coverage() {
             (self.size, self.coverage) = (group.size(), coverage);
         }
+    }
+
+    /// Removes the sentinels of a deployment that the URL no longer leads to. They are removed together, because any
+    /// that remained would announce the others again.
+    fn remove_detached(&mut self, now: Instant) {
+        let detached = self.group().detached();
+        for (one, is_detached) in self.sentinels.iter_mut().zip(&detached) {
+            one.detached_since = is_detached.then(|| one.detached_since.unwrap_or(now));
+        }
+        let must_stay = |one: &Sentinel| {
+            one.detached_since.is_some_and(|since| {
+                now < since + DETACHED_REMEMBERED || one.replacing(now).is_some()
+            })
+        };
+        if !detached.contains(&true) || self.sentinels.iter().any(must_stay) {
+            return;
+        }
+        self.sentinels.retain(|one| one.detached_since.is_none());
+        // The epochs of two deployments are unrelated.
+        let epoch = self.named().filter_map(|primary| primary.epoch).max();
+        self.latest_failover
+            .take_if(|(latest, _)| Some(*latest) > epoch);
+    }
+
+    /// Returns the highest `down-after-milliseconds` of the responding sentinels.
+    pub(super) fn down_after(&self) -> Option<Duration> {
+        let responding = self.sentinels.iter().filter(|one| one.primary().is_some());
+        responding.filter_map(|one| one.progress?.down_after).max()
     }
 
     /// Removes the failed sentinel with this `key` if it has left the group. Returns true if it was removed.
@@ -296,7 +338,8 @@ impl View {
         }
         if let count @ 1.. = group.undiscoverable() {
             problems.unwatched.push(format!(
-                "{count} not in the URL (the sentinel user lacks +sentinel|sentinels)"
+                "{count} not in the URL (the sentinel user lacks +sentinel|sentinels, so even a removed sentinel \
+                 counts as running and turns the restart guard on by default)"
             ));
         }
         problems
@@ -359,6 +402,7 @@ impl View {
             at: at.clone(),
             epoch: self.epoch_of(at),
             needs_guard: self.coverage() != Coverage::Complete,
+            lacks_discovery: self.group().undiscoverable() > 0,
         };
         self.check(&primary, now).map(|()| primary)
     }
@@ -397,7 +441,7 @@ impl View {
         let Some(leader) = self.sentinels.iter().find(is_leader) else {
             return Ok(());
         };
-        let limit = match leader.failover_timeout {
+        let limit = match leader.progress.and_then(|progress| progress.timeout) {
             Some(limit) => format!("{} s", limit.as_secs_f64()),
             None => "180 s by default".to_owned(),
         };
@@ -465,6 +509,10 @@ pub(super) struct Progress {
     pub(super) is_promoting: bool,
     /// The `failover-timeout` setting.
     timeout: Option<Duration>,
+    /// The `down-after-milliseconds` setting.
+    down_after: Option<Duration>,
+    /// The sentinel cannot reach the primary.
+    is_primary_down: bool,
     /// The number of other sentinels.
     peer_count: u16,
 }
@@ -472,15 +520,16 @@ pub(super) struct Progress {
 impl Progress {
     /// Parses the reply. Returns `None` if the sentinel rejected the command, or a field is missing or invalid.
     pub(super) fn read(reply: &RespValue) -> Option<Progress> {
-        let mut flags = config_value(reply, "flags")?.split(',');
+        let flags = config_value(reply, "flags")?;
+        let has_flag = |name| flags.split(',').any(|flag| flag == name);
         let state = config_value(reply, "failover-state");
         let has_promoted = matches!(state, Some("reconf_slaves" | "update_config"));
         Some(Progress {
             epoch: config_value(reply, "config-epoch")?.parse().ok()?,
-            is_promoting: flags.any(|flag| flag == "failover_in_progress") && !has_promoted,
-            timeout: config_value(reply, "failover-timeout")
-                .and_then(|ms| ms.parse().ok())
-                .map(Duration::from_millis),
+            is_promoting: has_flag("failover_in_progress") && !has_promoted,
+            timeout: config_duration(reply, "failover-timeout"),
+            down_after: config_duration(reply, "down-after-milliseconds"),
+            is_primary_down: has_flag("s_down") || has_flag("disconnected"),
             peer_count: config_value(reply, "num-other-sentinels")
                 .and_then(|count| count.parse().ok())
                 .unwrap_or(0),
@@ -649,10 +698,36 @@ mod tests {
                 peer_count,
                 ..Progress::default()
             };
-            view.update(0, |one| one.report(at(OLD), Some(progress), false, now));
+            view.update(0, now, |one| {
+                one.report(at(OLD), Some(progress), false, now)
+            });
             let primary = view.primary(now).expect("named");
             assert_eq!(primary.needs_guard, needs_guard, "{progress:?}");
         }
+    }
+
+    #[test]
+    fn discovered_sentinel_outlasts_a_reset_but_not_a_move() {
+        use crate::node::redis::sentinel_group::Peer;
+        let (mut view, start) = (View::new(&[at(11)]), Instant::now());
+        let mut poll = |seconds, announced: &[u16]| {
+            let peer = |port: &u16| Peer {
+                at: at(*port),
+                id: port.to_string(),
+                is_running: true,
+            };
+            let now = start + Duration::from_secs(seconds);
+            view.update(0, now, |one| {
+                one.member.peers = Some(announced.iter().map(peer).collect());
+                one.report(at(OLD), None, false, now);
+            });
+            let ports = view.sentinels.iter().map(|one| one.member.at.port);
+            ports.collect::<Vec<_>>()
+        };
+        for (seconds, announced) in [(0, &[12][..]), (1, &[]), (4, &[]), (5, &[12]), (9, &[])] {
+            assert_eq!(poll(seconds, announced), [11, 12], "after {seconds} s");
+        }
+        assert_eq!(poll(14, &[22]), [11, 22]);
     }
 
     #[test]

@@ -75,6 +75,8 @@ pub(super) struct Member {
     pub(super) peer_count: usize,
     /// `None` if the sentinel denies `SENTINEL SENTINELS`.
     pub(super) peers: Option<Vec<Peer>>,
+    /// True if the sentinel reports that it cannot reach its primary.
+    pub(super) is_primary_down: bool,
 }
 
 impl Member {
@@ -88,6 +90,7 @@ impl Member {
             has_ever_responded: false,
             peer_count: 0,
             peers: None,
+            is_primary_down: false,
         }
     }
 
@@ -163,6 +166,42 @@ impl Group<'_> {
         !member.is_listed
             && self.size() > 0
             && !self.peers().any(|peer| member.has_address_of(peer))
+    }
+
+    /// Returns, for each member, whether it was discovered but the listed sentinels no longer lead to it, directly or
+    /// through other sentinels. Such members still announce each other after the URL has moved to a new deployment.
+    ///
+    /// A listed sentinel that cannot reach its primary may have restarted with an outdated configuration. Unless
+    /// another listed sentinel responds, no member counts as detached.
+    pub(super) fn detached(&self) -> Vec<bool> {
+        let is_usable = |one: &&Member| one.is_listed && !one.is_primary_down;
+        let has_usable = self.responding().any(is_usable);
+        let mut detached: Vec<bool> = self
+            .0
+            .iter()
+            .map(|one| has_usable && !one.is_listed)
+            .collect();
+        let mut to_visit: Vec<&Member> =
+            self.0.iter().copied().filter(|one| one.is_listed).collect();
+        while let Some(member) = to_visit.pop() {
+            let peers = member
+                .peers
+                .as_deref()
+                .filter(|_| member.responds == Some(true));
+            for (other, is_detached) in self.0.iter().zip(&mut detached) {
+                let is_announced = || {
+                    peers
+                        .unwrap_or_default()
+                        .iter()
+                        .any(|peer| other.has_address_of(peer))
+                };
+                if *is_detached && is_announced() {
+                    *is_detached = false;
+                    to_visit.push(other);
+                }
+            }
+        }
+        detached
     }
 
     /// Returns true if another sentinel reports `member` as running.
@@ -279,6 +318,30 @@ mod tests {
         assert!(Group(vec![&first, &second]).next_to_watch().is_some());
         second.id = Some("2".to_owned());
         assert!(Group(vec![&first, &second]).next_to_watch().is_none());
+    }
+
+    #[test]
+    fn sentinels_are_detached_only_if_a_usable_listed_sentinel_does_not_lead_to_them() {
+        let discovered = |port: u16, other| Member {
+            is_listed: false,
+            id: Some(port.to_string()),
+            ..listed(port, &[peer(other, true)])
+        };
+        let (second, third) = (discovered(2, 3), discovered(3, 2));
+        for (announced, responds, is_primary_down, expected) in [
+            (2, true, false, false),
+            (7, true, false, true),
+            (7, false, false, false),
+            (7, true, true, false),
+        ] {
+            let first = Member {
+                responds: Some(responds),
+                is_primary_down,
+                ..listed(BALANCER, &[peer(announced, true)])
+            };
+            let detached = Group(vec![&first, &second, &third]).detached();
+            assert_eq!(detached, [false, expected, expected], "{first:?}");
+        }
     }
 
     #[test]

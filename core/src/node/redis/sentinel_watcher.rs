@@ -40,11 +40,13 @@ pub(super) async fn watch_sentinels(dialer: &Dialer) {
             for sentinel in &dialer.sentinels.view.borrow().sentinels {
                 if sentinel.key >= next_key {
                     next_key = sentinel.key + 1;
-                    watchers.push(Box::pin(Watcher::new(dialer, sentinel, primary).run()));
+                    let watcher = Watcher::new(dialer, sentinel, primary);
+                    watchers.push((sentinel.key, Box::pin(watcher.run())));
                 }
             }
-            watchers.retain_mut(|watcher| watcher.as_mut().poll(cx).is_pending());
+            watchers.retain_mut(|(_, watcher)| watcher.as_mut().poll(cx).is_pending());
             let view = dialer.sentinels.view.borrow();
+            watchers.retain(|(key, _)| view.sentinels.iter().any(|one| one.key == *key));
             if view.sentinels.iter().all(|one| one.key < next_key) {
                 return Poll::Pending;
             }
@@ -123,7 +125,7 @@ impl<'a> Watcher<'a> {
 
     fn update(&self, change: impl FnOnce(&mut Sentinel)) {
         let view = &self.dialer.sentinels.view;
-        view.send_modify(|view| view.update(self.key, change));
+        view.send_modify(|view| view.update(self.key, Instant::now(), change));
     }
 
     /// Uses one connection until it fails.
@@ -216,7 +218,8 @@ impl<'a> Watcher<'a> {
         let (key, name) = (self.key, self.name.to_owned());
         let on_message = move |payload: &[u8]| {
             if let Some(event) = Event::read(payload, &name) {
-                view.send_modify(|view| view.update(key, |one| one.notify(event, Instant::now())));
+                let now = Instant::now();
+                view.send_modify(|view| view.update(key, now, |one| one.notify(event, now)));
                 was_notified.store(true, Ordering::Relaxed);
             }
         };

@@ -130,6 +130,12 @@ async fn establish(
         HandshakeOutcome::Server(mut handshake) => {
             handshake.capabilities.hides_failovers =
                 primary.as_ref().is_some_and(Primary::hides_failovers);
+            let guard = dialer.config.settings.restart_guard.as_ref();
+            handshake.capabilities.guarded_for_sentinel_acl = guard
+                .is_some_and(|guard| guard.is_fallback)
+                && primary
+                    .as_ref()
+                    .is_some_and(|primary| primary.lacks_discovery);
             Opened::Server(Box::new(Session {
                 connection,
                 handshake: *handshake,

@@ -37,6 +37,7 @@ pub(crate) const ABLE: Capabilities = Capabilities {
     compare_delete: None,
     sharded: false,
     hides_failovers: false,
+    guarded_for_sentinel_acl: false,
 };
 
 /// The store and the servers, in the same state as long as they agree.

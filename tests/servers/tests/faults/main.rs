@@ -20,6 +20,7 @@ mod guard_wait;
 mod guarded;
 mod guarded_renewal;
 mod handoff;
+mod health_advice;
 mod hostile;
 mod jobs;
 mod late_renewal;

@@ -48,7 +48,7 @@ impl Group {
     }
 }
 
-fn info(server: &Server, what: &str) -> bool {
+pub(crate) fn info(server: &Server, what: &str) -> bool {
     // Sentinels end the connections of a server that they give another part.
     let said = server
         .try_command(&["INFO"])

@@ -1,18 +1,19 @@
 //! `SENTINEL FAILOVER` while the old primary is healthy and stays writable.
 
 use std::net::SocketAddr;
+use std::sync::mpsc;
 use std::time::Duration;
 
-use quorlock::{Client, ClientBuilder, RestartGuard, blocking};
+use quorlock::{Client, ClientBuilder, Event, EventKind, RestartGuard, blocking};
 use quorlock_test_support::{CodeBlock, Proxy, Server, ServerKind, eventually};
 
 use crate::rig::{LONG, patient, within};
-use crate::sentinel::Group;
+use crate::sentinel::{Group, info};
 
 /// Options of a URL that logs in at the sentinels as the user of [`restrict`].
 const RESTRICTED: &str = "?sentinel_user=app&sentinel_password=secret";
 
-fn connect(builder: ClientBuilder, url: &str) -> blocking::Client {
+pub(crate) fn connect(builder: ClientBuilder, url: &str) -> blocking::Client {
     builder.connect([url]).expect("valid").into()
 }
 
@@ -25,9 +26,10 @@ fn restrict(group: &Group, commands: &[&str]) {
     }
 }
 
-fn start_failover(group: &Group) {
+pub(crate) fn start_failover(group: &Group) {
     eventually(LONG, "a failover starts", || {
-        let reply = group.sentinels[2].try_command(&["SENTINEL", "FAILOVER", "main"]);
+        let leader = group.sentinels.last().expect("a sentinel");
+        let reply = leader.try_command(&["SENTINEL", "FAILOVER", "main"]);
         reply.is_ok_and(|reply| reply.text().as_deref() == Some("OK"))
     });
 }
@@ -42,8 +44,14 @@ fn has_key(server: &Server, key: &str) -> bool {
 /// Acquires new locks throughout a failover, with a connected client and with new clients. The new primary must have
 /// every lock that was granted: it would grant a missing one again.
 fn assert_no_grant_is_lost(group: &Group, url: &str) {
-    let builder = || Client::builder().ttl(Duration::from_secs(120));
-    let connected = connect(builder(), url);
+    assert_no_grant_is_lost_by(group, url, &connect(with_long_ttl(), url));
+}
+
+fn with_long_ttl() -> ClientBuilder {
+    Client::builder().ttl(Duration::from_secs(120))
+}
+
+fn assert_no_grant_is_lost_by(group: &Group, url: &str, connected: &blocking::Client) {
     let first = connected.mutex("first").acquire(within(10_000));
     let first = first.expect("free");
     start_failover(group);
@@ -52,8 +60,8 @@ fn assert_no_grant_is_lost(group: &Group, url: &str) {
         number += 1;
         let mut is_switched = false;
         // A new client every few rounds. Its call waits while the failover is in progress.
-        let newcomer = (number % 8 == 0).then(|| connect(builder(), url));
-        for (index, client) in std::iter::once(&connected).chain(&newcomer).enumerate() {
+        let newcomer = (number % 8 == 0).then(|| connect(with_long_ttl(), url));
+        for (index, client) in std::iter::once(connected).chain(&newcomer).enumerate() {
             let name = format!("{number}-{index}");
             if let Ok(Some(guard)) = client.mutex(&name).try_acquire(()) {
                 is_switched |= index == 0 && !has_key(&group.primary, &name);
@@ -163,7 +171,7 @@ fn url_of(sentinel: SocketAddr, options: &str) -> String {
 }
 
 /// Returns the message of the health warning called `name`.
-fn warning(client: &blocking::Client, name: &str) -> Option<String> {
+pub(crate) fn warning(client: &blocking::Client, name: &str) -> Option<String> {
     let warnings = client.health().expect("a report").warnings;
     warnings
         .iter()
@@ -261,4 +269,70 @@ fn node_with_unwatched_sentinels_votes_if_the_acl_denies_the_restart_guard() {
         guard.release().expect("held");
         assert!(warning(&client, "unguarded").is_some(), "{denied}");
     }
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn client_follows_its_url_to_new_sentinels_while_the_old_ones_keep_running() {
+    let (old, new) = std::thread::scope(|scope| {
+        let old = scope.spawn(|| Group::start(ServerKind::Valkey));
+        let new = Group::start(ServerKind::Valkey);
+        (old.join().expect("no panic"), new)
+    });
+    // The old deployment then has the higher epoch.
+    start_failover(&old);
+    let balancer = Proxy::start(old.sentinels[0].addr());
+    let client = connect(with_long_ttl(), &url_of(balancer.addr(), ""));
+    let attempts = std::cell::Cell::new(0);
+    let locks_on = |server: &Server| {
+        // An interrupted attempt can leave its key behind, so each attempt uses a new name.
+        let name = format!("probe-{}", attempts.replace(attempts.get() + 1));
+        let guard = client.mutex(&name).try_acquire(()).ok().flatten();
+        guard.is_some_and(|guard| {
+            let found = has_key(server, &name);
+            guard.release().is_ok() && found
+        })
+    };
+    eventually(LONG, "the old deployment has failed over", || {
+        info(&old.sentinels[0], &format!(":{},", old.replica.port())) && locks_on(&old.replica)
+    });
+    balancer.redirect(new.sentinels[0].addr());
+    balancer.cut();
+    eventually(LONG, "a lock in the new deployment", || {
+        locks_on(&new.primary)
+    });
+    assert_no_grant_is_lost_by(&new, &url_of(balancer.addr(), ""), &client);
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn missing_discovery_permission_is_named_if_it_turns_the_restart_guard_on() {
+    let group = Group::start(ServerKind::Valkey);
+    restrict(
+        &group,
+        &["+sentinel|get-master-addr-by-name", "+sentinel|master"],
+    );
+    // The remaining sentinels still count the removed one.
+    group.sentinels[0].kill();
+    let [first, second] = [1, 2].map(|index| group.sentinels[index].addr());
+    let (sender, warnings) = mpsc::channel();
+    let builder = patient().ttl(Duration::from_secs(3600));
+    let builder = builder.on_event(move |event: &Event| {
+        if event.kind == EventKind::Warned && event.detail == "sentinel_unwatched" {
+            let _ = sender.send(event.cause.clone());
+        }
+    });
+    let client = connect(
+        builder,
+        &format!("redis+sentinel://{first},{second}/main{RESTRICTED}"),
+    );
+    let _guard = client.mutex("a").acquire(within(10_000)).expect("free");
+    let message = warnings.recv_timeout(LONG).expect("a warning");
+    assert!(message.contains("+sentinel|sentinels"), "{message}");
+    start_failover(&group);
+    eventually(LONG, "the new primary is guarded", || {
+        warning(&client, "guarded").is_some()
+    });
+    let error = client.mutex("b").try_acquire(()).expect_err("guarded");
+    assert!(error.to_string().contains("+sentinel|sentinels"), "{error}");
 }

@@ -249,6 +249,7 @@ const ABLE: Capabilities = Capabilities {
     compare_delete: None,
     sharded: false,
     hides_failovers: false,
+    guarded_for_sentinel_acl: false,
 };
 
 /// Runs a command by script, with everybody on their channels.

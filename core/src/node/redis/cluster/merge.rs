@@ -148,6 +148,7 @@ fn worst_of(all: ServerInfo, one: ServerInfo) -> ServerInfo {
         memory_max: least(all.memory_max, one.memory_max),
         memory_percent: all.memory_percent.max(one.memory_percent),
         replicas: least(all.replicas, one.replicas),
+        cluster_node_timeout: all.cluster_node_timeout.max(one.cluster_node_timeout),
         // The minimum is the same from any seed address, which reveals a cluster that is listed twice.
         run_id: all.run_id.min(one.run_id),
         ..all
