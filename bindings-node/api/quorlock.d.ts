@@ -1299,6 +1299,8 @@ export declare abstract class Lock<Options extends AcquireOptions> {
     publish<T>(send: Send<T>): Promise<T | null>;
     publish<T>(options: PublishingOptions<Options> | undefined, send: Send<T>): Promise<T | null>;
 }
+/** The line in the log of a queued job whose release found that the lock was lost. */
+export declare const LATE_LOSS = "the lock was lost while the job ran, so another worker may have held it";
 /** Options of {@link hold}. */
 interface HoldOptions extends InspectOptions {
     /** The name that warnings about the result of `work` use for that function. Default: `using.work`. */
@@ -1308,6 +1310,8 @@ interface HoldOptions extends InspectOptions {
      * also wraps the generator's body.
      */
     readonly within?: <R>(part: () => R) => R;
+    /** Reports a loss that only the release has found, instead of an error. A queue would repeat a job after an error. */
+    readonly onLateLoss?: (() => void) | undefined;
 }
 /**
  * Runs `work` and then releases `guard`. Rejects with LeaseLostError if the lock was lost before `work` returned. An
@@ -1316,7 +1320,7 @@ interface HoldOptions extends InspectOptions {
  * `work` can leave unfinished work behind, in its result or through `guard.keepUntil`. The lock is then released in the
  * background after the unfinished work has completed.
  */
-export declare function hold<T>(guard: Guard, work: () => T | PromiseLike<T>, { field, within, inspectResult }?: HoldOptions): Promise<T>;
+export declare function hold<T>(guard: Guard, work: () => T | PromiseLike<T>, { field, within, inspectResult, onLateLoss }?: HoldOptions): Promise<T>;
 export {};
 
 // metrics.d.ts
