@@ -76,7 +76,7 @@ pub unsafe extern "C" fn quorlock_mutex_try_acquire(
 /// Acquires the mutexes of several resources together: either all of them or none. Blocks like
 /// `quorlock_mutex_acquire`.
 ///
-/// `names` is an array of `name_count` distinct names, from 1 to 64. Each name refers to the same lock
+/// `names` is an array of `name_count` names: 1 to 64, not counting repeats. Each name is the same lock
 /// as in `quorlock_mutex_acquire`. A waiting call holds none of the locks, so the order of the names
 /// cannot cause a deadlock. One guard and one fencing token cover all the resources.
 ///

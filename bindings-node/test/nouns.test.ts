@@ -58,7 +58,10 @@ test('several resources are one lock', async () => {
   const guard = await both.acquire()
   await guard.release()
   await assert.rejects(client.multi([]).acquire(), refused('names'))
-  await assert.rejects(client.multi(['a', 'a']).acquire(), refused('names'))
+  await client.multi(['b', 'a', 'b']).using(async (repeated) => {
+    assert.deepEqual(repeated.resources, ['a', 'b'])
+    assert.equal(await client.mutex('b').tryAcquire(), null)
+  })
   assert.throws(() => client.multi('ab' as never), refused('names'))
   assert.throws(() => client.multi([7] as never), refused('names[0]'))
   await assert.rejects(both.acquire({ permits: 1 } as never), refused('acquire.permits'))

@@ -12,8 +12,8 @@ import type { AcquireOptions } from './options.js'
  * guard and one fencing token. While a caller waits, it holds none of the resources, so the order of the names cannot
  * cause a deadlock.
  *
- * The list must have 1 to 64 distinct names. An invalid list causes an error when you first acquire the lock, not when
- * you create it.
+ * The list must have 1 to 64 distinct names. A repeated name counts once. An invalid list causes an error when you
+ * first acquire the lock, not when you create it.
  *
  * ```ts
  * await client.multi(['account:1', 'account:2']).using(async (guard) => {

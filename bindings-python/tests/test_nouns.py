@@ -92,7 +92,9 @@ def test_several_resources_are_one_lock(client: Client) -> None:
         client.mutex("c").acquire(timeout=0).release()
     with both.using(timeout=1, ttl=5) as guard:
         assert guard.is_held
-    for names in ([], ["a", "a"], [""], [f"n{number}" for number in range(65)]):
+    with client.multi(["b", "a", "b"]).using(timeout=1) as guard:
+        assert list(guard.resources) == ["a", "b"]
+    for names in ([], [""], [f"n{number}" for number in range(65)]):
         with pytest.raises(InvalidArgumentError) as told:
             client.multi(names).acquire()
         assert told.value.field in ("names", "names[0]"), names

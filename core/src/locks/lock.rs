@@ -59,7 +59,8 @@ pub type Mutex = Lock<kind::Mutex>;
 /// resource is still held after that, the caller moves to that resource's queue. Callers that list the same resources
 /// in different orders therefore cannot deadlock.
 ///
-/// It takes 1 to 64 distinct names. Otherwise its first use returns `InvalidArgument` for the field `names`.
+/// It takes 1 to 64 distinct names. Otherwise its first use returns `InvalidArgument` for the field `names`. A repeated
+/// name counts once.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -422,17 +422,10 @@ impl MultiKeys {
 impl Keys {
     /// Returns the keys of a multi-resource lock, sorted by name. For a single name, the result equals [`Keys::new`].
     ///
-    /// Fails if `names` is empty, too long, or contains an invalid or duplicate name.
+    /// A repeated name counts once. Fails if `names` is empty, has too many distinct names, or contains an invalid name.
     pub fn multi<S: AsRef<str>>(prefix: &str, names: &[S]) -> Result<Self> {
         if names.is_empty() {
             return Err(Error::invalid("names", "must contain at least one name"));
-        }
-        if names.len() > NAMES_MAX {
-            let message = format!(
-                "must contain at most {NAMES_MAX} names, got {}",
-                names.len()
-            );
-            return Err(Error::invalid("names", message));
         }
         let mut parts = Vec::with_capacity(names.len());
         for (index, name) in names.iter().enumerate() {
@@ -443,10 +436,11 @@ impl Keys {
             parts.push(keys.map_err(with_index)?);
         }
         parts.sort_by(|one, other| one.base_key().cmp(other.base_key()));
-        if let Some(duplicate) = parts.windows(2).find(|pair| pair[0] == pair[1]) {
+        parts.dedup();
+        if parts.len() > NAMES_MAX {
             let message = format!(
-                "must not contain duplicates, but {:?} appears twice",
-                duplicate[0].name()
+                "must contain at most {NAMES_MAX} names, got {}",
+                parts.len()
             );
             return Err(Error::invalid("names", message));
         }
@@ -746,7 +740,9 @@ mod tests {
             error.field().map(str::to_owned)
         };
         assert_eq!(field(&[]).as_deref(), Some("names"));
-        assert_eq!(field(&["a", "b", "a"]).as_deref(), Some("names"));
+        let keys = |names: &[&str]| Keys::multi("", names).expect("valid");
+        assert_eq!(keys(&["a", "b", "a"]), keys(&["b", "a"]));
+        assert_eq!(keys(&["a"; 65]), Keys::new("", "a").expect("valid"));
         assert_eq!(field(&["a", ""]).as_deref(), Some("names[1]"));
         let many: Vec<String> = (0..65).map(|number| number.to_string()).collect();
         assert!(Keys::multi("", &many[..64]).is_ok());

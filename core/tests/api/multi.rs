@@ -192,11 +192,7 @@ fn what_is_wrong_is_told_before_any_io() {
     let client = blocking::Client::connect(["memory://multi-wrong"]).expect("valid");
     let many: Vec<String> = (0..65).map(|number| number.to_string()).collect();
     let none: [&str; 0] = [];
-    let wrong = [
-        client.multi(none),
-        client.multi(["a", "b", "a"]),
-        client.multi(many),
-    ];
+    let wrong = [client.multi(none), client.multi(many)];
     for multi in wrong {
         let error = multi.acquire(()).expect_err("wrong");
         let found = (error.kind(), error.field());
