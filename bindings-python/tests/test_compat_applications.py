@@ -81,6 +81,23 @@ assert not lock.locked()
     )
 
 
+def test_the_redbeat_recipe_keeps_the_key_prefix_of_a_worker(server: Server) -> None:
+    program = f"""{DEFAULT_CLASS}
+from celery import Celery
+from kombu.transport.redis import Mutex
+app = Celery(broker={server.url!r})
+app.conf.broker_transport_options = {{"global_keyprefix": "shop:"}}
+plain = redis.Redis(port={server.port})
+plain.set("unacked_mutex", "an application without a prefix")
+channel = app.connection_for_read().channel()
+channel.qos.restore_visible()
+with Mutex(channel.client, "unacked_mutex", 60):
+    assert plain.exists("shop:unacked_mutex")
+assert not plain.exists("shop:unacked_mutex")
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+
+
 def test_redbeat_keeps_its_lock_past_the_timeout(
     r: redis.Redis, server: Server, tmp_path: Path
 ) -> None:

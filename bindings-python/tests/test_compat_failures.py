@@ -13,7 +13,7 @@ import pytest
 import redis
 import redis.asyncio
 from polling import wait_until, wait_until_async
-from quorlock.compat import _engines
+from quorlock.compat import _acquire, _engines
 from quorlock.compat.redis import AsyncLock, Lock
 from redis.backoff import NoBackoff
 from redis.retry import Retry
@@ -236,3 +236,43 @@ def test_a_release_wakes_the_waiter(r: redis.Redis, server: Server) -> None:
     wait_until(
         "the release is published", lambda: b"cmdstat_publish" in server.command("INFO", "commandstats")
     )
+
+
+def test_a_burst_keeps_its_order(server: Server) -> None:
+    async def burst(name: str) -> list[int]:
+        handled: list[int] = []
+
+        async def handle(message: int) -> None:
+            async with AsyncLock(client, name, 60):
+                handled.append(message)
+                await asyncio.sleep(0.003)
+
+        async with redis.asyncio.Redis(port=server.port) as client:
+            await asyncio.gather(*map(handle, range(30)))
+        return handled
+
+    for chat in range(3):
+        assert asyncio.run(burst(f"chat:{chat}")) == list(range(30))
+
+
+def test_a_waiter_gets_a_lock_that_another_process_released(r: redis.Redis) -> None:
+    first, other = Lock(r, "passed on", 600), r.lock("passed on", 600)
+    assert first.acquire()
+    other.local.token = first.local.token
+    other.release()
+    second = Lock(r, "passed on", 600)
+    with pytest.MonkeyPatch.context() as patch:
+        # The waiter must not depend on the fallback for a stalled wait.
+        patch.setattr(_acquire, "RECONNECT_WITHIN", 600)
+        with ThreadPoolExecutor() as pool:
+            waiter = pool.submit(second.acquire, None, True, 30)
+            assert waiter.result(timeout=20)
+
+
+def test_a_wait_fails_if_only_the_engine_cannot_connect(
+    r: redis.Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_acquire, "RECONNECT_WITHIN", 0.1)
+    r.config_set("maxclients", 1)
+    with pytest.raises(redis.ConnectionError, match="your client can reach the server"):
+        Lock(r, "free", 60).acquire()

@@ -10,15 +10,18 @@ import inspect
 import ssl
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
+import fakeredis
 import pytest
 import redis
 import redis.asyncio
 import valkey
 from polling import wait_until
-from quorlock import ConfigError
-from quorlock.compat import _arguments, _engines
-from quorlock.compat._settings import settings_of
+from quorlock import AsyncClient, Client, ConfigError
+from quorlock._redis_py import arguments as _arguments
+from quorlock._redis_py.settings import settings_of
+from quorlock.compat import _engines
 from quorlock.compat.redis import AsyncLock, Lock
 from servers import VALKEY, Server, free_port
 
@@ -70,7 +73,7 @@ def cluster() -> Iterator[list[Server]]:
 
 
 def use(make: Callable[[], Any], *names: str) -> None:
-    """Checks that the drop-in and the original lock exclude each other on the client from ``make``."""
+    """Checks that the drop-in and `from_redis` exclude the original lock on a new client."""
 
     async def result(value: Any) -> Any:
         return await value if inspect.isawaitable(value) else value
@@ -89,6 +92,15 @@ def use(make: Callable[[], Any], *names: str) -> None:
             assert await result(theirs.acquire(blocking=False))
             assert not await result(ours.acquire(blocking_timeout=0.01))
             await result(theirs.release())
+            copied: Any = (
+                AsyncClient.from_redis(client)
+                if is_async
+                else Client.from_redis(client, allow_on_loop=True)
+            )
+            guard = await result(copied.mutex(name).acquire(wait=30))
+            assert not await result(theirs.acquire(blocking=False))
+            await result(guard.release())
+            await result(copied.close())
         pool = getattr(client, "connection_pool", None)
         for each in getattr(getattr(pool, "sentinel_manager", None), "sentinels", []):
             await result(each.connection_pool.disconnect())
@@ -210,6 +222,8 @@ def test_unsupported_settings_are_named(setting: str, client: Any) -> None:
     with pytest.raises(ConfigError, match=f"^{setting}: ") as caught:
         settings_of(client)
     assert "hunter2" not in str(caught.value)
+    with pytest.raises(ConfigError, match=f"^({setting}|redis): "):
+        Client.from_redis(client)
     assert setting not in _arguments.UNSUPPORTED or f"`{setting}`" in PAGE
 
 
@@ -256,3 +270,52 @@ def test_the_wrong_lock_class_is_named() -> None:
         Lock(redis.asyncio.Redis(), "a")
     with pytest.raises(ConfigError, match=r"^lock_class: .*valkey\.Lock"):
         type("Custom", (Lock,), {})(valkey.Valkey(), "a")
+
+
+def test_one_url_can_be_a_string() -> None:
+    async def is_free() -> bool:
+        async with AsyncClient("memory://plain-string") as other:
+            return await other.mutex("a").try_acquire() is not None
+
+    with Client("memory://plain-string") as client, client.mutex("a"):
+        assert not asyncio.run(is_free())
+
+
+def test_from_redis_rejects_mocks() -> None:
+    mocks = (mock.MagicMock(), mock.Mock(spec=redis.Redis), fakeredis.FakeRedis())
+    for client in (*mocks, fakeredis.FakeAsyncRedis(), Sentinel([]), "memory://a", None):
+        for kind in (Client, AsyncClient):
+            with pytest.raises(ConfigError, match=r"^redis: .*mock.*memory://"):
+                kind.from_redis(client)
+
+
+def test_from_redis_needs_the_prefix_of_a_subclass(server: Server) -> None:
+    with Prefixed(port=server.port) as prefixed:
+        with pytest.raises(ConfigError, match=r"^redis: Prefixed .*key_prefix"):
+            Client.from_redis(prefixed)
+        with Client.from_redis(prefixed, key_prefix="app:") as client, client.mutex("copied"):
+            assert server.command("EXISTS", "app:copied") == b":1"
+
+
+@pytest.mark.parametrize("socket_timeout", [0.5, 4, 30])
+def test_from_redis_accepts_a_socket_timeout_above_the_ttl(
+    socket_timeout: float, server: Server
+) -> None:
+    with redis.Redis(port=server.port, socket_timeout=socket_timeout) as original:
+        Client.from_redis(original).close()
+        Client.from_redis(original, ttl=2).close()
+
+
+def test_the_default_lock_class_accepts_every_client(
+    server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(redis.client, "Lock", Lock)
+    selected = redis.Redis(port=server.port, single_connection_client=True)
+    selected.select(3)
+    tunnelled = redis.Redis.from_pool(redis.ConnectionPool(Tunnel, port=server.port))
+    for client in (selected, tunnelled):
+        with client, client.lock("default", 60) as lock:
+            assert isinstance(lock, Lock)
+            assert lock.owned()
+            assert not client.lock("default", 60).acquire(blocking=False)
+    assert sum("connection_class" in message for message in caplog.messages) == 1

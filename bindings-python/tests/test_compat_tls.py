@@ -14,8 +14,8 @@ import pytest
 import redis
 import valkey
 from quorlock import QuorumUnavailableError
+from quorlock._redis_py.settings import settings_of
 from quorlock.compat import _engines
-from quorlock.compat._settings import settings_of
 from quorlock.compat.redis import Lock
 from servers import Server
 

@@ -82,7 +82,7 @@ CLIENT_CASES: list[tuple[str, Any, str]] = [
     ("", 1, ""),
 ]
 NO_NODES: list[tuple[Any, str]] = [
-    ("redis://127.0.0.1", "nodes"),
+    ("", "nodes[0]"),
     (b"redis://127.0.0.1", "nodes[0]"),
     (None, "nodes"),
     (5, "nodes"),

@@ -147,8 +147,9 @@ class Reporter:
         check_names(options, has_loop=silence_max is not None)
         self.ttl = options.get("ttl")
         warn_of_milliseconds(self.ttl)
+        urls = [nodes] if isinstance(nodes, str) else nodes
         return NativeClient(
-            nodes, dict(options), self.key, self.level_min, silence_max, self.has_credentials
+            urls, dict(options), self.key, self.level_min, silence_max, self.has_credentials
         )
 
     def set_recorders(self, recorders: tuple[Recorder, ...], native: NativeClient) -> None:

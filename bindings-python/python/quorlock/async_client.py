@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from quorlock._breaking import report_break
@@ -82,8 +83,8 @@ class AsyncClient(_Closable):
         """Validates the options and starts to connect in the background. Does not block.
 
         Args:
-            nodes: The server URLs: `redis://`, `rediss://` or `unix://`. `memory://name` is for
-                tests, and only locks within one process.
+            nodes: One server URL, or a list of them: `redis://`, `rediss://` or `unix://`.
+                `memory://name` is for tests, and only locks within one process.
             on_event: Called with every `Event`, on the event loop.
             credentials: A function that takes a `CredentialsRequest` and returns `Credentials`. It is
                 called for each connection, before credentials expire, and after a server rejects them.
@@ -105,6 +106,30 @@ class AsyncClient(_Closable):
         self._bridge: LoopBridge | None = None
         super().__init__()
 
+    @classmethod
+    def from_redis(
+        cls,
+        redis: object,
+        *,
+        on_event: Callable[[Event], object] | None = None,
+        credentials: AsyncCredentialsProvider | None = None,
+        host_silence_max: Span | None = DEFAULT_SILENCE_MAX_SECONDS,
+        **options: Unpack[ClientOptions],
+    ) -> Self:
+        """Creates a client for the server, Sentinel group or cluster of a redis-py or valkey-py client.
+
+        Quorlock copies the settings of `redis` and opens separate connections. The other arguments are
+        those of the constructor, and take precedence over the copied settings.
+
+        Raises:
+            ConfigError: `redis` is a mock, or has an unsupported setting. `argument` names the setting.
+        """
+        from quorlock._redis_py.clients import client_from
+
+        given = {"on_event": on_event, "credentials": credentials, **options}
+        create = partial(cls, host_silence_max=host_silence_max)
+        return client_from(create, redis, given, is_async=True)
+
     def mutex(self, name: str) -> AsyncMutex:
         """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
@@ -117,6 +142,8 @@ class AsyncClient(_Closable):
 
     def multi(self, names: Iterable[str]) -> AsyncMulti:
         """Returns a lock that acquires all of the named resources or none. Does no I/O.
+
+        A repeated name counts once.
 
         Raises:
             InvalidArgumentError: `names` is not an iterable of strings. An invalid number of names

@@ -83,8 +83,8 @@ class Client(_Closable):
         """Validates the options and starts to connect in the background. Does not block.
 
         Args:
-            nodes: The server URLs: `redis://`, `rediss://` or `unix://`. `memory://name` is for
-                tests, and only locks within one process.
+            nodes: One server URL, or a list of them: `redis://`, `rediss://` or `unix://`.
+                `memory://name` is for tests, and only locks within one process.
             on_event: Called with every `Event`, on the callback thread.
             credentials: A function that takes a `CredentialsRequest` and returns `Credentials`. It is
                 called for each connection, before credentials expire, and after a server rejects them.
@@ -108,6 +108,30 @@ class Client(_Closable):
             self._inbox.start()
         super().__init__()
 
+    @classmethod
+    def from_redis(
+        cls,
+        redis: object,
+        *,
+        on_event: Callable[[Event], object] | None = None,
+        credentials: CredentialsProvider | None = None,
+        allow_on_loop: bool = False,
+        **options: Unpack[ClientOptions],
+    ) -> Self:
+        """Creates a client for the server, Sentinel group or cluster of a redis-py or valkey-py client.
+
+        Quorlock copies the settings of `redis` and opens separate connections. The other arguments are
+        those of the constructor, and take precedence over the copied settings.
+
+        Raises:
+            ConfigError: `redis` is a mock, or has an unsupported setting. `argument` names the setting.
+        """
+        from quorlock._redis_py.clients import client_from
+
+        given = {"on_event": on_event, "credentials": credentials, **options}
+        create = partial(cls, allow_on_loop=allow_on_loop)
+        return client_from(create, redis, given, is_async=False)
+
     def mutex(self, name: str) -> Mutex:
         """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
@@ -120,6 +144,8 @@ class Client(_Closable):
 
     def multi(self, names: Iterable[str]) -> Multi:
         """Returns a lock that acquires all of the named resources or none. Does no I/O.
+
+        A repeated name counts once.
 
         Raises:
             InvalidArgumentError: `names` is not an iterable of strings. An invalid number of names

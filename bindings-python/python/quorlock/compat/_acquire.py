@@ -13,23 +13,22 @@ import importlib
 import math
 import time
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorlock._greenlets import until_readable, wait_cooperatively
 from quorlock._option_types import TTL_MAX_SECONDS, WAIT_MAX_SECONDS
-from quorlock.compat._arguments import unsupported
+from quorlock._redis_py.arguments import unsupported
+from quorlock._redis_py.settings import is_fake, library_of, settings_of
 from quorlock.compat._engines import RENEWED_TTL, engine_for
-from quorlock.compat._settings import is_fake, library_of, settings_of
 from quorlock.errors import LockContendedError, LockTimeoutError, QuorlockError
 from quorlock.guard import Guard
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 __all__: list[str] = []
 
 # Seconds between two checks of the server while the engine waits.
 CHECK_INTERVAL = 0.5
+# Seconds before the first check, so that an unavailable server is noticed early.
+_FIRST_CHECK = 0.05
 # Seconds for the engine to reconnect once the user's client can reach the server.
 RECONNECT_WITHIN = 5.0
 _RETRY_PAUSE = 0.02
@@ -57,14 +56,14 @@ _HAS_TOKEN = "return redis.pcall('get', KEYS[1]) == ARGV[1] and 1 or 0"
 
 def engine_name(lock: Any, token: object) -> str | None:
     """Returns the engine's name for `lock`, or `None` if the original class must acquire it."""
-    if token is not None or is_fake(_client_of(lock)):
+    if token is not None or is_fake(client_of(lock)):
         return None
     if lock.timeout and not _TIMEOUT_MIN <= lock.timeout <= _TIMEOUT_MAX:
         return None
     if not getattr(lock.do_acquire, "__module__", "").startswith(("redis.", "valkey.")):
         # The engine would bypass the override.
         return None
-    key = bytes(_client_of(lock).get_encoder().encode(lock.name))
+    key = bytes(client_of(lock).get_encoder().encode(lock.name))
     if not 0 < len(key) <= _NAME_BYTES_MAX or key.startswith(b"quorlock:"):
         return None
     try:
@@ -73,8 +72,13 @@ def engine_name(lock: Any, token: object) -> str | None:
         return None
 
 
-def _client_of(lock: Any) -> Any:
+def client_of(lock: Any) -> Any:
+    """Returns the Redis client of `lock`."""
     return lock.valkey if hasattr(lock, "valkey") else lock.redis
+
+
+class _StalledError(QuorlockError):
+    """Ends a wait for a lock that has been free for `RECONNECT_WITHIN`."""
 
 
 class _Acquisition:
@@ -83,7 +87,7 @@ class _Acquisition:
     def __init__(
         self, lock: Any, name: str, blocking: bool | None, limit: float | None, *, is_async: bool
     ) -> None:
-        self._client, self._key = _client_of(lock), lock.name
+        self._client, self._key = client_of(lock), lock.name
         self.engine = engine_for(settings_of(self._client), is_async=is_async, renews=not lock.timeout)
         self.mutex = self.engine.client.mutex(name)
         seconds = float(lock.timeout or RENEWED_TTL)
@@ -97,8 +101,26 @@ class _Acquisition:
         self._deadline = time.monotonic() + (math.inf if limit is None else float(limit))
         self._failing_since: float | None = None
         self._invisible = self._free_retries = 0
-        # The first attempt does not wait, so that an unavailable server is noticed immediately.
-        self.wait = 0.0
+        self._free_since: float | None = None
+        self.check_after = _FIRST_CHECK
+        # The first attempt already waits, so callers enter the queue in the order of their calls.
+        self.wait = self._time_left()
+
+    def _time_left(self) -> float:
+        left = min(self._deadline - time.monotonic(), WAIT_MAX_SECONDS)
+        return left if left >= 0.001 else 0.0
+
+    def note_check(self, is_held: bool) -> None:
+        """Records a check during a wait. Raises if the engine has left a free lock unused for long."""
+        self.check_after, now = CHECK_INTERVAL, time.monotonic()
+        if is_held:
+            self._free_since = None
+        elif self._free_since is None:
+            self._free_since = now
+        elif now - self._free_since >= RECONNECT_WITHIN:
+            # An attempt that does not wait follows, and reports why the engine fails.
+            self._failing_since, self._free_since = self._free_since, None
+            raise _StalledError("the lock is free, but the wait for it did not end")
 
     def check_server(self) -> Any:
         """Returns 1 if the lock is held. Raises the client's error if the server cannot set the key."""
@@ -110,14 +132,16 @@ class _Acquisition:
 
     def pause_after(self, error: QuorlockError, is_held: bool) -> float | None:
         """Returns the seconds until the next attempt, or `None` to give up. The server is healthy."""
+        if isinstance(error, _StalledError):
+            self.wait = 0.0
+            return 0.0
         if not isinstance(error, (LockContendedError, LockTimeoutError)):
             self._fail_if_overdue(error)
             return _RETRY_PAUSE
         has_waited, self._failing_since = self.wait > 0, None
-        self.wait = min(self._deadline - time.monotonic(), WAIT_MAX_SECONDS)
-        if self.wait >= 0.001:
+        self.wait = self._time_left()
+        if self.wait:
             return _RETRY_PAUSE if has_waited else 0.0
-        self.wait = 0.0
         if is_held or self._free_retries == _FREE_RETRIES_MAX:
             return None
         self._free_retries += 1
@@ -213,7 +237,7 @@ def _attempt(call: _Acquisition) -> Any:
             return call.mutex.acquire(wait=0, **call.terms)
         client._ready()
         pending = call.mutex._native.acquire(wait=call.wait, **call.terms)
-        return Guard(client, _result(pending, call.check_server))
+        return Guard(client, _result(pending, call))
     except QuorlockError as error:
         return error
 
@@ -222,23 +246,23 @@ class _CheckDueError(Exception):
     """Interrupts a greenlet's wait."""
 
 
-def _result(pending: Any, check: Callable[[], object]) -> Any:
-    """Waits for the engine's call, and calls `check` periodically. An error cancels the call."""
+def _result(pending: Any, call: _Acquisition) -> Any:
+    """Waits for the engine's call, and checks the server periodically. An error cancels the call."""
     until: Any = until_readable()
 
     def until_readable_or_due(descriptor: int) -> None:
         with contextlib.suppress(_CheckDueError):
-            until(descriptor, timeout=CHECK_INTERVAL, timeout_exc=_CheckDueError)
+            until(descriptor, timeout=call.check_after, timeout_exc=_CheckDueError)
             return
-        check()
+        call.note_check(call.check_server())
 
     try:
         if until is not None:
             return wait_cooperatively(pending, until_readable_or_due)
         checked = time.monotonic()
         while (result := pending.wait()) is ...:
-            if time.monotonic() - checked >= CHECK_INTERVAL:
-                check()
+            if time.monotonic() - checked >= call.check_after:
+                call.note_check(call.check_server())
                 checked = time.monotonic()
     except BaseException:
         pending.cancel()
@@ -253,8 +277,8 @@ async def _attempt_async(call: _Acquisition) -> Any:
             return await call.mutex.acquire(wait=0, **call.terms)
         pending = asyncio.ensure_future(call.mutex.acquire(wait=call.wait, **call.terms))
         try:
-            while not (await asyncio.wait([pending], timeout=CHECK_INTERVAL))[0]:
-                await call.check_server()
+            while not (await asyncio.wait([pending], timeout=call.check_after))[0]:
+                call.note_check(await call.check_server())
         except BaseException:
             if not pending.cancel() and not pending.cancelled() and pending.exception() is None:
                 pending.result()._native.abandon()

@@ -6,13 +6,12 @@ import ctypes
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Any
 
+from quorlock._redis_py.clients import client_with
 from quorlock.async_client import AsyncClient
 from quorlock.client import Client
-from quorlock.compat._arguments import unsupported
-from quorlock.errors import ConfigError, InvalidArgumentError
 
 if TYPE_CHECKING:
-    from quorlock.compat._settings import Settings
+    from quorlock._redis_py.settings import Settings
 
 __all__: list[str] = []
 
@@ -21,13 +20,6 @@ RENEWED_TTL = 30.0
 
 # Expired guards are only inspected if an engine has more guards than this.
 _GUARDS_UNCHECKED = 64
-
-_SETTING_OF_OPTION = {
-    "tls_ca_file": "ssl_ca_certs",
-    "tls_ca_pem": "ssl_ca_certs, ssl_ca_data or ssl_ca_path",
-    "tls_cert_file": "ssl_certfile",
-    "tls_key_file": "ssl_keyfile",
-}
 
 
 class Engine:
@@ -107,25 +99,8 @@ def discard(token: bytes, *, only_renewed: bool = False) -> None:
 
 
 def _client(settings: Settings, is_async: bool) -> Client | AsyncClient:
-    provider = settings.provider
-    options: dict[str, Any] = {
-        "ttl": RENEWED_TTL,
-        "renewals_max": 2**32 - 1,
-        "node_timeout": settings.node_timeout,
-        "connect_timeout": settings.connect_timeout,
-        # Each holder needs its own token in the key.
-        "local_handover": False,
-        **(settings.tls.options() if settings.tls else {}),
-    }
-    try:
-        if is_async:
-            credentials = provider.get_async if provider else None
-            return AsyncClient(
-                [settings.url], credentials=credentials, host_silence_max=None, **options
-            )
-        get = provider.get if provider else None
-        return Client([settings.url], credentials=get, allow_on_loop=True, **options)
-    except (ConfigError, InvalidArgumentError) as error:
-        if error.field in _SETTING_OF_OPTION:
-            raise unsupported(_SETTING_OF_OPTION[error.field], error.message) from error
-        raise
+    # Each holder needs its own token in the key, which rules out local handover.
+    options: dict[str, Any] = {"ttl": RENEWED_TTL, "renewals_max": 2**32 - 1, "local_handover": False}
+    if is_async:
+        return client_with(AsyncClient, settings, {**options, "host_silence_max": None}, is_async=True)
+    return client_with(Client, settings, {**options, "allow_on_loop": True}, is_async=False)

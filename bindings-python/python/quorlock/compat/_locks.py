@@ -7,18 +7,24 @@ the user's client, so results and errors are the original ones, and a replaced s
 from __future__ import annotations
 
 import contextlib
+import logging
+import sys
 import threading
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
-from quorlock.compat._acquire import acquire, acquire_async, engine_name
-from quorlock.compat._arguments import unsupported
+from quorlock._redis_py.arguments import unsupported
+from quorlock._redis_py.settings import library_of, may_change_keys
+from quorlock.compat._acquire import acquire, acquire_async, client_of, engine_name
 from quorlock.compat._engines import discard
-from quorlock.compat._settings import library_of
+from quorlock.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
 __all__: list[str] = []
+
+# The unsupported settings that have been logged.
+_logged: set[str | None] = set()
 
 
 class _Local(threading.local):
@@ -48,6 +54,31 @@ class _DropIn:
         if lock.thread_local:
             lock.local = _Local()
 
+    def _is_default_class(self) -> bool:
+        """Returns `True` if the application has made a drop-in the library's default lock class.
+
+        The drop-in then also gets the clients of other libraries, which must keep working.
+        """
+        modules = (sys.modules.get(f"{self._package}.{name}") for name in ("client", "cluster"))
+        defaults = (getattr(module, "Lock", None) for module in modules)
+        return any(isinstance(kind, type) and issubclass(kind, _DropIn) for kind in defaults)
+
+    def _engine_name(self, token: object) -> str | None:
+        """Returns the engine's name for this lock, or `None` if the original class must acquire it."""
+        if may_change_keys(client_of(self)) and self._is_default_class():
+            return None
+        return engine_name(self, token)
+
+    def _fall_back(self, error: ConfigError) -> None:
+        """Raises `error`, unless the original class may acquire the lock instead."""
+        if not self._is_default_class():
+            raise error
+        if error.argument not in _logged:
+            _logged.add(error.argument)
+            logging.getLogger("quorlock").warning(
+                "using the original lock for a Redis client with an unsupported setting: %s", error
+            )
+
     @contextlib.contextmanager
     def _releasing(self, token: Any) -> Generator[None, None, None]:
         try:
@@ -74,11 +105,13 @@ class BlockingDropIn(_DropIn):
         Raises:
             ConfigError: The Redis client has a connection setting that Quorlock does not support.
         """
-        name = engine_name(self, token)
-        if name is None:
-            original: Any = super()
-            return bool(original.acquire(sleep, blocking, blocking_timeout, token))
-        return acquire(self, name, blocking, blocking_timeout)
+        if (name := self._engine_name(token)) is not None:
+            try:
+                return acquire(self, name, blocking, blocking_timeout)
+            except ConfigError as error:
+                self._fall_back(error)
+        original: Any = super()
+        return bool(original.acquire(sleep, blocking, blocking_timeout, token))
 
     def owned(self) -> bool:
         """Returns `True` if the key on the server contains this lock's token."""
@@ -118,11 +151,13 @@ class AsyncDropIn(_DropIn):
         Raises:
             ConfigError: The Redis client has a connection setting that Quorlock does not support.
         """
-        name = engine_name(self, token)
-        if name is None:
-            original: Any = super()
-            return bool(await original.acquire(blocking, blocking_timeout, token))
-        return await acquire_async(self, name, blocking, blocking_timeout)
+        if (name := self._engine_name(token)) is not None:
+            try:
+                return await acquire_async(self, name, blocking, blocking_timeout)
+            except ConfigError as error:
+                self._fall_back(error)
+        original: Any = super()
+        return bool(await original.acquire(blocking, blocking_timeout, token))
 
     async def owned(self) -> bool:
         """Returns `True` if the key on the server contains this lock's token."""

@@ -21,8 +21,8 @@ import redis.asyncio.lock
 import redis.lock
 from redis.exceptions import LockNotOwnedError
 
+from quorlock._redis_py.settings import library_of
 from quorlock.compat._locks import AsyncDropIn, BlockingDropIn, client_in
-from quorlock.compat._settings import library_of
 
 __all__ = ["AsyncLock", "Lock"]
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
-from quorlock.compat._arguments import checked_arguments, unsupported
-from quorlock.compat._tls import Tls, tls_of
+from quorlock._redis_py.arguments import checked_arguments, unsupported
+from quorlock._redis_py.tls import Tls, tls_of
 from quorlock.credentials import Credentials, CredentialsRequest
 
 if TYPE_CHECKING:
@@ -63,6 +63,15 @@ def is_fake(client: Any) -> bool:
     """Returns `True` if `client` is connected to fakeredis, which the engine cannot reach."""
     kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
     return any(base.__module__.startswith("fakeredis.") for base in getattr(kind, "__mro__", ()))
+
+
+def may_change_keys(client: Any) -> bool:
+    """Returns `True` if a subclass overrides how `client` sends commands, as Kombu's prefix does."""
+    return any(
+        not {"execute_command", "evalsha", "set"}.isdisjoint(vars(base))
+        for base in type(client).__mro__
+        if not base.__module__.startswith(("redis.", "valkey."))
+    )
 
 
 def settings_of(client: Any) -> Settings:

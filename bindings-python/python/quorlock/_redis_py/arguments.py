@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 __all__: list[str] = []
 
-# Translated for the engine's connections, or rejected by value, in `_settings` and `_tls`.
+# Translated for the engine's connections, or rejected by value, in `settings` and `tls`.
 TRANSLATED = frozenset(
     {
         *("host", "port", "path", "db", "username", "password", "credential_provider"),

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from quorlock.compat._arguments import unsupported
+from quorlock._redis_py.arguments import unsupported
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
