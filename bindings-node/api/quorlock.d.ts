@@ -436,12 +436,21 @@ export declare class Client {
     /**
      * Creates a client and starts to connect in the background.
      *
-     * @param nodes one `redis://`, `rediss://`, `unix://` or `memory://name` URL for each server
+     * @param nodes one `redis://`, `rediss://`, `unix://` or `memory://name` URL for each server. A single URL
+     *   can be a plain string.
      * @throws {InvalidArgumentError | ConfigError} if an option or URL is invalid. `argument` names it.
      */
-    constructor(nodes: readonly string[], options?: ClientOptions);
+    constructor(nodes: string | readonly string[], options?: ClientOptions);
     /** Creates a client, exactly like `new Client(nodes, options)`. */
-    static connect(nodes: readonly string[], options?: ClientOptions): Client;
+    static connect(nodes: string | readonly string[], options?: ClientOptions): Client;
+    /**
+     * Creates a client for the server, Sentinel group or cluster of an ioredis `Redis` or `Cluster`. Quorlock copies the
+     * settings of `redis`, including its `keyPrefix`, and opens separate connections.
+     *
+     * @param options take precedence over the copied settings
+     * @throws {InvalidArgumentError} if `redis` is a mock, or has a setting that Quorlock cannot apply
+     */
+    static fromIoredis(redis: object, options?: ClientOptions): Client;
     /**
      * Returns the mutex called `name`. Does no I/O. A name that is empty or longer than 1 KiB causes an error when you
      * first acquire the lock.
@@ -451,7 +460,7 @@ export declare class Client {
      */
     mutex(name: string): Mutex;
     /**
-     * Returns a lock that acquires all of `names` together, or none of them. Does no I/O.
+     * Returns a lock that acquires all of `names` together, or none of them. A repeated name counts once. Does no I/O.
      *
      * @throws {InvalidArgumentError} if `names` is not an array of well-formed strings
      */
@@ -1350,8 +1359,8 @@ import type { AcquireOptions } from './options.js';
  * guard and one fencing token. While a caller waits, it holds none of the resources, so the order of the names cannot
  * cause a deadlock.
  *
- * The list must have 1 to 64 distinct names. An invalid list causes an error when you first acquire the lock, not when
- * you create it.
+ * The list must have 1 to 64 distinct names. A repeated name counts once. An invalid list causes an error when you
+ * first acquire the lock, not when you create it.
  *
  * ```ts
  * await client.multi(['account:1', 'account:2']).using(async (guard) => {
@@ -1778,8 +1787,8 @@ import type { ModuleMetadata, Type } from '@nestjs/common';
 import type { ClientOptions } from '../options.js';
 /** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {
-    /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. */
-    readonly nodes: readonly string[];
+    /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string. */
+    readonly nodes: string | readonly string[];
     /**
      * How long locked methods and jobs may keep running after shutdown starts, in milliseconds. After that, their signals
      * are aborted and no lock can be acquired. Calls that are still running one second later reject with
@@ -2474,7 +2483,7 @@ export declare class Redlock extends EventEmitter {
      */
     using<T>(resources: string | readonly string[], duration: number, routine: Routine<T>): Promise<T>;
     using<T>(resources: string | readonly string[], duration: number, settings: Partial<Settings> | undefined, routine: Routine<T>): Promise<T>;
-    /** Releases this object's locks and calls `quit()` on its clients. Other `Redlock` objects keep their locks. */
+    /** Stops this object's `using` calls, and calls `quit()` on its clients. Other locks stay until they expire. */
     quit(callback?: Callback): Promise<void>;
 }
 export { Redlock as default };

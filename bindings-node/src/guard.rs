@@ -112,6 +112,11 @@ impl NativeGuard {
     }
 
     #[napi]
+    pub fn outlive_client(&self) {
+        self.guard.outlive_client();
+    }
+
+    #[napi]
     pub fn ms_to_deadline(&self) -> f64 {
         self.guard.time_to_deadline().as_secs_f64() * 1e3
     }

@@ -182,7 +182,7 @@ test('objects and functions', async () => {
     await refuses('on_event', value, () => new Client(memory(), untyped({ onEvent: value })))
   }
   for (const value of [undefined, null, 5, 'redis://a', {}, new Set(memory())]) {
-    await refuses('nodes', value, () => new Client(untyped(value)))
+    if (typeof value !== 'string') await refuses('nodes', value, () => new Client(untyped(value)))
     await refuses('names', value, () => client.multi(untyped(value)))
   }
   await refuses('nodes[0]', undefined, () => new Client(new Array(3)))

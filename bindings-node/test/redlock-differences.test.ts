@@ -16,6 +16,7 @@ import {
   ours,
   redlock4,
   redlock5,
+  type AnyLock,
   type Library,
 } from './redlock-fixtures.js'
 import { documentedDifferences } from './redlock-guide.js'
@@ -45,6 +46,26 @@ async function outcome(call: () => unknown): Promise<string> {
   }
 }
 
+/** Runs `code` in a new process or worker thread, in which `redlock` uses the server and key prefix of `redis`. */
+async function runProgram(
+  library: Library,
+  redis: Redis,
+  code: string,
+  inWorker = false,
+): Promise<void> {
+  const options = { host: '127.0.0.1', port: server.port, keyPrefix: redis.options.keyPrefix }
+  const program = `
+    const loaded = require('${library.name}'), Redis = require('ioredis')
+    const redis = new Redis(${JSON.stringify(options)})
+    const redlock = new (loaded.default ?? loaded)([redis], { retryCount: -1 })
+    ${code}`
+  // The timer gives the engine time to send a release after the worker has exited.
+  const parent = `new (require('node:worker_threads').Worker)(${JSON.stringify(program)}, { eval: true })
+    .on('exit', () => setTimeout(() => {}, 200))`
+  const source = inWorker ? parent : program
+  await promisify(execFile)(process.execPath, ['-e', source], { cwd: __dirname })
+}
+
 interface Difference {
   readonly original: Library
   /** What the original does, and what Quorlock does. */
@@ -54,19 +75,11 @@ interface Difference {
 
 const DIFFERENCES: Record<string, Difference> = {
   exit: {
-    original: redlock4,
-    expected: [2, 0],
+    original: redlock5,
+    expected: [1, 0],
     async observe(library, redis) {
-      const options = { host: '127.0.0.1', port: server.port, keyPrefix: redis.options.keyPrefix }
-      const program = `
-        const Redlock = require('${library.name}'), Redis = require('ioredis')
-        new Redlock([new Redis(${JSON.stringify(options)})], { retryCount: -1 })
-          .lock('exit', ${LONG_MS}).then(() => process.exit(0))`
-      await promisify(execFile)(process.execPath, ['-e', program], { cwd: __dirname })
-      const redlock = library.create([redis.duplicate()])
-      await redlock.lock('quit', LONG_MS)
-      await redlock.quit()
-      return redis.exists('exit', 'quit')
+      await runProgram(library, redis, `redlock.using(['a'], ${LONG_MS}, () => process.exit(0))`)
+      return redis.exists('a')
     },
   },
   waiting: {
@@ -246,6 +259,82 @@ for (const [name, difference] of Object.entries(DIFFERENCES)) {
   })
 }
 
+for (const [how, ending, inWorker] of [
+  ['process.exit()', 'process.exit(0)', false],
+  ['a normal exit', 'redis.quit()', false],
+  ['quit()', 'redlock.quit()', false],
+  ['a worker thread', 'redis.quit()', true],
+] as const) {
+  test(`no difference: an unreleased lock outlives ${how}`, async () => {
+    for (const library of [redlock5, ours]) {
+      const redis = isolated()
+      const code = `redlock.acquire(['a', 'b'], ${LONG_MS}).then(() => ${ending})`
+      await runProgram(library, redis, code, inWorker)
+      assert.equal(await redis.exists('a', 'b'), 2, library.name)
+    }
+  })
+}
+
+test('no difference: calls wait through a restart if the Redis client does', async () => {
+  for (const library of [redlock4, redlock5, ours]) {
+    const node = await Node.start()
+    const patient = library.create([
+      ioredis(node, { retryStrategy: () => 50, maxRetriesPerRequest: null }),
+    ])
+    const impatient = library.create([await node.client()])
+    const held = await patient.acquire(['held'], LONG_MS)
+    node.down()
+    const extended = outcome(() => held.extend(LONG_MS))
+    await later(100)
+    node.up()
+    assert.equal(await extended, 'ok', library.name)
+    node.down()
+    const calls = ['a', 'b', 'b'].map((name) => outcome(() => patient.acquire([name], LONG_MS)))
+    assert.notEqual(await outcome(() => impatient.acquire(['c'], LONG_MS)), 'ok', library.name)
+    await node.restart()
+    const acquired = (await Promise.all(calls)).filter((result) => result === 'ok')
+    assert.equal(acquired.length, 2, library.name)
+    assert.equal(await node.admin.exists('a', 'b'), 2, library.name)
+  }
+})
+
+test('quit() ends a call that waits for a restart', async () => {
+  const node = await Node.start()
+  const redis = ioredis(node, { maxRetriesPerRequest: null })
+  const redlock = ours.create([redis])
+  await redis.ping()
+  node.down()
+  const call = outcome(() => redlock.lock('a', LONG_MS))
+  await later(100)
+  redlock.quit().catch(() => undefined)
+  assert.equal(await call, 'LockError')
+})
+
+test('no difference: the messages of failed calls', async () => {
+  for (const original of [redlock4, redlock5]) {
+    const [theirs, mine] = await Promise.all(
+      [original, ours].map(async (library) => {
+        const redis = isolated()
+        const redlock = library.create([redis], { retryCount: 1, retryDelay: 1 })
+        const lock = (names: string[]): Promise<AnyLock> =>
+          original === redlock4 ? redlock.lock(names, LONG_MS) : redlock.acquire(names, LONG_MS)
+        const messageOf = (call: Promise<unknown>): Promise<string> =>
+          call.then(String, (error: unknown) => (error as Error).message)
+        const [both, lost, expired] = [await lock(['a', 'b']), await lock(['c']), await lock(['d'])]
+        const busy = await messageOf(lock(['a', 'b']))
+        await redis.del('a', 'b', 'c')
+        return [
+          busy,
+          await messageOf(original === redlock4 ? both.unlock() : both.release()),
+          await messageOf(lost.extend(LONG_MS)),
+          await messageOf(Object.assign(expired, { expiration: 1 }).extend(LONG_MS)),
+        ]
+      }),
+    )
+    assert.deepEqual(mine, theirs)
+  }
+})
+
 test('ids and durations are converted as in redlock 4', async () => {
   const id = { toString: () => '65f1c0de' }
   for (const library of [redlock4, ours]) {
@@ -274,7 +363,7 @@ test('the examples in the guide release their locks', async () => {
   const redis = new Redis(server.url)
   try {
     for (const { code } of blocks) {
-      // Without `quit()`, which would release a lock that the example forgot.
+      // The keys are checked before `quit()`, which would end a `using` call that is still running.
       const example = code
         .replaceAll('redis://127.0.0.1:7001', server.url)
         .replace('await redlock.quit()', 'export { redlock }')

@@ -34,6 +34,7 @@ import {
   type AdoptOptions,
   type ClientOptions,
 } from './options.js'
+import type * as RedisClients from './redis-clients/client-options.js'
 import type { BreakReport, Health, Inspection, Listing, LockEvent, Stats } from './reports.js'
 import { RwLock } from './rwlock.js'
 import { overlapOf, Schedule, SCHEDULE_OPTIONS, type ScheduleOptions } from './schedule.js'
@@ -95,11 +96,12 @@ export class Client {
   /**
    * Creates a client and starts to connect in the background.
    *
-   * @param nodes one `redis://`, `rediss://`, `unix://` or `memory://name` URL for each server
+   * @param nodes one `redis://`, `rediss://`, `unix://` or `memory://name` URL for each server. A single URL
+   *   can be a plain string.
    * @throws {InvalidArgumentError | ConfigError} if an option or URL is invalid. `argument` names it.
    */
-  constructor(nodes: readonly string[], options?: ClientOptions) {
-    const servers = input.strings('nodes', nodes)
+  constructor(nodes: string | readonly string[], options?: ClientOptions) {
+    const servers = input.strings('nodes', typeof nodes === 'string' ? [nodes] : nodes)
     const given = input.options('options', options, CLIENT_OPTIONS.names)
     if (given.onEvent !== undefined) {
       input.callable('on_event', given.onEvent)
@@ -123,8 +125,22 @@ export class Client {
   }
 
   /** Creates a client, exactly like `new Client(nodes, options)`. */
-  static connect(nodes: readonly string[], options?: ClientOptions): Client {
+  static connect(nodes: string | readonly string[], options?: ClientOptions): Client {
     return new Client(nodes, options)
+  }
+
+  /**
+   * Creates a client for the server, Sentinel group or cluster of an ioredis `Redis` or `Cluster`. Quorlock copies the
+   * settings of `redis`, including its `keyPrefix`, and opens separate connections.
+   *
+   * @param options take precedence over the copied settings
+   * @throws {InvalidArgumentError} if `redis` is a mock, or has a setting that Quorlock cannot apply
+   */
+  static fromIoredis(redis: object, options?: ClientOptions): Client {
+    const given = input.options('options', options, CLIENT_OPTIONS.names)
+    // eslint-disable-next-line @typescript-eslint/no-require-imports -- Loading `node:tls` would slow every start.
+    const { ioredisSettings } = require('./redis-clients/client-options.js') as typeof RedisClients
+    return new Client(...ioredisSettings(redis, given))
   }
 
   /**
@@ -142,7 +158,7 @@ export class Client {
   }
 
   /**
-   * Returns a lock that acquires all of `names` together, or none of them. Does no I/O.
+   * Returns a lock that acquires all of `names` together, or none of them. A repeated name counts once. Does no I/O.
    *
    * @throws {InvalidArgumentError} if `names` is not an array of well-formed strings
    */

@@ -619,6 +619,11 @@ export class Guard {
     return this.loss === 'closed' ? (this.#client.shutdownAdvice ?? '') : ''
   }
 
+  /** @internal Leaves the lock to expire if the process exits or the client is closed. */
+  outliveClient(): void {
+    this.#native.outliveClient()
+  }
+
   /** @internal Exempts this lock from `Client.interrupt`. */
   spare(): void {
     this.#native.spare()

@@ -143,6 +143,13 @@ impl Guard {
         self.lease().spare();
     }
 
+    /// Leaves the lock to expire if the client is closed or the guard is dropped, as the `redlock` package does.
+    /// Releasing or abandoning the guard still frees the lock.
+    #[doc(hidden)]
+    pub fn outlive_client(&self) {
+        self.lease().outlive_client();
+    }
+
     /// Returns the fencing token, which is larger than the token of every earlier holder. Pass it with every write, so
     /// that the data store can reject writes with an older token.
     ///

@@ -10,6 +10,8 @@ _BOTH_LOCKS = (
     "A job whose ticket and key name different locks now holds both, instead of being rejected or "
     "releasing its ticket. Two jobs whose keys name each other's tickets wait until a ticket expires."
 )
+_ONE_URL = "The test expects an error for one URL as a plain string, which is now accepted."
+_REPEATED_NAME = "The test expects an error for a repeated name in `multi`, which now counts once."
 _QUEUES = ("celery", "rq", "arq", "dramatiq")
 
 PYTHON: dict[str, str] = {
@@ -58,6 +60,17 @@ PYTHON: dict[str, str] = {
         "The test loses its lock through `hold_max`. Such a run is now recorded as failed, because "
         "every replica repeated it.",
     ),
+    **dict.fromkeys(
+        (
+            "test_compat_settings.py::(process)",
+            "test_compat_settings.py::tests.test_compat_settings",
+            "test_compat_tls.py::(process)",
+            "test_compat_tls.py::tests.test_compat_tls",
+        ),
+        "The test imports the private translation of redis-py's settings, which has moved.",
+    ),
+    "test_inputs.py::test_nodes['redis://127.0.0.1'-'nodes']": _ONE_URL,
+    "test_nouns.py::test_several_resources_are_one_lock": _REPEATED_NAME,
     "test_schedule_runs.py::test_async_client": (
         'With `overlap="skip"`, `resume` no longer replays a firing that a newer run has overtaken.'
     ),
@@ -84,6 +97,21 @@ PYTHON: dict[str, str] = {
 }
 
 NODE: dict[str, str] = {
+    "input.test.ts::objects and functions": _ONE_URL,
+    "nouns.test.ts::several resources are one lock": _REPEATED_NAME,
+    "vectors.test.ts::inputs.json: bad input is refused at once, with the same code and field as "
+    "everywhere": _REPEATED_NAME,
+    **dict.fromkeys(
+        (
+            "redlock-differences.test.ts::documented difference: exit",
+            "redlock-engines.test.ts::quit ends only its own locks and calls, and the last quit "
+            "closes the connections",
+            "redlock-engines.test.ts::an object keeps working after its idle engine was closed "
+            "through another object",
+        ),
+        "A lock from `acquire()` now outlives its process and its client, as in redlock. Releasing it "
+        "let every machine run a job that the lock was meant to suppress.",
+    ),
     **dict.fromkeys(
         (
             "fence.test.ts::the database rejects a holder that is paused inside the call",

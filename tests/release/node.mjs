@@ -26,6 +26,9 @@ const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */
 const MEANT = new Map([
+  ['new quorlock Client() takes 0', 'It also accepts one URL as a string.'],
+  ['typeof quorlock Client.connect() takes 0', 'It also accepts one URL as a string.'],
+  ['quorlock/nestjs QuorlockOptions.nodes', 'It also accepts one URL as a string.'],
   ['quorlock/bullmq addLocked() takes 1', 'It also accepts a run-once lock.'],
   [
     'quorlock/bullmq LockedProcessorOptions.key',

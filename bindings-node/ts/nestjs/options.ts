@@ -6,8 +6,8 @@ import type { ClientOptions } from '../options.js'
 
 /** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {
-  /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. */
-  readonly nodes: readonly string[]
+  /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string. */
+  readonly nodes: string | readonly string[]
   /**
    * How long locked methods and jobs may keep running after shutdown starts, in milliseconds. After that, their signals
    * are aborted and no lock can be acquired. Calls that are still running one second later reject with

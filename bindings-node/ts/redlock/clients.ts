@@ -1,5 +1,5 @@
 /** Identifies the application's Redis clients and sends the few commands that have to go through them. */
-import { optionsOf, type Options } from './address.js'
+import { optionsOf, type Options } from '../redis-clients/address.js'
 
 /** An ioredis client (also a `Cluster`), a node-redis client, or the URL of a node. */
 export type RedisClient = string | object
@@ -56,6 +56,18 @@ export async function evaluate(
     target.eval(script, count, ...keys, ...values, (error: Error | null, reply: unknown) => {
       if (error) reject(error)
       else resolve(reply)
+    })
+  })
+}
+
+/** @internal Sends `PING` through the client. Rejects for a URL. */
+export async function ping(client: RedisClient): Promise<unknown> {
+  if (libraryOf(client) === 'node-redis') return send(optionsOf(client), ['PING'])
+  const target = client as { ping(done: (error: Error | null) => void): unknown }
+  return new Promise((resolve, reject) => {
+    target.ping((error) => {
+      if (error) reject(error)
+      else resolve(undefined)
     })
   })
 }

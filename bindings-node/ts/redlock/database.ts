@@ -3,7 +3,7 @@
  *
  * node-redis keeps the number in a private field, so the server is queried before each acquisition.
  */
-import type { Options } from './address.js'
+import type { Options } from '../redis-clients/address.js'
 import { isReady, send, withTimeout } from './clients.js'
 
 const FIRST_REPLY_MS = 5_000

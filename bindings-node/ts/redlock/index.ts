@@ -210,9 +210,10 @@ export class Redlock extends EventEmitter {
   ): Promise<T> {
     const [settings, given] = typeof first === 'function' ? [undefined, first] : [first, second]
     const routine = input.callable('routine', given)
-    const call = { version: 5, settings: mergeSettings(this.settings, settings) } as const
+    const merged = mergeSettings(this.settings, settings)
     const ttlMs = numberOf('duration', duration)
-    const lease = await this.#session.acquire(call, namesOf(resources), ttlMs, true)
+    const call = { version: 5, settings: merged, resources: namesOf(resources) } as const
+    const lease = await this.#session.acquire(call, ttlMs, true)
     const { guard, interruption } = lease
     const { signal } = interruption
     const onLoss = (): void => {
@@ -245,7 +246,7 @@ export class Redlock extends EventEmitter {
     }
   }
 
-  /** Releases this object's locks and calls `quit()` on its clients. Other `Redlock` objects keep their locks. */
+  /** Stops this object's `using` calls, and calls `quit()` on its clients. Other locks stay until they expire. */
   quit(callback?: Callback): Promise<void> {
     return withCallback(this.#quit(), callbackOf(callback), false)
   }
@@ -265,12 +266,8 @@ export class Redlock extends EventEmitter {
     const settings = mergeSettings(this.settings, given)
     const ttlMs = numberOf('duration', duration)
     const started = performance.now()
-    const lease = await this.#session.acquire(
-      { version, settings },
-      namesOf(resources),
-      ttlMs,
-      false,
-    )
+    const call = { version, settings, resources: namesOf(resources) }
+    const lease = await this.#session.acquire(call, ttlMs, false)
     const expiration = lease.expireAfter(ttlMs)
     // The engine waits instead of retrying. This is the number of attempts that fit into the wait.
     const { retryCount, retryDelay } = settings

@@ -28,6 +28,7 @@ export class Lease {
   /**
    * @param names the resources, with the clients' key prefix
    * @param owned the leases of the same `Redlock`
+   * @param isRenewed true for the lock of `using`. Any other lock outlives its process, as in redlock.
    */
   constructor(
     readonly engine: Engine,
@@ -35,7 +36,9 @@ export class Lease {
     readonly names: readonly string[],
     readonly guard: Guard,
     owned: Set<Lease>,
+    readonly isRenewed: boolean,
   ) {
+    if (!isRenewed) guard.outliveClient()
     this.value = guard.value
     this.#owned = owned.add(this)
     engine.leases.set(this.value, this)
@@ -73,8 +76,13 @@ export class Lease {
     return this.#wasHeld ? released : { result: 'already_expired', nodes: [] }
   }
 
-  /** Notifies the holder, and then releases the lock. */
+  /** Stops a `using` call and releases its lock. Leaves any other lock to expire. */
   async interrupt(reason: Error): Promise<void> {
+    if (!this.isRenewed) {
+      // The timer stays, because another session may keep the engine open.
+      this.#removeFromOwners()
+      return
+    }
     this.#wasHeld ??= false
     this.interruption.abort(reason)
     // Releasing would not stop the stream, which would then continue without its lock.
@@ -85,6 +93,10 @@ export class Lease {
 
   #unregister(): void {
     clearTimeout(this.#timer)
+    this.#removeFromOwners()
+  }
+
+  #removeFromOwners(): void {
     this.#owned.delete(this)
     if (this.engine.leases.get(this.value) === this) this.engine.leases.delete(this.value)
   }

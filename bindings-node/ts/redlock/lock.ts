@@ -150,6 +150,7 @@ export class Lock {
     const call = {
       version,
       settings: mergeSettings(this.#redlock.settings, given),
+      resources: this.#names,
       isRelease: true,
     }
     const { clients } = this.#session
@@ -159,23 +160,27 @@ export class Lock {
       throw this.#session.translate(call, error, lease)
     })
     if (released?.result === 'unknown') {
-      const message = 'too few servers confirmed the release. The lock will expire'
-      const votesAgainst = clients.map(() => new Error(message))
-      throw this.#session.failure(call, message, statsOf(clients, votesAgainst))
+      const cause = new Error('too few servers confirmed the release. The lock will expire')
+      const votesAgainst = clients.map(() => cause)
+      throw this.#session.failure(call, statsOf(clients, votesAgainst), cause)
     }
     const isDone = released !== undefined && released.result !== 'already_expired'
     const stats = isDone ? statsOf(clients) : await this.#updateStored()
     if (stats.votesFor.size >= stats.quorumSize) return { attempts: attemptsOf(1, stats) }
     const message = 'cannot release the lock: it has expired, or too few servers confirmed it'
-    throw this.#session.failure(call, message, stats)
+    throw this.#session.failure(call, stats, new Error(message))
   }
 
   /** @internal */
   async extendWith(duration: number, given: Partial<Settings> | undefined): Promise<this> {
     const ttlMs = numberOf('duration', duration)
-    const call = { version: this.#version, settings: mergeSettings(this.#redlock.settings, given) }
+    const settings = mergeSettings(this.#redlock.settings, given)
+    const call = { version: this.#version, settings, resources: this.#names }
     if (this.expiration < Date.now()) {
-      const message = 'cannot extend the lock: it has already expired'
+      const message =
+        call.version === 5
+          ? 'Cannot extend an already-expired lock.'
+          : `Cannot extend lock on resource "${this.#names.join()}" because the lock has already expired.`
       throw failureOf(call.version, message, 0, statsOf(this.#session.clients))
     }
     const lease = this.#lease
@@ -189,7 +194,7 @@ export class Lock {
     if (stats.votesFor.size < stats.quorumSize || expiration <= Date.now()) {
       if (call.version === 4) await this.#releaseRemainder()
       const message = 'cannot extend the lock: it was lost, or too few servers confirmed it'
-      throw this.#session.failure(call, message, stats, loss)
+      throw this.#session.failure(call, stats, loss ?? new Error(message))
     }
     this.expiration = expiration
     return this
@@ -199,6 +204,7 @@ export class Lock {
   async #extendLease(call: Call, lease: Lease, ttlMs: number): Promise<Error | undefined> {
     const { retryDelay } = call.settings
     const deadline = performance.now() + waitOf(call.settings)
+    const outage = this.#session.outage()
     for (;;) {
       try {
         await lease.engine.run(() => lease.guard.extend({ ttlMs }))
@@ -210,6 +216,7 @@ export class Lock {
         if (hasEnded) return error as Error
         const canRetry = performance.now() + retryDelay <= deadline
         if (!(error instanceof QuorumUnavailableError && canRetry)) {
+          if (await outage.waitToRetry(error)) continue
           throw this.#session.translate(call, error, lease)
         }
       }

@@ -10,8 +10,8 @@ import {
   unsupported,
   type Connection,
   type Options,
-} from './address.js'
-import { tlsSettingsOf, UNSUPPORTED_SOCKET } from './tls.js'
+} from '../redis-clients/address.js'
+import { tlsSettingsOf, UNSUPPORTED_SOCKET } from '../redis-clients/tls.js'
 
 /** Returns the settings of a client of version 4 or later. `selected` is its current database, if that is known. */
 export function nodeRedisConnection(

@@ -1,13 +1,12 @@
 /** Combines the settings of the application's Redis clients into the configuration of one engine. */
-import { CONNECT_TIMEOUT_MAX_MS, DEFAULT_NODE_TIMEOUT_MAX_MS } from '../option-types.js'
 import type { ClientOptions } from '../options.js'
 import { invalid } from '../errors.js'
-import { optionsOf, type Connection } from './address.js'
+import { optionsOf, type Connection } from '../redis-clients/address.js'
+import { clientOptionsOf } from '../redis-clients/client-options.js'
 import { libraryOf, type RedisClient } from './clients.js'
 import { selectedDatabase } from './database.js'
-import { clusterConnection, ioredisConnection } from './ioredis.js'
+import { clusterConnection, ioredisConnection } from '../redis-clients/ioredis.js'
 import { nodeRedis3Connection, nodeRedisConnection } from './node-redis.js'
-import { tlsOptionsOf } from './tls.js'
 
 /** The nodes behind a list of clients. */
 export interface Nodes {
@@ -24,25 +23,16 @@ const UNLIMITED = { holdMaxMs: 366 * 24 * 60 * 60 * 1000, renewalsMax: 2 ** 32 -
 /** Returns the nodes that `clients` use at this moment. `overrides` take precedence over their settings. */
 export function nodesOf(clients: readonly RedisClient[], overrides: ClientOptions = {}): Nodes {
   const connections = clients.map((client, index) => connectionOf(`clients[${index}]`, client))
-  const longest = (name: 'connectTimeoutMs' | 'commandTimeoutMs'): number =>
-    Math.max(...connections.map((connection) => connection[name] ?? 0))
-  const [connectMs, commandMs] = [longest('connectTimeoutMs'), longest('commandTimeoutMs')]
-  // The default node timeout already satisfies any longer command timeout.
-  const isStrict = commandMs > 0 && commandMs < DEFAULT_NODE_TIMEOUT_MAX_MS
-  const options: ClientOptions = {
+  const defaults: ClientOptions = {
     ...UNLIMITED,
-    ...tlsOptionsOf(connections.flatMap(({ trust }) => trust ?? [])),
     credentials: common(connections, 'credentials', 'credentialsProvider'),
-    connectTimeoutMs: Math.min(connectMs, CONNECT_TIMEOUT_MAX_MS) || undefined,
-    nodeTimeoutMs: isStrict ? Math.min(commandMs, overrides.ttlMs ?? Infinity) : undefined,
     // A local handover keeps the lock's value, so the previous holder's stored value could release the lock.
     localHandover: overrides.cohort === undefined ? false : undefined,
   }
-  const given = Object.entries(overrides).filter(([, value]) => value !== undefined)
   return {
     urls: connections.map(({ url }) => url),
     keyPrefix: common(connections, 'keyPrefix', 'key prefix') ?? '',
-    options: { ...options, ...Object.fromEntries(given) },
+    options: clientOptionsOf(connections, defaults, overrides),
   }
 }
 

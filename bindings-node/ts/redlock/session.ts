@@ -9,7 +9,7 @@ import { setMaxListeners, type EventEmitter } from 'node:events'
 
 import type { ClientOptions } from '../options.js'
 import { ClientClosedError, invalid, QuorlockError } from '../errors.js'
-import { optionsOf } from './address.js'
+import { optionsOf } from '../redis-clients/address.js'
 import { waitOf, type Settings } from './arguments.js'
 import { libraryOf, type RedisClient } from './clients.js'
 import { refreshDatabase, canReadLock } from './database.js'
@@ -26,11 +26,13 @@ import {
 import { Lease } from './lease.js'
 import { checkCredentials } from './node-redis.js'
 import { nodesOf } from './nodes.js'
+import { Outage } from './outage.js'
 
 /** The details of a call that determine the shape of its error. */
 export interface Call {
   readonly version: Version
   readonly settings: Settings
+  readonly resources: readonly string[]
   /** True for a release, whose error has no `attempts` in redlock 4. */
   readonly isRelease?: boolean
 }
@@ -63,15 +65,20 @@ export class Session {
     this.#connect()
   }
 
-  /** Acquires the lock on `resources` for `ttlMs`. */
-  async acquire(call: Call, resources: string[], ttlMs: number, renew: boolean): Promise<Lease> {
-    const acquisition = this.#acquire(call, resources, ttlMs, renew)
+  /** Acquires the lock on the call's resources for `ttlMs`. */
+  async acquire(call: Call, ttlMs: number, renew: boolean): Promise<Lease> {
+    const acquisition = this.#acquire(call, ttlMs, renew, this.outage())
     this.#pending.add(acquisition)
     try {
       return await acquisition
     } finally {
       this.#pending.delete(acquisition)
     }
+  }
+
+  /** Returns the state with which one call waits through a server restart. */
+  outage(): Outage {
+    return new Outage(this.clients, this.#closing.signal)
   }
 
   /** Returns the lease with this value and these resources, if this session's engine holds it. */
@@ -90,8 +97,11 @@ export class Session {
     return resources.map((name) => outer + name)
   }
 
-  /** Emits an event for each server that voted against, and returns the error for a call that reached no quorum. */
-  failure(call: Call, message: string, stats: ExecutionStats, cause?: unknown): ExecutionError {
+  /**
+   * Emits an event for each server that voted against, and returns the error for a call that reached no quorum. The
+   * error has redlock's message, which programs match. `cause` has the details.
+   */
+  failure(call: Call, stats: ExecutionStats, cause: Error): ExecutionError {
     for (const vote of stats.votesAgainst.values()) {
       if (this.#emitter.listenerCount('error') > 0) this.#emitter.emit('error', vote)
       // redlock 4 reports failing servers, and not locks that are held.
@@ -99,7 +109,13 @@ export class Session {
     }
     const count = Math.floor(Math.max(call.settings.retryCount, 0)) + 1
     const hasCount = call.version === 5 || call.isRelease !== true
-    return failureOf(call.version, message, hasCount ? count : undefined, stats, cause)
+    return failureOf(
+      call.version,
+      noQuorumMessage(call),
+      hasCount ? count : undefined,
+      stats,
+      cause,
+    )
   }
 
   /** Converts an error of `engine` into the error that redlock throws. Other errors are returned unchanged. */
@@ -115,10 +131,10 @@ export class Session {
     if (error.field !== null) return error
     const outcomes = nodes.urls.map((url) => error.outcomes[engine.urls.indexOf(url)])
     const votesAgainst = outcomes.map((outcome) => voteAgainstOf(outcome, error))
-    return this.failure(call, error.message, statsOf(this.clients, votesAgainst), error)
+    return this.failure(call, statsOf(this.clients, votesAgainst), error)
   }
 
-  /** Cancels this session's calls and releases its locks. Closes its engines unless another session is using them. */
+  /** Cancels this session's calls, including `using`. Closes its engines unless another session is using them. */
   async close(): Promise<void> {
     const reason = new ClientClosedError('quit() was called on this Redlock', {
       code: 'QUORLOCK_CLOSED',
@@ -140,31 +156,35 @@ export class Session {
     return { engine, nodes }
   }
 
-  async #acquire(call: Call, resources: string[], ttlMs: number, renew: boolean): Promise<Lease> {
+  async #acquire(call: Call, ttlMs: number, renew: boolean, outage: Outage): Promise<Lease> {
     const hasNodeRedis = this.clients.some((client) => libraryOf(client) === 'node-redis')
     const unverified = hasNodeRedis ? await this.#refreshDatabases() : []
     const { signal } = this.#closing
     this.#checkOpen(call)
     const { engine, nodes } = this.#connect()
-    const names = resources.map((name) => nodes.keyPrefix + name)
+    const names = call.resources.map((name) => nodes.keyPrefix + name)
     const [first = ''] = names
     let lease: Lease
     try {
       lease = await engine.run(async () => {
         const lock = names.length === 1 ? engine.client.mutex(first) : engine.client.multi(names)
         const guard = await lock.acquire({ ttlMs, waitMs: waitOf(call.settings), renew, signal })
-        return new Lease(engine, nodes, names, guard, this.#leases)
+        return new Lease(engine, nodes, names, guard, this.#leases, renew)
       })
     } catch (error) {
       this.#checkOpen(call)
-      if (!(error instanceof ClientClosedError))
+      if (error instanceof ClientClosedError) {
+        // The application closed `lock.guard.client`, which must not disable the other sessions.
+        await engine.close()
+      } else if (!(await outage.waitToRetry(error))) {
+        this.#checkOpen(call)
         throw this.translate(call, error, { engine, nodes })
-      // The application closed `lock.guard.client`, which must not disable the other sessions.
-      await engine.close()
-      return this.#acquire(call, resources, ttlMs, renew)
+      }
+      return this.#acquire(call, ttlMs, renew, outage)
     }
     if (unverified.length > 0) await this.#verifyDatabases(lease, unverified)
-    // `close` releases the lease.
+    // The caller does not get the lock after `quit()`, so the lock must not stay.
+    if (this.#closing.signal.aborted) await lease.release()
     this.#checkOpen(call)
     return lease
   }
@@ -204,4 +224,12 @@ export class Session {
         'Check its connection, and set the database option instead of calling select()',
     )
   }
+}
+
+/** Returns the message with which redlock reports that `call` reached no quorum. */
+function noQuorumMessage({ version, settings, resources, isRelease }: Call): string {
+  if (version === 5) return 'The operation was unable to achieve a quorum during its retry window.'
+  return isRelease === true
+    ? `Unable to fully release the lock on resource "${resources.join()}".`
+    : `Exceeded ${settings.retryCount} attempts to lock the resource "${resources.join()}".`
 }

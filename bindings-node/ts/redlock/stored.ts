@@ -4,7 +4,7 @@
  * An engine operates only on locks that it acquired, so these scripts go through the application's clients. They
  * also work on locks that redlock acquired.
  */
-import { optionsOf } from './address.js'
+import { optionsOf } from '../redis-clients/address.js'
 import { evaluate, isReady, withTimeout, type RedisClient } from './clients.js'
 import { ResourceLockedError, statsOf, type ExecutionStats } from './errors.js'
 
@@ -47,7 +47,7 @@ export async function updateStored(
   { keys, value, isLost }: StoredLock,
   duration?: number,
 ): Promise<ExecutionStats> {
-  // The engine that acquired the lock deletes its own value at the original expiration, and on exit.
+  // The engine that acquired the lock deletes its own value at the original expiration.
   // An extension changes the value so that this cleanup leaves the key alone.
   const extended = value.startsWith('q1.') ? `${value}+` : value
   const values = [isLost ? extended : value, extended, String(duration ?? '')]

@@ -205,7 +205,7 @@ impl Engine {
         for lease in self.context.leases.all() {
             // Report the loss first, because the holder may still be working under the lock.
             lease.lose_now(Loss::Closed);
-            lease.abandon_in_background();
+            lease.end_unreleased();
         }
         let is_finished = timeout(limit, self.drain()).await.is_ok();
         let nodes = self.membership.current();

@@ -71,6 +71,8 @@ pub(crate) struct Lease {
     is_interrupted: AtomicBool,
     /// See [`Lease::spare`].
     is_spared: AtomicBool,
+    /// See [`Lease::outlive_client`].
+    outlives_client: AtomicBool,
     /// See [`Lease::is_offered`]. It is written while `state` is locked.
     is_offered: AtomicBool,
     /// The loss that the release found. See `loss_at_release.rs`.
@@ -235,6 +237,7 @@ impl Lease {
             deadline_nanos: AtomicU64::new(acquired.deadline.as_nanos()),
             is_interrupted: AtomicBool::new(false),
             is_spared: AtomicBool::new(false),
+            outlives_client: AtomicBool::new(false),
             is_offered: AtomicBool::new(false),
             loss_at_release: OnceLock::new(),
             state: Mutex::new(State {

@@ -203,8 +203,13 @@ impl Share {
 
     /// Gives up this share like [`Share::abandon_and_wait`], but in the background.
     pub(crate) fn abandon(&self) {
+        self.leave_in_background(Lease::abandon_in_background);
+    }
+
+    /// Gives up this share without marking its job as done, and calls `end` if this was the last share.
+    fn leave_in_background(&self, end: fn(&Arc<Lease>)) {
         match self.leave(false) {
-            (LeaveOutcome::Last, true) => self.lease.abandon_in_background(),
+            (LeaveOutcome::Last, true) => end(&self.lease),
             (LeaveOutcome::Parked(parked), true) => {
                 let parked = Arc::clone(parked);
                 self.lease
@@ -221,7 +226,7 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         if !self.lease.is_stale() {
-            return self.abandon();
+            return self.leave_in_background(Lease::end_unreleased);
         }
         // The lease was inherited through a fork. Leak it, because its mutexes may be locked forever.
         std::mem::forget(Arc::clone(&self.lease));

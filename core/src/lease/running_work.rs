@@ -4,6 +4,7 @@
 //! deadline, so a wrapper must not free the lock in reaction to the loss. A wrapper that can observe the end of the work
 //! keeps a share until then ([`Share::retain`]). Other wrappers use [`Share::keep_until_deadline`].
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -68,6 +69,21 @@ impl Lease {
     /// Exempts this lease from [`LeaseContext::interrupt`].
     pub(crate) fn spare(&self) {
         self.is_spared.store(true, Ordering::Release);
+    }
+
+    /// Leaves the lease's keys to expire if the client is closed or the last guard is dropped.
+    pub(crate) fn outlive_client(&self) {
+        self.outlives_client.store(true, Ordering::Release);
+    }
+
+    /// Ends a lease that its holder has neither released nor abandoned. Deletes the keys in the background, unless
+    /// [`Lease::outlive_client`] was called.
+    pub(crate) fn end_unreleased(self: &Arc<Self>) {
+        if self.outlives_client.load(Ordering::Acquire) {
+            self.end_as_detached(self.holder_id());
+        } else {
+            self.abandon_in_background();
+        }
     }
 
     /// Makes the lease's guards report [`Loss::Closed`]. The lease is still renewed until its last guard is released.
