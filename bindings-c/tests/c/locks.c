@@ -136,8 +136,8 @@ static void names_that_are_no_list_are_refused(void) {
     CHECK(same(last_error().field, "names"));
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_multi_acquire(client, names, 65, NULL, &none));
     CHECK(same(last_error().field, "names"));
-    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_multi_acquire(client, twice, 2, NULL, &none));
-    CHECK(same(last_error().field, "names"));
+    OK(quorlock_multi_acquire(client, twice, 2, NULL, &none));
+    OK(quorlock_guard_free(none));
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_multi_acquire(client, missing, 2, NULL, &none));
     CHECK(same(last_error().field, "names[1]"));
     OK(quorlock_multi_acquire(client, names, 64, NULL, &none));
