@@ -490,7 +490,7 @@ mod tests {
         let variables: BTreeMap<String, Option<String>> = Arguments::command()
             .get_subcommands()
             // The `--wait` and `--label` of these subcommands must not read the variables of an application.
-            .filter(|command| !["health", "break"].contains(&command.get_name()))
+            .filter(|command| !["health", "break", "discard"].contains(&command.get_name()))
             .flat_map(|command| command.get_arguments())
             .filter_map(|option| {
                 let variable = option.get_env().map(|name| name.to_string_lossy().into());
