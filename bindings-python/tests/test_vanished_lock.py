@@ -62,6 +62,20 @@ def test_block_raises_after_a_restart(client: Client, server: Server) -> None:
         restart()
 
 
+def test_restart_of_a_guarded_node_is_not_a_loss() -> None:
+    with Servers(3) as servers:
+        _, restarted, occupied = nodes = servers.servers
+        with Client([node.url for node in nodes], **OPTIONS) as client:
+            client.mutex("other").acquire(wait=30).release()
+            occupied.command("SET", "a", "contender")
+            with client.mutex("a"):
+                occupied.command("DEL", "a")
+                restarted.kill()
+                restarted.start()
+                wait_until("the node is guarded", lambda: any(n.guarded for n in client.health().nodes))
+            assert client.stats().lost == 0
+
+
 def test_async_function_raises_after_a_flush(server: Server) -> None:
     async def main() -> None:
         async with AsyncClient([server.url], **OPTIONS) as client:

@@ -40,6 +40,11 @@ impl Lease {
         // A node confirms a release only if it also has the worker lock, which may be on a different majority.
         let is_split = self.held.worker_lock().is_some()
             && (state.backed_by.count_ones() as usize) < nodes.quorum();
+        // A guarded node has lost the key, but grants nothing before the deadline that it confirmed.
+        let is_kept_by_guard = nodes.all.iter().enumerate().any(|(index, node)| {
+            let is_guarded = node.vote_status().is_some_and(|status| !status.votes());
+            is_guarded && state.backed_by & (1 << index) != 0
+        });
         state.lease.status() == LeaseStatus::Ended
             // A release that arrives after the deadline finds expired keys, although the work ended in time.
             && nodes.env.now() < state.lease.deadline()
@@ -50,6 +55,7 @@ impl Lease {
             && !self.is_interrupted()
             && !state.is_deleted_by_holder
             && !is_split
+            && !is_kept_by_guard
     }
 
     /// Notes that the holder deletes the keys through another connection, so that missing keys are not a loss.
