@@ -179,10 +179,11 @@ def test_overlap_latest_fires_an_alert_only_if_no_run_ends(service: Service, is_
 
 
 def test_a_requeued_job_is_not_a_timeout(service: Service) -> None:
+    feedback = {"late": 0.0, "starving_wait": 0.0}
     lock = service.client.mutex("customer")
     with Client(service.servers.urls) as holder, holder.mutex("customer"):
-        turn, _ = service.client._run(lock._native.acquire_in_turn, None, subject=lock)
+        turn, _ = service.client._run(lock._native.acquire_in_turn, None, subject=lock, **feedback)
         started = time.monotonic()
-        service.client._run(lock._native.acquire_in_turn, turn, wait=0.2, subject=lock)
+        service.client._run(lock._native.acquire_in_turn, turn, wait=0.2, subject=lock, **feedback)
         assert time.monotonic() - started >= 0.2
     assert service.registry.get_sample_value("quorlock_acquire_total", {"outcome": "Timeout"}) == 0
