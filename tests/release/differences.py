@@ -97,6 +97,9 @@ PYTHON: dict[str, str] = {
 }
 
 NODE: dict[str, str] = {
+    "vectors.test.ts::statuses.json: the types list every word": (
+        "The test compares the list of health warnings exactly, and `slow_failover` is new."
+    ),
     "input.test.ts::objects and functions": _ONE_URL,
     "nouns.test.ts::several resources are one lock": _REPEATED_NAME,
     "vectors.test.ts::inputs.json: bad input is refused at once, with the same code and field as "
