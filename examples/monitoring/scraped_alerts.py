@@ -1,6 +1,7 @@
 """Tests alerts.yml on metrics that are scraped from real clients. Run it with `make test-alerts`."""
 # ruff: noqa: D102, D103
 
+import functools
 import json
 import subprocess
 import threading
@@ -179,11 +180,11 @@ def test_overlap_latest_fires_an_alert_only_if_no_run_ends(service: Service, is_
 
 
 def test_a_requeued_job_is_not_a_timeout(service: Service) -> None:
-    feedback = {"late": 0.0, "starving_wait": 0.0}
     lock = service.client.mutex("customer")
+    acquire = functools.partial(lock._native.acquire_in_turn, late=0.0, starving_wait=0.0)
     with Client(service.servers.urls) as holder, holder.mutex("customer"):
-        turn, _ = service.client._run(lock._native.acquire_in_turn, None, subject=lock, **feedback)
+        turn, _ = service.client._run(acquire, None, subject=lock)
         started = time.monotonic()
-        service.client._run(lock._native.acquire_in_turn, turn, wait=0.2, subject=lock, **feedback)
+        service.client._run(acquire, turn, wait=0.2, subject=lock)
         assert time.monotonic() - started >= 0.2
     assert service.registry.get_sample_value("quorlock_acquire_total", {"outcome": "Timeout"}) == 0
