@@ -27,7 +27,7 @@ $(SERVICES)/.ready: tests/services/packages.txt
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(SERVICES)" --override-channels --channel conda-forge --file $<
 	@touch $@
 
-# MySQL has a separate environment, because its libraries conflict with those of the other services.
+# MySQL has a separate environment, because it needs different library versions from the other services.
 $(MYSQL)/.ready: | $(SERVICES)/.ready
 	rm -rf $(MYSQL)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(MYSQL)" --override-channels --channel conda-forge mysql-server=8.4

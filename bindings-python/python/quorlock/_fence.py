@@ -46,7 +46,7 @@ def start_async(
 ) -> Coroutine[Any, Any, None]:
     """Runs the statements of a blocking function now, and returns a coroutine for an async function.
 
-    A missing `await` therefore does no harm in blocking code. An async function gets only the first
+    Blocking code is therefore fenced even without `await`. An async function gets only the first
     statement, which records nothing, until the coroutine is awaited.
     """
     run = _Run(guard, execute, **options)

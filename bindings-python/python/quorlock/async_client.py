@@ -119,7 +119,7 @@ class AsyncClient(_Closable):
         """Creates a client for the server, Sentinel group or cluster of a redis-py or valkey-py client.
 
         Quorlock copies the settings of `redis` and opens separate connections. The other arguments are
-        those of the constructor, and take precedence over the copied settings.
+        the same as in the constructor, and override the copied settings.
 
         Raises:
             ConfigError: `redis` is a mock, or has an unsupported setting. `argument` names the setting.
