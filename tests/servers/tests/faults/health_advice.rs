@@ -1,4 +1,4 @@
-//! Follows the advice in each health warning about replication or persistence, and then fails over or restarts.
+//! Follows the advice in each health warning about data loss or availability, and then fails over or restarts.
 
 use std::time::Duration;
 
@@ -139,4 +139,157 @@ fn slow_failover_is_reported_for_a_cluster_that_is_needed_for_a_majority() {
     assert_eq!(warning(&of_three, "slow_failover"), None);
     cluster.servers[0].expect_ok(&["CONFIG", "SET", "cluster-node-timeout", "1500"]);
     assert_eq!(warning(&client, "slow_failover"), None);
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn slow_failover_advice_keeps_locks_in_a_cluster_crash() {
+    let settings = "cluster-node-timeout 1500\nrepl-diskless-sync-delay 0";
+    let cluster = Cluster::start_with(ServerKind::Valkey, 3, 3, settings);
+    let client = connect(with_ttl(10), &cluster.url(""));
+    assert_eq!(warning(&client, "slow_failover"), None);
+    // The key `a` is in the last shard.
+    let (primary, replica) = (&cluster.servers[2], &cluster.servers[5]);
+    eventually(LONG, "every primary knows the replicas", || {
+        cluster.servers[..3].iter().all(|server| {
+            let nodes = server.command(&["CLUSTER", "NODES"]).text();
+            nodes.is_some_and(|nodes| nodes.matches("slave").count() == 3)
+        })
+    });
+    assert_lock_survives(&client, replica, || {
+        eventually(LONG, "the lock is replicated", || {
+            let keys = replica.command(&["CLUSTER", "COUNTKEYSINSLOT", "15495"]);
+            keys.int().is_some_and(|keys| keys > 0)
+        });
+        primary.kill();
+    });
+}
+
+/// Writes entries with a TTL, as a cache does, until the server has evicted or rejected some of them.
+fn fill_memory(server: &Server) {
+    let value = "x".repeat(100_000);
+    for number in 0..200 {
+        server.command(&["SET", &format!("cache:{number}"), &value, "EX", "3600"]);
+    }
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn evicts_advice_keeps_locks_in_a_full_server_and_its_restart() {
+    let start = |policy: &str| {
+        let options = ServerOptions::new(ServerKind::Valkey).append_only();
+        let options = options.config(format!("maxmemory 8mb\nmaxmemory-policy {policy}"));
+        let server = options.start().expect("starts");
+        (connect(with_ttl(60), &server.url()), server)
+    };
+    let (client, server) = start("volatile-ttl");
+    let advice = warning(&client, "evicts").expect("a warning");
+    assert!(advice.contains("noeviction"), "{advice}");
+    let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+    fill_memory(&server);
+    assert!(guard.extend().is_err(), "the control must lose its lock");
+
+    let (client, server) = start("noeviction");
+    assert_eq!(warning(&client, "evicts"), None);
+    assert_lock_survives(&client, &server, || {
+        fill_memory(&server);
+        assert!(warning(&client, "low_memory").is_some());
+        server.start_again();
+        // This is the advice of `low_memory`.
+        server.expect_ok(&["CONFIG", "SET", "maxmemory", "64mb"]);
+    });
+    assert_eq!(warning(&client, "low_memory"), None);
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn sentinel_down_advice_for_a_removed_sentinel_keeps_locks_in_a_failover() {
+    let group = Group::start(ServerKind::Valkey);
+    group.sentinels[0].kill();
+    let remaining = &group.sentinels[1..];
+    let url = format!(
+        "redis+sentinel://{},{}/main",
+        remaining[0].addr(),
+        remaining[1].addr()
+    );
+    let client = connect(with_ttl(20), &url);
+    eventually(LONG, "the advice", || {
+        warning(&client, "sentinel_down").is_some_and(|advice| advice.contains("SENTINEL RESET"))
+    });
+    assert_lock_survives(&client, &group.replica, || {
+        for sentinel in remaining {
+            let reset = sentinel.command(&["SENTINEL", "RESET", "main"]);
+            assert_eq!(reset.int(), Some(1));
+            // The advised 30 s are an upper limit for this wait.
+            eventually(LONG, "the sentinel knows the group again", || {
+                info(sentinel, "slaves=1,sentinels=2")
+            });
+        }
+        eventually(LONG, "the warning ends", || {
+            warning(&client, "sentinel_down").is_none()
+        });
+        start_failover(&group);
+    });
+}
+
+/// Follows "Grow to three servers" in `docs/operations/one-server.md`, with one deployment for each server.
+#[test]
+#[ignore = "long: slow"]
+fn no_spare_advice_never_stops_locking_and_then_tolerates_a_restart() {
+    let options = ServerOptions::new(ServerKind::Valkey).config("repl-diskless-sync-delay 0");
+    let servers = Servers::start(3, options);
+    let deploy = |count: usize| -> blocking::Client {
+        let builder = with_ttl(4).restart_guard(RestartGuard::On);
+        let client = builder.connect(&servers.urls()[..count]);
+        client.expect("valid").into()
+    };
+    let retention = Duration::from_secs(600);
+    let mut old = deploy(1);
+    assert!(warning(&old, "no_spare").is_some());
+    let job = old.once("job", retention).begin(within(10_000));
+    job.expect("free").expect("new").release().expect("held");
+
+    for count in [2, 3] {
+        let added = &servers[count - 1];
+        added.expect_ok(&["REPLICAOF", "127.0.0.1", &servers[0].port().to_string()]);
+        eventually(LONG, "a copy", || info(added, "master_link_status:up"));
+        added.expect_ok(&["REPLICAOF", "NO", "ONE"]);
+        let held = old.mutex("held").acquire(within(10_000)).expect("free");
+        let checker = deploy(count);
+        eventually(LONG, "the added server votes", || {
+            let health = checker.health().expect("a report");
+            health.has_quorum() && warning(&checker, "guarded").is_none()
+        });
+        let new = deploy(count);
+        for client in [&old, &new] {
+            let free = client.mutex("free").try_acquire(()).expect("no pause");
+            free.expect("free").release().expect("held");
+        }
+        assert!(new.mutex("held").try_acquire(()).expect("votes").is_none());
+        held.release().expect("held");
+        old = new;
+    }
+
+    assert_eq!(warning(&old, "no_spare"), None);
+    assert_lock_survives(&old, &servers[0], || servers[0].restart_empty());
+    assert!(old.once("job", retention).is_done().expect("a majority"));
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn even_nodes_advice_keeps_locks_in_a_restart() {
+    let servers = Servers::start(4, ServerKind::Valkey);
+    let client: blocking::Client = patient().connect(servers.urls()).expect("valid").into();
+    let advice = warning(&client, "even_nodes").expect("a warning");
+    assert!(advice.contains("odd number"), "{advice}");
+    assert_lock_survives(&client, &servers[0], || {
+        let changed = client.change_nodes(&servers.urls()[..3], LONG);
+        changed.expect("changes");
+        eventually(LONG, "the lock is on all servers", || {
+            let has_lock = |server: &Server| server.command(&["EXISTS", "a"]).int() == Some(1);
+            servers[..3].iter().all(has_lock)
+        });
+        servers[0].restart_empty();
+    });
+    assert_eq!(warning(&client, "even_nodes"), None);
 }
