@@ -12,6 +12,12 @@ _BOTH_LOCKS = (
 )
 _ONE_URL = "The test expects an error for one URL as a plain string, which is now accepted."
 _REPEATED_NAME = "The test expects an error for a repeated name in `multi`, which now counts once."
+#: Inputs that the previous tests expect to be rejected, and that would now connect to a server which
+#: the tests did not start. Each entry is a file, a string in it, and the string's replacement.
+REPLACED_INPUTS = (
+    ("bindings-python/tests/test_inputs.py", '("redis://127.0.0.1", "nodes")', '("memory://", "nodes")'),
+    ("bindings-node/test/input.test.ts", "5, 'redis://a', {}", "5, 'memory://', {}"),
+)
 _QUEUES = ("celery", "rq", "arq", "dramatiq")
 
 PYTHON: dict[str, str] = {
@@ -69,7 +75,7 @@ PYTHON: dict[str, str] = {
         ),
         "The test imports the private translation of redis-py's settings, which has moved.",
     ),
-    "test_inputs.py::test_nodes['redis://127.0.0.1'-'nodes']": _ONE_URL,
+    "test_inputs.py::test_nodes['memory://'-'nodes']": _ONE_URL,
     "test_nouns.py::test_several_resources_are_one_lock": _REPEATED_NAME,
     "test_schedule_runs.py::test_async_client": (
         'With `overlap="skip"`, `resume` no longer replays a firing that a newer run has overtaken.'

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
+from differences import REPLACED_INPUTS
 from installed import native
 
 HERE = Path(__file__).resolve().parent
@@ -46,6 +47,11 @@ class Project:
         if commit:
             archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
             subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
+            for name, old, new in REPLACED_INPUTS:
+                text = (directory / name).read_text()
+                if old not in text:
+                    sys.exit(f"{name} does not contain {old}. Remove the entry from differences.py.")
+                (directory / name).write_text(text.replace(old, new))
         else:
             listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
             for name in subprocess.check_output(listing, cwd=ROOT, text=True).split("\0"):
