@@ -15,7 +15,11 @@ _REPEATED_NAME = "The test expects an error for a repeated name in `multi`, whic
 #: Inputs that the previous tests expect to be rejected, and that would now connect to a server which
 #: the tests did not start. Each entry is a file, a string in it, and the string's replacement.
 REPLACED_INPUTS = (
-    ("bindings-python/tests/test_inputs.py", '("redis://127.0.0.1", "nodes")', '("memory://", "nodes")'),
+    (
+        "bindings-python/tests/test_inputs.py",
+        '("redis://127.0.0.1", "nodes")',
+        '("memory://", "nodes")',
+    ),
     ("bindings-node/test/input.test.ts", "5, 'redis://a', {}", "5, 'memory://', {}"),
 )
 _QUEUES = ("celery", "rq", "arq", "dramatiq")
