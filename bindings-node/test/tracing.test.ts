@@ -9,6 +9,7 @@ import { context, SpanStatusCode } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import { BasicTracerProvider, type ReadableSpan } from '@opentelemetry/sdk-trace-base'
 import { Queue, Worker, type Job } from 'bullmq'
+import { Redis } from 'ioredis'
 import { Client } from 'quorlock'
 import { addLocked, lockedProcessor } from 'quorlock/bullmq'
 import { Locked, QuorlockModule } from 'quorlock/nestjs'
@@ -128,6 +129,19 @@ test('a loss ends the hold span with an error, before the guard is released', as
   assert.equal(spans[1].status.code, SpanStatusCode.ERROR)
   await guard.release()
   assert.equal(spans.length, 2)
+})
+
+test('the hold span shows a loss that the release finds', async (t) => {
+  const [server] = await startServers(1)
+  const { client, childrenOf } = traced(t, new Client([server.url], { ttlMs: 120_000 }))
+  const redis = new Redis(server.url)
+  t.after(async () => {
+    redis.disconnect()
+    await server.stop()
+  })
+  const using = () => client.mutex('a').using(() => redis.flushdb())
+  const children = await childrenOf(() => assert.rejects(using, { name: 'LeaseLostError' }))
+  assert.deepEqual(children, ['acquire acquired', 'hold lost'])
 })
 
 test('a traced guard is still released when it is garbage-collected', async (t) => {

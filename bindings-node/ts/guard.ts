@@ -460,8 +460,7 @@ export class Guard {
    * @throws {NotHeldError} if the lock was detached
    */
   release(): Promise<Released> {
-    this.#end()
-    return this.#call<Released | undefined>((id) => {
+    return this.#releaseBy<Released | undefined>((id) => {
       if (this.#native.release(bridge, id)) resolveNow(id)
     }).then(releasedOf)
   }
@@ -475,8 +474,7 @@ export class Guard {
    * @throws {NotHeldError} if the lock was detached
    */
   complete(): Promise<void> {
-    this.#end()
-    return this.#call((id) => {
+    return this.#releaseBy((id) => {
       this.#native.complete(bridge, id)
     })
   }
@@ -562,8 +560,7 @@ export class Guard {
    */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isAbandoned ||= !this.#isEnded
-    this.#end()
-    await this.#call((id) => {
+    await this.#releaseBy((id) => {
       if (this.#native.giveUp(bridge, id)) resolveNow(id)
     })
   }
@@ -713,16 +710,27 @@ export class Guard {
   }
 
   /** Marks the guard as ended, so that it can be garbage-collected without a warning. */
-  #end(outcome: Outcome = 'released'): void {
+  #end(outcome: Outcome): void {
     if (!this.#isEnded && hasUnawaitedFence(this)) {
       const message = `the fence of ${inspect(this.resource)} ${NOT_AWAITED}.`
       process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_FENCE' })
     }
     this.#endedBeforeLoss ||= this.loss === null
-    this.#native.trace?.end(this.#native, outcome)
+    if (!this.#isEnded && outcome !== 'released') this.#native.trace?.end(this.#native, outcome)
     this.#isEnded = true
     unpin(this)
     if (openGuards.unregister(this)) this.#shared.guards--
+  }
+
+  /** Ends this guard with the call `start`. Ends the lock's span afterwards, because the call can find a loss. */
+  #releaseBy<T>(start: (id: number) => void): Promise<T> {
+    this.#end('released')
+    const { trace } = this.#native
+    const result = this.#call<T>(start)
+    if (trace === undefined) return result
+    return result.finally(() => {
+      trace.end(this.#native, 'released')
+    })
   }
 
   #call<T>(start: (id: number) => void, abortable?: Abortable): Promise<T> {

@@ -37,6 +37,7 @@ from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
 from quorlock.opentelemetry import Instrumentation, instrument
 from rq import Queue
 from scripts import run
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -189,6 +190,27 @@ def test_a_loss_ends_the_span_before_the_block_ends(traces: Traces, client: Clie
         wait_until("two spans are exported", lambda: len(traces.spans) >= 2, 30)
     assert traces.spans[1].attributes["quorlock.loss"] == "majority"
     assert traces.spans[1].status.status_code is StatusCode.ERROR
+
+
+def test_a_loss_that_the_release_finds_is_recorded() -> None:
+    traces = Traces()
+
+    async def main() -> None:
+        async with AsyncClient(servers.urls, ttl=120) as client:
+            traces.instrument(client)
+            with traces.expect("acquire acquired", "hold lost"), pytest.raises(LeaseLostError):
+                async with client.mutex("a"):
+                    servers.servers[0].command("FLUSHDB")
+
+    with Servers(1) as servers, Client(servers.urls, ttl=120) as client:
+        traces.instrument(client)
+        with (
+            traces.expect("acquire acquired", "hold lost"),
+            pytest.raises(LeaseLostError),
+            client.mutex("a"),
+        ):
+            servers.servers[0].command("FLUSHDB")
+        asyncio.run(main())
 
 
 def test_a_loss_is_recorded_if_its_notification_is_late(

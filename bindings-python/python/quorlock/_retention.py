@@ -12,6 +12,12 @@ from quorlock.errors import LeaseLostError
 __all__: list[str] = []
 
 
+def end_span(native: object) -> None:
+    """Ends the span of a guard from the engine, if the guard is traced and its release was started."""
+    if (on_released := getattr(native, "on_released", None)) is not None:
+        on_released()
+
+
 class Retention:
     """The unfinished work of one guard. Thread-safe."""
 
@@ -82,6 +88,7 @@ class Retention:
                     native.abandon()
                 else:
                     native.release()
+                    end_span(native)
         guard._wake_waiters()
 
 

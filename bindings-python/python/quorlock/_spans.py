@@ -159,6 +159,7 @@ class _TracedGuard:
     def __init__(self, native: NativeGuard, hold: _HoldSpan) -> None:
         self._native = native
         self._hold = hold
+        self._is_releasing = False
         hold.guards.add(id(self))
 
     def __getattr__(self, name: str) -> Any:
@@ -172,31 +173,35 @@ class _TracedGuard:
         return None if native is None else _TracedGuard(native, self._hold)
 
     def release(self) -> NativeCall:
-        return self._end_by(self._native.release, "released")
+        self._is_releasing = True
+        return self._native.release()
 
     def complete(self) -> NativeCall:
-        return self._end_by(self._native.complete, "released")
+        self._is_releasing = True
+        return self._native.complete()
 
     def abandon(self) -> NativeCall:
-        return self._end_by(self._native.abandon, "abandoned")
+        loss = self._native.loss()
+        # Start the release first, so that a slow span exporter does not extend the hold.
+        call = self._native.abandon()
+        self._leave(loss)
+        return call
+
+    def on_released(self) -> None:
+        """Ends the span after `release` or `complete` has finished, because they can find a loss."""
+        if self._is_releasing:
+            self._leave(self._native.loss())
 
     def on_detached(self) -> None:
         """Ends the span. Called only after `detach` has succeeded, because a failure keeps the lock."""
         self._hold.end("detached")
 
-    def _end_by(self, begin: Callable[[], NativeCall], outcome: str) -> NativeCall:
-        loss = self._native.loss()
-        # Start the release first, so that a slow span exporter does not extend the hold.
-        call = begin()
-        self._leave(outcome, loss)
-        return call
-
-    def _leave(self, outcome: str, loss: str | None) -> None:
+    def _leave(self, loss: str | None) -> None:
         self._hold.guards.discard(id(self))
         if loss is not None or not self._hold.guards:
-            self._hold.end(outcome, loss)
+            self._hold.end("released" if self._is_releasing else "abandoned", loss)
 
     def __del__(self) -> None:
         # Dropping the engine's guard releases the lock.
         if id(self) in self._hold.guards and not sys.is_finalizing():
-            self._leave("abandoned", self._native.loss())
+            self._leave(self._native.loss())

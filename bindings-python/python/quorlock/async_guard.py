@@ -13,6 +13,7 @@ from quorlock._base_guard import Holding
 from quorlock._eager import started_by
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
+from quorlock._retention import end_span
 from quorlock._sending import check_send, warn_of_short_ticket
 from quorlock.errors import ForkedProcessError, QuorlockError, invalid
 from quorlock.guard import lost_in_block
@@ -303,6 +304,7 @@ class AsyncGuard(Holding):
             self._schedule_recheck()
             raise
         finally:
+            end_span(self._native)
             if self._endings:
                 self._wake_waiters()
 

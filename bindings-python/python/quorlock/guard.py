@@ -11,6 +11,7 @@ from quorlock._base_guard import Holding
 from quorlock._greenlets import until_readable
 from quorlock._mistakes import warn_of_milliseconds
 from quorlock._quorlock import seconds_of
+from quorlock._retention import end_span
 from quorlock._sending import check_send, reject_awaitable, warn_of_short_ticket
 from quorlock.errors import ForkedProcessError, LeaseLostError, NodeOutcome, QuorlockError
 from quorlock.reports import Released
@@ -164,7 +165,7 @@ class Guard(Holding):
             ForkedProcessError: This is a forked child.
         """
         self._mark_ending()
-        return Released._from_native(self._run(self._native.release))
+        return Released._from_native(self._release_by(self._native.release))
 
     def complete(self) -> None:
         """Releases the lock, and raises unless a quorum confirms the release.
@@ -178,7 +179,7 @@ class Guard(Holding):
             ForkedProcessError: This is a forked child.
         """
         self._mark_ending()
-        self._run(self._native.complete)
+        self._release_by(self._native.complete)
 
     def abandon(self) -> None:
         """Releases the lock without marking the work as done.
@@ -289,6 +290,12 @@ class Guard(Holding):
     def _run(self, begin: Callable[..., NativeCall], *arguments: Any, **options: Any) -> Any:
         return self._client._run(begin, *arguments, **options)
 
+    def _release_by(self, begin: Callable[[], NativeCall]) -> Any:
+        try:
+            return self._run(begin)
+        finally:
+            end_span(self._native)
+
     def __enter__(self) -> Self:
         _holders.record(self)
         self._is_in_block = True
@@ -311,7 +318,7 @@ class Guard(Holding):
             return
         native, self._ended_before_loss = self._native, True
         try:
-            self._run(native.complete if native.is_once else native.release)
+            self._release_by(native.complete if native.is_once else native.release)
         except ForkedProcessError:
             # A forked child can leave the block without an error. It releases nothing.
             return

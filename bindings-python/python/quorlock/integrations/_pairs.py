@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, cast
 
+from quorlock._retention import end_span
 from quorlock.async_guard import AsyncGuard
 from quorlock.guard import Guard
 from quorlock.integrations._keys import Extent
@@ -164,6 +165,10 @@ class _NativePair:
             return keyed()
         self.key_call = keyed() if self.keyed.is_once else self.keyed.release()
         return adopted()
+
+    def on_released(self) -> None:
+        for native in self.parts:
+            end_span(native)
 
     def abandon(self) -> NativeCall:
         self.key_call = self.keyed.abandon()
