@@ -54,9 +54,9 @@ def test_block_raises_after_a_flush(client: Client, server: Server, kind: str) -
 def test_block_raises_after_a_restart(client: Client, server: Server) -> None:
     def restart() -> None:
         server.kill()
+        # The reconnect backoff grows to at least 0.5 s, so the block ends before the next attempt.
+        time.sleep(1.3)
         server.start()
-        # A release without a connection has the result `unknown`, so wait for the reconnect.
-        client.mutex("other").acquire(wait=30).release()
 
     with pytest.raises(LeaseLostError), client.mutex("a"):
         restart()

@@ -95,6 +95,10 @@ pub trait Node: Send + Sync + 'static {
         None
     }
 
+    /// Ends the node's current reconnect backoff, so that the next submission waits for a new connection attempt.
+    /// Has no effect on a cluster.
+    fn skip_backoff(&self) {}
+
     /// Closes the connection after all earlier submissions have completed. Later submissions fail with
     /// [`crate::error::FaultClass::Closed`].
     fn close(&self);

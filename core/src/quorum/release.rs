@@ -77,6 +77,13 @@ pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
         Some(_) => held.ttl.max(Ttl::MINUTE),
         None => held.ttl,
     };
+    // A server may have restarted without the key and granted the lock again, while this client is still in its
+    // reconnect backoff. Only the reply to the release shows that loss.
+    if !nodes.can_vote() {
+        for sent in &held.sent {
+            nodes.all[sent.node].skip_backoff();
+        }
+    }
     Cleanup::start(nodes, &held.sent, retry_period, queue_node, command)
 }
 

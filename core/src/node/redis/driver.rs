@@ -106,6 +106,10 @@ impl Node for RedisNode {
         self.sentinels.borrow().down_after()
     }
 
+    fn skip_backoff(&self) {
+        self.send_queue.lock().skips_backoff = true;
+    }
+
     fn close(&self) {
         self.send_queue.close();
     }
@@ -280,10 +284,20 @@ impl Driver {
     }
 
     /// Sleeps until the next connection attempt. Meanwhile, commands fail immediately with the last attempt's `fault`.
+    /// [`Node::skip_backoff`] ends the pause.
     async fn wait_to_reconnect(&mut self, pause: Duration, fault: &Fault) {
         let mut timer = std::pin::pin!(sleep(pause));
+        // The attempt that has just failed has served all earlier requests, so no command waits for two attempts.
+        self.send_queue.lock().skips_backoff = false;
         loop {
-            self.reject_all(fault);
+            {
+                let mut completions = Completions::default();
+                let mut send_queue = self.send_queue.lock();
+                if std::mem::take(&mut send_queue.skips_backoff) {
+                    return;
+                }
+                send_queue.reject_all(fault, &mut completions);
+            }
             if self.close_deadline.is_some() {
                 return;
             }
@@ -316,14 +330,6 @@ impl Driver {
             .iter()
             .map(|submission| submission.connect_by);
         limits.min()
-    }
-
-    /// Fails all queued commands with `fault`.
-    fn reject_all(&self, fault: &Fault) {
-        let mut completions = Completions::default();
-        for submission in self.send_queue.lock().queue.drain(..) {
-            completions.add(submission.responder, Err(fault.clone()));
-        }
     }
 
     /// Waits until a command is submitted or the node is closed, and returns the number of new commands. Once the node
@@ -690,8 +696,10 @@ impl Drop for Driver {
         send_queue.is_closed = true;
         send_queue.take_rejected(&mut completions);
         send_queue.end_connection(&None, &mut completions);
+        let mut unsent = Completions::default();
+        send_queue.reject_all(&closed(), &mut unsent);
         drop(send_queue);
-        self.reject_all(&closed());
+        unsent.deliver();
         self.state.send_replace(ConnectionState::Down(closed()));
     }
 }

@@ -44,6 +44,8 @@ pub(super) struct QueueState {
     pub(super) in_flight: Option<InFlight>,
     /// Whether the node was closed. New commands are rejected.
     pub(super) is_closed: bool,
+    /// Whether the driver must connect immediately, instead of failing the queued commands during its backoff.
+    pub(super) skips_backoff: bool,
     /// The failures of commands that callers tried to write directly. The driver delivers them, so that a listener does
     /// not run inside the caller's `submit`.
     rejected: Completions,
@@ -203,6 +205,13 @@ impl QueueState {
                 &mut self.queue,
                 completions,
             );
+        }
+    }
+
+    /// Fails all queued commands with `fault`.
+    pub(super) fn reject_all(&mut self, fault: &Fault, completions: &mut Completions) {
+        for submission in self.queue.drain(..) {
+            completions.add(submission.responder, Err(fault.clone()));
         }
     }
 

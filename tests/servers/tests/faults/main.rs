@@ -55,5 +55,6 @@ mod stored;
 mod trial_lock;
 mod turns;
 mod unheard;
+mod vanished;
 mod waiting;
 mod weakness;
