@@ -307,6 +307,7 @@ export interface HealthWarning {
     | 'sentinel_unwatched'
     | 'low_memory'
     | 'slow_failover'
+    | 'address_mismatch'
   /**
    * A description of the problem and its fix, for people to read. The wording can change
    * between versions.

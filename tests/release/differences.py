@@ -108,7 +108,7 @@ PYTHON: dict[str, str] = {
 
 NODE: dict[str, str] = {
     "vectors.test.ts::statuses.json: the types list every word": (
-        "The test compares the list of health warnings exactly, and `slow_failover` is new."
+        "The test compares the list of health warnings exactly, and this release adds warnings."
     ),
     "input.test.ts::objects and functions": _ONE_URL,
     "nouns.test.ts::several resources are one lock": _REPEATED_NAME,

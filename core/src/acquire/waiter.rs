@@ -390,6 +390,7 @@ impl Waiter {
                 queue_node,
                 FLAG_LIFETIME + self.allowance,
             );
+            self.engine.address_recorder.record(&self.nodes);
         }
     }
 

@@ -35,8 +35,8 @@ use crate::node::MarkerConfig;
 use crate::platform::{machine_name, process_number};
 use crate::protocol::ClientId;
 use crate::quorum::{
-    ContentionCache, Environment, Loss, Membership, NodeSet, QueueDepartures, Spawn, TokenProposer,
-    monitor_restarts,
+    AddressRecorder, ContentionCache, Environment, Loss, Membership, NodeSet, QueueDepartures,
+    Spawn, TokenProposer, monitor_restarts,
 };
 use crate::report::{
     EventEmitter, InfoCache, Observer, hostname_warning, prefix_warning, warn_on_first_connect,
@@ -80,6 +80,7 @@ pub(crate) struct Engine {
     pub(crate) bypassed_queue_nodes: ContentionCache,
     /// The locks whose waiting flag this client has set recently.
     pub(crate) announced: ContentionCache,
+    pub(crate) address_recorder: AddressRecorder,
     pub(crate) departures: Arc<QueueDepartures>,
     /// The cached information about each server.
     pub(crate) info_cache: Arc<InfoCache>,
@@ -148,6 +149,7 @@ impl Engine {
             wakeups,
             bypassed_queue_nodes: ContentionCache::default(),
             announced: ContentionCache::default(),
+            address_recorder: AddressRecorder::default(),
             departures: Arc::default(),
             info_cache: Arc::default(),
         })

@@ -195,6 +195,18 @@ pub enum Command {
         /// The lock.
         keys: Keys,
     },
+    /// Records the address by which a waiting client knows this node.
+    RecordAddress {
+        /// The result of [`Keys::addresses`].
+        keys: Keys,
+        /// The address, without credentials.
+        address: String,
+    },
+    /// Reads the recorded addresses of this node, oldest first.
+    ReadAddresses {
+        /// The result of [`Keys::addresses`].
+        keys: Keys,
+    },
     /// Changes and reads the run history of a schedule.
     Runs {
         /// The schedule's mutex.
@@ -573,6 +585,8 @@ impl Command {
             | Command::ReadBacklog { keys }
             | Command::ReportParked { keys, .. }
             | Command::ReadParked { keys }
+            | Command::RecordAddress { keys, .. }
+            | Command::ReadAddresses { keys }
             | Command::Runs { keys, .. }
             | Command::Break { keys, .. }
             | Command::StoreTicketNote { keys, .. }

@@ -206,6 +206,11 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.number((*jobs).into());
         }
         Command::ReadParked { keys } => out.command(&["ZRANGE", &keys.parked(), "0", "-1"]),
+        Command::RecordAddress { keys, address } => {
+            out.call_script(&script::ADDRESSES, [keys.lock()].into_iter());
+            out.arg(address.as_bytes());
+        }
+        Command::ReadAddresses { keys } => out.command(&["ZRANGE", keys.lock(), "0", "-1"]),
         Command::Runs { keys, change } => runs(out, keys, change),
         Command::Turn { keys, action } => append_turn(out, keys, *action),
         Command::Break {

@@ -133,7 +133,10 @@ fn parse_main(
         (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
         (Command::ReadBacklog { .. }, RespValue::Nil) => Ok(Reply::Backlog(0)),
         (Command::ReadBacklog { .. }, RespValue::Bytes(line)) => Ok(parse_backlog(&line)),
-        (Command::ReportParked { .. }, RespValue::List(_)) => Ok(Reply::Stored),
+        (Command::ReportParked { .. } | Command::RecordAddress { .. }, RespValue::List(_)) => {
+            Ok(Reply::Stored)
+        }
+        (Command::ReadAddresses { .. }, RespValue::List(list)) => Ok(parse_addresses(&list)),
         (Command::ReadParked { .. }, RespValue::List(list)) => {
             Ok(Reply::Backlog(list.iter().filter_map(parse_parked).sum()))
         }
@@ -278,6 +281,16 @@ fn parse_backlog(line: &[u8]) -> Reply {
     let mut numbers = line.split(' ').map_while(|word| word.parse::<u64>().ok());
     let backlog = numbers.next().zip(numbers.next());
     Reply::Backlog(backlog.map_or(0, |(issued, started)| issued.saturating_sub(started)))
+}
+
+/// Parses the recorded addresses of a node. Skips entries with control characters, because addresses appear in logs.
+fn parse_addresses(members: &[RespValue]) -> Reply {
+    let addresses = members.iter().filter_map(|member| match member {
+        RespValue::Bytes(bytes) => std::str::from_utf8(bytes).ok(),
+        _ => None,
+    });
+    let printable = addresses.filter(|address| !address.contains(char::is_control));
+    Reply::Addresses(printable.map(str::to_owned).collect())
 }
 
 /// Returns the number of jobs in an entry of `parked.lua`, or `None` for an unknown format.

@@ -39,6 +39,8 @@ pub enum Reply {
     Turn(TurnStatus),
     /// The number of jobs in the line of requeued jobs.
     Backlog(u64),
+    /// The addresses by which waiting clients know the node, oldest first.
+    Addresses(Vec<String>),
     /// The entries of a run history that this version can read.
     Runs(Vec<RunEntry>),
     /// A trial lock, a ping or a report to the line of requeued jobs succeeded.

@@ -84,6 +84,8 @@ scripts! {
     TURN = "scripts/turn.lua" alone;
     /// Records the number of jobs that a worker has parked.
     PARKED = "scripts/parked.lua" alone;
+    /// Records the address by which a waiting client knows the server.
+    ADDRESSES = "scripts/addresses.lua" alone;
     /// Changes and reads the run history of a schedule.
     RUNS = "scripts/runs.lua" alone;
     /// Reads and updates the restart marker.

@@ -24,6 +24,7 @@
 //! Branches on `env.bugs` (a field of [`Environment`]) break a safety rule on purpose. The simulation enables them one
 //! at a time to prove that it detects each bug. They are never taken in production.
 
+mod addresses;
 mod adopt;
 mod aliases;
 mod backlog;
@@ -48,6 +49,7 @@ mod round;
 mod runs;
 mod turn;
 
+pub use addresses::{AddressRecorder, find_other_addresses};
 pub use adopt::{
     AdoptFailReason, AdoptFailure, adopt, completion_marks, register_worker, release_worker_lock,
 };

@@ -16,7 +16,7 @@ use crate::config::NodeAddress;
 use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus};
 use crate::node::VoteStatus;
 use crate::protocol::{Command, Reply, Request, ServerInfo};
-use crate::quorum::{NodeSet, Round};
+use crate::quorum::{NodeSet, Round, find_other_addresses};
 use crate::report::schema::report;
 use crate::report::warnings::{
     Warning, failover_warning, handshake_warnings, hostname_warning, memory_warning,
@@ -118,7 +118,11 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
         .connect_timeout
         .max(settings.stall_timeout(settings.ttl));
     nodes.wait_connected(Instant::now() + probe_timeout).await;
-    let (infos, outcomes) = probe_nodes(nodes, cache, probe_timeout, node_timeout).await;
+    let ((infos, outcomes), other_addresses) = tokio::join!(
+        biased;
+        probe_nodes(nodes, cache, probe_timeout, node_timeout),
+        find_other_addresses(nodes, probe_timeout),
+    );
     let statuses: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
     let results = infos.iter().zip(outcomes).zip(&statuses);
     let mut reports: Vec<NodeHealth> = results
@@ -168,6 +172,9 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
                 settings,
             ));
         }
+    }
+    for (index, other) in other_addresses {
+        warnings.push(Warning::AddressMismatch(reports[index].node.clone(), other));
     }
     warnings.extend(prefix_warning(settings));
     if reports.len() < 3 {

@@ -89,6 +89,9 @@ pub enum Warning {
     /// A failover after a crash can outlast a held lock, and the client needs this node for a majority. The values are
     /// the address, the name of the server setting that delays the failover, its value, and the smallest sufficient TTL.
     SlowFailover(String, String, Duration, Duration),
+    /// A client that recently waited for a lock uses another address for this node, which is the second value. The two
+    /// clients wait in different queues, and can starve each other.
+    AddressMismatch(String, String),
 }
 
 report! {
@@ -132,6 +135,7 @@ impl Warning {
         Warning::SentinelUnwatched(..) => "sentinel_unwatched",
         Warning::LowMemory(..) => "low_memory",
         Warning::SlowFailover(..) => "slow_failover",
+        Warning::AddressMismatch(..) => "address_mismatch",
     }
 
     fn message(&self) -> String {
@@ -143,7 +147,7 @@ impl Warning {
         match self {
             Warning::SameServer(..) => 1,
             Warning::Mode(..) => 2,
-            Warning::FewRights(..) => 3,
+            Warning::FewRights(..) | Warning::AddressMismatch(..) => 3,
             Warning::Evicts(..) | Warning::LowMemory(..) | Warning::PrefixWhitespace => 4,
             Warning::Unguarded(_)
             | Warning::RunUnknown(_)
@@ -247,6 +251,12 @@ impl fmt::Display for Warning {
                  client can then start the same work. Set ttl to at least {} s, or lower {setting}",
                 value.as_millis(),
                 ttl_needed.as_millis().div_ceil(1000)
+            ),
+            Warning::AddressMismatch(node, other) => write!(
+                f,
+                "{node} is configured as {other} in another client. The two clients wait in different queues, so one \
+                 can starve the other. Use the same address in every client. This warning clears up to 10 minutes \
+                 after the change"
             ),
             Warning::FewReplicas(node, connected, required) => write!(
                 f,

@@ -92,6 +92,12 @@ impl Keys {
         Keys::from_parts(fnv_1a(&lock), prefix.len(), lock, None)
     }
 
+    /// Returns the key under which waiting clients record their address for a node, as the key of a lock.
+    pub fn addresses(prefix: &str) -> Self {
+        let lock = format!("{prefix}{RESERVED_PREFIX}addresses");
+        Keys::from_parts(fnv_1a(&lock), prefix.len(), lock, None)
+    }
+
     fn from_parts(
         hash: u64,
         prefix_bytes: usize,

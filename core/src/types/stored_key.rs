@@ -5,7 +5,7 @@ use crate::types::keys::{PERMITS_MAX, RESERVED_PREFIX};
 /// What can follow [`RESERVED_PREFIX`] in a key that stores data about users' locks.
 const LOCK_DATA: [&str; 4] = ["{", "=", "%", "fence"];
 /// What can follow it in a key that describes only a server.
-const CLIENT_DATA: [&str; 3] = ["marker", "trial", "identity:"];
+const CLIENT_DATA: [&str; 4] = ["marker", "trial", "identity:", "addresses"];
 
 /// The way in which a lock is stored. Each name of a multi-resource lock is stored like a mutex.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -206,7 +206,9 @@ fn locks(server: &Server) -> Vec<String> {
     };
     let mut found: Vec<String> = keys.items().iter().filter_map(Reply::text).collect();
     found.retain(|key| {
-        let stays = key.contains("quorlock:fence") || key.ends_with("quorlock:marker");
+        let stays = key.contains("quorlock:fence")
+            || key.ends_with("quorlock:marker")
+            || key.ends_with("quorlock:addresses");
         let goes = [":tomb:", ":spent:", ":ticket:"]
             .iter()
             .any(|mark| key.contains(mark))

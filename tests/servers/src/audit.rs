@@ -2,13 +2,14 @@
 
 use quorlock_test_support::Server;
 
-/// Every key that is no fencing counter and no marker of the node: what a finished test must not leave.
+/// Every key that is no fencing counter, marker or address record of the node: what a finished test must not leave.
 ///
 /// Marks of buried claims and spent tickets are in it; they go with their ttl.
 pub fn leftovers(server: &Server) -> Vec<String> {
     let keys = server.command(&["KEYS", "*"]);
     let mut found: Vec<String> = keys.items().iter().filter_map(|key| key.text()).collect();
-    found.retain(|key| !key.contains("quorlock:fence") && !key.contains("quorlock:marker"));
+    let of_node = ["quorlock:fence", "quorlock:marker", "quorlock:addresses"];
+    found.retain(|key| !of_node.iter().any(|name| key.contains(name)));
     found.sort();
     found
 }

@@ -95,6 +95,7 @@ fn example_warnings() -> Vec<Warning> {
             ms(30_000),
             ms(51_000),
         ),
+        Warning::AddressMismatch(node(), "redis://localhost:7001".to_owned()),
         Warning::PrefixWhitespace,
         Warning::UnreadableCa("rediss://127.0.0.1:7001".to_owned(), String::new()),
         Warning::SentinelAcl(node()),

@@ -248,6 +248,8 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::ReadBacklog { keys }
         | Command::ReportParked { keys, .. }
         | Command::ReadParked { keys }
+        | Command::RecordAddress { keys, .. }
+        | Command::ReadAddresses { keys }
         | Command::Runs { keys, .. }
         | Command::Break { keys, .. }
         | Command::StoreTicketNote { keys, .. }

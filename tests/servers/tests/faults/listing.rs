@@ -351,7 +351,9 @@ fn an_acquire_maintains_no_index() {
     assert_eq!(sent(&monitor), ["SET", "ZADD", "EXISTS"]);
     let keys = server.command(&["KEYS", "*"]);
     let mut keys: Vec<String> = keys.items().iter().filter_map(|key| key.text()).collect();
-    keys.retain(|key| !["quorlock:fence", "quorlock:marker"].contains(&&**key));
+    keys.retain(|key| {
+        !["quorlock:fence", "quorlock:marker", "quorlock:addresses"].contains(&&**key)
+    });
     assert_eq!(keys, ["second"]);
 }
 

@@ -30,6 +30,8 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::ReadBacklog { .. } => "read-backlog",
         Command::ReportParked { .. } => "report-parked",
         Command::ReadParked { .. } => "read-parked",
+        Command::RecordAddress { .. } => "record-address",
+        Command::ReadAddresses { .. } => "read-addresses",
         Command::Runs { .. } => "runs",
         Command::Break { .. } => "break",
         Command::StoreTicketNote { .. } => "store-note",
