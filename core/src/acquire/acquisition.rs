@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::acquire::upgrade::{prepare_upgrade, try_upgrade};
@@ -273,7 +273,7 @@ impl Acquisition {
     pub(super) async fn connect(&mut self) -> Result<()> {
         self.nodes = self.engine.membership.current();
         let nodes = &self.nodes;
-        if nodes.is_connected() {
+        if nodes.is_connected() || nodes.voters(&self.request.keys).count() == nodes.size() {
             return Ok(());
         }
         let until = Instant::now() + nodes.env.settings.connect_timeout;
@@ -331,7 +331,7 @@ impl Acquisition {
             FailReason::Vote(VoteFailure::Unavailable) => true,
             FailReason::QueueNodeFailed => strategy
                 .queue_node()
-                .is_some_and(|queue_node| self.nodes.is_needed(queue_node)),
+                .is_some_and(|queue_node| self.nodes.is_needed(queue_node, &self.request.keys)),
             _ => false,
         }
     }
@@ -345,7 +345,8 @@ impl Acquisition {
     ) -> bool {
         let has_failed =
             matches!(failure.reason, FailReason::QueueNodeFailed) && !failure.refusals.foreign;
-        let is_spare = queue_node.is_some_and(|queue_node| !self.nodes.is_needed(queue_node));
+        let is_spare = queue_node
+            .is_some_and(|queue_node| !self.nodes.is_needed(queue_node, &self.request.keys));
         let status = queue_node
             .and_then(|node| failure.outcomes.get(node))
             .map(|outcome| &outcome.status);
@@ -379,11 +380,12 @@ impl Acquisition {
     }
 
     /// Waits until the client may send an attempt that counts `weight` times.
-    async fn wait_for_capacity(&self, weight: u32) -> Result<SemaphorePermit<'_>, ClaimFailure> {
+    async fn wait_for_capacity(&self, weight: u32) -> Result<OwnedSemaphorePermit, ClaimFailure> {
         return_to_engine();
+        let limit = self.engine.in_flight.of(&self.nodes, &self.request.keys);
         tokio::select! {
             biased;
-            Ok(permit) = self.engine.in_flight.acquire_many(weight) => return Ok(permit),
+            Ok(permit) = limit.acquire_many_owned(weight) => return Ok(permit),
             () = sleep(CAPACITY_WAIT_MAX) => {}
             closed = self.engine.calls.closed() => return Err(ClaimFailure {
                 reason: FailReason::Misconfigured(closed),
@@ -419,7 +421,8 @@ impl Acquisition {
             _ => keys.requested_permits(),
         };
         let weight = 1 + key_count / KEYS_PER_ATTEMPT;
-        let _in_flight = match self.engine.in_flight.try_acquire_many(weight) {
+        let limit = self.engine.in_flight.of(&self.nodes, keys);
+        let _in_flight = match limit.try_acquire_many_owned(weight) {
             Ok(permit) => permit,
             Err(_) => boxed(|| self.wait_for_capacity(weight)).await?,
         };

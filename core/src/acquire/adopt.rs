@@ -54,7 +54,7 @@ pub(crate) async fn adopt(
     loop {
         // A retry without a majority cannot succeed, and would keep renewing the ticket's key on the other nodes.
         while attempts > 0
-            && !nodes.current().can_vote()
+            && !nodes.current().can_vote_on(&keys)
             && Instant::now() < deadline
             && engine.calls.check_open().is_ok()
         {

@@ -140,7 +140,7 @@ impl Breaker<'_> {
     async fn read(&self, keys: &Keys) -> LockReading {
         let settings = &self.nodes.env.settings;
         let mut reading = read_lock(self.nodes, keys, settings.node_timeout(settings.ttl)).await;
-        let guarded = reading.replied & !self.nodes.not_guarded();
+        let guarded = reading.replied & !self.nodes.not_guarded(keys);
         reading.replied &= !guarded;
         for (node, outcome) in reading.outcomes.iter_mut().enumerate() {
             if guarded & (1 << node) != 0 {
@@ -155,8 +155,9 @@ impl Breaker<'_> {
     async fn describe(&self, holders: &[Holder]) -> Vec<(ListedHolder, bool)> {
         let nodes = self.nodes;
         let notes = join_all(holders.iter().map(|holder| read_ticket_note(nodes, holder))).await;
-        let (voters, now) = (nodes.not_guarded(), nodes.env.clock.wall_micros());
-        let entry = |(holder, is_ticket)| {
+        let now = nodes.env.clock.wall_micros();
+        let entry = |(holder, is_ticket): (&Holder, bool)| {
+            let voters = nodes.not_guarded(&holder.keys);
             (
                 ListedHolder::new(nodes, voters, holder, is_ticket, now),
                 is_ticket,

@@ -19,13 +19,13 @@ impl Acquisition {
         {
             return self.last_attempt(local_waiter).await;
         }
-        if local_waiter.is_contended() && nodes.can_vote() {
+        if local_waiter.is_contended() && nodes.can_vote_on(&self.request.keys) {
             let reason = "earlier calls on the same client are still waiting for the lock";
             return Err(self.contention_error(Vec::new(), reason));
         }
         // The caller ahead is blocked by unreachable nodes, so report that instead of contention.
         Err(self.report_failure(
-            Self::no_quorum_error(&nodes.connection_outcomes()),
+            Self::no_quorum_error(&nodes.connection_outcomes(Some(&self.request.keys))),
             Vec::new(),
         ))
     }
@@ -79,8 +79,8 @@ impl Acquisition {
     fn contention_error(&self, outcomes: Vec<NodeOutcome>, reason: &'static str) -> Error {
         let own = self.upgraded_lease.as_ref().map(|lease| lease.id);
         let local_holder = describe_local_holder(&self.engine.context, &self.request.keys, own);
-        if local_holder.is_none() && self.nodes.is_majority_down() {
-            let outcomes = self.nodes.connection_outcomes();
+        if local_holder.is_none() && self.nodes.is_majority_down(&self.request.keys) {
+            let outcomes = self.nodes.connection_outcomes(Some(&self.request.keys));
             return self.report_failure(Self::no_quorum_error(&outcomes), outcomes);
         }
         let reason = local_holder.unwrap_or(reason);

@@ -71,7 +71,8 @@ impl Waiter {
             waiter: self.id(),
             heartbeat_ms: self.heartbeat_ms(ttl),
         });
-        let permit = self.engine.in_flight.acquire().await;
+        let limit = self.engine.in_flight.of(&self.nodes, &keys);
+        let permit = limit.acquire().await;
         let sent = Instant::now();
         let status = send_heartbeat(&self.nodes, &keys, queue_node, command).await;
         drop(permit);

@@ -176,7 +176,7 @@ impl Waiter {
     /// stay out of the queue.
     pub(crate) fn queue_node(&self) -> Option<usize> {
         if self.lacks_majority
-            || !self.nodes.can_vote()
+            || !self.nodes.can_vote_on(&self.keys)
                 && !self
                     .nodes
                     .env
@@ -456,7 +456,7 @@ impl Waiter {
     }
 
     pub(super) fn gets_notifications(&self, queue_node: usize) -> bool {
-        let capabilities = self.nodes.all[queue_node].capabilities();
+        let capabilities = self.nodes.server(queue_node, &self.keys).capabilities();
         // A stale key on the queue node can suppress notifications.
         let is_stale = self
             .engine

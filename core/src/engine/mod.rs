@@ -9,6 +9,7 @@
 
 mod connector;
 mod firing_order;
+mod in_flight;
 mod node_change;
 mod wakeups;
 
@@ -23,7 +24,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::{NodeAddress, RestartGuard, Settings, Target};
@@ -52,10 +53,6 @@ use crate::engine::connector::MakeNode;
 #[cfg(feature = "testing")]
 use crate::node::Node;
 
-/// The most attempts and heartbeats that one client has in flight. Renewals and releases are not limited, so they never
-/// wait behind more requests than this.
-const IN_FLIGHT_MAX: usize = 512;
-
 /// The running state of one client in one process.
 pub(crate) struct Engine {
     pub(crate) env: Arc<Environment>,
@@ -73,8 +70,7 @@ pub(crate) struct Engine {
     pub(crate) watched_schedules: std::sync::Mutex<BTreeSet<String>>,
     /// The number of the last run that was reported as hung, by schedule name.
     pub(crate) hung_runs: std::sync::Mutex<BTreeMap<String, u64>>,
-    /// The unused part of [`IN_FLIGHT_MAX`].
-    pub(crate) in_flight: Semaphore,
+    pub(crate) in_flight: in_flight::InFlightLimits,
     pub(crate) wakeups: Arc<WakeUps>,
     /// The locks that this client recently acquired although their queue node had another owner's key.
     pub(crate) bypassed_queue_nodes: ContentionCache,
@@ -145,7 +141,7 @@ impl Engine {
             firing_order: firing_order::FiringOrder::default(),
             watched_schedules: std::sync::Mutex::default(),
             hung_runs: std::sync::Mutex::default(),
-            in_flight: Semaphore::new(IN_FLIGHT_MAX),
+            in_flight: in_flight::InFlightLimits::new(),
             wakeups,
             bypassed_queue_nodes: ContentionCache::default(),
             announced: ContentionCache::default(),

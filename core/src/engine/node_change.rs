@@ -241,7 +241,7 @@ impl Drop for PendingList<'_> {
 
 /// Returns the error for a new list that could not vote in time.
 fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
-    let outcomes = next.connection_outcomes();
+    let outcomes = next.connection_outcomes(None);
     let cause = match added.iter().find(|node| !next.all[**node].votes()) {
         Some(node) => format!(
             "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait. A new or \

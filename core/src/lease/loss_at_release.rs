@@ -41,7 +41,8 @@ impl Lease {
         let is_split = self.held.worker_lock().is_some()
             && (state.backed_by.count_ones() as usize) < nodes.quorum();
         // A guarded node has lost the key, but grants nothing before the deadline that it confirmed.
-        let is_kept_by_guard = nodes.all.iter().enumerate().any(|(index, node)| {
+        let is_kept_by_guard = (0..nodes.size()).any(|index| {
+            let node = nodes.server(index, &self.held.keys);
             let is_guarded = node.vote_status().is_some_and(|status| !status.votes());
             is_guarded && state.backed_by & (1 << index) != 0
         });

@@ -13,7 +13,7 @@
 //! After a renewal, `refill` restores the lease's keys on nodes that lack them.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap, btree_map};
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -131,7 +131,8 @@ pub(crate) async fn run(
     loop {
         let now = nodes.env.now();
         let due = schedule.due(now);
-        for (list, batch) in batches(due, &nodes.current()) {
+        let groups = by_shard(due, &nodes.current());
+        for (list, batch) in groups.flat_map(|due| batches(due, &nodes.current())) {
             for (id, lease) in &batch {
                 // Check at the deadline too, so that expiry is reported even if no node responds.
                 schedule.set(*id, now + lease.remaining());
@@ -169,6 +170,18 @@ pub(crate) async fn run(
 
 /// Leases that are renewed in one command, with their IDs.
 type Batch = Vec<(u64, Arc<Lease>)>;
+
+/// Groups `due` by cluster shard. A batch waits for all its shards, so one hung shard would let the other leases expire.
+fn by_shard(due: Batch, nodes: &NodeSet) -> btree_map::IntoValues<Vec<String>, Batch> {
+    let mut groups = BTreeMap::<_, Batch>::new();
+    for (id, lease) in due {
+        let nodes = nodes.all.iter();
+        let shards = nodes.filter_map(|node| node.shard_of(&lease.held.keys));
+        let addresses = shards.map(|shard| shard.address().to_owned()).collect();
+        groups.entry(addresses).or_default().push((id, lease));
+    }
+    groups.into_values()
+}
 
 /// Splits `due` into batches, each with the node list to send it to. A lease's keys are never split.
 fn batches(due: Batch, current: &Arc<NodeSet>) -> Vec<(Arc<NodeSet>, Batch)> {

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::error::Fault;
 use crate::protocol::Capabilities;
+use crate::types::Keys;
 
 pub(crate) use blocking_thread::run_on_thread;
 pub use memory::MemoryServer;
@@ -83,6 +84,12 @@ pub trait Node: Send + Sync + 'static {
     /// Returns the primaries of a cluster that is connected. Empty for any other node.
     fn shards(&self) -> Vec<Arc<dyn Node>> {
         Vec::new()
+    }
+
+    /// Returns the primary that owns the slot of `keys`. Returns `None` if the node is not a cluster, or if the owner
+    /// is unknown.
+    fn shard_of(&self, _keys: &Keys) -> Option<Arc<dyn Node>> {
+        None
     }
 
     /// Returns the node's sentinels that this client receives no reports from.

@@ -126,10 +126,18 @@ impl NodeSet {
         self.size() - self.quorum() + 1
     }
 
-    /// Returns the nodes that the restart guard is not holding back, one bit for each.
-    pub fn not_guarded(&self) -> u32 {
+    /// Returns the server that stores `keys` for the node at `index`: a cluster's shard, or else the node itself.
+    ///
+    /// Use its state for every decision about one lock. A cluster's own state combines all shards.
+    pub fn server(&self, index: usize, keys: &Keys) -> Arc<dyn Node> {
+        let node = &self.all[index];
+        node.shard_of(keys).unwrap_or_else(|| Arc::clone(node))
+    }
+
+    /// Returns the nodes that the restart guard is not holding back for `keys`, one bit for each.
+    pub fn not_guarded(&self, keys: &Keys) -> u32 {
         let is_guarded = |node: usize| {
-            self.all[node]
+            self.server(node, keys)
                 .vote_status()
                 .and_then(|status| status.not_voting_for())
                 .is_some()
@@ -165,18 +173,28 @@ impl NodeSet {
         self.all.iter().filter(|node| node.votes()).count() >= self.quorum()
     }
 
-    /// Returns true if so many connections have failed that the other nodes cannot form a majority.
-    pub fn is_majority_down(&self) -> bool {
-        let is_down = |node: &&Arc<dyn Node>| {
-            matches!(*node.connection_state().borrow(), ConnectionState::Down(_))
-        };
-        self.size() - self.all.iter().filter(is_down).count() < self.quorum()
+    /// Returns true if a majority is connected and can vote on `keys`.
+    pub fn can_vote_on(&self, keys: &Keys) -> bool {
+        self.voters(keys).count() >= self.quorum()
     }
 
-    /// Returns true if the nodes that can vote do not form a majority without the node at `index`.
-    pub fn is_needed(&self, index: usize) -> bool {
-        let others = (0..self.size()).filter(|&node| node != index && self.all[node].votes());
-        others.count() < self.quorum()
+    /// Returns the indices of the nodes that are connected and can vote on `keys`.
+    pub fn voters(&self, keys: &Keys) -> impl Iterator<Item = usize> {
+        (0..self.size()).filter(move |&node| self.server(node, keys).votes())
+    }
+
+    /// Returns true if so many connections have failed that the other nodes cannot form a majority for `keys`.
+    pub fn is_majority_down(&self, keys: &Keys) -> bool {
+        let is_down = |node: &usize| {
+            let state = self.server(*node, keys).connection_state();
+            matches!(*state.borrow(), ConnectionState::Down(_))
+        };
+        self.size() - (0..self.size()).filter(is_down).count() < self.quorum()
+    }
+
+    /// Returns true if the nodes that can vote on `keys` do not form a majority without the node at `index`.
+    pub fn is_needed(&self, index: usize, keys: &Keys) -> bool {
+        self.voters(keys).filter(|&node| node != index).count() < self.quorum()
     }
 
     /// Returns true if a majority can vote, and no connected node is waiting for the restart guard's decision.
@@ -243,14 +261,14 @@ impl NodeSet {
 
     /// Returns the queue node of `keys`: the highest-ranked node that can keep a queue now and is not `avoided`.
     pub fn queue_node(&self, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
-        let is_eligible = |node| !avoided(node) && self.keeps_queues(node);
+        let is_eligible = |node| !avoided(node) && self.keeps_queue(node, keys);
         self.ranking.first(keys.hash(), is_eligible)
     }
 
-    /// Returns true if the node at `index` votes and its user may run the commands of a queue.
-    pub(super) fn keeps_queues(&self, index: usize) -> bool {
-        let node = &self.all[index];
-        let votes = node.votes() && !self.aliases.suspends(&**node);
+    /// Returns true if the node at `index` votes on `keys` and its user may run the commands of a queue.
+    pub(super) fn keeps_queue(&self, index: usize, keys: &Keys) -> bool {
+        let node = self.server(index, keys);
+        let votes = node.votes() && !self.aliases.suspends(&*self.all[index]);
         node.capabilities()
             .is_some_and(|capabilities| capabilities.queue)
             && votes
@@ -293,9 +311,9 @@ impl NodeSet {
         }
     }
 
-    /// Returns the reason why the node at `index` cannot vote, or `None` if it can.
-    pub fn voting_fault(&self, index: usize) -> Option<Fault> {
-        match &*self.all[index].connection_state().borrow() {
+    /// Returns the reason why `node` cannot vote, or `None` if it can.
+    fn voting_fault(node: &dyn Node) -> Option<Fault> {
+        match &*node.connection_state().borrow() {
             ConnectionState::Up { vote_status, .. } => vote_status.fault(),
             ConnectionState::Connecting => {
                 let reason = "still connecting";
@@ -306,10 +324,11 @@ impl NodeSet {
     }
 
     /// Returns one outcome per node without sending a request: its fault if it cannot vote, otherwise `NotAsked`.
-    pub fn connection_outcomes(&self) -> Vec<NodeOutcome> {
+    /// Without `keys`, the outcome of a cluster covers all its shards.
+    pub fn connection_outcomes(&self, keys: Option<&Keys>) -> Vec<NodeOutcome> {
         let outcome = |node: usize| {
-            let status = self
-                .voting_fault(node)
+            let shard = keys.and_then(|keys| self.all[node].shard_of(keys));
+            let status = Self::voting_fault(shard.as_deref().unwrap_or(&*self.all[node]))
                 .map_or(NodeStatus::NotAsked, NodeStatus::Faulted);
             self.outcome(node, status, Duration::ZERO)
         };

@@ -34,8 +34,8 @@ pub fn pick_queue_node(
 ) -> Option<usize> {
     nodes.ranking.first(keys.hash(), |node| {
         let is_connecting =
-            || *nodes.all[node].connection_state().borrow() == ConnectionState::Connecting;
-        !avoided(node) && (nodes.keeps_queues(node) || is_connecting())
+            || *nodes.server(node, keys).connection_state().borrow() == ConnectionState::Connecting;
+        !avoided(node) && (nodes.keeps_queue(node, keys) || is_connecting())
     })
 }
 
@@ -48,7 +48,7 @@ pub(super) fn queue_nodes(nodes: &NodeSet, keys: &Keys) -> NodeMask {
             continue;
         };
         set.insert(node);
-        if !nodes.all[node].votes()
+        if !nodes.server(node, keys).votes()
             && let Some(replacement) = nodes.queue_node(keys, |_| false)
         {
             set.insert(replacement);
@@ -170,7 +170,7 @@ pub(super) async fn queue_node_reply(
     tokio::select! {
         biased;
         event = round.next_or(None) => return event,
-        Some(()) = is_outpaced, if settings.node_timeout.is_none() && !nodes.is_needed(queue_node) => {}
+        Some(()) = is_outpaced, if settings.node_timeout.is_none() && !nodes.is_needed(queue_node, keys) => {}
     }
     round.shorten(Duration::ZERO);
     RoundEvent::Finished

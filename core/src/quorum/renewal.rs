@@ -25,7 +25,7 @@ use crate::protocol::{Claim, Command, RenewStatus, Renewal, Reply, Request};
 use crate::quorum::lease::{HeldLock, LeaseVotes};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::{Round, RoundEvent, Sent};
-use crate::types::{BootTime, FencingToken, InjectedBug, Mode, RwState, TicketId};
+use crate::types::{BootTime, FencingToken, InjectedBug, Keys, Mode, RwState, TicketId};
 
 /// The votes on a batch of renewals, at the time when every lease was decided or the round timed out.
 pub struct RenewalVotes {
@@ -56,7 +56,8 @@ pub struct RenewalRound<'a> {
     nodes: &'a Arc<NodeSet>,
     round: Round<'a>,
     sent_at: BootTime,
-    lease_count: usize,
+    /// The keys of each lease, in batch order.
+    keys: Vec<Keys>,
     /// How long to wait for the remaining nodes after the majority. Set only before a lease is detached into a ticket,
     /// because the ticket should be on as many nodes as possible.
     wait_for_all: Option<Duration>,
@@ -82,6 +83,7 @@ impl<'a> RenewalRound<'a> {
         timeout: Duration,
     ) -> Self {
         let count = leases.len();
+        let keys = leases.iter().map(|lease| lease.keys.clone()).collect();
         let sent = nodes.env.now();
         let workers = WorkerRenewals::start(nodes, &leases, unconfirmed, timeout);
         let mut round = Round::new(nodes, timeout);
@@ -121,7 +123,7 @@ impl<'a> RenewalRound<'a> {
             nodes,
             round,
             sent_at: sent,
-            lease_count: count,
+            keys,
             wait_for_all,
             check_interval: None,
             backings: Vec::new(),
@@ -160,7 +162,8 @@ impl<'a> RenewalRound<'a> {
                 .report
                 .missing
                 .contains(&(lease, node, RenewStatus::Missing));
-            (is_missing || self.round.has_recovered(node)) && self.nodes.all[node].votes()
+            (is_missing || self.round.has_recovered(node))
+                && self.nodes.server(node, &self.keys[lease]).votes()
         };
         votes.renewed + (0..self.nodes.size()).filter(will_vote).count() >= votes.quorum
     }
@@ -179,7 +182,7 @@ impl<'a> RenewalRound<'a> {
             gone: 0,
             renewed_by: 0,
         };
-        let mut votes = vec![blank; self.lease_count];
+        let mut votes = vec![blank; self.keys.len()];
         loop {
             let check_at = self
                 .check_interval

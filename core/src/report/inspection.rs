@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::config::RETENTION_MAX;
 use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result, words};
-use crate::node::Node;
 use crate::protocol::{Command, LockView, Reply, RwLockHolder, RwLockView};
 use crate::quorum::{NodeSet, Round, ask_all};
 use crate::report::schedule_run::{ScheduleRun, UnfinishedFiring};
@@ -280,8 +279,8 @@ async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bo
     }
 
     // A node that restarted without its data is shown in the report, but does not count towards a majority.
-    let not_voting = |node: &Arc<dyn Node>| node.vote_status()?.not_voting_for();
-    let not_voting: Vec<Option<Duration>> = nodes.all.iter().map(not_voting).collect();
+    let not_voting = |node| nodes.server(node, keys).vote_status()?.not_voting_for();
+    let not_voting: Vec<Option<Duration>> = (0..nodes.size()).map(not_voting).collect();
     let votes: Vec<&LockView> = views
         .iter()
         .zip(&not_voting)

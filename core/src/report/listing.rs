@@ -41,7 +41,7 @@ pub(crate) async fn list_locks(
     }
     let reader = Reader {
         nodes: readers,
-        voters: nodes.not_guarded(),
+        voting: nodes,
         wall_micros: nodes.env.clock.wall_micros(),
     };
     let mut locks = reader.read_all(scanned.locks).await?;
@@ -123,8 +123,8 @@ fn mark_multi_resource_locks(locks: &mut [Described]) {
 
 struct Reader<'a> {
     nodes: &'a NodeSet,
-    /// The nodes whose data counts, one bit for each.
-    voters: u32,
+    /// The client's own connections to the same servers, which show whose data counts.
+    voting: &'a NodeSet,
     /// The Unix time at which reading began. All times held and waited refer to it, so that they are comparable.
     wall_micros: u64,
 }
@@ -199,7 +199,7 @@ impl Reader<'_> {
 
     /// Returns true if a voting node replied without `holder`.
     fn is_disputed(&self, reading: &LockReading, holder: &Holder) -> bool {
-        reading.replied & self.voters & !holder.nodes() != 0
+        reading.replied & self.voting.not_guarded(&holder.keys) & !holder.nodes() != 0
     }
 
     /// Completes the entry of a lock. Returns `None` if there is no waiter, backlog or holder that uses Quorlock.
@@ -233,7 +233,8 @@ impl Reader<'_> {
             longest_wait.map(|wait| wait.saturating_sub(Duration::from_micros(elapsed)));
         let listed = reading.holders.iter().map(|holder| async move {
             let is_ticket = read_ticket_note(self.nodes, holder).await.is_some();
-            ListedHolder::new(self.nodes, self.voters, holder, is_ticket, self.wall_micros)
+            let voters = self.voting.not_guarded(keys);
+            ListedHolder::new(self.nodes, voters, holder, is_ticket, self.wall_micros)
         });
         let mut holders = join_all(listed).await;
         holders.sort_by_key(|holder| (holder.slot, Reverse((holder.node_count, holder.held_for))));

@@ -43,7 +43,7 @@ use crate::node::{ConnectionState, Degradation, Node, SentinelProblems, Submissi
 use crate::protocol::{
     Capabilities, Command, Marker, MarkerState, Redirect, Reply, RespValue, parse,
 };
-use crate::types::InjectedBug;
+use crate::types::{InjectedBug, Keys};
 
 /// The minimum time without a reply before a connection is closed, however short the node timeout is.
 const DISCONNECT_AFTER_MIN: Duration = Duration::from_secs(1);
@@ -96,6 +96,10 @@ impl Node for RedisNode {
         self.send_queue
             .successor()
             .map_or_else(Vec::new, Node::shards)
+    }
+
+    fn shard_of(&self, keys: &Keys) -> Option<Arc<dyn Node>> {
+        self.send_queue.successor()?.shard_of(keys)
     }
 
     fn sentinel_problems(&self) -> SentinelProblems {

@@ -49,6 +49,7 @@ mod sentinel;
 mod sentinel_planned;
 mod services;
 mod sharding_proxy;
+mod shards;
 mod sharing;
 mod stalls;
 mod stored;

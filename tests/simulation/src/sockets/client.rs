@@ -10,7 +10,7 @@ use quorlock::testing::node::{
 };
 use quorlock::testing::protocol::{Capabilities, ClientId};
 use quorlock::testing::quorum::{Spawn, Task};
-use quorlock::testing::types::{Entropy, InjectedBugs, marker_key, wake_channel};
+use quorlock::testing::types::{Entropy, InjectedBugs, Keys, marker_key, wake_channel};
 use quorlock::testing::{Parts, SimulatedRuntime};
 use tokio::sync::{mpsc, watch};
 
@@ -195,6 +195,10 @@ impl Node for DeterministicNode {
 
     fn last_server_id(&self) -> Option<Arc<str>> {
         self.node.last_server_id()
+    }
+
+    fn shard_of(&self, keys: &Keys) -> Option<Arc<dyn Node>> {
+        self.node.shard_of(keys)
     }
 
     fn close(&self) {

@@ -42,6 +42,7 @@ use crate::node::redis::faults::closed;
 use crate::node::redis::settings::{ClusterKind, NodeConfig, RedisPipeline, RedisSettings};
 use crate::node::{ConnectionState, Node, Responder, Submission};
 use crate::protocol::{Command, Renewal};
+use crate::types::Keys;
 
 /// A node that consists of all shards of a cluster.
 pub struct ClusterNode {
@@ -203,6 +204,10 @@ impl Node for ClusterNode {
             .into_iter()
             .map(|shard| shard as _)
             .collect()
+    }
+
+    fn shard_of(&self, keys: &Keys) -> Option<Arc<dyn Node>> {
+        Some(self.shards.owner(keys.cluster_slot()?)?)
     }
 
     fn close(&self) {

@@ -107,6 +107,11 @@ impl Shards {
         }
     }
 
+    /// Returns the shard that owns `slot`, if it is known.
+    pub(super) fn owner(&self, slot: u16) -> Option<Arc<RedisNode>> {
+        Some(self.topology().server_for_slot(slot)?.1)
+    }
+
     /// Returns the fault for a command whose slot has no known owner.
     pub(super) fn no_route(&self) -> Fault {
         let why = "no server in the cluster is known to own the key's slot";
