@@ -7,7 +7,7 @@ use quorlock::testing::types::tag_for_slot;
 use quorlock::{ClientBuilder, ErrorKind, RestartGuard, blocking};
 use quorlock_test_support::{Cluster, ServerKind, eventually};
 
-use crate::rig::{LONG, patient, within};
+use crate::rig::{LONG, patient, value, within};
 
 /// Returns a lock name that is stored on `shard` of two.
 fn on_shard(shard: u16, name: impl std::fmt::Display) -> String {
@@ -113,4 +113,53 @@ fn hung_shard_does_not_block_renewals_on_the_other_shard() {
     let held = guards.iter().filter(|guard| guard.is_held()).count();
     cluster.servers[0].resume();
     assert_eq!(held, 10);
+}
+
+/// Starts one primary with one replica, and returns a connected client whose URL names only the primary.
+fn one_shard_with_one_seed(scheme: &str) -> (Cluster, blocking::Client) {
+    let cluster = Cluster::start_with(ServerKind::Valkey, 1, 1, "repl-diskless-sync-delay 0");
+    let [primary, replica] = &cluster.servers[..] else {
+        unreachable!()
+    };
+    eventually(LONG, "the slot map lists the replica", || {
+        // The map omits a replica that has not replicated anything yet.
+        primary.expect_ok(&["SET", "data", "1"]);
+        format!("{:?}", primary.command(&["CLUSTER", "SLOTS"]))
+            .contains(&format!("({})", replica.port()))
+    });
+    let client = connect(patient(), &format!("{scheme}://{}", primary.addr()));
+    let guard = client.mutex("a").acquire(within(30_000)).expect("free");
+    guard.release().expect("held");
+    (cluster, client)
+}
+
+#[test]
+fn replica_is_found_after_the_only_seed_stops() {
+    for scheme in ["redis+cluster", "redis"] {
+        let (cluster, client) = one_shard_with_one_seed(scheme);
+        cluster.servers[0].kill();
+        cluster.servers[1].expect_ok(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
+        let _guard = client.mutex("b").acquire(within(30_000)).expect(scheme);
+        assert!(value(&cluster.servers[1], "b").is_some());
+    }
+}
+
+#[test]
+fn replica_that_has_joined_another_cluster_is_not_used() {
+    let (cluster, client) = one_shard_with_one_seed("redis+cluster");
+    let other = &cluster.servers[1];
+    cluster.servers[0].kill();
+    other.expect_ok(&["CLUSTER", "RESET", "HARD"]);
+    other.expect_ok(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    eventually(LONG, "the other cluster accepts writes", || {
+        other.command(&["SET", "data", "1"]).error().is_none()
+    });
+    let monitor = other.monitor();
+    eventually(LONG, "the client has fetched the map twice", || {
+        let error = client.mutex("b").try_acquire(()).expect_err("no server");
+        assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+        let commands = monitor.commands();
+        let is_query = |args: &[String]| args.iter().any(|arg| arg == "SLOTS");
+        commands.iter().filter(|one| is_query(&one.args)).count() >= 2
+    });
 }

@@ -4,6 +4,7 @@
 //! connected when it first owns a slot, and closed when it owns none. Its index in the table never changes, because
 //! commands in flight refer to it.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -64,6 +65,10 @@ struct Topology {
     routes: Vec<Option<usize>>,
     /// All servers that have ever owned a slot.
     servers: Vec<Server>,
+    /// The addresses of the replicas in the latest slot map.
+    replicas: Vec<Endpoint>,
+    /// The cluster node ids of the primaries and replicas in the latest slot map.
+    ids: BTreeSet<Vec<u8>>,
     /// The error of the latest slot map query, or `None` if it succeeded.
     fault: Option<Fault>,
 }
@@ -85,6 +90,8 @@ impl Shards {
         let topology = Topology {
             routes: vec![None; usize::from(CLUSTER_SLOTS)],
             servers: Vec::new(),
+            replicas: Vec::new(),
+            ids: BTreeSet::new(),
             fault: None,
         };
         Shards {
@@ -184,15 +191,30 @@ impl Shards {
     pub(super) async fn query_slots(&self, turn: usize) -> Result<Vec<SlotRange>, Fault> {
         match self.kind {
             ClusterKind::Announced => {
-                let ranges = fetch_slots(&self.dialer, &self.endpoints(turn)).await?;
-                Ok(self.fall_back_to_seed(ranges).await)
+                match fetch_slots(&self.dialer, &self.endpoints(turn)).await {
+                    Ok(ranges) => Ok(self.fall_back_to_seed(ranges).await),
+                    Err(fault) => self.query_replicas(turn).await.ok_or(fault),
+                }
             }
             ClusterKind::SingleEndpoint => Ok(vec![SlotRange {
                 first: 0,
                 last: CLUSTER_SLOTS - 1,
                 at: self.dialer.config.address.own_endpoint(),
+                id: Vec::new(),
+                replicas: Vec::new(),
             }]),
         }
+    }
+
+    /// Fetches the slot map from the known replicas, one of which may have replaced the only known primary.
+    ///
+    /// A replica's address may belong to another cluster by now, which has none of this cluster's locks. The map must
+    /// therefore contain a known cluster node id.
+    async fn query_replicas(&self, turn: usize) -> Option<Vec<SlotRange>> {
+        let replicas = window(self.topology().replicas.clone(), turn);
+        let ranges = fetch_slots(&self.dialer, &replicas).await.ok()?;
+        let is_known = |range: &SlotRange| self.topology().ids.contains(&range.id);
+        ranges.iter().any(is_known).then_some(ranges)
     }
 
     /// Substitutes the URL's address if a single-shard cluster announces an unreachable one, as it does behind Docker
@@ -219,6 +241,7 @@ impl Shards {
     pub(super) fn update_slots(self: &Arc<Self>, ranges: Vec<SlotRange>) {
         let mut topology = self.topology();
         let mut routes = vec![None; usize::from(CLUSTER_SLOTS)];
+        topology.remember_members(&ranges);
         for range in ranges {
             let index = topology.find(&range.at);
             let index = index.unwrap_or_else(|| self.add(&mut topology, range.at, range.first));
@@ -342,10 +365,7 @@ impl Shards {
                 all.push(server.at.clone());
             }
         }
-        let first = turn.wrapping_mul(QUERIED_SERVERS_MAX) % all.len().max(1);
-        all.rotate_left(first);
-        all.truncate(QUERIED_SERVERS_MAX);
-        all
+        window(all, turn)
     }
 
     /// Returns a hash of the shards' connection numbers, which changes when any shard reconnects. Returns `None` if no
@@ -383,7 +403,27 @@ impl Shards {
     }
 }
 
+/// Returns the part of `servers` to query in this `turn`.
+fn window(mut servers: Vec<Endpoint>, turn: usize) -> Vec<Endpoint> {
+    let first = turn.wrapping_mul(QUERIED_SERVERS_MAX) % servers.len().max(1);
+    servers.rotate_left(first);
+    servers.truncate(QUERIED_SERVERS_MAX);
+    servers
+}
+
 impl Topology {
+    /// Replaces the known replicas and cluster node ids with those in `ranges`.
+    fn remember_members(&mut self, ranges: &[SlotRange]) {
+        self.replicas.clear();
+        self.ids = ranges.iter().map(|range| range.id.clone()).collect();
+        for (id, at) in ranges.iter().flat_map(|range| &range.replicas) {
+            if self.ids.insert(id.clone()) {
+                self.replicas.push(at.clone());
+            }
+        }
+        self.ids.retain(|id| !id.is_empty());
+    }
+
     /// Returns the index and the node of the shard that owns `slot`.
     fn server_for_slot(&self, slot: u16) -> Option<(usize, Arc<RedisNode>)> {
         self.server(self.routes[usize::from(slot)]?)

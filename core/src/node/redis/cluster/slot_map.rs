@@ -19,6 +19,10 @@ pub(super) struct SlotRange {
     pub(super) first: u16,
     pub(super) last: u16,
     pub(super) at: Endpoint,
+    /// The cluster node id of the primary. Empty if the server reports none.
+    pub(super) id: Vec<u8>,
+    /// The cluster node id and the address of each replica.
+    pub(super) replicas: Vec<(Vec<u8>, Endpoint)>,
 }
 
 /// An entry of a `CLUSTER SLOTS` reply, whose host may be missing.
@@ -26,7 +30,14 @@ pub(super) struct SlotRange {
 struct ReportedRange {
     first: u16,
     last: u16,
-    /// The cluster node id of the primary.
+    primary: ReportedServer,
+    replicas: Vec<ReportedServer>,
+}
+
+/// A primary or a replica in a [`ReportedRange`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct ReportedServer {
+    /// The cluster node id.
     id: Vec<u8>,
     host: ReportedHost,
     port: u16,
@@ -81,6 +92,7 @@ pub(super) async fn fetch_slots(
     for (reported, _) in &mut reports {
         let unknown = reported
             .iter_mut()
+            .map(|range| &mut range.primary)
             .filter(|one| one.host == ReportedHost::Unknown);
         unknown.for_each(|one| one.host = ReportedHost::SameAsQueried(None));
     }
@@ -91,8 +103,8 @@ pub(super) async fn fetch_slots(
 /// still missing.
 fn resolve_ranges(reports: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotRange>> {
     let (first, queried) = reports.first()?;
-    let address = |one: &ReportedRange, queried: &Endpoint, all: &[ReportedRange]| {
-        let same = |other: &ReportedRange| {
+    let address = |one: &ReportedServer, queried: &Endpoint, all: &[ReportedRange]| {
+        let same = |ReportedRange { primary: other, .. }: &ReportedRange| {
             other.id != one.id
                 && other.port == one.port
                 && matches!(other.host, ReportedHost::SameAsQueried(_))
@@ -107,19 +119,27 @@ fn resolve_ranges(reports: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<Slo
             ReportedHost::Unknown => None,
         }
     };
-    let range = |one: &ReportedRange| {
+    let replica = |one: &ReportedServer| {
+        let (host, port) = (address(one, queried, first)?, one.port);
+        Some((one.id.clone(), Endpoint { host, port }))
+    };
+    let range = |range: &ReportedRange| {
+        let one = &range.primary;
         let others = reports.iter().flat_map(|(reported, queried)| {
-            let alike = reported.iter().filter(|other| other.id == one.id);
+            let primaries = reported.iter().map(|other| &other.primary);
+            let alike = primaries.filter(|other| other.id == one.id);
             alike.filter_map(|other| address(other, queried, reported))
         });
         let host = address(one, queried, first).or_else(|| others.into_iter().next())?;
         Some(SlotRange {
-            first: one.first,
-            last: one.last,
+            first: range.first,
+            last: range.last,
             at: Endpoint {
                 host,
                 port: one.port,
             },
+            id: one.id.clone(),
+            replicas: range.replicas.iter().filter_map(replica).collect(),
         })
     };
     first.iter().map(range).collect()
@@ -164,19 +184,31 @@ fn parse_range(entry: &RespValue) -> Option<ReportedRange> {
     let [
         RespValue::Int(first),
         RespValue::Int(last),
-        RespValue::List(primary),
-        ..,
+        primary,
+        replicas @ ..,
     ] = &entry[..]
     else {
-        return None;
-    };
-    let [host, RespValue::Int(port), more @ ..] = &primary[..] else {
         return None;
     };
     let slot = |number: &i64| {
         u16::try_from(*number)
             .ok()
             .filter(|slot| *slot < CLUSTER_SLOTS)
+    };
+    Some(ReportedRange {
+        first: slot(first)?,
+        last: slot(last)?,
+        primary: parse_server(primary)?,
+        replicas: replicas.iter().filter_map(parse_server).collect(),
+    })
+}
+
+fn parse_server(server: &RespValue) -> Option<ReportedServer> {
+    let RespValue::List(server) = server else {
+        return None;
+    };
+    let [host, RespValue::Int(port), more @ ..] = &server[..] else {
+        return None;
     };
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).ok().map(str::to_owned);
     // Since Redis 7, the metadata has the `ip` or `hostname` that is not the preferred endpoint.
@@ -196,9 +228,7 @@ fn parse_range(entry: &RespValue) -> Option<ReportedRange> {
         }
         _ => None,
     };
-    Some(ReportedRange {
-        first: slot(first)?,
-        last: slot(last)?,
+    Some(ReportedServer {
         id: match more.first() {
             Some(RespValue::Bytes(id)) => id.clone(),
             _ => Vec::new(),
