@@ -321,7 +321,7 @@ pub struct CWarning {
     /// `no_channels`, `unguarded`, `run_unknown`, `active_replicas`, `no_persistence`, `weak_vote`,
     /// `few_replicas`, `unreachable`, `refuses_writes`, `too_slow`, `even_nodes`, `no_spare`,
     /// `unreadable_ca`, `sentinel_acl`, `hostname_unchecked`, `prefix_whitespace`, `sentinel_down`,
-    /// `sentinel_unwatched`, `low_memory`, `slow_failover`, `address_mismatch`.
+    /// `sentinel_unwatched`, `low_memory`, `slow_failover`, `address_mismatch`, `wrong_clock`.
     pub name: *const c_char,
     /// A description of the problem and its fix, for people to read. The wording can change between
     /// versions.

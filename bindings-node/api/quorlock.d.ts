@@ -2782,7 +2782,7 @@ export interface NodeHealth {
 /** A problem that a health check found. */
 export interface HealthWarning {
     /** The stable name of the problem. */
-    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl' | 'hostname_unchecked' | 'prefix_whitespace' | 'sentinel_down' | 'sentinel_unwatched' | 'low_memory' | 'slow_failover' | 'address_mismatch';
+    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl' | 'hostname_unchecked' | 'prefix_whitespace' | 'sentinel_down' | 'sentinel_unwatched' | 'low_memory' | 'slow_failover' | 'address_mismatch' | 'wrong_clock';
     /**
      * A description of the problem and its fix, for people to read. The wording can change
      * between versions.

@@ -308,6 +308,7 @@ export interface HealthWarning {
     | 'low_memory'
     | 'slow_failover'
     | 'address_mismatch'
+    | 'wrong_clock'
   /**
    * A description of the problem and its fix, for people to read. The wording can change
    * between versions.

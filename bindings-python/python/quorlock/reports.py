@@ -292,7 +292,7 @@ class HealthWarning:
     ``no_persistence``, ``weak_vote``, ``few_replicas``, ``unreachable``, ``refuses_writes``,
     ``too_slow``, ``even_nodes``, ``no_spare``, ``unreadable_ca``, ``sentinel_acl``,
     ``hostname_unchecked``, ``prefix_whitespace``, ``sentinel_down``, ``sentinel_unwatched``,
-    ``low_memory``, ``slow_failover``, ``address_mismatch``.
+    ``low_memory``, ``slow_failover``, ``address_mismatch``, ``wrong_clock``.
     """
     message: str
     """A description of the problem and its fix, for people to read. The wording can change between

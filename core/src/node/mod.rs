@@ -9,6 +9,7 @@
 mod blocking_thread;
 mod memory;
 mod redis;
+mod server_time;
 mod submission;
 mod vote_status;
 
@@ -31,6 +32,7 @@ pub use redis::TlsFailure;
 pub use redis::{ClusterNode, RedisNode, RedisSettings, check_identity, check_urls};
 #[cfg(feature = "testing")]
 pub use redis::{RedisPipeline, SimulatedNetwork, SimulatedStream};
+pub use server_time::ServerTime;
 pub use submission::{CancelFlag, Listener, Mailbox, Responder, Response, Submission};
 pub(crate) use vote_status::ALTERNATING_SERVERS;
 pub use vote_status::{LastMarkerCheck, MarkerConfig, VoteStatus};
@@ -78,6 +80,12 @@ pub trait Node: Send + Sync + 'static {
     /// Returns the unique id of the server process that the latest connection reached, even if that connection is now
     /// closed. Returns `None` if the server reports no such id.
     fn last_server_id(&self) -> Option<Arc<str>> {
+        None
+    }
+
+    /// Returns the server's time according to the latest reading, even if that connection is now closed. Returns `None`
+    /// if the server denies `TIME`. For a cluster, use the time of each of [`Node::shards`].
+    fn server_time(&self) -> Option<ServerTime> {
         None
     }
 

@@ -95,21 +95,19 @@ impl Capabilities {
     }
 }
 
-/// The smallest proposal that is a Unix time in microseconds. Scripts do not raise a smaller proposal to the server's
-/// time. For example, 0 only increments the counter, which works even if the ACL denies `TIME`.
-pub const TIMESTAMP_MIN: u64 = 1_500_000_000_000_000;
+/// The largest difference at which two clocks count as agreeing. Scripts also cap a proposal this far ahead of the
+/// server's clock.
+pub const CLOCK_TOLERANCE_MICROS: u64 = 1_000_000;
 
 /// Returns true if `proposal` may be sent with plain commands, `since` after the server's clock read `micros`.
 ///
-/// Proposals come from the client's wall clock. A fast clock must not push the counters into the future, and a slow
-/// clock must not restart lost counters in the past. Scripts correct a proposal that is more than one second from the
-/// server's clock. This function applies the same limits on the client, with an allowance for clock drift.
+/// Scripts cap a proposal that is ahead of the server's clock. This function applies the same limit on the client, with
+/// an allowance for clock drift.
 pub fn is_plausible_proposal(proposal: u64, micros: u64, since: std::time::Duration) -> bool {
     let since = u64::try_from(since.as_micros()).unwrap_or(u64::MAX);
-    let tolerance = 1_000_000 + (since / 64).min(10_000_000);
+    let tolerance = CLOCK_TOLERANCE_MICROS + (since / 64).min(10_000_000);
     let now = micros.saturating_add(since);
-    let is_behind = (TIMESTAMP_MIN..now.saturating_sub(tolerance)).contains(&proposal);
-    !is_behind && proposal <= now.saturating_add(tolerance).min(FencingToken::LIMIT - 1)
+    proposal <= now.saturating_add(tolerance).min(FencingToken::LIMIT - 1)
 }
 
 /// A command that deletes a key only if it has a given value.

@@ -258,6 +258,8 @@ pub enum Command {
     RefreshInfo,
     /// Reads only the memory settings, which show whether the server may evict locks.
     MemoryInfo,
+    /// Reads the clock of one server.
+    Time,
     /// Acquires, renews and releases a reserved key like a real lock, as a health check.
     Trial {
         /// The reserved key. In a cluster, each server has a different hash tag appended.
@@ -599,6 +601,7 @@ impl Command {
             Command::Info
             | Command::RefreshInfo
             | Command::MemoryInfo
+            | Command::Time
             | Command::Trial { .. }
             | Command::Ping { .. }
             | Command::Scan(_)

@@ -257,6 +257,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
                 out.command(&["CONFIG", "GET", "cluster-node-timeout"]);
             }
         }
+        Command::Time => out.command(&["TIME"]),
         Command::MemoryInfo => out.command(&["INFO", "memory"]),
         // With XX on a missing key, nothing is persisted or replicated. A server that rejects writes still rejects it.
         Command::Trial {

@@ -19,7 +19,9 @@ mod scan;
 mod script;
 mod trial;
 
-pub use capabilities::{Capabilities, CompareDelete, TIMESTAMP_MIN, is_plausible_proposal};
+pub use capabilities::{
+    CLOCK_TOLERANCE_MICROS, Capabilities, CompareDelete, is_plausible_proposal,
+};
 pub use command::{
     Claim, ClientId, Command, HistoryChange, JobMark, QueuePosition, Release, Renewal, Scan,
     SpentTicket, TurnAction, WaiterId, Wake,
@@ -30,7 +32,7 @@ pub use encode::encode;
 pub use error_reply::{Redirect, classify};
 pub(crate) use marker::START_TIME_PREFIX;
 pub use marker::{Marker, MarkerOp, MarkerState, MarkerUpdate, is_same_run};
-pub(crate) use parse::{config_duration, config_value};
+pub(crate) use parse::{config_duration, config_value, parse_time};
 pub use parse::{parse, waiter_number};
 pub use reply::{
     FenceStatus, Grant, LockView, QueueStatus, Refusal, RefusalKind, ReleaseStatus, RenewStatus,

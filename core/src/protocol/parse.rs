@@ -159,6 +159,9 @@ fn parse_main(
         (Command::LongestWait { .. }, RespValue::Int(ms)) => Ok(Reply::Waited(
             u64::try_from(ms).ok().map(Duration::from_millis),
         )),
+        (Command::Time, time) => parse_time(&time)
+            .map(Reply::Time)
+            .ok_or_else(unexpected_reply),
         (Command::Ping { .. }, _) => Ok(Reply::Ok),
         (Command::Info | Command::MemoryInfo, RespValue::Bytes(bytes)) => {
             Ok(Reply::Info(Box::new(parse_info(&bytes))))
@@ -500,6 +503,20 @@ pub(super) fn parse_refresh(
         append_only,
         ..ServerInfo::default()
     })))
+}
+
+/// Parses the response to `TIME` into a Unix time in microseconds.
+pub fn parse_time(response: &RespValue) -> Option<u64> {
+    let RespValue::List(parts) = response else {
+        return None;
+    };
+    let [RespValue::Bytes(seconds), RespValue::Bytes(micros)] = &parts[..] else {
+        return None;
+    };
+    let number = |bytes: &[u8]| std::str::from_utf8(bytes).ok()?.parse::<u64>().ok();
+    number(seconds)?
+        .checked_mul(1_000_000)?
+        .checked_add(number(micros)?)
 }
 
 /// Returns the value of the parameter `name`, which is in milliseconds.

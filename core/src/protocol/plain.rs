@@ -81,6 +81,7 @@ pub(super) fn works_without_scripts(command: &Command, caps: &Capabilities) -> b
         Command::Info
         | Command::RefreshInfo
         | Command::MemoryInfo
+        | Command::Time
         | Command::Trial { .. }
         | Command::Scan(_)
         | Command::ReadTicketNote { .. }

@@ -58,6 +58,8 @@ pub enum Reply {
         /// The cursor of the next page, if there is one.
         cursor: Option<String>,
     },
+    /// The server's Unix time in microseconds.
+    Time(u64),
     /// The server's properties.
     Info(Box<ServerInfo>),
     /// The node's restart marker.

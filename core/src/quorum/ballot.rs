@@ -29,6 +29,7 @@ use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{NodeSet, PerNode};
 use crate::quorum::reservation::Reservation;
 use crate::quorum::round::Round;
+use crate::quorum::token_time::{correct_proposal, propose};
 use crate::types::{BootTime, Fencing, FencingToken, InjectedBug, Keys, OwnerToken, deadline};
 
 /// A successfully acquired lock.
@@ -81,6 +82,8 @@ pub(crate) struct Ballot<'a> {
     counters: PerNode<FenceStatus>,
     /// The fencing token that this attempt proposed.
     proposed: Option<FencingToken>,
+    /// The proposal, if it may be far behind the clocks of the nodes.
+    unconfirmed: Option<u64>,
     start: BootTime,
     deadline: BootTime,
     timeout: Duration,
@@ -126,6 +129,7 @@ impl<'a> Ballot<'a> {
             },
             counters: smallvec![FenceStatus::Unused; nodes.size()],
             proposed: None,
+            unconfirmed: None,
             start,
             deadline: valid_until,
             timeout,
@@ -135,7 +139,13 @@ impl<'a> Ballot<'a> {
 
     /// Returns the claim to send to the nodes, with a new proposal for the fencing token.
     pub(crate) fn new_claim(&mut self) -> Claim {
-        let proposal = self.nodes.env.proposal();
+        let proposal = propose(self.nodes);
+        // Grants of an earlier claim of this attempt can still count, so keep its unconfirmed proposal.
+        let unconfirmed = proposal.filter(|proposal| !proposal.is_confirmed);
+        self.unconfirmed = self
+            .unconfirmed
+            .or(unconfirmed.map(|proposal| proposal.micros));
+        let proposal = proposal.map(|proposal| proposal.micros);
         self.proposed = proposal.and_then(FencingToken::new);
         Claim {
             keys: self.held.keys.clone(),
@@ -223,19 +233,20 @@ impl<'a> Ballot<'a> {
         if agreement == Agreement::Impossible && self.may_fence_with(&[Vote::Pending]) {
             agreement = Box::pin(self.await_fencing_majority()).await;
         }
+        let mut minimum = None;
+        if let Some(proposal) = self
+            .unconfirmed
+            .filter(|_| agreement != Agreement::Impossible)
+        {
+            minimum = Box::pin(self.discard_outdated_counters(proposal)).await;
+            agreement = self.agreement();
+        }
         match agreement {
             Agreement::Token(token) => Ok(Some(token)),
             Agreement::WriteBack if self.nodes.env.bugs.has(InjectedBug::FenceWithoutWriteBack) => {
                 Ok(self.highest_counter().or(self.proposed))
             }
-            Agreement::WriteBack => {
-                let token = Box::pin(self.write_back()).await?;
-                self.nodes
-                    .env
-                    .proposals
-                    .learn(token, self.nodes.env.clock.wall_micros());
-                Ok(Some(token))
-            }
+            Agreement::WriteBack => Box::pin(self.write_back(minimum)).await.map(Some),
             Agreement::Impossible if settings.fencing == Fencing::Required => {
                 // The configuration is at fault only if a later attempt cannot succeed either.
                 if self.may_fence_with(&[Vote::Against]) {
@@ -250,6 +261,20 @@ impl<'a> Ballot<'a> {
             }
             Agreement::Impossible => Ok(None),
         }
+    }
+
+    /// Checks an unconfirmed `proposal` against the clocks of the nodes. If it was far behind, requires every counter to
+    /// increase again, and returns the time to raise the counters to.
+    async fn discard_outdated_counters(&mut self, proposal: u64) -> Option<u64> {
+        let (age, tally) = (self.nodes.env.now().since(self.start), &self.tally);
+        let has_granted = |node| tally.vote(node) == Vote::For;
+        let time = correct_proposal(self.nodes, proposal, age, has_granted, self.timeout).await?;
+        for counter in &mut self.counters {
+            if *counter != FenceStatus::Unused {
+                *counter = FenceStatus::ProposalTooLow;
+            }
+        }
+        Some(time)
     }
 
     /// Compares the fencing counters of the nodes that have granted so far.
@@ -307,11 +332,14 @@ impl<'a> Ballot<'a> {
     /// Brings the counters of a majority to the same value, and returns that value.
     ///
     /// A granting node whose counter did not increase must first increase it. A node with a lower counter is raised to
-    /// the highest value. A reply can reveal a still higher value, which then becomes the target.
-    async fn write_back(&mut self) -> Result<FencingToken, FailReason> {
+    /// the highest value. A reply can reveal a still higher value, which then becomes the target. Counters that
+    /// must increase are raised to at least `minimum`.
+    async fn write_back(&mut self, minimum: Option<u64>) -> Result<FencingToken, FailReason> {
         self.extend_timeout();
         let quorum = self.nodes.quorum();
-        let increase = self.raise_request(self.nodes.env.proposal().unwrap_or(0), true);
+        let proposal = propose(self.nodes);
+        let to = proposal.map(|proposal| proposal.micros).max(minimum);
+        let increase = self.raise_request(to.unwrap_or(0), true);
         // The last request to each node: `Some(None)` to increase the counter, `Some(Some(target))` to raise it to a
         // target.
         let mut last_request = vec![None; self.counters.len()];
@@ -353,6 +381,10 @@ impl<'a> Ballot<'a> {
             if let Some(target) = self.highest_counter() {
                 let at_target = |&&counted: &&FenceStatus| counted == FenceStatus::Raised(target);
                 if self.counters.iter().filter(at_target).count() >= quorum {
+                    let env = &self.nodes.env;
+                    let wall_error = proposal.map_or(0, |proposal| proposal.wall_error);
+                    let now = env.clock.wall_micros().saturating_add_signed(wall_error);
+                    env.proposals.learn(target, now);
                     return Ok(target);
                 }
             }

@@ -22,10 +22,9 @@ use tokio::time::Instant;
 
 use crate::config::{LeaseOptions, Settings};
 use crate::node::MarkerConfig;
-use crate::protocol::TIMESTAMP_MIN;
 use crate::quorum::fencing::TokenProposer;
 use crate::types::{
-    BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, Keys, OwnerLabel, OwnerToken,
+    BootTime, Clock, Entropy, InjectedBug, InjectedBugs, Keys, OwnerLabel, OwnerToken,
 };
 
 /// A background task, which may outlive the call that started it.
@@ -127,17 +126,6 @@ impl Environment {
         self.entropy.fill(&mut bytes);
         let fraction = u64::from_le_bytes(bytes) >> 11;
         max.mul_f64(fraction as f64 / (1u64 << 53) as f64)
-    }
-
-    /// Returns the next fencing token to propose, or `None` if fencing is off.
-    pub fn proposal(&self) -> Option<u64> {
-        // A clock that was never set must still propose a timestamp, which the servers then correct.
-        let next = || {
-            self.proposals
-                .next(self.clock.wall_micros())
-                .max(TIMESTAMP_MIN)
-        };
-        (self.settings.fencing != Fencing::Off).then(next)
     }
 }
 

@@ -10,18 +10,24 @@
 //! See "Fencing tokens" in `docs/internals/proofs.md`. The requests are sent by `ballot.rs`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::protocol::FenceStatus;
 use crate::types::FencingToken;
 
 /// The source of one client's proposals for fencing tokens.
 ///
-/// A proposal is the Unix time in microseconds, plus an offset learned from the last token that needed a second step.
-/// The offset lets a client whose wall clock is behind still agree on a token in one round trip.
+/// A proposal is the Unix time in microseconds (see `token_time.rs`), plus an offset learned from the last token that
+/// needed a second step. The offset lets a client whose clock is slightly behind still agree in one round trip.
 #[derive(Debug, Default)]
 pub struct TokenProposer {
     last: AtomicU64,
     clock_offset: AtomicU64,
+    /// When the client last requested the servers' clocks because they disagreed.
+    reread_at: Mutex<Option<Instant>>,
 }
 
 impl TokenProposer {
@@ -35,6 +41,26 @@ impl TokenProposer {
         {
             Ok(last) | Err(last) => at.max(last.saturating_add(1)),
         }
+    }
+
+    /// Forgets the learned offset and earlier proposals, and returns `now` as the next proposal.
+    pub(crate) fn restart(&self, now: u64) -> u64 {
+        self.clock_offset.store(0, Ordering::Relaxed);
+        self.last.store(now, Ordering::Relaxed);
+        now
+    }
+
+    /// Returns true at most once in each `interval`.
+    pub(crate) fn is_reread_due(&self, interval: Duration) -> bool {
+        let mut reread_at = self
+            .reread_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_due = reread_at.is_none_or(|at| at.elapsed() >= interval);
+        if is_due {
+            *reread_at = Some(Instant::now());
+        }
+        is_due
     }
 
     /// Adjusts future proposals after the nodes agreed on `token` instead of the proposal, at time `wall_micros`.

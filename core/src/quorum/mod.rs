@@ -47,6 +47,7 @@ mod reservation;
 mod restart_guard;
 mod round;
 mod runs;
+mod token_time;
 mod turn;
 
 pub use addresses::{AddressRecorder, find_other_addresses};
@@ -84,4 +85,5 @@ pub use reservation::Reservation;
 pub use restart_guard::{VotingChange, monitor_restarts};
 pub use round::{Round, Sent};
 pub use runs::{exchange_history, send_history_change};
+pub(crate) use token_time::{read_clocks, servers};
 pub use turn::{ask_for_turn, read_backlog, report_parked, report_turn};

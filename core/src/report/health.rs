@@ -14,12 +14,12 @@ use tokio::time::Instant;
 
 use crate::config::NodeAddress;
 use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus};
-use crate::node::VoteStatus;
+use crate::node::{Node, VoteStatus};
 use crate::protocol::{Command, Reply, Request, ServerInfo};
-use crate::quorum::{NodeSet, Round, find_other_addresses};
+use crate::quorum::{NodeSet, Round, find_other_addresses, read_clocks, servers};
 use crate::report::schema::report;
 use crate::report::warnings::{
-    Warning, failover_warning, handshake_warnings, hostname_warning, memory_warning,
+    Warning, clock_warning, failover_warning, handshake_warnings, hostname_warning, memory_warning,
     prefix_warning, sentinel_warnings,
 };
 use crate::runtime::locked;
@@ -118,10 +118,11 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
         .connect_timeout
         .max(settings.stall_timeout(settings.ttl));
     nodes.wait_connected(Instant::now() + probe_timeout).await;
-    let ((infos, outcomes), other_addresses) = tokio::join!(
+    let ((infos, outcomes), other_addresses, wrong_clocks) = tokio::join!(
         biased;
         probe_nodes(nodes, cache, probe_timeout, node_timeout),
         find_other_addresses(nodes, probe_timeout),
+        clock_warnings(nodes, probe_timeout),
     );
     let statuses: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
     let results = infos.iter().zip(outcomes).zip(&statuses);
@@ -176,6 +177,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
     for (index, other) in other_addresses {
         warnings.push(Warning::AddressMismatch(reports[index].node.clone(), other));
     }
+    warnings.extend(wrong_clocks);
     warnings.extend(prefix_warning(settings));
     if reports.len() < 3 {
         warnings.push(Warning::NoSpare(reports.len()));
@@ -200,6 +202,19 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
         quorum: nodes.quorum(),
         warnings,
     }
+}
+
+/// Reads the clock of every server, and returns a warning for each clock that differs from the client's.
+async fn clock_warnings(nodes: &NodeSet, timeout: Duration) -> Vec<Warning> {
+    let started = Instant::now();
+    read_clocks(nodes, Duration::ZERO, timeout).await;
+    let warning_for = |server: Arc<dyn Node>| {
+        let time = server
+            .server_time()
+            .filter(|time| time.age <= started.elapsed())?;
+        clock_warning(server.address(), time, nodes.env.clock.wall_micros())
+    };
+    servers(nodes).filter_map(warning_for).collect()
 }
 
 /// Returns each node's server information and the outcome of its trial lock.

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use crate::config::{NodeAddress, Settings};
 use crate::error::{Fault, words};
-use crate::node::{ALTERNATING_SERVERS, Node, VoteStatus};
-use crate::protocol::{Capabilities, ServerInfo};
+use crate::node::{ALTERNATING_SERVERS, Node, ServerTime, VoteStatus};
+use crate::protocol::{CLOCK_TOLERANCE_MICROS, Capabilities, ServerInfo};
 use crate::report::schema::{Kind, report};
 use crate::types::{Fencing, wake_channel};
 
@@ -92,6 +92,9 @@ pub enum Warning {
     /// A client that recently waited for a lock uses another address for this node, which is the second value. The two
     /// clients wait in different queues, and can starve each other.
     AddressMismatch(String, String),
+    /// The server's clock differs from this client's by more than a second. The second value is the difference in
+    /// milliseconds, which is positive if the server's clock is ahead.
+    WrongClock(String, i64),
 }
 
 report! {
@@ -136,6 +139,7 @@ impl Warning {
         Warning::LowMemory(..) => "low_memory",
         Warning::SlowFailover(..) => "slow_failover",
         Warning::AddressMismatch(..) => "address_mismatch",
+        Warning::WrongClock(..) => "wrong_clock",
     }
 
     fn message(&self) -> String {
@@ -154,7 +158,10 @@ impl Warning {
             | Warning::SentinelDown(..)
             | Warning::SentinelUnwatched(..) => 5,
             Warning::NoPersistence(_) => 6,
-            Warning::WeakVote(_) | Warning::SentinelAcl(_) | Warning::SlowFailover(..) => 7,
+            Warning::WeakVote(_)
+            | Warning::SentinelAcl(_)
+            | Warning::SlowFailover(..)
+            | Warning::WrongClock(..) => 7,
             Warning::NoChannels(..) | Warning::UnreadableCa(..) | Warning::HostnameUnchecked(_) => {
                 8
             }
@@ -258,6 +265,15 @@ impl fmt::Display for Warning {
                  can starve the other. Use the same address in every client. This warning clears up to 10 minutes \
                  after the change"
             ),
+            Warning::WrongClock(node, ahead_ms) => write!(
+                f,
+                "{node} has a clock that is {} s {} this client's clock. Fencing tokens follow the clocks of a \
+                 majority of the nodes, and schedules follow the client's clock. Compare both machines with an NTP \
+                 server, and correct the wrong clock. Setting a server's clock forward expires its locks early, so \
+                 keep the server stopped for the maximum TTL in use when you do that",
+                ahead_ms.unsigned_abs().saturating_add(500) / 1000,
+                if *ahead_ms > 0 { "ahead of" } else { "behind" }
+            ),
             Warning::FewReplicas(node, connected, required) => write!(
                 f,
                 "{node} cannot vote: min_replicas is {required}, but the number of connected replicas is {connected}. \
@@ -334,6 +350,14 @@ const LOW_MEMORY_PERCENT: u64 = 80;
 pub(super) fn memory_warning(node: &str, info: &ServerInfo) -> Option<Warning> {
     let percent = info.memory_percent?;
     (percent >= LOW_MEMORY_PERCENT).then(|| Warning::LowMemory(node.to_owned(), percent))
+}
+
+/// Returns a warning if the server's `time` certainly differs too much from the client's Unix time `wall_micros`.
+pub(super) fn clock_warning(node: &str, time: ServerTime, wall_micros: u64) -> Option<Warning> {
+    let nearest = wall_micros.clamp(time.earliest, time.latest);
+    let ahead_ms = (nearest / 1000).cast_signed() - (wall_micros / 1000).cast_signed();
+    (nearest.abs_diff(wall_micros) > CLOCK_TOLERANCE_MICROS)
+        .then(|| Warning::WrongClock(node.to_owned(), ahead_ms))
 }
 
 /// The time allowed for the election, the promotion and the client's reconnect, after a crash has been detected.

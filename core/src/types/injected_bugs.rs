@@ -76,7 +76,7 @@ injected_bugs! {
     CountBeforeSet,
     /// Releases and renewals do not raise the fencing counter.
     FenceFromGrantsOnly,
-    /// A script accepts a proposed fencing token that is far behind the server's clock.
+    /// The client proposes its wall clock as the fencing token, even if it is far behind the servers' clocks.
     SlowProposalAccepted,
     /// An adoption sets the new owner without checking the old owner.
     AdoptWithoutCompare,
@@ -310,7 +310,6 @@ impl InjectedBug {
                     "redis.call('SET', lock, token, 'PX', ttl_ms)",
                 ),
             ],
-            InjectedBug::SlowProposalAccepted => &[("proposal < now - 1000000", "false")],
             InjectedBug::LateRenewalShortens => &[("left > tonumber(ttl_ms)", "false")],
             InjectedBug::RenewalSequenceIgnored => &[("> tonumber(sequence)", "< 0")],
             InjectedBug::AdoptWithoutCompare => {

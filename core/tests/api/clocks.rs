@@ -41,7 +41,7 @@ impl Clock for Clocks {
 }
 
 /// Never the same bytes twice.
-struct Counting(AtomicU64, fn());
+pub(crate) struct Counting(pub(crate) AtomicU64, pub(crate) fn());
 
 impl Entropy for Counting {
     fn fill(&self, bytes: &mut [u8]) {
@@ -53,7 +53,7 @@ impl Entropy for Counting {
     }
 }
 
-struct OnTokio;
+pub(crate) struct OnTokio;
 
 impl Spawn for OnTokio {
     fn spawn(&self, task: Task) {

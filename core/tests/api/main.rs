@@ -43,6 +43,8 @@ mod telemetry;
 mod terms;
 mod tickets;
 #[cfg(feature = "testing")]
+mod token_clocks;
+#[cfg(feature = "testing")]
 mod turn_feedback;
 #[cfg(feature = "testing")]
 mod turns;

@@ -96,6 +96,7 @@ fn example_warnings() -> Vec<Warning> {
             ms(51_000),
         ),
         Warning::AddressMismatch(node(), "redis://localhost:7001".to_owned()),
+        Warning::WrongClock(node(), 7_200_000),
         Warning::PrefixWhitespace,
         Warning::UnreadableCa("rediss://127.0.0.1:7001".to_owned(), String::new()),
         Warning::SentinelAcl(node()),

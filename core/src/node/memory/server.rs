@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::error::{Fault, FaultClass};
 use crate::node::memory::store::MemoryStore;
-use crate::node::{ConnectionState, Node, Submission, VoteStatus};
+use crate::node::{ConnectionState, Node, ServerTime, Submission, VoteStatus};
 use crate::protocol::{
     Capabilities, Claim, ClientId, Command, CompareDelete, Reply, Request, is_plausible_proposal,
 };
@@ -239,6 +239,10 @@ impl Node for MemoryNode {
 
     fn capabilities(&self) -> Option<Capabilities> {
         self.link.borrow().capabilities()
+    }
+
+    fn server_time(&self) -> Option<ServerTime> {
+        Some(ServerTime::exact(self.server.now_micros()))
     }
 
     fn close(&self) {

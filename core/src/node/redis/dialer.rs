@@ -26,6 +26,7 @@ use crate::node::redis::faults::{
 use crate::node::redis::sentinel::{Primary, Sentinels};
 use crate::node::redis::settings::NodeConfig;
 use crate::node::redis::transport::{Resolver, TcpStream, Tls, TlsFailure, connect};
+use crate::node::server_time::ClockReading;
 use crate::platform::connect_to_path;
 use crate::protocol::{Encoded, RespValue, waiter_number};
 
@@ -36,6 +37,8 @@ pub(super) struct Dialer {
     pub(super) sentinels: Sentinels,
     /// The id of the server process that the latest handshake reached. See [`crate::node::Node::last_server_id`].
     pub(super) last_server_id: watch::Sender<Option<Arc<str>>>,
+    /// The latest reading of the server's clock. See [`crate::node::Node::server_time`].
+    pub(super) clock: watch::Sender<Option<ClockReading>>,
     resolver: Resolver,
     tls_probe: TlsProbe,
 }
@@ -48,6 +51,7 @@ impl Dialer {
             sentinels: Sentinels::new(&config.address.target),
             config,
             last_server_id: watch::Sender::default(),
+            clock: watch::Sender::default(),
             resolver: Resolver::default(),
             tls_probe: TlsProbe::default(),
         }

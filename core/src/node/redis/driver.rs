@@ -38,8 +38,11 @@ use crate::node::redis::sentinel::View;
 use crate::node::redis::sentinel_watcher::watch_sentinels;
 use crate::node::redis::session::{Opened, Session, open_session};
 use crate::node::redis::settings::{ClusterKind, NodeConfig};
+use crate::node::server_time::ClockReading;
 use crate::node::submission::Completions;
-use crate::node::{ConnectionState, Degradation, Node, SentinelProblems, Submission, VoteStatus};
+use crate::node::{
+    ConnectionState, Degradation, Node, SentinelProblems, ServerTime, Submission, VoteStatus,
+};
 use crate::protocol::{
     Capabilities, Command, Marker, MarkerState, Redirect, Reply, RespValue, parse,
 };
@@ -57,6 +60,7 @@ pub struct RedisNode {
     send_queue: Arc<SendQueue>,
     state: watch::Receiver<ConnectionState>,
     last_server_id: watch::Receiver<Option<Arc<str>>>,
+    clock: watch::Receiver<Option<ClockReading>>,
     sentinels: watch::Receiver<View>,
 }
 
@@ -90,6 +94,10 @@ impl Node for RedisNode {
 
     fn last_server_id(&self) -> Option<Arc<str>> {
         self.last_server_id.borrow().clone()
+    }
+
+    fn server_time(&self) -> Option<ServerTime> {
+        self.clock.borrow().map(ClockReading::estimate)
     }
 
     fn shards(&self) -> Vec<Arc<dyn Node>> {
@@ -156,6 +164,7 @@ impl Driver {
             send_queue: Arc::clone(&send_queue),
             state: state.subscribe(),
             last_server_id: dialer.last_server_id.subscribe(),
+            clock: dialer.clock.subscribe(),
             sentinels: dialer.sentinels.view.subscribe(),
         };
         let driver = Driver {
@@ -568,6 +577,9 @@ impl Driver {
         }
         let result = parse(command, &entry.capabilities, in_flight.replies.drain(..));
         let result = with_info_fallback(result, command, &in_flight.handshake);
+        if matches!(***command, Command::Time) {
+            self.apply_time_reply(&mut in_flight.handshake, &result, entry.sent_at);
+        }
         let outdated = self.apply_marker_reply(&mut in_flight.handshake, command, &result);
         in_flight.outdated = in_flight.outdated.take().or(outdated);
         let mut result = in_flight
@@ -672,6 +684,20 @@ impl Driver {
             _ => {}
         }
         None
+    }
+
+    /// Records the result of a `TIME` command that was sent at `sent_at`.
+    fn apply_time_reply(
+        &self,
+        handshake: &mut Handshake,
+        result: &Result<Reply, Fault>,
+        sent_at: Instant,
+    ) {
+        handshake.is_rereading_clock = false;
+        if let Ok(Reply::Time(micros)) = result {
+            handshake.clock = Some(ClockReading::new(*micros, sent_at));
+            self.dialer.clock.send_replace(handshake.clock);
+        }
     }
 
     fn set_vote_status(&mut self, handshake: &mut Handshake, status: VoteStatus) {

@@ -21,10 +21,12 @@ use crate::node::redis::dialer::{Dialer, LocalAddr};
 use crate::node::redis::faults::replaced;
 use crate::node::redis::server_id::ServerId;
 use crate::node::redis::settings::{ClusterKind, NodeConfig, tagged_key};
+use crate::node::server_time::ClockReading;
 use crate::node::{MarkerConfig, VoteStatus};
 use crate::protocol::{
     Capabilities, Claim, Command, CompareDelete, DELETE, Encoded, MarkerOp, MarkerUpdate, PROBE,
     ROUTING, Reply, Request, RespValue, ServerInfo, classify, is_plausible_proposal, parse,
+    parse_time,
 };
 use crate::types::{FIRST_AND_LAST_SLOT_TAGS, InjectedBug, fence_key};
 
@@ -45,20 +47,15 @@ pub(super) struct Handshake {
     /// This connection as the server knows it, if the next connection can recognize it.
     pub(super) peer: Option<ClientInfo>,
     /// The server's clock, or `None` if `TIME` is denied.
-    clock: Option<ServerClock>,
+    pub(super) clock: Option<ClockReading>,
+    /// True while a `TIME` command is unanswered, which the client sends if `clock` may be outdated.
+    pub(super) is_rereading_clock: bool,
     /// Whether the node's votes count. Updated each time the restart marker is read.
     pub(super) vote_status: VoteStatus,
     /// The identity of the server process.
     pub(super) server_id: ServerId,
     /// True if no command of the previous connection can still run.
     pub(super) killed_previous: bool,
-}
-
-/// A reply to `TIME`, and the local time at which the command was sent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct ServerClock {
-    sent_at: Instant,
-    micros: u64,
 }
 
 /// A member that switches the sorted set of fencing counters to the skip list encoding. Redis stores up to 128 short
@@ -190,7 +187,8 @@ pub(super) async fn run_handshake(
         (is_allowed(next()), matches!(next(), RespValue::List(_)));
     capabilities.mget_in_scripts = capabilities.scripts && allows_mget;
     let time = next();
-    let clock = parse_time(&time, sent_at);
+    let clock = parse_time(&time).map(|micros| ClockReading::new(micros, sent_at));
+    dialer.clock.send_replace(clock);
     let is_direct = |peer: &ClientInfo| local_addr.is_seen_as(&peer.address);
     let is_direct = peer.as_ref().is_some_and(is_direct);
     let mut server_id = if guard.is_some() {
@@ -275,6 +273,7 @@ pub(super) async fn run_handshake(
         info: hello_info,
         peer,
         clock,
+        is_rereading_clock: false,
         vote_status,
         server_id,
         killed_previous: previous.is_some() && matches!(second_replies[..], [RespValue::Int(_)]),
@@ -306,21 +305,6 @@ fn is_allowed(reply: RespValue) -> bool {
     }
 }
 
-/// Parses the reply to a `TIME` command that was sent at `sent_at`.
-fn parse_time(reply: &RespValue, sent_at: Instant) -> Option<ServerClock> {
-    let RespValue::List(parts) = reply else {
-        return None;
-    };
-    let [RespValue::Bytes(seconds), RespValue::Bytes(micros)] = &parts[..] else {
-        return None;
-    };
-    let number = |bytes: &[u8]| std::str::from_utf8(bytes).ok()?.parse::<u64>().ok();
-    let micros = number(seconds)?
-        .checked_mul(1_000_000)?
-        .checked_add(number(micros)?)?;
-    Some(ServerClock { sent_at, micros })
-}
-
 impl Handshake {
     /// Returns a time that is no later than the handshake's marker check.
     pub(super) fn started_at(&self) -> Instant {
@@ -328,8 +312,8 @@ impl Handshake {
         sent_at.unwrap_or_else(Instant::now)
     }
 
-    /// Returns the capabilities to encode `command` with. An acquire whose proposed fencing token is too far from
-    /// the server's clock must use the script, which corrects the token.
+    /// Returns the capabilities to encode `command` with. An acquire whose proposed fencing token may be too far
+    /// ahead of the server's clock must use the script, which caps the token.
     pub(super) fn capabilities_for(&self, command: &Command) -> Capabilities {
         let mut capabilities = self.capabilities;
         if let Command::Acquire(Claim {
@@ -337,9 +321,10 @@ impl Handshake {
             ..
         }) = command
         {
-            capabilities.plain &= self.clock.as_ref().is_some_and(|clock| {
-                is_plausible_proposal(*proposal, clock.micros, clock.sent_at.elapsed())
-            });
+            capabilities.plain &= !self.is_rereading_clock
+                && self.clock.as_ref().is_some_and(|clock| {
+                    is_plausible_proposal(*proposal, clock.micros, clock.sent_at.elapsed())
+                });
         }
         capabilities
     }

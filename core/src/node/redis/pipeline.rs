@@ -291,6 +291,8 @@ impl InFlight {
             });
             match frame_count {
                 Ok(replies) => {
+                    self.handshake.is_rereading_clock |=
+                        matches!(**submission.command, Command::Time);
                     (entry.reply_count, entry.capabilities) = (replies, capabilities);
                     return Some(entry);
                 }

@@ -7,9 +7,9 @@ if ARGV[8] == '1' and ARGV[3] ~= '0' and redis.call('EXISTS', unpack(KEYS, 2, lo
   local counted = true
   if ARGV[3] ~= '' then
     local time = redis.call('TIME')
-    -- next_token in lib.lua corrects a proposal that is far from the server's time.
+    -- next_token in lib.lua caps a proposal that is far ahead of the server's time.
     local proposal, now = tonumber(ARGV[3]), tonumber(time[1]) * 1000000 + tonumber(time[2])
-    counted = proposal <= now + 1000000 and not (proposal >= 1500000000000000 and proposal < now - 1000000)
+    counted = proposal <= now + 1000000
     if counted then
       local scores = {}
       for counter = 9, #ARGV do

@@ -26,14 +26,13 @@ end
 
 -- Raises the counters listed in `counters` from index `first` on, and returns the new fencing token ('' = no fencing).
 -- The token exceeds all these counters. It equals the proposal if possible, so that different nodes agree. Proposals
--- are capped at one second ahead of the server's clock. A timestamp (see TIMESTAMP_MIN) that is over a second behind is
--- replaced by the server's time, because the counters may have been lost. Passing `now` saves a TIME call.
+-- are capped at one second ahead of the server's clock. That clock never raises a token, because it may be the only one
+-- that is wrong. Passing `now` saves a TIME call.
 local function next_token(fence, counters, first, proposed, now)
   if proposed == '' then return '' end
   local token, proposal = 0, tonumber(proposed)
   if proposal > 1000000 then now = now or micros() end
   local latest = (now or 0) + 1000000
-  if proposal >= 1500000000000000 and proposal < now - 1000000 then proposal, proposed = now, text(now) end
   if proposal > 0 and proposal <= latest then
     -- Usually the proposal exceeds every counter, which takes one command per counter.
     local raised = 0

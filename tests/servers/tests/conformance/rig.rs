@@ -264,6 +264,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::Info
         | Command::RefreshInfo
         | Command::MemoryInfo
+        | Command::Time
         | Command::Trial { .. }
         | Command::Ping { .. }
         | Command::Marker(_) => None,

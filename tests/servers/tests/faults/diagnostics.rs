@@ -249,7 +249,7 @@ fn ran(server: &Server) -> Vec<(String, u64)> {
 /// Every process may ask every 10 seconds: what is dear for a server is asked once for each connection, and nothing is
 /// written.
 #[test]
-fn health_asked_again_costs_four_cheap_commands() {
+fn health_asked_again_costs_five_cheap_commands() {
     const TIMES: u64 = 20;
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
@@ -271,7 +271,7 @@ fn health_asked_again_costs_four_cheap_commands() {
             let is_cheap = match command.name().as_str() {
                 "INFO" => command.args[1] == "replication" || command.args[1] == "memory",
                 "SET" => command.args[3] == "XX",
-                "CONFIG" => true,
+                "CONFIG" | "TIME" => true,
                 _ => false,
             };
             assert!(is_cheap, "{kind:?}: {command:?}");
@@ -279,9 +279,9 @@ fn health_asked_again_costs_four_cheap_commands() {
         drop(monitor);
         let ran: Vec<_> = ran(&server)
             .into_iter()
-            .filter(|(name, _)| ["config|get", "info", "set"].contains(&name.as_str()))
+            .filter(|(name, _)| ["config|get", "info", "set", "time"].contains(&name.as_str()))
             .collect();
-        let expected = [("config|get", 1), ("info", 2), ("set", 1)];
+        let expected = [("config|get", 1), ("info", 2), ("set", 1), ("time", 1)];
         let expected = expected.map(|(name, calls)| (name.to_owned(), calls * TIMES));
         assert_eq!(ran, expected, "{kind:?}");
         eventually(LONG, "no more connections", || connections() == before);

@@ -643,7 +643,7 @@ async fn a_proposal_far_ahead_goes_to_a_script() {
 }
 
 #[tokio::test]
-async fn proposal_of_a_slow_clock_is_raised_to_the_servers_time() {
+async fn server_clock_does_not_raise_a_proposal() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let node = in_plain_commands(&server);
@@ -659,7 +659,7 @@ async fn proposal_of_a_slow_clock_is_raised_to_the_servers_time() {
             Command::Poll(slow("b"), place(1, None)),
         ] {
             let token = counted(node.ask(command).await);
-            assert!(token >= now, "{kind:?}: {token} < {now}");
+            assert_eq!(token, now - 5_000_000, "{kind:?}");
         }
     }
 }

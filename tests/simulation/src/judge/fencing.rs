@@ -37,6 +37,8 @@ pub(crate) struct FencingConditions {
     servers: Vec<Arc<Pace>>,
     /// For each client, the smallest and largest offset so far from the true time to its wall clock.
     wall_offsets: Vec<(u64, u64)>,
+    /// True if clients read the servers' clocks over a connection, so that a reading can lag by the tolerance.
+    has_delayed_readings: bool,
     /// The number of data losses and node list changes so far, and the time of the latest.
     losses: u64,
     lost_at: Option<u64>,
@@ -47,6 +49,7 @@ impl FencingConditions {
         if self.servers.is_empty() {
             self.servers
                 .extend(net.servers.iter().map(|server| Arc::clone(&server.pace)));
+            self.has_delayed_readings = net.plan.scenario.sockets.is_some();
             self.wall_offsets = vec![(u64::MAX, 0); net.paces.len()];
         }
         for ((low, high), pace) in self.wall_offsets.iter_mut().zip(&net.paces) {
@@ -94,7 +97,13 @@ impl FencingConditions {
             .min()?;
         // Plain commands rely on an estimate of the server's clock. It has an allowance of 1/64, and drifts by less.
         let lowest = slowest - TOLERANCE_MICROS - at / 32;
-        Some((self.wall_offsets[client].0 + at).clamp(lowest, slowest + TOLERANCE_MICROS))
+        // The client proposes its own time, or the time of a server if a majority contradicts its clock.
+        let server_time = if self.has_delayed_readings {
+            lowest
+        } else {
+            slowest
+        };
+        Some((self.wall_offsets[client].0 + at).clamp(lowest, server_time))
     }
 }
 

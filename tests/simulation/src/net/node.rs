@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorlock::testing::node::{ConnectionState, Node, Submission};
+use quorlock::testing::node::{ConnectionState, Node, ServerTime, Submission};
 use tokio::sync::watch;
 
 use crate::world::World;
@@ -38,6 +38,12 @@ impl Node for SimulatedNode {
         let net = self.world.net();
         let wire = &net.wires[self.wire];
         wire.is_up() && wire.standing.votes()
+    }
+
+    fn server_time(&self) -> Option<ServerTime> {
+        let net = self.world.net();
+        let pace = &net.servers[net.wires[self.wire].node].pace;
+        Some(ServerTime::exact(pace.server_micros(self.world.now())))
     }
 
     fn close(&self) {

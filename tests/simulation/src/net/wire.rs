@@ -211,7 +211,7 @@ impl Wire {
         }
     }
 
-    /// What the server can do with `command`: a proposal far from its clock is corrected by a script.
+    /// What the server can do with `command`: a proposal far ahead of its clock is capped by a script.
     pub(crate) fn abilities_for(&self, command: &Command) -> Capabilities {
         let mut can = self.abilities;
         if let Command::Acquire(Claim {

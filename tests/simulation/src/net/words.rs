@@ -40,6 +40,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::Scan(_) => "scan",
         Command::Info => "facts",
         Command::RefreshInfo => "changes",
+        Command::Time => "time",
         Command::MemoryInfo => "memory",
         Command::Trial { .. } => "trial",
         Command::Ping { .. } => "ping",

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use quorlock::Client;
 use quorlock::testing::config::{Settings, parse_nodes};
 use quorlock::testing::node::{
-    ClusterNode, ConnectionState, MarkerConfig, Node, RedisNode, RedisSettings, Submission,
+    ClusterNode, ConnectionState, MarkerConfig, Node, RedisNode, RedisSettings, ServerTime,
+    Submission,
 };
 use quorlock::testing::protocol::{Capabilities, ClientId};
 use quorlock::testing::quorum::{Spawn, Task};
@@ -187,6 +188,10 @@ impl Node for DeterministicNode {
 
     fn capabilities(&self) -> Option<Capabilities> {
         self.node.capabilities()
+    }
+
+    fn server_time(&self) -> Option<ServerTime> {
+        self.node.server_time()
     }
 
     fn votes(&self) -> bool {
