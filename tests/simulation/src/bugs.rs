@@ -10,6 +10,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
     use InjectedBug::*;
     match bug {
         SlowProposalAccepted
+        | UpgradeUndoneByRelease
         | LeaderByFlag
         | RelockAsksAnyMajority
         | WorkerLockIgnored
@@ -30,15 +31,18 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         UnchangedCounterCounts | OwnKeyCountsAsHeld => 4,
         RelockChecksTooEarly | UnansweredCountsAsUnsent => 5,
         StartAfterSend
-        | RaiseWithoutCounting
         | ReleaseFirstOfMulti
         | PositionIgnoresLatency
         | HolderTtlNotCounted
         | NoMarkBeforeStart => 6,
-        ShortenedTooLate | WorkerLockNotRenewed => 7,
-        WaitersOfHeldLockHidden | SentinelFailoverIgnored | FiringsInAnyOrder => 8,
+        WorkerLockNotRenewed => 7,
+        WaitersOfHeldLockHidden
+        | SentinelFailoverIgnored
+        | FiringsInAnyOrder
+        | RaiseWithoutCounting => 8,
         LossNeverSignalled | MarkPerAttempt => 9,
         OvertakenFiringHidden => 10,
+        ShortenedTooLate => 11,
         FirstWaiterNeverPolls => 14,
         SuccessSentOnce => 16,
         BlankByMajority => 17,
@@ -47,9 +51,9 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         BreakByPttlAndSet => 26,
         LateRenewalIgnored => 33,
         WaiterWithoutMajorityStays => 38,
-        OnceAsksOneNode => 42,
+        OnceAsksOneNode => 155,
         QueueNodeTrustedAlone => 45,
-        OneTtlForAllReaders => 52,
+        OneTtlForAllReaders => 77,
         CountVotesTwice => 70,
         VoteOfAnyRun => 72,
         RenewalSequenceIgnored | SentinelsNotDiscovered => 84,
@@ -57,29 +61,30 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         FailureNotConfirmed => 88,
         NodesChangedTogether => 93,
         PositionLeftEarly => 120,
-        RaiseFirstOfMulti => 133,
+        RaiseFirstOfMulti => 214,
         OnceAsksAnyMajority => 134,
-        MarkerOfAnyRun => 155,
+        MarkerOfAnyRun => 171,
         OperationNumberIgnored => 197,
-        RenewalIgnoresOwner | ExtendByOne => 224,
+        ExtendByOne => 252,
+        RenewalIgnoresOwner => 882,
         ReleaseOnlyWhereGranted | NoCleanUp => 233,
         LostGrantDropsJob => 263,
         HeartbeatExpiresEarly => 279,
-        FenceFromGrantsOnly => 285,
+        FenceFromGrantsOnly => 290,
         FiringStartsAfterLoss => 315,
         AdoptWithOneToken => 317,
         AdoptFirstOfMulti => 330,
         MultiWithoutRollBack => 343,
-        NoValidityCheck => 357,
+        NoValidityCheck => 358,
         CountBeforeSet => 521,
         RenewalWaitsForSlowNode => 1879,
         ExtendFromReply => 646,
         NotVotingForOwnTtl => 719,
         MarkerForgetsTooEarly => 940,
         RenewalShortens => 1029,
-        ExtendBySet => 1060,
-        LateRenewalShortens => 1323,
-        TicketAdoptedTwice => 1621,
+        ExtendBySet => 1267,
+        LateRenewalShortens => 3093,
+        TicketAdoptedTwice => 1750,
         ChangedBeforeMigration => 2268,
         TokensNotReserved => 2278,
         TtlNotRecorded => 4252,
