@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::acquire::acquisition::{Acquisition, boxed};
 use crate::acquire::heartbeat::FRONT;
@@ -43,7 +43,10 @@ impl Acquisition {
                     .await?;
                 }
                 if !is_notified && Instant::now() >= self.deadline {
-                    return Err(self.final_error(failure));
+                    if !waiter.has_untried_slots() {
+                        return Err(self.final_error(failure));
+                    }
+                    return boxed(|| self.try_other_slots(waiter, local_waiter, failure)).await;
                 }
                 let open = self.engine.calls.check_open();
                 open.map_err(|closed| self.report_failure(closed, failure.outcomes.clone()))?;
@@ -89,6 +92,35 @@ impl Acquisition {
             }
             last = Some(failure);
         }
+    }
+
+    /// Tries a semaphore's other slots after the wait has ended, for at most one node timeout. A slot that only the queue
+    /// node granted does not show that the semaphore is full, and a call without a wait would try others too.
+    async fn try_other_slots(
+        &mut self,
+        waiter: &mut Waiter,
+        local_waiter: &LocalWaiter,
+        failure: &ClaimFailure,
+    ) -> Result<Acquired> {
+        let limit = self.deadline + self.nodes.env.settings.node_timeout(self.options.ttl);
+        let mut last = None;
+        while waiter.has_untried_slots()
+            && Instant::now() < limit
+            && self.engine.calls.check_open().is_ok()
+        {
+            let _voting = self.refresh_nodes();
+            waiter.switch_nodes(&self.nodes);
+            let attempt = self.attempt_as(waiter, Trigger::Timer, local_waiter);
+            match timeout_at(limit, attempt).await {
+                Ok((_, Ok(acquired))) => return Ok(acquired),
+                Ok((queue_node, Err(failure))) => {
+                    waiter.record_failure(queue_node, &failure);
+                    last = Some(self.check_retryable(failure)?);
+                }
+                Err(_) => break,
+            }
+        }
+        Err(self.final_error(last.as_ref().unwrap_or(failure)))
     }
 
     /// Makes one attempt for `waiter`. Also returns the node in whose queue it is afterwards.

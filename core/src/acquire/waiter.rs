@@ -65,6 +65,8 @@ const IMMEDIATE_MOVES_MAX: u32 = 2;
 
 /// The number of waiters at the front of a semaphore's queue that poll for slots without a notification.
 pub(super) const SLOT_POLLERS: u64 = 8;
+/// The maximum number of other slots that a semaphore's waiter tries after its wait has ended.
+const LATE_SLOT_ATTEMPTS_MAX: u32 = 3;
 /// The most callers for which one poll reserves semaphore slots.
 const FOLLOWERS_MAX: usize = 256;
 
@@ -302,6 +304,17 @@ impl Waiter {
                 .intents
                 .get_or_insert_with(|| WriteIntents::new(&self.nodes, &self.keys, op > 1));
             intents.renew(queue_node, id, heartbeat_ms);
+        }
+    }
+
+    /// Returns true if the slots that the queue node chose last are held on other nodes, and another choice may succeed.
+    pub(super) fn has_untried_slots(&self) -> bool {
+        let keys = &self.keys;
+        keys.is_semaphore() && {
+            let spare = keys
+                .total_permits()
+                .saturating_sub(keys.requested_permits());
+            (1..=spare.min(LATE_SLOT_ATTEMPTS_MAX)).contains(&self.minority_grants)
         }
     }
 

@@ -115,3 +115,20 @@ async fn rollback_is_sent_after_a_stall_of_several_ttls() {
     sleep(Duration::from_secs(100)).await;
     assert!(was_sent.load(Ordering::Relaxed));
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiter_tries_other_slots_if_its_wait_ends_with_a_minority_grant() {
+    // For a third of the names, the node that lacks the holder's key is the queue node.
+    for name in (0..30).map(|number| format!("pool-{number}")) {
+        let servers = Servers::start();
+        let holder = servers.client(|node, _| match node {
+            0 => Delivery::Stalled,
+            _ => Delivery::Normal,
+        });
+        let _guard = holder.semaphore(&name, 2).acquire(()).await.expect("free");
+        let distant = servers.client(|_, _| Delivery::LateReply(Duration::from_millis(20)));
+        let briefly = AcquireOptions::new().wait(Duration::from_millis(5));
+        let acquired = distant.semaphore(&name, 2).acquire(briefly).await;
+        assert!(acquired.is_ok(), "{name}: {:?}", acquired.err());
+    }
+}
