@@ -21,24 +21,23 @@ pub(super) struct ClientInfo {
     pub(super) address: String,
     /// The server's `run_id`. A server never reuses a connection id within one run.
     run_id: Option<String>,
-    /// Set if ownership is checked by the connection's subscription to the client's private channel.
+    /// Set if ownership is checked by the connection's subscription to [`ClientInfo::channel`].
     is_checked_by_channel: bool,
 }
 
 /// What a new connection found out about its server and about the previous connection.
 pub(super) struct KillEvidence {
     run_id: Option<String>,
-    /// How many connections were subscribed to the client's channel before the new one subscribed.
+    /// How many connections were subscribed to the previous connection's channel.
     subscribers: Option<i64>,
 }
 
 impl KillEvidence {
-    /// Returns the commands to send before the new connection subscribes to `channel`.
-    pub(super) fn commands(previous: Option<&ClientInfo>, channel: &str) -> Vec<Encoded> {
+    /// Returns the commands to send before the new connection subscribes to any channel.
+    pub(super) fn commands(previous: Option<&ClientInfo>, wake_channel: &str) -> Vec<Encoded> {
         let mut commands = vec![Encoded::plain(&["INFO", "server"])];
-        if previous.is_some_and(|old| old.is_checked_by_channel) {
-            // Subscribers ignore this message, because it names no waiter.
-            commands.push(Encoded::plain(&["PUBLISH", channel, "probe"]));
+        if let Some(channel) = previous.and_then(|old| old.channel(wake_channel)) {
+            commands.push(Encoded::plain(&["PUBLISH", &channel, "probe"]));
         }
         commands
     }
@@ -84,6 +83,14 @@ impl KillEvidence {
 }
 
 impl ClientInfo {
+    /// Returns the channel whose subscription proves that the connection with this id is the client's own, if that needs
+    /// proof. `wake_channel` cannot prove it, because the client's other connections subscribe to that channel too, for
+    /// example one whose handshake was interrupted.
+    pub(super) fn channel(&self, wake_channel: &str) -> Option<String> {
+        self.is_checked_by_channel
+            .then(|| format!("{wake_channel}:{}", self.id))
+    }
+
     /// Returns the command that closes this connection.
     pub(super) fn kill_command(&self) -> Encoded {
         let id = self.id.to_string();

@@ -214,7 +214,8 @@ pub(super) async fn run_handshake(
     // Commands that are still buffered on the old connection must not run after commands on this one. A plain-command
     // acquire does not check for a tombstone (the key that blocks a late acquire), so it is enabled only if the next
     // connection can kill this one.
-    let peer = peer.and_then(|peer| peer.identified(&evidence, local_addr, capabilities.wake));
+    let mut peer = peer.and_then(|peer| peer.identified(&evidence, local_addr, capabilities.wake));
+    let own_channel = peer.as_ref().and_then(|peer| peer.channel(channel));
     let bugs = &config.settings.bugs;
     previous.take_if(|_| bugs.has(InjectedBug::OldConnectionNotKilled));
     let kill_previous = match &previous {
@@ -227,6 +228,9 @@ pub(super) async fn run_handshake(
     if is_subscribe_only {
         connection.expect_subscription();
         commands.push(Encoded::plain(&["UNSUBSCRIBE", channel]));
+    } else if let Some(own_channel) = &own_channel {
+        connection.expect_subscription();
+        commands.push(Encoded::plain(&["SUBSCRIBE", own_channel]));
     }
     // Only an optimization, so the reply is ignored. A cluster has few counters in each slot and does not need it.
     if tag.is_none() {
@@ -246,6 +250,9 @@ pub(super) async fn run_handshake(
         let why = "the server rejects commands on a subscribed connection, and the Redis user may not run \
                    UNSUBSCRIBE. Add +unsubscribe to the user's ACL";
         return Err(Fault::refused(FaultClass::Permission, why));
+    }
+    if own_channel.is_some() && matches!(second_replies.first(), Some(RespValue::Error(..))) {
+        peer = peer.and_then(|peer| peer.identified(&evidence, local_addr, false));
     }
     check_routing(&second_replies[routing_from..routing_end])?;
     second_replies.drain(..routing_end);

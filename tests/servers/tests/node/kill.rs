@@ -7,7 +7,7 @@ use quorlock_test_support::{
     Flow, Proxy, Rule, Ruling, Server, ServerKind, ServerOptions, Service,
 };
 
-use crate::harness::{Driven, NodeOptions, acquire, token};
+use crate::harness::{CLIENT, Driven, NodeOptions, PREFIX, acquire, token};
 
 async fn reconnected(node: &Driven, epoch: u64) {
     node.link(|link| link.epoch().is_some_and(|now| now > epoch))
@@ -95,6 +95,33 @@ async fn nothing_is_killed_on_another_server_behind_the_same_address() {
     let proxy = Proxy::start(services[0].addr());
     let node = Driven::to(&proxy.url());
     let (epoch, _) = node.up().await;
+    proxy.redirect(services[1].addr());
+    proxy.cut();
+    reconnected(&node, epoch).await;
+    assert_eq!(kills.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test]
+async fn subscription_of_an_interrupted_handshake_does_not_justify_a_kill() {
+    // Without INFO, the node cannot see that the second server is another one.
+    let servers = [(); 2].map(|()| {
+        let options = ServerOptions::new(ServerKind::Valkey);
+        let server = options.user("app", "on >secret ~* &* +@all -info");
+        server.start().expect("starts")
+    });
+    let kills = Arc::default();
+    let services = servers
+        .each_ref()
+        .map(|server| Service::start(server, counting_kills(&kills)));
+    let proxy = Proxy::start(services[0].addr());
+    let node = Driven::to(&format!("{}?user=app&password=secret", proxy.url()));
+    let (epoch, _) = node.up().await;
+    // This is what a handshake leaves on the second server if its connection breaks after the first round trip.
+    let mut interrupted = servers[1].connect().expect("connects");
+    let channel = format!("{PREFIX}quorlock:wake:{CLIENT}");
+    interrupted
+        .command(&["SUBSCRIBE", &channel])
+        .expect("replies");
     proxy.redirect(services[1].addr());
     proxy.cut();
     reconnected(&node, epoch).await;
