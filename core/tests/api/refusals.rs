@@ -119,13 +119,17 @@ async fn rollback_is_sent_after_a_stall_of_several_ttls() {
 #[tokio::test(start_paused = true)]
 async fn waiter_tries_other_slots_if_its_wait_ends_with_a_minority_grant() {
     // For a third of the names, the node that lacks the holder's key is the queue node.
-    for name in (0..30).map(|number| format!("pool-{number}")) {
+    for number in 0..30 {
+        let name = format!("pool-{number}");
         let servers = Servers::start();
         let holder = servers.client(|node, _| match node {
             0 => Delivery::Stalled,
             _ => Delivery::Normal,
         });
-        let _guard = holder.semaphore(&name, 2).acquire(()).await.expect("free");
+        // Hold either slot, so that some waiters guess the held one.
+        let pool = holder.semaphore(&name, 2);
+        let guards = [pool.acquire(()).await, pool.acquire(()).await].map(|one| one.expect("free"));
+        guards[number % 2].release().await.expect("held");
         let distant = servers.client(|_, _| Delivery::LateReply(Duration::from_millis(20)));
         let briefly = AcquireOptions::new().wait(Duration::from_millis(5));
         let acquired = distant.semaphore(&name, 2).acquire(briefly).await;
