@@ -102,6 +102,11 @@ impl User {
     async fn process(&mut self, job: u64, turn: Option<u64>) -> Delivery {
         let stage = Arc::clone(&self.stage);
         let plan = &stage.world.plan;
+        let now = stage.world.now();
+        stage
+            .world
+            .judge()
+            .job_reached_worker(now, job, self.client);
         let permits = stage.clients[self.client].semaphore(POOL, plan.permits);
         // The call may read the hint, try the lock, wait for it, and read the hint again.
         let limit = WAIT + plan.call_slack() * 4;

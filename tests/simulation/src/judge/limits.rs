@@ -29,6 +29,8 @@ pub(crate) struct QueueLog {
 struct WaitingJob {
     first_delivered: Option<u64>,
     first_requeued: Option<u64>,
+    /// The client in which the job is being processed, and since when.
+    worker: Option<(usize, u64)>,
     deliveries: u32,
     overtakes: u32,
 }
@@ -45,11 +47,17 @@ impl Judge {
         }
     }
 
+    /// Records that a worker of `client` starts to acquire the lock for `job`.
+    pub(crate) fn job_reached_worker(&mut self, now: u64, job: u64, client: usize) {
+        self.queue.waiting.entry(job).or_default().worker = Some((client, now));
+    }
+
     /// Records that `job` goes back to the queue with a turn number.
     pub(crate) fn job_requeued(&mut self, now: u64, job: u64) {
         self.count(Count::Requeued);
         let log = self.queue.waiting.entry(job).or_default();
         log.first_requeued.get_or_insert(now);
+        log.worker = None;
     }
 
     /// Checks the limit and the order when `job` starts under `guard`.
@@ -65,7 +73,20 @@ impl Judge {
             .waiting
             .remove(&job)
             .and_then(|log| log.first_delivered);
+        let workers: Vec<_> = queue
+            .waiting
+            .values()
+            .filter_map(|log| log.worker)
+            .collect();
         for (earlier, log) in &mut queue.waiting {
+            // A client has one position in the wait queue. A caller behind another caller of its client has none yet.
+            let is_ahead = |other: &(usize, u64)| {
+                log.worker
+                    .is_some_and(|(client, since)| other.0 == client && other.1 < since)
+            };
+            if workers.iter().any(is_ahead) {
+                continue;
+            }
             log.overtakes +=
                 u32::from(log.first_requeued.is_some() && log.first_requeued < arrived);
             if queue.checks_order && log.overtakes > OVERTAKES_MAX {
