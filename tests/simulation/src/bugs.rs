@@ -21,6 +21,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | EagerStartOvertakes
         | FiringMarkExpiresEarly
         | TimedOutRunRepeated
+        | UpgradeUndoneByRelease
         | RetireBeforeSend => 1,
         NoDrift
         | RenewFirstOfMulti
@@ -68,7 +69,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         ExtendByOne => 252,
         RenewalIgnoresOwner => 882,
         ReleaseOnlyWhereGranted | NoCleanUp => 233,
-        LostGrantDropsJob => 263,
+        LostGrantDropsJob => 906,
         HeartbeatExpiresEarly => 279,
         FenceFromGrantsOnly => 290,
         FiringStartsAfterLoss => 315,

@@ -422,9 +422,20 @@ impl User {
             if guard.is_once() {
                 world.judge().job_ending(resource);
             }
+            let was_held = guard.is_held();
             let released = self
                 .call("release", Duration::ZERO, None, guard.release())
                 .await;
+            let scenario = &world.plan.scenario;
+            let deletions = scenario.idle_wipes.1 + scenario.lock_breaks.1 + scenario.clock_jumps.1;
+            let keeps_keys = deletions == 0 && !world.plan.forgets() && !world.plan.hostile;
+            if keeps_keys && was_held && guard.loss() == Some(quorlock::Loss::Majority) {
+                let what = format!(
+                    "the release of client {} reported a false loss",
+                    self.client
+                );
+                world.judge().object(world.now(), Oracle::Loss, what);
+            }
             if world.plan.calm && matches!(&released, Some(Ok(Released::Released))) {
                 world.returned(self.client, owner_of(&guard));
             }
@@ -448,7 +459,6 @@ impl User {
                 world.judge().object(world.now(), Oracle::Loss, what);
             }
             // The variable may live on for a while.
-            let scenario = &world.plan.scenario;
             if self.rng.chance(scenario.linger) {
                 sleep(self.some_ms(scenario.linger_ms)).await;
             }
