@@ -1,9 +1,11 @@
 //! The engine keeps its promises over many seeds, runs replay bit for bit, and broken assumptions
 //! are seen.
 
+use std::collections::BTreeMap;
+
 use quorlock_simulation::campaign::{Campaign, Scenarios, cores};
 use quorlock_simulation::counts::{Count, Counts};
-use quorlock_simulation::plan::{Breakage, Order};
+use quorlock_simulation::plan::{Breakage, Order, Plan};
 use quorlock_simulation::run;
 use quorlock_simulation::scenario::Scenario;
 
@@ -56,6 +58,38 @@ fn no_oracle_objects_to_the_engine() {
         {
             assert!(counts.of(*count) > 0, "no {name} in all runs");
         }
+    }
+}
+
+/// Counts how many of the first 10,000 seeds have one node for the whole run, by kind of node and by restart guard.
+fn single_node_seeds(scenario_of: fn(u64) -> Scenario) -> BTreeMap<(&'static str, bool), u64> {
+    let mut counts = BTreeMap::new();
+    for seed in 0..10_000 {
+        let plan = Plan::draw(seed, &scenario_of(seed));
+        let kind = match plan.scenario.sockets {
+            Some(sockets) if sockets.has_sentinels() => "sentinel",
+            Some(sockets) if sockets.has_clusters() => "cluster",
+            _ => "server",
+        };
+        if plan.servers() == 1 {
+            *counts.entry((kind, plan.guard(0).is_some())).or_default() += 1;
+        }
+    }
+    counts
+}
+
+#[test]
+fn single_node_setups_get_a_third_of_the_seeds() {
+    let messages = single_node_seeds(Scenario::of_seed);
+    let sockets = single_node_seeds(Scenario::over_sockets_of_seed);
+    println!("messages: {messages:?}\nsockets: {sockets:?}");
+    for (counts, setups, seeds_min) in [(messages, 2, 1000), (sockets, 6, 250)] {
+        assert!(counts.values().sum::<u64>() >= 3333, "{counts:?}");
+        assert_eq!(counts.len(), setups, "{counts:?}");
+        assert!(
+            counts.values().all(|seeds| *seeds >= seeds_min),
+            "{counts:?}"
+        );
     }
 }
 
@@ -172,8 +206,8 @@ fn moved_slots_cause_no_permanent_error() {
 #[test]
 #[ignore = "long: slow"]
 fn seeds_that_longer_campaigns_found_pass() {
-    let random =
-        [14_991, 20_723, 24_061, 38_453, 70_919].map(|seed| (seed, Scenario::random(seed)));
+    let random = [14_991, 20_723, 24_061, 38_453, 70_919, 7_001_012]
+        .map(|seed| (seed, Scenario::random(seed)));
     // These name their presets, because a new preset changes which preset a seed selects.
     let presets = [
         (31_480, Scenario::relisting_tickets()),

@@ -369,7 +369,7 @@ impl Scenario {
     /// random scenario.
     pub fn of_seed(seed: u64) -> Scenario {
         if !seed.is_multiple_of(8) {
-            return Scenario::random(seed);
+            return Scenario::random_over_messages(seed);
         }
         let mut all = Scenario::all();
         let index = usize::try_from(seed / 8 % all.len() as u64).unwrap_or(0);

@@ -12,6 +12,13 @@ const ENABLED: u64 = 250;
 /// The chance, in thousandths, that the clients of a run use the default TTL and timeouts.
 const DEFAULTS: u64 = 800;
 
+/// The chance, in thousandths, that a run is reduced to one node. Most applications have one Redis server.
+const SINGLE_NODE: u64 = 350;
+
+fn is_reduced_to_one_node(seed: u64) -> bool {
+    Rng::stream(seed, 70).chance(SINGLE_NODE)
+}
+
 struct Switches(Rng);
 
 impl Switches {
@@ -33,6 +40,19 @@ impl Switches {
 
 impl Scenario {
     /// Returns the scenario of `seed` in the message mode.
+    pub fn random_over_messages(seed: u64) -> Self {
+        let scenario = Scenario::random(seed);
+        match is_reduced_to_one_node(seed) {
+            true => Scenario {
+                nodes: (1, 1),
+                relists: (0, 0),
+                ..scenario
+            },
+            false => scenario,
+        }
+    }
+
+    /// Returns the faults and features of `seed`, on one to five nodes.
     pub fn random(seed: u64) -> Self {
         let mut rng = Rng::stream(seed, 60);
         let shipped_defaults = rng.chance(DEFAULTS);
@@ -148,7 +168,9 @@ impl Scenario {
             private_steps: switch.chance(300),
             ..SocketScenario::default()
         };
-        Scenario::random(seed).with_sockets(match switch.0.below(6) {
+        // A single node is a Sentinel group or a cluster more often than several nodes are.
+        let kinds = if is_reduced_to_one_node(seed) { 4 } else { 6 };
+        Scenario::random_over_messages(seed).with_sockets(match switch.0.below(kinds) {
             0 => SocketScenario {
                 failovers: (1, 3),
                 ..standalone
