@@ -307,7 +307,16 @@ impl User {
             let unavailable = error.kind() == quorlock::ErrorKind::QuorumUnavailable;
             // A short explicit timeout can end a call before its retries have resolved a split vote.
             let is_hurried = wait.is_zero() && !world.plan.has_default_timeouts;
-            if unavailable && world.plan.calm && !is_hurried {
+            // With such a timeout, a job's first attempt can also end at a queue node that the restart guard has not
+            // admitted yet. That node is not usable, and a job with a limit may fail before its wait ends.
+            let is_guarded = |outcome: &quorlock::NodeOutcome| {
+                use quorlock::{FaultClass, NodeStatus};
+                matches!(&outcome.status, NodeStatus::Faulted(fault) if fault.class == FaultClass::Guarded)
+            };
+            let is_before_admission = what == "acquire_in_turn"
+                && !world.plan.has_default_timeouts
+                && error.outcomes().iter().any(is_guarded);
+            if unavailable && world.plan.calm && !is_hurried && !is_before_admission {
                 judge.object(now, Oracle::Honesty, format!("nothing failed, but {error}"));
             }
             let waits = what == "acquire" && error.kind() == quorlock::ErrorKind::Timeout;
