@@ -15,7 +15,7 @@ use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lease::Share;
-use crate::quorum::{ClaimFailure, Holder, has_sent_job, read_lock};
+use crate::quorum::{ClaimFailure, Holder, delete_holder, has_sent_job, is_used_ticket, read_lock};
 use crate::types::{InjectedBug, OwnerToken};
 
 /// The bounds of the pause between two checks of another publisher. A send usually takes a few milliseconds.
@@ -107,6 +107,11 @@ impl Acquisition {
                 has_publisher |= is_publisher;
                 // A key on fewer nodes may be left over from a failed attempt or from a completed job.
                 if holder.entries.len() < nodes.blocking_count() {
+                    continue;
+                }
+                // No work runs under a ticket, so deleting its key is as safe as its expiry.
+                if is_used_ticket(&nodes, &self.request.keys, &holder).await {
+                    delete_holder(&nodes, &holder, &reading.sent).await;
                     continue;
                 }
                 if !is_publisher {

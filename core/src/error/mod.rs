@@ -16,6 +16,7 @@ pub use kind::{ErrorKind, TicketState};
 pub use message::DurationUnit;
 use message::OutOfRange;
 pub(crate) use message::{Bound, Quantity, Spelling, check_duration, check_range};
+pub(crate) use outcome::SLOTS_MOVED;
 pub(crate) use outcome::describe_faults;
 pub use outcome::{Fault, FaultClass, NodeOutcome, NodeStatus};
 pub(crate) use words::words;

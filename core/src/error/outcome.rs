@@ -175,6 +175,10 @@ impl FaultClass {
     }
 }
 
+/// The detail of the transient fault that a shard reports until the client has fetched a new slot map.
+pub(crate) const SLOTS_MOVED: &str =
+    "slots have moved within the cluster, and the slot map is being refreshed";
+
 /// The reason why one node could not run a command.
 ///
 /// The detail never repeats a server's error message, only a known error prefix such as `NOAUTH`. Servers echo

@@ -22,7 +22,9 @@ use crate::locks::schedule_alerts::{
     OVERDUE_CHECK, warn_if_hung, warn_if_other_command, warn_if_taken_over, watch_unfinished,
 };
 use crate::protocol::HistoryChange;
-use crate::quorum::{DONE_POLL_INTERVAL, exchange_history, send_history_change};
+use crate::quorum::{
+    DONE_POLL_INTERVAL, exchange_history, exchange_optional_history, send_history_change,
+};
 use crate::report::{history_error, may_hold_lock};
 use crate::types::{InjectedBug, Keys, RunEntry, RunHistory, RunState, Ttl};
 
@@ -441,7 +443,11 @@ impl Start {
         loop {
             self.engine.calls.check_open()?;
             let nodes = self.engine.membership.current();
-            let failure = match exchange_history(&nodes, &self.keys, &change).await {
+            let result = match is_required {
+                true => exchange_history(&nodes, &self.keys, &change).await,
+                false => exchange_optional_history(&nodes, &self.keys, &change).await,
+            };
+            let failure = match result {
                 Ok(history) => return Ok(history),
                 Err(failure) => failure,
             };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::Settings;
-use crate::error::{FaultClass, NodeOutcome, NodeStatus};
+use crate::error::{FaultClass, NodeOutcome, NodeStatus, SLOTS_MOVED};
 use crate::quorum::node_set::NodeSet;
 use crate::types::{Ttl, quorum};
 
@@ -104,6 +104,7 @@ impl Failure {
             FaultClass::Stalled | FaultClass::Timeout => Failure::Slow,
             // A connection that was replaced for its silence reports this for the requests in flight.
             FaultClass::Disconnected if fault.may_have_run => Failure::Slow,
+            FaultClass::Transient if fault.detail == SLOTS_MOVED => Failure::Slow,
             FaultClass::Guarded if nodes.may_vote_soon(&outcome.node) => Failure::Unsettled,
             _ => Failure::Broken,
         })

@@ -219,22 +219,40 @@ pub async fn has_sent_job(nodes: &NodeSet, keys: &Keys, holder: &Holder) -> bool
         return false;
     };
     // The note is read first. A worker deletes it only after it has written the mark.
-    if read_ticket_note(nodes, holder).await.is_some() {
-        return true;
+    read_ticket_note(nodes, holder).await.is_some()
+        || nodes_with_mark(nodes, keys, TicketId::published_by(owner)).await != 0
+}
+
+/// Returns true if `holder` is a ticket that a worker has used without seeing the nodes that still store its key.
+///
+/// This happens while a server is added or removed: a worker with one node cannot delete the key on a publisher's
+/// second node. The evidence is the worker's mark on a node that no longer has the key.
+pub async fn is_used_ticket(nodes: &NodeSet, keys: &Keys, holder: &Holder) -> bool {
+    if holder.entries.len() >= nodes.quorum() {
+        return false;
     }
+    let Some(ticket) = read_ticket_note(nodes, holder).await else {
+        return false;
+    };
+    nodes_with_mark(nodes, keys, ticket.id).await & !holder.nodes() != 0
+}
+
+/// Returns the nodes on which a worker has tried the ticket `mark`, one bit for each.
+async fn nodes_with_mark(nodes: &NodeSet, keys: &Keys, mark: TicketId) -> u32 {
     let command = Command::CheckDone {
         keys: keys.clone(),
-        mark: TicketId::published_by(owner),
+        mark,
         owner: None,
     };
     let settings = &nodes.env.settings;
     let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    let mut found = 0;
     while let Some(response) = round.next().await {
         if let Ok(Reply::DoneFor(Some(_))) = response.result {
-            return true;
+            found |= 1 << response.node;
         }
     }
-    false
+    found
 }
 
 /// Removes the nodes that replied from the `outcomes` of a read. An error would describe them as having granted a lock.

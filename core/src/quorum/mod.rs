@@ -68,8 +68,8 @@ pub use environment::{
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
 pub use holders::{
-    Holder, LockReading, ask_all, failures, has_sent_job, read_lock, read_longest_wait,
-    read_ticket_note,
+    Holder, LockReading, ask_all, failures, has_sent_job, is_used_ticket, read_lock,
+    read_longest_wait, read_ticket_note,
 };
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
 #[cfg(feature = "testing")]
@@ -84,6 +84,6 @@ pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_k
 pub use reservation::Reservation;
 pub use restart_guard::{VotingChange, monitor_restarts};
 pub use round::{Round, Sent};
-pub use runs::{exchange_history, send_history_change};
+pub use runs::{exchange_history, exchange_optional_history, send_history_change};
 pub(crate) use token_time::{read_clocks, servers};
 pub use turn::{ask_for_turn, read_backlog, report_parked, report_turn};

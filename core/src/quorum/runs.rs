@@ -21,6 +21,20 @@ pub async fn exchange_history(
     retry_on_slow_nodes(nodes, ttl, round, |failure| Some(&failure.outcomes)).await
 }
 
+/// Like [`exchange_history`], for a caller that can continue without the history. If the nodes that deny the history
+/// and the nodes that replied form a majority, fails without retrying on slow nodes.
+pub async fn exchange_optional_history(
+    nodes: &NodeSet,
+    keys: &Keys,
+    change: &HistoryChange,
+) -> Result<RunHistory, DoneCheckFailure> {
+    let round = || exchange_once(nodes, keys, change);
+    retry_on_slow_nodes(nodes, nodes.env.settings.ttl, round, |failure| {
+        (!failure.permanent).then_some(&failure.outcomes)
+    })
+    .await
+}
+
 async fn exchange_once(
     nodes: &NodeSet,
     keys: &Keys,

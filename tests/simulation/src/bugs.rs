@@ -21,7 +21,6 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | EagerStartOvertakes
         | FiringMarkExpiresEarly
         | TimedOutRunRepeated
-        | UpgradeUndoneByRelease
         | RetireBeforeSend => 1,
         NoDrift
         | RenewFirstOfMulti

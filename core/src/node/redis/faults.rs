@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::config::Endpoint;
-use crate::error::{Fault, FaultClass};
+use crate::error::{Fault, FaultClass, SLOTS_MOVED};
 
 /// Returns true if a new connection may fix `fault`: the reply was invalid, or the address may now lead to another
 /// server.
@@ -45,8 +45,7 @@ pub(super) fn replaced() -> Fault {
 
 /// Returns the fault for a connection to a shard whose slots have changed.
 pub(super) fn slots_moved() -> Fault {
-    let why = "slots have moved within the cluster, and the slot map is being refreshed";
-    Fault::refused(FaultClass::Transient, why)
+    Fault::refused(FaultClass::Transient, SLOTS_MOVED)
 }
 
 /// Returns the fault for a command that was cancelled before it was sent.

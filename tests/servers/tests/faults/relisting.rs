@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorlock::{ErrorKind, FencingToken, blocking};
+use quorlock::{Error, ErrorKind, FencingToken, PublishOptions, RestartGuard, Ticket, blocking};
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
 use crate::rig::{LONG, nothing_held, patient, within};
@@ -211,4 +211,42 @@ fn jobs_done_once_are_remembered_by_copies_of_their_servers() {
     });
     assert!(copies);
     assert!(!blank, "then nobody need copy anything");
+}
+
+#[test]
+fn ticket_that_a_worker_with_the_old_list_has_used_is_not_a_duplicate() {
+    let servers = Servers::start(2, ServerKind::Valkey);
+    let with_nodes = |count: usize| -> blocking::Client {
+        let builder = patient().restart_guard(RestartGuard::Off);
+        let client = builder.connect(&servers.urls()[..count]);
+        client.expect("valid").into()
+    };
+    let (old, new) = (with_nodes(1), with_nodes(2));
+    let publish = |client: &blocking::Client| {
+        let options = PublishOptions::new().ticket_ttl(DAY);
+        let send = |ticket: Ticket| Ok::<_, Error>(ticket);
+        client.mutex("a").publish(options, send).expect("a result")
+    };
+
+    // A queued ticket is a duplicate, even if only the first server has it.
+    let queued = publish(&old).expect("free");
+    assert!(publish(&new).is_none());
+    new.adopt(&queued).expect("queued").release().expect("held");
+
+    for completes in [true, false] {
+        let ticket = publish(&new).expect("not a duplicate");
+        let worker = old.adopt(&ticket).expect("queued");
+        assert!(publish(&new).is_none(), "the job is running");
+        match completes {
+            true => drop(worker.release().expect("held")),
+            false => {
+                worker.abandon();
+                eventually(LONG, "the release", || {
+                    servers[0].command(&["EXISTS", "a"]).int() == Some(0)
+                });
+            }
+        }
+        let ticket = publish(&new).expect("not a duplicate");
+        old.adopt(&ticket).expect("queued").release().expect("held");
+    }
 }

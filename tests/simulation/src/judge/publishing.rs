@@ -278,9 +278,12 @@ impl Judge {
             }
         }
         // A node that lost its data may have lost the adoption.
-        let blocks = |nodes: &BTreeSet<usize>| {
-            nodes.len() > plan.servers() - quorum(plan.servers()) && !self.has_lost_records
+        // While the node list changes, a worker cannot reach the added node. The next publisher deletes that key.
+        let tolerated = match plan.relists {
+            0 => plan.servers() - quorum(plan.servers()),
+            _ => quorum(plan.servers()) - 1,
         };
+        let blocks = |nodes: &BTreeSet<usize>| nodes.len() > tolerated && !self.has_lost_records;
         let (owner, nodes) = nodes_of_taken.iter().find(|(_, nodes)| blocks(nodes))?;
         let what = format!("nodes {nodes:?} keep {owner:?} although its ticket was used");
         Some((Oracle::Stuck, what))
