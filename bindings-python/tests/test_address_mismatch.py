@@ -57,6 +57,12 @@ def test_order_of_nodes_and_expired_records_cause_no_warning() -> None:
         assert 0 < int(server.command("PTTL", KEY).lstrip(b":")) <= 300_000
 
 
+def test_record_that_was_copied_from_another_node_causes_no_warning() -> None:
+    with Servers(3) as servers, Client(servers.urls) as client:
+        servers.servers[2].command("ZADD", KEY, "1", servers.urls[0])
+        assert mismatches(client) == []
+
+
 def test_address_of_a_single_node_is_not_recorded() -> None:
     with Servers(1) as servers:
         (url,) = servers.urls

@@ -75,8 +75,12 @@ pub(crate) fn merge_warnings<'a>(warnings: impl Iterator<Item = &'a String>) -> 
             continue;
         };
         let rest = with_flags(rest);
-        // Ignore digits when comparing, because measured times differ between nodes. Percentages must stay exact.
-        let is_ignored = |c: char| c.is_ascii_digit() && !rest.contains('%');
+        // Ignore digits when comparing, because measured times differ between nodes. Percentages, clock errors and
+        // addresses must stay exact.
+        let is_exact = ["%", "has a clock", "://"]
+            .iter()
+            .any(|part| rest.contains(part));
+        let is_ignored = |c: char| c.is_ascii_digit() && !is_exact;
         let without_digits = |text: &str| text.replace(is_ignored, "");
         let same = groups.iter_mut().find(|(text, nodes)| {
             !nodes.is_empty() && without_digits(text) == without_digits(&rest)
@@ -223,6 +227,8 @@ impl<'a> From<&'a NodeHealth> for NodeJson<'a> {
 
 #[cfg(test)]
 mod tests {
+    use quorlock::Warning;
+
     use super::*;
 
     #[test]
@@ -236,6 +242,18 @@ mod tests {
                 "redis://b has used 97%"
             ]
         );
+    }
+
+    #[test]
+    fn warnings_with_different_clock_errors_or_addresses_are_not_merged() {
+        let warnings = [
+            Warning::WrongClock("redis://a".into(), 3_000),
+            Warning::WrongClock("redis://b".into(), 7_000),
+            Warning::AddressMismatch("redis://a:1".into(), "redis://localhost:1".into()),
+            Warning::AddressMismatch("redis://a:2".into(), "redis://localhost:2".into()),
+        ];
+        let messages = warnings.map(|warning| warning.to_string());
+        assert_eq!(merge_warnings(messages.iter()).len(), 4);
     }
 
     #[test]

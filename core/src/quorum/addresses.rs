@@ -50,9 +50,10 @@ pub async fn find_other_addresses(nodes: &NodeSet, timeout: Duration) -> Vec<(us
     let mut found = Vec::new();
     while let Some(response) = round.next().await {
         if let Ok(Reply::Addresses(addresses)) = response.result {
-            let own = nodes.all[response.node].address();
+            // A server whose data was copied from another node has that node's address too.
+            let is_own = |address: &String| nodes.all.iter().any(|node| node.address() == address);
             // The last address is the most recent one.
-            let other = addresses.into_iter().rfind(|address| address != own);
+            let other = addresses.into_iter().rfind(|address| !is_own(address));
             found.extend(other.map(|other| (response.node, other)));
         }
     }

@@ -118,12 +118,25 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
         .connect_timeout
         .max(settings.stall_timeout(settings.ttl));
     nodes.wait_connected(Instant::now() + probe_timeout).await;
-    let ((infos, outcomes), other_addresses, wrong_clocks) = tokio::join!(
+    let check_connected = || async {
+        tokio::join!(
+            biased;
+            find_other_addresses(nodes, probe_timeout),
+            clock_warnings(nodes, probe_timeout),
+        )
+    };
+    let count_connected = || servers(nodes).filter_map(|server| server.epoch()).count();
+    let connected_at_start = count_connected();
+    let ((infos, outcomes), mut findings) = tokio::join!(
         biased;
         probe_nodes(nodes, cache, probe_timeout, node_timeout),
-        find_other_addresses(nodes, probe_timeout),
-        clock_warnings(nodes, probe_timeout),
+        check_connected(),
     );
+    // A new client starts the check when only a majority is connected.
+    if count_connected() > connected_at_start {
+        findings = check_connected().await;
+    }
+    let (other_addresses, wrong_clocks) = findings;
     let statuses: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
     let results = infos.iter().zip(outcomes).zip(&statuses);
     let mut reports: Vec<NodeHealth> = results

@@ -1,6 +1,7 @@
 //! What `inspect`, `health` and the metrics show, also of servers that are set up wrong.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
 use quorlock::{FaultClass, Health, Warning, blocking};
-use quorlock_test_support::{Flow, Proxy, Server, ServerKind, ServerOptions, Servers, eventually};
+use quorlock_test_support::{
+    Flow, Proxy, Server, ServerKind, ServerOptions, Servers, Verdict, eventually,
+};
 
 use crate::rig::{LONG, blocking, patient, proxies, set_foreign, short_lived, within};
 
@@ -492,4 +495,31 @@ fn the_metrics_have_these_names() {
         let (name, _) = series.split_once('{').expect("labels");
         assert!(documented.contains(name), "{name} is not documented");
     }
+}
+
+#[test]
+fn first_health_check_reads_the_clock_of_a_node_that_connects_last() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let proxy = Proxy::start(servers[2].addr());
+    let delay = Duration::from_millis(50);
+    proxy.replies(Flow::Delay {
+        min: delay,
+        max: delay,
+    });
+    let readings = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&readings);
+    proxy.intercept(move |chunk| {
+        let count = String::from_utf8_lossy(chunk)
+            .matches("\r\nTIME\r\n")
+            .count();
+        counter.fetch_add(count, Ordering::Relaxed);
+        Verdict::Pass
+    });
+    let client = blocking(&[servers[0].url(), servers[1].url(), proxy.url()]);
+    client.health().expect("a report");
+    assert_eq!(
+        readings.load(Ordering::Relaxed),
+        2,
+        "the handshake and the check"
+    );
 }
