@@ -14,6 +14,9 @@ use crate::types::Keys;
 /// The maximum number of attempts and heartbeats in flight.
 const IN_FLIGHT_MAX: usize = 512;
 
+/// The number of per-shard limits above which unused limits are dropped.
+const SHARD_LIMITS_KEPT: usize = 64;
+
 /// The unused part of [`IN_FLIGHT_MAX`].
 ///
 /// If the only node is a cluster, each shard has a separate limit, so that the requests to a hung shard cannot delay the
@@ -45,7 +48,9 @@ impl InFlightLimits {
             return Arc::clone(limit);
         }
         // Shards can be replaced any number of times, so drop the limits that no request is using.
-        by_shard.retain(|_, limit| Arc::strong_count(limit) > 1);
+        if by_shard.len() >= SHARD_LIMITS_KEPT {
+            by_shard.retain(|_, limit| Arc::strong_count(limit) > 1);
+        }
         let limit = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         by_shard.insert(shard.address().to_owned(), Arc::clone(&limit));
         limit

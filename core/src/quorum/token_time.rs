@@ -150,7 +150,7 @@ fn request_times(nodes: &NodeSet, age_max: Duration) -> (Arc<Mailbox>, usize) {
 }
 
 /// Returns the known times of the nodes for which `is_usable` is true. A cluster has the time of a majority of its
-/// connected shards.
+/// shards.
 fn node_times(
     nodes: &NodeSet,
     wall: u64,
@@ -163,8 +163,7 @@ fn node_times(
         }
         let connected = shards.iter().filter(|shard| shard.epoch().is_some());
         let mut times: Vec<_> = connected.filter_map(|shard| shard.server_time()).collect();
-        let majority = quorum(times.len());
-        majority_time(&mut times, majority, wall)
+        majority_time(&mut times, quorum(shards.len()), wall)
     };
     let times = nodes.all.iter().map(time_of).enumerate();
     times
