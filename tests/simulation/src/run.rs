@@ -285,6 +285,7 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     if world.plan.hostile || stage.is_stranded(world.plan.clients) {
         return;
     }
+    world.judge().causes.has_probes = true;
     let probes = async {
         let (client, scenario) = (&stage.clients[world.plan.clients], &world.plan.scenario);
         for name in &stage.names {

@@ -145,6 +145,8 @@ pub(crate) struct Causes {
     renewing: BTreeMap<u64, u64>,
     /// The losses that the next sample checks.
     losses: Vec<LostLease>,
+    /// True once the run's final probes compete for the locks. A client without a majority may still be calling.
+    pub(crate) has_probes: bool,
 }
 
 struct LostLease {
@@ -163,6 +165,7 @@ impl Causes {
             granted: BTreeSet::new(),
             renewing: BTreeMap::new(),
             losses: Vec::new(),
+            has_probes: false,
         }
     }
 
@@ -272,7 +275,7 @@ impl Judge {
         self.causes.open.remove(&number);
         self.causes.requests[number].ended = Some((now, answer));
         let (request, plan) = (&self.causes.requests[number], &self.causes.plan);
-        let is_alone = !request.was_held && request.rivals.is_empty();
+        let is_alone = !request.was_held && request.rivals.is_empty() && !self.causes.has_probes;
         let ticket = request.demand.ticket.as_deref();
         // `break_lock` adopts a ticket too.
         let has_other_worker = || {

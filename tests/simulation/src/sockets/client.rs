@@ -194,6 +194,10 @@ impl Node for DeterministicNode {
         self.node.server_time()
     }
 
+    fn shards(&self) -> Vec<Arc<dyn Node>> {
+        self.node.shards()
+    }
+
     fn votes(&self) -> bool {
         self.node.votes()
     }
