@@ -53,8 +53,12 @@ impl Process {
     /// Waits for a line that starts with `word`, and returns the rest of the line.
     pub fn receive(&mut self, word: &str) -> Checked<String> {
         self.worker.hear_within(word, self.timeout).ok_or_else(|| {
+            let cause = match self.worker.exit_status() {
+                Some(status) => format!("exited ({status}) before"),
+                None => "timed out waiting for".to_owned(),
+            };
             let (version, last) = (self.version, self.worker.heard().last());
-            format!("{version:?}: timed out waiting for {word:?}; the last line was {last:?}")
+            format!("{version:?}: {cause} {word:?}; the last line was {last:?}")
         })
     }
 

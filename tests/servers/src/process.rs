@@ -117,6 +117,11 @@ impl Worker {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
 
+    /// Returns the exit status, or `None` if the process is still running.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().ok().flatten()
+    }
+
     /// Waits for its end; panics if that does not come.
     #[track_caller]
     pub fn finish(&mut self, within: Duration) -> ExitStatus {
