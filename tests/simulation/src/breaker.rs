@@ -64,7 +64,10 @@ impl User {
             });
         }
         // Servers whose data loss the breaker has not noticed yet can hide a holder.
-        if report.outcome != BreakOutcome::Expiring && !judge.has_lost_records {
+        if report.outcome != BreakOutcome::Expiring
+            && !judge.has_lost_records
+            && !judge.has_restored_keys
+        {
             judge.reported_free(world.now(), name, &holders);
         }
         drop(judge);

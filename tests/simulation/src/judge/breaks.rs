@@ -41,7 +41,12 @@ impl Holder {
                 let mode = guard.mode();
                 self.promise = Some(Promise { until, mode });
             }
-            Some(_) => {}
+            // The holder may have downgraded between the last sample and the loss.
+            Some(guard) => {
+                if let Some(promise) = &mut self.promise {
+                    promise.mode = guard.mode();
+                }
+            }
         }
     }
 }
