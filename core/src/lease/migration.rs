@@ -8,6 +8,8 @@
 
 use std::sync::Arc;
 
+use tokio::time::timeout;
+
 use crate::lease::{Lease, State};
 use crate::quorum::{
     HeldLock, LeaseStatus, LeaseVotes, NodeSet, Sent, record_restored, undo_claim,
@@ -202,17 +204,25 @@ impl Lease {
         }
     }
 
-    /// Waits until the lease uses the client's current node list or is no longer held.
+    /// Waits until the lease uses the client's current node list, or its holder no longer relies on it. A lease that was
+    /// lost early cannot migrate, but its work may rely on the old list until the deadline.
     pub(crate) async fn migrated(&self) {
         loop {
             let changed = self.changed.notified();
-            {
+            let (status, time_left) = {
                 let state = locked(&self.state);
-                if state.lease.status() != LeaseStatus::Held || !self.needs_migration(&state) {
+                if !self.needs_migration(&state) {
                     return;
                 }
+                (state.lease.status(), self.time_to_deadline_of(&state))
+            };
+            match status {
+                LeaseStatus::Held => changed.await,
+                LeaseStatus::Lost(_) if !time_left.is_zero() => {
+                    drop(timeout(time_left, changed).await)
+                }
+                LeaseStatus::Lost(_) | LeaseStatus::Ended => return,
             }
-            changed.await;
         }
     }
 }

@@ -269,10 +269,17 @@ pub(super) async fn is_done(
         let (list, voting) = engine.membership.current_for_vote();
         let round = || is_job_done(&list, keys, mark, owner);
         let result = retry_on_slow_nodes(&list, list.env.settings.ttl, round, |error| {
-            Some(&error.outcomes)
+            // The next round uses the new list, which may not need the slow node.
+            engine
+                .membership
+                .is_current(&list)
+                .then_some(&error.outcomes)
         })
         .await;
         drop(voting);
+        if result.is_err() && !engine.membership.is_current(&list) {
+            continue;
+        }
         let DoneCheckFailure {
             permanent,
             outcomes,

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorlock::{Error, ErrorKind, FencingToken, PublishOptions, RestartGuard, Ticket, blocking};
+use quorlock::{
+    BreakOptions, Error, ErrorKind, FencingToken, PublishOptions, RestartGuard, Ticket, blocking,
+};
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
 use crate::rig::{LONG, nothing_held, patient, within};
@@ -249,4 +251,29 @@ fn ticket_that_a_worker_with_the_old_list_has_used_is_not_a_duplicate() {
         let ticket = publish(&new).expect("not a duplicate");
         old.adopt(&ticket).expect("queued").release().expect("held");
     }
+}
+
+#[test]
+fn change_waits_for_the_holder_of_a_broken_lock() {
+    let servers = Servers::start(4, ServerKind::Valkey);
+    let client = patient()
+        .ttl(Duration::from_secs(60))
+        .connect(servers.urls());
+    let client: blocking::Client = client.expect("valid").into();
+    let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+    let three = &servers.urls()[..3];
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            client
+                .break_lock("a", BreakOptions::new().wait(Duration::from_secs(120)))
+                .expect("breaks")
+        });
+        eventually(LONG, "the lock is lost", || {
+            guard.extend().is_err() && !guard.is_held()
+        });
+        let early = client.change_nodes(three, Duration::from_millis(200));
+        drop(guard.release());
+        assert_eq!(early.map_err(|error| error.kind()), Err(ErrorKind::Timeout));
+        client.change_nodes(three, LONG).expect("no lease is left");
+    });
 }
