@@ -298,6 +298,8 @@ impl Judge {
             Answer::Unavailable if is_early && !request.demand.may_fail_early => {
                 (Oracle::Progress, "gives up before the end of its wait")
             }
+            // An upgrade needs a majority of the lease's node list, which can be older than the client's.
+            Answer::Unavailable if request.demand.owner.is_some() && plan.relists > 0 => return,
             Answer::Unavailable if is_alone && request.blocked_at < request.began => (
                 Oracle::Progress,
                 "reports no quorum although it can use a majority",
