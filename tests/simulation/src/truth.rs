@@ -22,9 +22,10 @@ impl Stage {
     pub(crate) async fn sample_truth(self: Arc<Self>) {
         loop {
             sleep(SAMPLE_INTERVAL).await;
+            let displaced = std::mem::take(&mut self.world.net().displaced);
             if self.world.judge().has_work_in_progress() {
                 let truth = self.truth(None);
-                self.world.judge().sample(&truth);
+                self.world.judge().sample(&truth, &displaced);
                 self.world.stop_if_violated();
             }
         }

@@ -265,7 +265,10 @@ fn change_waits_for_the_holder_of_a_broken_lock() {
     thread::scope(|scope| {
         scope.spawn(|| {
             client
-                .break_lock("a", BreakOptions::new().wait(Duration::from_secs(120)))
+                .break_lock(
+                    "a",
+                    BreakOptions::new("test").wait(Duration::from_secs(120)),
+                )
                 .expect("breaks")
         });
         eventually(LONG, "the lock is lost", || {

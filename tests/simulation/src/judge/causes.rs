@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorlock::testing::owner_of;
+use quorlock::testing::protocol::{Command, RenewStatus, Reply};
 use quorlock::testing::types::{BreakNotice, OwnerToken, quorum};
 use quorlock::{Loss, Mode};
 
@@ -62,6 +63,24 @@ pub(crate) struct StoredKey {
     pub(crate) writer: Option<usize>,
     /// The same, unless the write arrived too late for any cleanup.
     pub(crate) client: Option<usize>,
+}
+
+/// For each owner, a bit mask of the servers on which its renewals have met another owner's key since the last sample.
+/// The key of a competing attempt can come and go between two samples.
+#[derive(Default)]
+pub(crate) struct Displaced(BTreeMap<OwnerToken, u64>);
+
+impl Displaced {
+    /// Records a command that `node` has run.
+    pub(crate) fn see(&mut self, node: usize, command: &Command, reply: &Reply) {
+        if let (Command::Extend { leases, .. }, Reply::Extended(statuses)) = (command, reply) {
+            for (lease, status) in leases.iter().zip(statuses) {
+                if *status == RenewStatus::OtherOwner {
+                    *self.0.entry(lease.token.clone()).or_default() |= 1 << node;
+                }
+            }
+        }
+    }
 }
 
 /// What a call asks for.
@@ -337,7 +356,7 @@ impl Judge {
     }
 
     /// Checks the progress of all waiters and holders.
-    pub(crate) fn sample(&mut self, truth: &Truth) {
+    pub(crate) fn sample(&mut self, truth: &Truth, displaced: &Displaced) {
         for number in self.causes.open.clone() {
             self.sample_request(number, truth);
         }
@@ -377,11 +396,12 @@ impl Judge {
                 ..Demand::default()
             };
             let taken = |(place, _): &(usize, _)| self.nodes_with_key(*place, &demand, None, truth);
+            let met = displaced.0.get(&owner_of(&guard)).copied().unwrap_or(0);
             let taken = holder
                 .resources
                 .iter()
                 .map(taken)
-                .fold(0, |all, nodes| all | nodes);
+                .fold(met, |all, nodes| all | nodes);
             *blocked_at = reach.majority_since(taken).min(truth.now).max(*blocked_at);
             !holder.is_given_up && !self.processes[holder.client].is_dead()
         });

@@ -25,6 +25,7 @@ use quorlock::{Fault, FaultClass};
 use crate::clock::Pace;
 use crate::counts::{Count, Counts};
 use crate::judge::breaks::BrokenOwners;
+use crate::judge::causes::Displaced;
 use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
 use crate::net::disturbances::Disturbances;
@@ -56,6 +57,7 @@ pub(crate) struct Net {
     pub(crate) counts: Counts,
     pub(crate) old_owners: OldOwners,
     pub(crate) broken_owners: BrokenOwners,
+    pub(crate) displaced: Displaced,
     /// Owners of whom something may be left for one ttl: their claim was run after their clean-up
     /// had ended with the ttl, because the server hung for longer; or the renewal of a detach was
     /// run after its connection and set the key again, which no tombstone stops.
@@ -110,6 +112,7 @@ impl Net {
             counts: Counts::default(),
             old_owners: OldOwners::new(plan.servers()),
             broken_owners: BrokenOwners::default(),
+            displaced: Displaced::default(),
             stale: BTreeSet::new(),
             stale_after: micros(plan.ttl) * 9 / 10,
             trace: Arc::clone(trace),
@@ -294,6 +297,9 @@ impl Net {
             // What comes so late speaks for nobody any more.
             if !is_old {
                 self.old_owners.see(node, &arrival.command, result);
+            }
+            if let Ok(reply) = result {
+                self.displaced.see(node, &arrival.command, reply);
             }
             if let Ok(reply) = result
                 && !self.plan.forgets()
