@@ -305,6 +305,8 @@ impl Judge {
         };
         let is_early = now + 5000 < request.began + micros(request.demand.wait);
         let (oracle, what) = match answer {
+            // `break_lock` also breaks an attempt whose keys already block a majority.
+            Answer::Held if self.calls.values().any(|call| call.what == "break_lock") => return,
             Answer::Held if is_alone => (Oracle::Refusal, "is refused a free lock"),
             Answer::Adopted if !has_other_worker() => (
                 Oracle::Refusal,
