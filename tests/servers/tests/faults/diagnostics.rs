@@ -453,6 +453,12 @@ fn the_metrics_have_these_names() {
         .expect("free");
     servers[..2].iter().for_each(Server::kill);
     eventually(LONG, "it is lost", || brief.loss().is_some());
+    // `loss` reads the clock, so it can report the loss before the engine's timer has counted it.
+    eventually(LONG, "the loss is counted", || {
+        let seen = names.0.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.iter()
+            .any(|name| name.starts_with("quorlock_lost_total"))
+    });
     client
         .mutex("a")
         .acquire(within(10))

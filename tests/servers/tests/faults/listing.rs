@@ -347,8 +347,10 @@ fn an_acquire_maintains_no_index() {
     let monitor = server.monitor();
     let _guard = hold(&client, "second");
     // These are the commands of an acquire in the releases that could not list locks.
-    eventually(LONG, "three commands", || sent(&monitor).len() >= 3);
-    assert_eq!(sent(&monitor), ["SET", "ZADD", "EXISTS"]);
+    // A new client also reads `INFO` once in the background, for its warnings.
+    let of_acquire = || Vec::from_iter(sent(&monitor).into_iter().filter(|name| name != "INFO"));
+    eventually(LONG, "three commands", || of_acquire().len() >= 3);
+    assert_eq!(of_acquire(), ["SET", "ZADD", "EXISTS"]);
     let keys = server.command(&["KEYS", "*"]);
     let mut keys: Vec<String> = keys.items().iter().filter_map(|key| key.text()).collect();
     keys.retain(|key| {
