@@ -326,6 +326,11 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
                     (Duration::from_millis(50) * 2u32.saturating_pow(failed)).min(BACKOFF_MAX);
                 failed = (failed + 1).min(10);
                 sleep_unless_closed(engine, backoff / 2 + engine.env.jitter(backoff / 2)).await;
+                // The next attempt could fail in the same way before it checks this, and the loop would never yield.
+                if let Err(closed) = engine.calls.check_open() {
+                    candidate.mark_stopped(closed);
+                    return Ok(());
+                }
             }
         }
     }

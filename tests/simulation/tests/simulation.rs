@@ -227,3 +227,21 @@ fn seeds_that_longer_campaigns_found_pass() {
         assert_eq!(outcome.violation, None, "seed {seed}");
     }
 }
+
+/// In this run a client closes while its candidate is rejected because of `waiters_max`. A busy loop never ends the run.
+#[test]
+fn candidate_beyond_waiters_max_stops_when_its_client_closes() {
+    let seed = 9_004_500;
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let outcome = run(&Order {
+            seed,
+            scenario: Scenario::of_seed(seed),
+            bug: None,
+            verbose: false,
+        });
+        sender.send(outcome.violation.is_none())
+    });
+    let result = receiver.recv_timeout(std::time::Duration::from_secs(120));
+    assert_eq!(result, Ok(true));
+}
