@@ -141,5 +141,19 @@ impl Cluster {
         for server in [to, from] {
             self.servers[server].expect_ok(&["CLUSTER", "SETSLOT", &slot, "NODE", &id]);
         }
+        // A server that has missed this epoch would claim its next slot with a lower one. The previous owner's gossip
+        // would then undo that claim, and the two servers would redirect to each other forever.
+        let epoch = config_epoch(&id, &self.servers[to]);
+        eventually(TIMEOUT, "all servers know the new epoch", || {
+            let mut servers = self.servers.iter();
+            servers.all(|server| config_epoch(&id, server) >= epoch)
+        });
     }
+}
+
+/// Returns the configuration epoch that `server` knows for the cluster node `id`.
+fn config_epoch(id: &str, server: &Server) -> Option<u64> {
+    let nodes = server.command(&["CLUSTER", "NODES"]).text()?;
+    let line = nodes.lines().find(|line| line.starts_with(id))?;
+    line.split(' ').nth(6)?.parse().ok()
 }
