@@ -5,10 +5,11 @@
 --    | 5 already expires later | 6 superseded
 -- Only a valid lease may restore keys. If the ticket mark or the tombstone exists, this call was delayed and another
 -- client may have held the lock since, so nothing is restored.
-local said, leases, fills_in = {}, #ARGV / 5, false
+local said, leases, fills_in, is_used = {}, #ARGV / 5, false, false
 local sequences, last = sequence_keys(5, 1 + leases)
 if #KEYS > last then
-  fills_in = not redis.pcall('GET', KEYS[#KEYS - 1]) and not redis.pcall('GET', KEYS[#KEYS])
+  local mark = redis.pcall('GET', KEYS[#KEYS - 1])
+  fills_in, is_used = not mark and not redis.pcall('GET', KEYS[#KEYS]), mark == 'taken' or mark == 'spent'
 end
 for lease = 1, leases do
   local lock = KEYS[1 + lease]
@@ -16,6 +17,10 @@ for lease = 1, leases do
   local value = redis.pcall('GET', lock)
   if is_superseded(sequences[lease], sequence) then
     said[lease] = 6
+  elseif value == token and is_used then
+    -- A worker has adopted the ticket here, so a late acquire has recreated this key.
+    redis.call('DEL', lock)
+    said[lease] = 0
   elseif value == token then
     local left = sequences[lease] and 0 or redis.call('PTTL', lock)
     if left > tonumber(ttl_ms) then

@@ -1,13 +1,14 @@
--- Renews a batch of read/write lock leases. Restores missing holders under the same rules as extend.lua.
+-- Renews a batch of read/write lock leases. Restores and removes holders under the same rules as extend.lua.
 -- KEYS 1 fencing counters; per lease: exclusive holder  readers  operations; then sequence keys;
 --      to restore missing holders also: ticket mark  first owner's tombstone
 -- ARGV per lease: owner token  mode  operation  ttl_ms  fencing token or '0'  counter index  sequence number or '0'
 -- -> per lease: 1 renewed | 0 missing or in a weaker mode | 2 another owner, or a later operation ran | 3 restored
 --    | 5 already expires later | 6 superseded
-local said, leases, fills_in = {}, #ARGV / 7, false
+local said, leases, fills_in, is_used = {}, #ARGV / 7, false, false
 local sequences, last = sequence_keys(7, 1 + 3 * leases)
 if #KEYS > last then
-  fills_in = not redis.pcall('GET', KEYS[#KEYS - 1]) and not redis.pcall('GET', KEYS[#KEYS])
+  local mark = redis.pcall('GET', KEYS[#KEYS - 1])
+  fills_in, is_used = not mark and not redis.pcall('GET', KEYS[#KEYS]), mark == 'taken' or mark == 'spent'
 end
 for lease = 1, leases do
   local key, word = 3 * lease - 2, 7 * lease - 7
@@ -21,6 +22,9 @@ for lease = 1, leases do
   if is_longer then ttl_ms = left end
   if is_superseded(sequences[lease], sequence) then
     said[lease] = 6
+  elseif mine and is_used then
+    drop(token)
+    said[lease] = 0
   elseif mine and done > op then
     said[lease] = 2
   elseif mine and strength[mine] < strength[mode] then

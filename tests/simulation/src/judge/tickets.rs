@@ -145,6 +145,8 @@ pub(crate) struct OldOwners {
     givers: BTreeMap<String, OwnerToken>,
     /// Who was replaced for good, and the servers that obeyed it since.
     replaced: BTreeMap<OwnerToken, BTreeSet<usize>>,
+    /// The replaced owners whose key a late acquire has recreated, each with the server.
+    recreated: BTreeSet<(OwnerToken, usize)>,
     /// Set once a majority obeyed one of them.
     pub(crate) objection: Option<String>,
 }
@@ -155,6 +157,7 @@ impl OldOwners {
             nodes,
             givers: BTreeMap::new(),
             replaced: BTreeMap::new(),
+            recreated: BTreeSet::new(),
             objection: None,
         }
     }
@@ -184,22 +187,38 @@ impl OldOwners {
                     self.givers.insert(id.to_owned(), from.clone());
                 }
             }
-            (Command::Extend { leases, .. }, Ok(Reply::Extended(words)))
-                if !self.replaced.is_empty() =>
+            (Command::Acquire(claim) | Command::Poll(claim, _), Ok(Reply::Granted(_)))
+                if self.replaced.contains_key(&claim.token) =>
             {
+                self.recreated.insert((claim.token.clone(), node));
+            }
+            (
+                Command::Extend {
+                    leases,
+                    restore_for,
+                },
+                Ok(Reply::Extended(words)),
+            ) if !self.replaced.is_empty() => {
                 for (lease, word) in leases.iter().zip(words) {
-                    if *word == RenewStatus::Renewed && !is_worker_lock(&lease.keys) {
+                    // A publisher that is still sending renews a recreated key, but must not give it the ticket's TTL.
+                    let is_allowed = restore_for.is_none() && self.is_recreated(&lease.token, node);
+                    if *word == RenewStatus::Renewed && !is_worker_lock(&lease.keys) && !is_allowed
+                    {
                         self.obeyed(node, &lease.token);
                     }
                 }
             }
             (Command::Release(release), Ok(Reply::Released(ReleaseStatus::Done)))
-                if !is_worker_lock(&release.keys) =>
+                if !is_worker_lock(&release.keys) && !self.is_recreated(&release.token, node) =>
             {
                 self.obeyed(node, &release.token);
             }
             _ => {}
         }
+    }
+
+    fn is_recreated(&self, owner: &OwnerToken, node: usize) -> bool {
+        self.recreated.contains(&(owner.clone(), node))
     }
 
     fn obeyed(&mut self, node: usize, owner: &OwnerToken) {

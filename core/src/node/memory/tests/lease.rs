@@ -1,6 +1,7 @@
 //! Release, extend, raise, inspect.
 
 use super::*;
+use crate::types::{Mode, RwState};
 
 #[test]
 fn a_release_deletes_its_own_key_alone() {
@@ -94,6 +95,48 @@ fn filling_in_comes_too_late_once_the_ticket_was_seen() {
     // There was no key to adopt here; on other nodes there may have been.
     assert_eq!(rig.run(&adopt(ticket("t"))), refused(RefusalKind::Missing));
     assert_eq!(rig.run(&extend), extended(RenewStatus::Missing));
+}
+
+#[test]
+fn confirmation_deletes_a_key_that_a_late_acquire_recreated() {
+    let write = RwState {
+        mode: Mode::Write,
+        op: 1,
+    };
+    for rw_state in [None, Some(write)] {
+        let mut rig = Rig::new();
+        let keys = rw_state.map_or_else(keys, |_| Keys::rwlock("t:", "door").expect("valid"));
+        let wrap = |command| match rw_state {
+            Some(state) => Command::RwLock(state, Box::new(command)),
+            None => command,
+        };
+        let claim = |owner| Claim {
+            keys: keys.clone(),
+            ..claim(owner)
+        };
+        let acquire = |owner| wrap(Command::Acquire(claim(owner)));
+        rig.run(&acquire(1));
+        rig.run(&wrap(Command::Adopt {
+            claim: claim(2),
+            from: token(1),
+            ticket: ticket("t"),
+            job: None,
+            retention_ms: 5000,
+            takes_free: false,
+        }));
+        rig.pass_ms(TTL_MS + 1);
+        assert!(matches!(rig.run(&acquire(1)), Reply::Granted(_)));
+        let confirm = Command::Extend {
+            leases: vec![Renewal {
+                keys: keys.clone(),
+                rw_state,
+                ..renewal(1, None)
+            }],
+            restore_for: Some(ticket("t")),
+        };
+        assert_eq!(rig.run(&confirm), extended(RenewStatus::Missing));
+        assert!(matches!(rig.run(&acquire(3)), Reply::Granted(_)));
+    }
 }
 
 #[test]
