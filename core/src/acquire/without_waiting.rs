@@ -113,11 +113,8 @@ impl Acquisition {
                 Some(self.try_once().await)
             };
             match timeout_at(deadline, attempt).await {
-                Ok(Some(Err(failure))) if failure.is_undecided() => {
-                    if failure.refusals.evidence == Evidence::SplitVote {
-                        last = failure;
-                    }
-                }
+                // The latest vote counts. The callers that split an earlier vote may all lack a majority.
+                Ok(Some(Err(failure))) if failure.is_undecided() => last = failure,
                 Ok(Some(result)) => return result,
                 Ok(None) | Err(_) => {
                     // The competing callers have had too few chances to win. Waiters ahead remain a valid cause.

@@ -217,7 +217,9 @@ fn seeds_that_longer_campaigns_found_pass() {
         // Two tickets each have one of the two remaining nodes.
         (522, Scenario::publishing_with_failed_node()),
     ];
-    for (seed, scenario) in random.into_iter().chain(presets) {
+    // A late acquire recreates a publisher's key, and three calls split the vote without a usable majority.
+    let others = [12_021_639, 12_025_003].map(|seed| (seed, Scenario::of_seed(seed)));
+    for (seed, scenario) in random.into_iter().chain(presets).chain(others) {
         let outcome = run(&Order {
             seed,
             scenario,
