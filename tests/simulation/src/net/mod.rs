@@ -321,11 +321,18 @@ impl Net {
         if unanswered.ran.is_none() {
             unanswered.ran = Some(arrival.copy);
         } else if line.is_none() || unanswered.ran != Some(arrival.copy) {
+            unanswered.has_other_copy_run = true;
             return;
         }
         let result = match (line, result) {
             (None, Some(result)) => result,
             (Some(line), _) => match unanswered.hear(arrival, line) {
+                // The other copy has set the key. A client receives only the reply to the first execution.
+                Some(Ok(Reply::Granted(grant)))
+                    if grant.already_owned && unanswered.has_other_copy_run =>
+                {
+                    return;
+                }
                 Some(result) => result,
                 None => return,
             },

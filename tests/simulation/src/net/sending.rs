@@ -105,6 +105,7 @@ impl Net {
             command: Arc::clone(&command),
             sent: now,
             ran: None,
+            has_other_copy_run: false,
             said: BTreeMap::new(),
         };
         let arrival = Arrival {

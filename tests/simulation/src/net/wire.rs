@@ -29,6 +29,8 @@ pub(crate) struct Unanswered {
     pub(crate) sent: u64,
     /// The copy of it that ran first: others give no answer.
     pub(crate) ran: Option<u8>,
+    /// True if a second copy has run, possibly between the commands of the first.
+    pub(crate) has_other_copy_run: bool,
     /// The answers to the lines of a claim, by the place of each line.
     pub(crate) said: BTreeMap<usize, RespValue>,
 }
