@@ -163,6 +163,7 @@ impl User {
         // Without takeover, a replica that may have recorded the firing must not try again.
         let demand = Demand {
             may_fail_early: !timer.takeover,
+            is_firing: true,
             ..Demand::name(0, WAIT_MAX)
         };
         let begun = self.demand(demand, |_| false, begun).await;

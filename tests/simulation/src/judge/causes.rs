@@ -23,6 +23,9 @@ use crate::plan::Plan;
 /// How long a waiter may leave a free lock unused, and how long a holder may need to renew its lease.
 pub(super) const PROGRESS: Duration = Duration::from_secs(4);
 
+/// The rounds that start a firing and wait for every node: three done checks, and four exchanges of the run history.
+const FIRING_ROUNDS: u32 = 7;
+
 /// How long a queue outlives the last heartbeat of a waiter that could not leave it.
 const QUEUE_LIFETIME: Duration = Duration::from_millis(1700);
 
@@ -98,6 +101,8 @@ pub(crate) struct Demand {
     pub(crate) owner: Option<OwnerToken>,
     /// True if the call may fail before its wait ends, although no fault is permanent.
     pub(crate) may_fail_early: bool,
+    /// True for a schedule's firing.
+    pub(crate) is_firing: bool,
 }
 
 impl Demand {
@@ -432,6 +437,8 @@ impl Judge {
         let plan = &self.causes.plan;
         let slack = if plan.has_default_timeouts {
             Duration::ZERO
+        } else if demand.is_firing {
+            plan.node_timeout * FIRING_ROUNDS
         } else {
             plan.node_timeout * 2
         };
