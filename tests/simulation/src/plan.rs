@@ -353,7 +353,7 @@ impl Plan {
         })
     }
 
-    fn connect_timeout(&self) -> Duration {
+    pub(crate) fn connect_timeout(&self) -> Duration {
         match self.scenario.shipped_defaults {
             true => Settings::default().connect_timeout,
             false => CONNECT_TIMEOUT,

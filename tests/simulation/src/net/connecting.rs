@@ -113,6 +113,14 @@ impl Net {
             wire.refuse_waiting(&fault, &mut self.told);
             wire.set_link(ConnectionState::Down(fault));
         }
+        // Like the real driver, report a first attempt that times out. The restart guard waits for that result.
+        if wire.link == ConnectionState::Connecting
+            && !frozen
+            && at >= *wire.connecting_since.get_or_insert(at) + micros(self.plan.connect_timeout())
+        {
+            let fault = Fault::refused(FaultClass::Timeout, "no connection in time");
+            wire.set_link(ConnectionState::Down(fault));
+        }
         self.calendar
             .enter(at + micros(self.plan.tick()), Event::Dial { wire: index });
     }

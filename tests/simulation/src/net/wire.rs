@@ -96,6 +96,8 @@ pub(crate) struct Wire {
     pub(crate) server_clock: (u64, Instant),
     /// Set while the client rests between dials: whoever comes is refused with it.
     pub(crate) resting: Option<Fault>,
+    /// When the first connection attempt started, while it is in progress.
+    pub(crate) connecting_since: Option<u64>,
     /// Whether the node's answers count.
     pub(crate) standing: VoteStatus,
     /// When the marker was looked at, where that is done ahead of claims.
@@ -138,6 +140,7 @@ impl Wire {
             is_closed: false,
             server_clock: (0, Instant::now()),
             resting: None,
+            connecting_since: None,
             standing: VoteStatus::Unguarded,
             watch: None,
             run: 0,
@@ -172,6 +175,7 @@ impl Wire {
             watcher.send_replace(link.clone());
         }
         self.link = link;
+        self.connecting_since = None;
     }
 
     /// The connection is made.
