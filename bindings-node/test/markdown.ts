@@ -23,6 +23,7 @@ export interface Block {
 
 const GENERATED_DIRECTORIES = new Set(['node_modules', 'target', 'build', 'dist', 'site'])
 const FENCE = /^(?: *<!-- (.*) -->\n+)?( *)```(ts|typescript|js|javascript)\b.*\n([^]*?)^ *```/gm
+const LOCALHOST = /redis:\/\/localhost(?![\w.:-])/g
 
 /** Returns the paths of all Markdown pages below `directory`, relative to the repository root. */
 export function pages(directory = ''): string[] {
@@ -34,7 +35,7 @@ export function pages(directory = ''): string[] {
   })
 }
 
-/** Returns the TypeScript and JavaScript blocks of `page`, in order. */
+/** Returns the TypeScript and JavaScript blocks of `page`, in order, with `redis://localhost` spelt out. */
 export function blocksOf(page: string): Block[] {
   const text = readFileSync(join(ROOT, page), 'utf8')
   return [...text.matchAll(FENCE)].map((match) => {
@@ -43,7 +44,9 @@ export function blocksOf(page: string): Block[] {
       page,
       line: text.slice(0, text.indexOf('```', match.index)).split('\n').length,
       language: language.startsWith('t') ? 'ts' : 'js',
-      code: code.replace(new RegExp(`^${indent}`, 'gm'), ''),
+      code: code
+        .replace(new RegExp(`^${indent}`, 'gm'), '')
+        .replace(LOCALHOST, 'redis://127.0.0.1:6379'),
       test: /^test: (\S+)$/.exec(comment)?.[1],
       needsCloud: comment === 'needs a cloud account',
     }

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).resolve().parents[2]
-#: The ports that the pages use: three lock nodes and a queue's broker.
+#: The ports that the pages use: three lock nodes, and the server at `redis://localhost`.
 PORTS = ("7001", "7002", "7003", "6379")
 
 _GENERATED_DIRECTORIES = {"build", "dist", "node_modules", "site", "target"}
@@ -38,6 +38,7 @@ _ADDRESS = re.compile(
     r"\b(?:(?:redis|valkey)[\w+-]*|unix)://(?:[^\s\"'@/]*@)?(?P<server>[^\s\"',?/]*)"
     r"|\b(?:Strict)?(?:Redis|Valkey)\(\)"
 )
+_LOCALHOST = re.compile(r"redis://localhost(?![\w.:-])")
 
 
 @dataclass(frozen=True)
@@ -66,13 +67,13 @@ def pages() -> Iterator[str]:
 
 
 def blocks(page: str, language: str = "python") -> list[Block]:
-    """Returns the blocks of a page that are in `language`."""
+    """Returns the blocks of a page that are in `language`, with `redis://localhost` spelt out."""
     text = (ROOT / page).read_text()
     return [
         Block(
             page,
             text.count("\n", 0, found.start("code")),
-            textwrap.dedent(found["code"]),
+            _LOCALHOST.sub("redis://127.0.0.1:6379", textwrap.dedent(found["code"])),
             found["test"],
         )
         for found in _BLOCK.finditer(text)
