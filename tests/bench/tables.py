@@ -74,18 +74,39 @@ def cycles(rows: list[Json]) -> str:
     return table(["Servers/callers", "µs (CPU)", *map(str.capitalize, CONDITIONS)], body)
 
 
+def handover_cells(row: Json) -> list[str]:
+    """Formats each measure of a contended lock, with the best other library's value after a slash."""
+    contenders = row["contenders"]
+    peers = [one for one in contenders.values() if one["role"] == "peer"]
+    cells = []
+    for measure, best in (("acquisitions", max), ("value", max), ("longest_wait_ms", min)):
+        values = [contenders["current"][measure]]
+        if peers:
+            values.append(best(peer[measure] for peer in peers))
+        cells.append(" / ".join(map(rounded, values)))
+    return cells
+
+
 def handovers(packages: dict[str, list[Json]]) -> str:
-    """Returns the table of handovers per second and the CPU cost of renewal."""
+    """Returns the table of contended locks."""
     body = []
     for language, rows in packages.items():
-        cells = [LANGUAGES[language]]
-        for suffix in ("1 process", "4 processes", "leases"):
-            row = next(row for row in rows if row["title"].endswith(suffix))
-            value, ratio = row["contenders"]["current"]["value"], peer_ratio(row)
-            text = f"{value:.1f}%" if row["workload"] == "renew" else rounded(value)
-            cells.append(f"{text} ({ratio})" if ratio else text)
-        body.append(cells)
-    return table(["Package", "One process", "Four processes", "Renewal"], body)
+        for row in rows:
+            if match := re.search(r"handover, (\d+) servers?, (\d+) waiters", row["title"]):
+                body.append([LANGUAGES[language], *match.groups(), *handover_cells(row)])
+    measures = ["Acquisitions/s", "Handovers/s", "Longest wait (ms)"]
+    return table(["Package", "Servers", "Callers", *measures], body)
+
+
+def renewal(packages: dict[str, list[Json]]) -> str:
+    """Returns the table of the CPU cost of renewal."""
+    body = [
+        [LANGUAGES[language], f"{row['contenders']['current']['value']:.1f}%"]
+        for language, rows in packages.items()
+        for row in rows
+        if row["workload"] == "renew"
+    ]
+    return table(["Package", "Share of a core"], body)
 
 
 def c_cycles(rows: list[Json]) -> str:
@@ -134,6 +155,7 @@ def main() -> None:
         "node": cycles(packages["node"]),
         "c": c_cycles(packages["c"]),
         "handovers": handovers(packages),
+        "renewal": renewal(packages),
         "rust": rust([source, *sorted(source.parent.glob("engine-*.json"))]),
     }
     text = page.read_text()

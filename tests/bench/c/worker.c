@@ -1,4 +1,5 @@
 /* Runs one version of the C library for tests/bench/compare, whose processes.py describes the commands. */
+#include <arpa/inet.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -24,6 +25,11 @@ static pthread_barrier_t ready;
 static int64_t start_us, start_cpu_us;
 static _Atomic int64_t slept_us;
 static quorlock_guard **guards;
+
+/* The state of `handover`. Only the lock's holder uses it. */
+static FILE *store, *grants;
+static long increments;
+static int64_t longest_wait_us;
 
 static void must(quorlock_status status) {
     if (status != QUORLOCK_OK) {
@@ -82,17 +88,47 @@ static void *cycle(void *index) {
     return (void *)cycles;
 }
 
+static void fail(const char *action) {
+    perror(action);
+    exit(1);
+}
+
+/* Sends an inline command with one write, and reads the first line of the reply. */
+static void call_store(const char *command, char *reply, int size) {
+    if (write(fileno(store), command, strlen(command)) < 0 || fgets(reply, size, store) == NULL) {
+        fail("cannot reach the counter's server");
+    }
+}
+
+static void increment_counter(void) {
+    char command[192], reply[64];
+    long value = 0;
+    snprintf(command, sizeof command, "GET %s:counter\r\n", key);
+    call_store(command, reply, sizeof reply);
+    if (strcmp(reply, "$-1\r\n") != 0 && fgets(reply, sizeof reply, store) != NULL) {
+        value = atol(reply);
+    }
+    snprintf(command, sizeof command, "SET %s:counter %ld\r\n", key, value + 1);
+    call_store(command, reply, sizeof reply);
+    increments++;
+}
+
 static void *contend(void *index) {
     quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
     options.wait_ms = 60000;
     start_together();
     while (elapsed_us() < duration_ms * 1000) {
         quorlock_guard *guard;
+        int64_t requested_us = elapsed_us();
         must(quorlock_mutex_acquire(client, key, &options, &guard));
         int64_t granted_us = elapsed_us();
-        if (granted_us < duration_ms * 1000) {
-            printf("%" PRId64 " %ld ", start_us + granted_us, (long)index);
+        if (granted_us - requested_us > longest_wait_us) {
+            longest_wait_us = granted_us - requested_us;
         }
+        if (granted_us < duration_ms * 1000) {
+            fprintf(grants, " %" PRId64 " %ld", start_us + granted_us, (long)index);
+        }
+        increment_counter();
         release(guard);
     }
     return NULL;
@@ -140,6 +176,25 @@ static long run_threads(long thread_count, void *(*run)(void *)) {
     return sum;
 }
 
+static void handover(uint16_t port) {
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port)};
+    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    int connection = socket(AF_INET, SOCK_STREAM, 0);
+    if (connect(connection, (struct sockaddr *)&address, sizeof address) != 0) {
+        fail("cannot connect to the counter's server");
+    }
+    char *text;
+    size_t size;
+    store = fdopen(connection, "r");
+    grants = open_memstream(&text, &size);
+    increments = longest_wait_us = 0;
+    run_threads(count, contend);
+    fclose(store);
+    fclose(grants);
+    printf("%ld %" PRId64 "%s", increments, longest_wait_us, text);
+    free(text);
+}
+
 static void renew(void) {
     guards = calloc((size_t)count, sizeof *guards);
     run_threads(RENEW_THREADS, acquire_leases);
@@ -168,7 +223,7 @@ static void execute(const char **words, size_t word_count) {
         long cycles = run_threads(count, cycle);
         printf("%ld %" PRId64 " %" PRId64, cycles, elapsed_us() - slept_us / count, cpu_us());
     } else if (strcmp(words[0], "handover") == 0) {
-        run_threads(count, contend);
+        handover((uint16_t)atoi(words[4]));
     } else {
         ttl_ms = atol(words[4]);
         renew();

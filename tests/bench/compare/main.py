@@ -125,6 +125,9 @@ def show(result: Result) -> None:
             ratio = "   current is {median:.2f} x ({low:.2f} to {high:.2f}, {rounds} rounds)"
             line += ratio.format(**contender["ratio"])
             line += f", {contender['cpu_ratio']:.2f} x by CPU" if contender["cpu_ratio"] else ""
+        if row["workload"] == "handover":
+            waits = "   {acquisitions:,.0f} acquisitions/s, longest wait {longest_wait_ms:,.0f} ms"
+            line += waits.format(**contender)
         if name == row["best_peer"] and row["target"]:
             met = contender["ratio"]["median"] >= row["target"]
             line += f"  target {row['target']} {'met' if met else 'MISSED'}"

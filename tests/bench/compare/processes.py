@@ -6,8 +6,9 @@ A worker is such a process with one lock library. It supports these commands:
 * `cycles KEY CALLERS MS HOLD_MS` acquires one free lock per caller, sleeps, and releases the lock. It
   returns the number of cycles, the elapsed time without a caller's average sleep, and the CPU time.
   Times are in microseconds.
-* `handover KEY WAITERS MS` contends for one lock. For each acquisition, it returns the time on the
-  monotonic clock in microseconds and the waiter's index.
+* `handover KEY WAITERS MS PORT` contends for one lock. Each holder increments `KEY:counter` with `GET`
+  and `SET` on the server at `PORT`. It returns the number of increments and the longest wait. For each
+  acquisition within `MS`, it then returns the time on the monotonic clock and the waiter's index.
 * `renew KEY LEASES MS TTL_MS` holds locks. It returns the number of lost leases, the elapsed time and
   the CPU time.
 """

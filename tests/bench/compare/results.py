@@ -23,6 +23,9 @@ class Sample(NamedTuple):
 
     value: float
     cpu_us: float | None = None
+    #: Acquisitions per second in a handover row, including those by the previous holder.
+    acquisitions: float = 0.0
+    longest_wait_ms: float = 0.0
 
 
 class Ratio(NamedTuple):
@@ -116,6 +119,10 @@ class Result:
                 "cpu_ratio": self.cpu_ratio(contender.name),
                 "ratio": {key: round(number, 3) for key, number in ratio.items()},
             }
+            if self.row.workload == "handover":
+                for measure in ("acquisitions", "longest_wait_ms"):
+                    values = [getattr(sample, measure) for sample in self.samples(contender.name)]
+                    contenders[contender.name][measure] = round(median(values), 1)
         return {
             "title": self.row.title,
             "workload": self.row.workload,

@@ -6,7 +6,9 @@ from dataclasses import dataclass
 from itertools import product
 
 LEASES = 2_000
-WAITERS = 20
+PROCESSES = 4
+#: The waiters of all processes. With one waiter per process, Quorlock cannot use local handover.
+WAITERS = (4, 20)
 
 #: How long the callers of the main rows hold each lock.
 HOLD_MS = 2
@@ -80,6 +82,9 @@ def rows_of(language: str) -> list[Row]:
             Row(api, "cycles", servers, callers, hold_ms=0)
             for api, servers, callers in product(apis, (1, 5), (1, 100))
         ),
-        *(Row(apis[-1], "handover", 5, WAITERS, processes=processes) for processes in (1, 4)),
+        *(
+            Row(apis[-1], "handover", servers, waiters, processes=PROCESSES)
+            for servers, waiters in product((1, 3), WAITERS)
+        ),
         Row(apis[-1], "renew", 5, LEASES),
     ]

@@ -16,9 +16,7 @@ if TYPE_CHECKING:
     from rows import Row
 
 #: The length of one sample. Short samples keep the contenders of a round close together in time.
-SAMPLE_MS = {"cycles": 50, "handover": 200, "renew": 1_000}
-#: Peers retry after a sleep, so their handovers need longer samples to reach a steady rate.
-PEER_HANDOVER_MS = {"node": 300, "asyncio": 1_200}
+SAMPLE_MS = {"cycles": 50, "handover": 500, "renew": 1_000}
 #: A renewal sample covers two renewals of each lease.
 RENEWAL_TTL_MS = 1_500
 ROUNDS_MIN = 5
@@ -38,7 +36,8 @@ class Runner:
         result = Result(row, contenders, self._connect(row, contenders))
         while len(result.rounds) < ROUNDS_MIN or time.monotonic() < deadline:
             result.rounds.append(self._round(row, contenders, len(result.rounds)))
-            if len(result.rounds) == SCREENING_ROUNDS:
+            # A peer with few handovers can still have the most acquisitions.
+            if len(result.rounds) == SCREENING_ROUNDS and row.workload != "handover":
                 contenders = [one for one in contenders if _needs_more_rounds(result, one)]
         return result
 
@@ -92,18 +91,18 @@ class Runner:
 
     def _sample(self, row: Row, contender: Contender) -> Sample:
         workers, ms = self._workers[contender][: row.processes], SAMPLE_MS[row.workload]
-        if row.workload == "handover" and contender.role == "peer":
-            ms = PEER_HANDOVER_MS[row.api]
         # Like an application, a caller reuses its lock. A peer may leave a contended lock held.
         key = (
             f"bench:{contender.name.replace(' ', '')}" if row.workload == "cycles" else next(self._keys)
         )
+        server = self._network.servers[0]
+        last = {"cycles": row.hold_ms, "handover": server.port, "renew": RENEWAL_TTL_MS}[row.workload]
         for worker in workers:
-            last = {"cycles": f" {row.hold_ms}", "renew": f" {RENEWAL_TTL_MS}"}.get(row.workload, "")
-            worker.send(f"{row.workload} {key} {row.callers // row.processes} {ms}{last}")
+            worker.send(f"{row.workload} {key} {row.callers // row.processes} {ms} {last}")
         replies = [worker.receive() for worker in workers]
         if row.workload == "handover":
-            return Sample(count_handovers(replies) / ms * 1000)
+            counter = int(server.command("INCRBY", f"{key}:counter", "0").removeprefix(b":"))
+            return handover_sample(contender.name, replies, counter, ms)
         count, elapsed_us, cpu_us = replies[0]
         if row.workload == "cycles":
             return Sample(count / elapsed_us * 1e6, cpu_us / max(count, 1))
@@ -112,6 +111,21 @@ class Runner:
                 f"{contender.name} lost {count:.0f} leases. Is the machine overloaded?"
             )
         return Sample(100 * cpu_us / elapsed_us)
+
+
+def handover_sample(name: str, replies: list[list[float]], counter: int, ms: int) -> Sample:
+    """Summarizes the workers' replies to `handover`, and checks that no increment was lost."""
+    increments = sum(reply[0] for reply in replies)
+    if counter != increments:
+        raise BenchmarkError(
+            f"{name} had concurrent holders: the counter is {counter} after {increments:.0f} increments"
+        )
+    grants = [reply[2:] for reply in replies]
+    return Sample(
+        count_handovers(grants) / ms * 1000,
+        acquisitions=sum(map(len, grants)) / 2 / ms * 1000,
+        longest_wait_ms=max(reply[1] for reply in replies) / 1000,
+    )
 
 
 def count_handovers(replies: list[list[float]]) -> int:

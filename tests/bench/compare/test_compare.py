@@ -19,7 +19,7 @@ from network import Network
 from processes import BenchmarkError, Program
 from results import Result, Sample
 from rows import Row, rows_of
-from runner import count_handovers
+from runner import count_handovers, handover_sample
 
 #: A package whose locks take a fixed time on a clock that only the package advances.
 FAKE_PACKAGE = """
@@ -81,6 +81,18 @@ def test_extra_rounds_can_clear_a_regression() -> None:
 def test_reacquiring_is_not_a_handover() -> None:
     """Waiter 0 of the first process acquires twice before waiter 0 of the second process."""
     assert count_handovers([[1, 0, 2, 0, 4, 1], [3, 0]]) == 2
+
+
+def test_handover_sample_reports_throughput_and_the_longest_wait() -> None:
+    """The second process also increments the counter once after the sample's 500 ms."""
+    replies: list[list[float]] = [[3, 2_000, 1, 0, 2, 0, 4, 1], [2, 7_000, 3, 0]]
+    assert handover_sample("peer", replies, 5, 500) == Sample(4, acquisitions=8, longest_wait_ms=7)
+
+
+def test_lost_increment_fails_the_benchmark() -> None:
+    """Two holders read the same value, so the counter is lower than the number of increments."""
+    with pytest.raises(BenchmarkError, match="peer had concurrent holders"):
+        handover_sample("peer", [[1, 0, 1, 0], [1, 0, 2, 0]], 1, 500)
 
 
 def test_row_patterns_match_whole_parts() -> None:

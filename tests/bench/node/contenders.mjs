@@ -4,15 +4,19 @@ import { createRequire } from 'node:module'
 const require = createRequire(import.meta.url)
 
 const TTL_MS = 10_000
-/** The peers' retry interval. It is short, so that it does not dominate the handover time. */
-const RETRY_MS = 5
+/** The mean interval between the attempts of a waiting peer. */
+const RETRY_MS = 10
 const WAIT_MS = 15_000
 /**
- * The peers' wait, which only needs to exceed one handover sample. After a split vote, some peers
+ * The peers' wait, which only needs to cover one handover sample. After a split vote, some peers
  * keep their keys and retry until the TTL expires, so a long wait can stall a sample for minutes.
  */
 const PEER_WAIT_MS = 500
-const RETRIES = { retryCount: PEER_WAIT_MS / RETRY_MS, retryDelay: RETRY_MS, retryJitter: RETRY_MS }
+const RETRIES = {
+  retryCount: PEER_WAIT_MS / RETRY_MS,
+  retryDelay: RETRY_MS,
+  retryJitter: RETRY_MS / 2,
+}
 
 /** Turns a function from ioredis connections to `acquire` into a contender. */
 const peer = (makeAcquire) => async (urls) => {

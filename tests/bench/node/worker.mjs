@@ -48,22 +48,32 @@ const commands = {
     return [total.cycles, elapsedUs - (total.heldMs * 1_000) / callers, cpuUs]
   },
 
-  async handover(key, waiters, ms) {
+  async handover(key, waiters, ms, port) {
+    const { Redis } = await import('ioredis')
+    const [store, counter] = [new Redis(Number(port), '127.0.0.1'), `${key}:counter`]
+    await store.ping()
     const [deadlineUs, grants] = [nowUs() + ms * 1_000, []]
+    let [increments, longestWaitUs] = [0, 0]
     // Some peers reject a call if another waiter holds the key on a few servers.
     const ignoreForPeers = (error) => {
       if (library === 'quorlock') throw error
     }
     await concurrently(Number(waiters), async (waiter) => {
+      let startUs = nowUs()
       while (nowUs() < deadlineUs) {
         const release = await client.acquire(key).catch(ignoreForPeers)
+        const returnedUs = nowUs()
+        longestWaitUs = Math.max(longestWaitUs, returnedUs - startUs)
         if (release === undefined) continue
-        const grantedUs = nowUs()
-        if (grantedUs < deadlineUs) grants.push(grantedUs, waiter)
+        if (returnedUs < deadlineUs) grants.push(returnedUs, waiter)
+        await store.set(counter, Number(await store.get(counter)) + 1)
+        increments++
         await Promise.resolve(release()).catch(ignoreForPeers)
+        startUs = nowUs()
       }
     })
-    return grants
+    await store.quit()
+    return [increments, longestWaitUs, ...grants]
   },
 
   async renew(key, leases, ms, ttlMs) {

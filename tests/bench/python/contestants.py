@@ -13,6 +13,8 @@ TTL = 10.0
 TIMEOUT = 600
 # redlock-ng's default of 0.1 s is too short under load.
 SOCKET_TIMEOUT = 5.0
+#: The mean interval between the attempts of a waiting asyncio peer. The defaults are 0.1 to 0.2 s.
+RETRY = 0.01
 
 
 class Contestant(NamedTuple):
@@ -62,7 +64,9 @@ def connect_async(library: str, urls: list[str]) -> Contestant:
         import redlock
 
         manager = redlock.AsyncRedlock(
-            redlock.RedlockConfig(masters=urls, socket_timeout=SOCKET_TIMEOUT)
+            redlock.RedlockConfig(masters=urls, socket_timeout=SOCKET_TIMEOUT),
+            retry_delay_min=RETRY / 2,
+            retry_delay_max=RETRY * 1.5,
         )
         closers = [one.aclose for one in manager.client.instances]
         return Contestant(lambda name: manager.lock(name, int(TTL * 1000), blocking=True), closers)
@@ -71,9 +75,11 @@ def connect_async(library: str, urls: list[str]) -> Contestant:
     servers = [redis.asyncio.Redis.from_url(url) for url in urls]
     closers = [server.aclose for server in servers]
     if library == "redis-py":
-        return Contestant(lambda name: servers[0].lock(name, timeout=TTL), closers)
+        return Contestant(lambda name: servers[0].lock(name, timeout=TTL, sleep=RETRY), closers)
     import pottery
 
+    # pottery has no option for this. It sleeps for a random time up to this limit.
+    pottery.AIORedlock._RETRY_DELAY = 2 * RETRY
     masters = set(servers)
     return Contestant(
         lambda name: pottery.AIORedlock(key=name, masters=masters, auto_release_time=TTL), closers

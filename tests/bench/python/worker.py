@@ -106,27 +106,27 @@ class AsyncWorker:
         names = [f"{key}:{caller}" for caller in range(int(callers))]
         return watch.read_cycles(await asyncio.gather(*map(work, names)))
 
-    async def handover(self, key: str, waiters: str, ms: str) -> list[float]:
-        """Contends for one lock."""
+    async def handover(self, key: str, waiters: str, ms: str, port: str) -> list[float]:
+        """Contends for one lock, and increments a counter while holding it."""
+        from redis.asyncio import Redis
+
         grants: list[float] = []
-        deadline = time.monotonic() + int(ms) / 1000
+        waits: list[float] = []
+        counter = f"{key}:counter"
 
         async def work(waiter: int) -> None:
-            while time.monotonic() < deadline:
+            while (start := time.monotonic()) < deadline:
                 async with self._client.lock(key):
-                    if (now := time.monotonic()) < deadline:
+                    now = time.monotonic()
+                    waits.append(now - start)
+                    if now < deadline:
                         grants.extend((now * 1e6, waiter))
+                    await store.set(counter, int(await store.get(counter) or 0) + 1)
 
-        tasks = [asyncio.create_task(work(waiter)) for waiter in range(int(waiters))]
-        if self._library == "quorlock":
-            await asyncio.gather(*tasks)
-        else:
-            # The peers sleep between attempts, so their remaining waiters would need seconds.
-            await asyncio.wait(tasks, timeout=int(ms) / 1000)
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks, timeout=0.1)
-        return grants
+        async with Redis(host="127.0.0.1", port=int(port), single_connection_client=True) as store:
+            deadline = time.monotonic() + int(ms) / 1000
+            await asyncio.gather(*map(work, range(int(waiters))))
+        return [len(waits), max(waits) * 1e6, *grants]
 
     async def renew(self, key: str, leases: str, ms: str, ttl_ms: str) -> list[float]:
         """Holds Quorlock locks."""
