@@ -205,9 +205,7 @@ def main() -> None:
     site = ROOT / "target/docs/site"
     git = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     listed = subprocess.check_output(git, cwd=ROOT, text=True).split("\0")
-    # The recorded interfaces belong to an earlier release, and mention its pages.
-    current = [file for file in listed if not file.startswith("tests/release/recorded/")]
-    files = [file for file in current if (ROOT / file).is_file()]
+    files = [file for file in listed if (ROOT / file).is_file()]
     problems = [
         *repository_links(ROOT, files),
         *navigation(ROOT / "target/docs/source"),

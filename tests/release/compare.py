@@ -1,24 +1,23 @@
 """Compares an interface with that of the last release: nothing of it may vanish or change.
 
 Usage: compare.py rust|python|c; `node.mjs` does it for TypeScript. What may come: new names, new
-arguments that can be left out, and new words of a list. `recorded` holds the last release's
-interfaces, as their own snapshots say them; `compare.py record` takes those of this tree, and belongs
-to a release. `planted.py` proves that it notices what would break somebody.
+arguments that can be left out, and new words of a list. The last release's snapshots are read from the
+commit in `tests/servers/release-before`, so the comparison needs Git history.
+`planted.py` proves that it notices what would break somebody.
 """
 
 from __future__ import annotations
 
 import ast
 import re
+import subprocess
 import sys
 from pathlib import Path
 
-HERE = Path(__file__).parent
-ROOT = HERE.parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 SNAPSHOTS = {
     "rust": "core/api.txt",
     "python": "bindings-python/tests/api.txt",
-    "node": "bindings-node/api/quorlock.d.ts",
     "c": "bindings-c/include/quorlock.h",
 }
 
@@ -166,12 +165,11 @@ def broken(language: str, then_text: str, now_text: str) -> list[str]:
 def main() -> int:
     """Says what is missing or different."""
     (language,) = sys.argv[1:]
-    recorded = HERE / "recorded"
-    if language == "record":
-        for name, path in SNAPSHOTS.items():
-            (recorded / f"{name}.txt").write_text((ROOT / path).read_text())
-        return 0
-    then = (recorded / f"{language}.txt").read_text()
+    script = ROOT / "scripts/released-file.sh"
+    shown = subprocess.run(["bash", script, SNAPSHOTS[language]], stdout=subprocess.PIPE, check=False)
+    if shown.returncode != 0:
+        return 1
+    then = shown.stdout.decode()
     found = broken(language, then, (ROOT / SNAPSHOTS[language]).read_text())
     items = len(READERS[language](then))
     print(f"{language}: {items} items of the last release, {len(found)} gone or changed")

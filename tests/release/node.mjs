@@ -1,6 +1,6 @@
 // Compares the types of the npm package with those of the last release: what compiled with them has to compile still.
 //
-// The recorded types and today's (recorded/node.txt and bindings-node/api/quorlock.d.ts) become files again, and the
+// The last release's and today's versions of bindings-node/api/quorlock.d.ts become separate files again, and the
 // compiler is given a program that holds one against the other: each entry's values have to fit where the older ones did,
 // and no option or field may be gone. Longer lists of words may grow, so they count as any text. The compiler lets
 // narrower arguments pass, so `surface.mjs` compares each type by its text as well, and changes that are planted here have
@@ -12,6 +12,7 @@ import { fileURLToPath } from 'node:url'
 import ts from 'typescript'
 import { broken, surfaceOf } from './surface.mjs'
 
+const SNAPSHOT = 'bindings-node/api/quorlock.d.ts'
 const ENTRIES = [
   '',
   'nestjs',
@@ -84,9 +85,21 @@ function unpack(text, to) {
   }
   return files
 }
-const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8')
-const today = read('../../bindings-node/api/quorlock.d.ts')
-const files = unpack(read('recorded/node.txt'), 'then')
+
+/** Returns a file of the last release. Exits with the script's message if the release's commit is missing. */
+function released(path) {
+  const script = fileURLToPath(new URL('scripts/released-file.sh', root))
+  const { error, status, stdout } = spawnSync('bash', [script, path], {
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  if (error !== undefined) throw error
+  if (status !== 0) process.exit(1)
+  return stdout
+}
+
+const today = readFileSync(new URL(SNAPSHOT, root), 'utf8')
+const files = unpack(released(SNAPSHOT), 'then')
 unpack(today, 'now')
 
 const all = [...files.values()].join('\n')
