@@ -5,7 +5,7 @@ and three replicas of a scheduled settlement job. Sends the orders while injecti
 
 Exit codes:
   0  With locks, every payment was charged exactly once, no customer had more than two
-     concurrent payments, and every firing of the settlement job was completed once.
+     concurrent payments, and the settlement job was completed once per scheduled time.
   1  One of these checks failed, or a server or worker failed.
   2  An argument or the orders file is invalid. Nothing was charged.
 """
@@ -21,7 +21,7 @@ from pathlib import Path
 
 import report
 from cluster import Cluster, ClusterError
-from generate import generate
+from generate import SEED, generate
 from orders import Order, OrdersError, read
 from run import Run, Runner
 from servers import ServerError, Servers, ping
@@ -71,9 +71,9 @@ def parse() -> argparse.Namespace:
         "--orders",
         type=Path,
         metavar="FILE",
-        help="JSON Lines or CSV file of orders [default: bundled orders.jsonl]",
+        help="JSON Lines or CSV file of orders [default: generated orders]",
     )
-    add("--seed", type=int, help="generate the orders from this random seed")
+    add("--seed", type=int, help=f"generate the orders from this random seed [default: {SEED}]")
     add(
         "--nodes",
         default="",
@@ -95,13 +95,13 @@ def parse() -> argparse.Namespace:
 
 def orders_of(arguments: argparse.Namespace) -> list[Order]:
     """Reads or generates the orders to send."""
-    if arguments.seed is not None:
-        if arguments.orders:
+    if arguments.orders:
+        if arguments.seed is not None:
             raise UsageError("--orders and --seed cannot be used together")
-        rows = generate(arguments.seed)
-        orders = [Order(line=line, **row) for line, row in enumerate(rows, 1)]
+        orders = read(arguments.orders)
     else:
-        orders = read(arguments.orders or ROOT / "examples/payments/orders.jsonl")
+        rows = generate(SEED if arguments.seed is None else arguments.seed)
+        orders = [Order(line=line, **row) for line, row in enumerate(rows, 1)]
     return orders[:QUICK_REQUESTS] if arguments.quick else orders
 
 

@@ -1,6 +1,8 @@
-"""Generates orders.jsonl. The same seed always produces an identical file.
+"""Generates the demo's orders. The same seed always produces the same orders.
 
-python3 examples/payments/demo/generate.py > examples/payments/orders.jsonl
+To save the default orders as a sample for `--orders`:
+
+    python3 examples/payments/demo/generate.py > orders.jsonl
 """
 
 from __future__ import annotations

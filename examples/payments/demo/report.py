@@ -103,7 +103,7 @@ def _settlements(audit: SettlementAudit) -> list[str]:
     firings = set(audit.firings) | {run.due for run in audit.completed}
     return [
         f"Settlement job, every {PERIOD_SECONDS} s on three replicas",
-        f"  firings                     {len(firings):6,}",
+        f"  firings                     {len(firings):6,}  (a firing is one scheduled time of the job)",
         f"  completed runs              {len(audit.completed):6,}",
         f"  firings repeated            {audit.repeated:6,}",
         f"  firings missed              {audit.missed:6,}",
@@ -164,7 +164,7 @@ def verdict(outcome: Outcome, limits: LimitAudit, settlements: SettlementAudit) 
     lines = [
         "",
         f"No customer had more than {LIMIT} concurrent payments.",
-        "Every firing of the settlement job was completed once.",
+        "The settlement job was completed once for each scheduled time.",
         f"All {len(outcome.unique):,} payments were charged exactly once.",
     ]
     return "\n".join(lines), 0

@@ -23,16 +23,16 @@ def demo(*arguments: str, seconds: float = 60) -> subprocess.CompletedProcess:
 
 
 @pytest.fixture
-def bad_orders(tmp_path):
+def bad_orders(tmp_path, sample_orders):
     path = tmp_path / "orders.jsonl"
-    path.write_text((DEMO.parent / "orders.jsonl").read_text().replace('"EUR"', '"EURO"', 1))
+    path.write_text(sample_orders.read_text().replace('"EUR"', '"EURO"', 1))
     return str(path)
 
 
-def test_bad_orders_are_named_by_their_line(bad_orders):
+def test_bad_orders_are_named_by_their_line(bad_orders, sample_orders):
     line = next(
         number
-        for number, text in enumerate((DEMO.parent / "orders.jsonl").read_text().splitlines(), 1)
+        for number, text in enumerate(sample_orders.read_text().splitlines(), 1)
         if '"EUR"' in text
     )
     done = demo("--orders", bad_orders)
@@ -51,7 +51,7 @@ def test_bad_orders_are_named_by_their_line(bad_orders):
         (["--queue", "nonsense"], "--queue: no server responded"),
         (["--ledger", "mysql://root:hunter2@db"], "--ledger: must be a postgresql:// URL"),
         (["--ledger", "postgresql://u:hunter2@127.0.0.1:1/x"], "--ledger: "),
-        (["--orders", str(DEMO.parent / "orders.jsonl"), "--seed", "1"], "--orders and --seed"),
+        (["--orders", "orders.jsonl", "--seed", "1"], "--orders and --seed"),
         (["--targets", "/no/such/directory/targets.json"], "--targets: cannot write"),
         (["--seed", "many"], "--seed"),
         (["--sped", "1"], "--sped"),

@@ -1,12 +1,15 @@
-"""Tests for the committed orders file and for invalid orders files."""
+"""Tests for the generated orders and for invalid orders files."""
 
+import hashlib
 import json
+import runpy
+from argparse import Namespace
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
 from conftest import DEMO
-from generate import generate
 from orders import OrdersError, read
 
 GOOD = {
@@ -158,14 +161,23 @@ def test_a_workbook_is_named_as_such(tmp_path):
         read(path)
 
 
-def test_the_committed_orders_are_what_the_seed_makes():
-    committed = (DEMO.parent / "orders.jsonl").read_text()
-    made = "".join(json.dumps(row, separators=(",", ":")) + "\n" for row in generate())
-    assert committed == made
+def test_the_default_orders_do_not_change(sample_orders: Path) -> None:
+    """The README states figures for these orders."""
+    data = sample_orders.read_bytes()
+    assert data.count(b"\n") == 2490
+    digest = "bf1adc78d87af4df8b1ae6aac05129fcbd6f49e76cde2af8d1d0104e2ce39006"
+    assert hashlib.sha256(data).hexdigest() == digest
 
 
-def test_orders_include_duplicates_delays_and_bursts():
-    orders = read(DEMO.parent / "orders.jsonl")
+def test_the_demo_sends_the_sample_orders_unless_it_gets_a_seed(sample_orders: Path) -> None:
+    orders_of = runpy.run_path(str(DEMO / "__main__.py"))["orders_of"]
+    sample = orders_of(Namespace(orders=sample_orders, seed=None, quick=False))
+    assert orders_of(Namespace(orders=None, seed=None, quick=False)) == sample
+    assert orders_of(Namespace(orders=None, seed=0, quick=False)) != sample
+
+
+def test_orders_include_duplicates_delays_and_bursts(sample_orders):
+    orders = read(sample_orders)
     times = Counter(order.id for order in orders)
     assert len(times) == 2000
     assert sum(count > 1 for count in times.values()) > 200

@@ -8,8 +8,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 import sender
-from conftest import DEMO
-from orders import read
+from orders import Order
 
 
 @pytest.mark.parametrize(
@@ -35,7 +34,8 @@ def test_a_request_is_retried_until_a_publisher_accepts_it(monkeypatch, statuses
         if not is_first_down:
             ports.reverse()
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        client = sender.Sender(read(DEMO.parent / "orders.jsonl")[:1], ports, 1000, lambda _: None)
+        order = Order(1, 0, "ord-1", "cus-1", 100, "EUR", "web")
+        client = sender.Sender([order], ports, 1000, lambda _: None)
         client.start()
         deadline = time.monotonic() + 60
         while not client.is_done:
