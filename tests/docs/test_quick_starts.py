@@ -1,7 +1,8 @@
-"""Follows each quick start in two terminals, on servers that the commands of the servers page start.
+"""Follows each quick start in two terminals, first on one server and then on three servers.
 
-The tests replace the documented ports with free ports. They use the packages that are built in this
-repository instead of running the installation commands, which `make test-git` covers.
+The pages' commands start the servers, with free ports in place of the documented ports. The tests use
+the packages that are built in this repository instead of running the installation commands, which
+`make test-git` covers.
 """
 
 from __future__ import annotations
@@ -31,11 +32,12 @@ if TYPE_CHECKING:
 
 COMMAND = ROOT / "target/debug/quorlock"
 SERVERS_PAGE = "docs/quick-start/servers.md"
+PYTHON_PAGE = "docs/quick-start/python.md"
 SHELL_PAGE = "docs/quick-start/shell.md"
 RUST_PAGE = "docs/quick-start/rust.md"
 #: The file in which the reader saves each page's program.
 PROGRAMS = {
-    "docs/quick-start/python.md": "worker.py",
+    PYTHON_PAGE: "worker.py",
     "docs/quick-start/node.md": "worker.mjs",
     "docs/quick-start/nestjs.md": "main.ts",
     "docs/quick-start/c.md": "worker.c",
@@ -45,6 +47,8 @@ PROGRAMS = {
 READMES = [
     f"{path}/README.md" for path in (".", "core", "core/cli", "bindings-node", "bindings-python")
 ]
+ONE_SERVER = ("6379",)
+THREE_SERVERS = ("7001", "7002", "7003")
 TIMEOUT = 60
 TOKEN = re.compile(r"(?<=fencing token )\d+")
 
@@ -61,11 +65,12 @@ def link(path: Path, target: Path) -> None:
 
 
 class Workspace:
-    """The reader's directory, with every package installed and three ports for the servers."""
+    """The reader's directory, with every package installed and a free port for each server."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, documented_ports: tuple[str, ...]) -> None:
         self.directory = directory
-        self.ports = [free_port() for _ in range(3)]
+        self.documented_ports = documented_ports
+        self.ports = [free_port() for _ in documented_ports]
         self.env = {key: value for key, value in os.environ.items() if not key.startswith("QUORLOCK_")}
         self.env |= {"HOME": str(directory), "PATH": f"{directory}/bin:{os.environ['PATH']}"}
         node = subprocess.check_output(["node", "--print", "process.execPath"], text=True).strip()
@@ -84,8 +89,21 @@ class Workspace:
         write_script(directory / "bin/cargo", f'[ "$1" = run ] && exec {program}')
 
     def localize(self, code: str) -> str:
-        """Replaces the documented ports with this workspace's ports."""
-        return re.sub(r"\b700([123])\b", lambda match: str(self.ports[int(match[1]) - 1]), code)
+        """Replaces the documented ports with this workspace's ports. Fails on any other server."""
+        ports = dict(zip(self.documented_ports, map(str, self.ports), strict=True))
+        code = re.sub(r"redis://localhost(?![\w.:-])", "redis://localhost:6379", code)
+        code = re.sub(r"\b(6379|700[123])\b", lambda match: ports[match[0]], code)
+        allowed = {f"{host}:{port}" for host in ("localhost", "127.0.0.1") for port in self.ports}
+        assert set(re.findall(r"://([\w.:@-]*)", code)) <= allowed, f"not a test server: {code}"
+        return code
+
+    def step(self, page: str, heading: str) -> list[str]:
+        """Returns the blocks of a step. With three servers, applies the page's last step to them."""
+        blocks = section_code(page, heading)
+        if self.documented_ports == ONE_SERVER:
+            return blocks
+        (line,) = section_code(page, "Use three servers")
+        return [re.sub(r".*redis://localhost.*\n", line, block) for block in blocks]
 
     def run(self, code: str) -> None:
         command = ["bash", "-ec", self.localize(code)]
@@ -101,7 +119,7 @@ class Workspace:
 
     def prepare(self, page: str) -> None:
         """Saves the page's program and compiles it if the page has a command for that."""
-        program, *build = section_code(page, "3.")
+        program, *build = self.step(page, "3.")
         assert f"`{PROGRAMS[page]}`" in (ROOT / page).read_text()
         path = self.directory / PROGRAMS[page]
         path.parent.mkdir(exist_ok=True)
@@ -164,11 +182,9 @@ class Terminal:
 
 
 @contextlib.contextmanager
-def running_servers(directory: Path) -> Iterator[Workspace]:
-    """Starts and stops three servers with the commands of the servers page."""
-    workspace = Workspace(directory)
-    (start,) = section_code(SERVERS_PAGE, "Without Docker")
-    (stop,) = section_code(SERVERS_PAGE, "Stop the servers")
+def started(workspace: Workspace, start: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs the command that starts the workspace's servers, and waits until the servers are ready."""
+    directory = workspace.directory
     command = ["bash", "-ec", workspace.localize(start) + "wait"]
     shell = subprocess.Popen(command, cwd=directory, env=workspace.env, start_new_session=True)
     try:
@@ -180,27 +196,46 @@ def running_servers(directory: Path) -> Iterator[Workspace]:
         wait_until(
             "all nodes vote", lambda: workspace.quorlock("health", "--all").returncode == 0, TIMEOUT
         )
-        yield workspace
-        workspace.run(stop)
-        shell.wait(TIMEOUT)
+        yield shell
     finally:
         if shell.poll() is None:
             os.killpg(shell.pid, signal.SIGKILL)
             shell.wait()
 
 
+@contextlib.contextmanager
+def running_servers(directory: Path) -> Iterator[Workspace]:
+    """Starts and stops three servers with the commands of the servers page."""
+    workspace = Workspace(directory, THREE_SERVERS)
+    (start,) = section_code(SERVERS_PAGE, "Without Docker")
+    (stop,) = section_code(SERVERS_PAGE, "Stop the servers")
+    with started(workspace, start) as shell:
+        yield workspace
+        workspace.run(stop)
+        shell.wait(TIMEOUT)
+
+
 @pytest.fixture(scope="module")
-def workspace(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workspace]:
-    with running_servers(tmp_path_factory.mktemp("quick-start")) as workspace:
+def one_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workspace]:
+    workspace = Workspace(tmp_path_factory.mktemp("one-server"), ONE_SERVER)
+    _, without_docker = section_code(PYTHON_PAGE, "1.")
+    assert "--port 6379" in without_docker, "the test cannot replace an implicit port"
+    with started(workspace, without_docker):
+        yield workspace
+
+
+@pytest.fixture(scope="module")
+def three_servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workspace]:
+    with running_servers(tmp_path_factory.mktemp("three-servers")) as workspace:
         yield workspace
 
 
 def compete(workspace: Workspace, first_page: str, second_page: str) -> None:
-    """Runs the last step of the quick starts, and checks the terminals against the pages."""
+    """Runs steps 3 and 4 of the quick starts, and checks the terminals against the pages."""
     for page in {first_page, second_page}:
         workspace.prepare(page)
-    first_command, holding, _, _ = section_code(first_page, "4.")
-    second_command, _, waiting, acquired = section_code(second_page, "4.")
+    first_command, holding, _, _ = workspace.step(first_page, "4.")
+    second_command, _, waiting, acquired = workspace.step(second_page, "4.")
     with contextlib.closing(Terminal(workspace, first_command)) as first:
         first.expect(holding)
         with contextlib.closing(Terminal(workspace, second_command)) as second:
@@ -221,16 +256,29 @@ def compete(workspace: Workspace, first_page: str, second_page: str) -> None:
 
 
 @pytest.mark.parametrize("page", PROGRAMS)
-def test_two_processes_take_turns(workspace: Workspace, page: str) -> None:
-    compete(workspace, page, page)
+def test_two_processes_take_turns(one_server: Workspace, page: str) -> None:
+    compete(one_server, page, page)
 
 
-def test_different_languages_share_the_lock(workspace: Workspace) -> None:
-    compete(workspace, "docs/quick-start/python.md", "docs/quick-start/node.md")
+@pytest.mark.parametrize(
+    "page",
+    [
+        page if page == PYTHON_PAGE else pytest.param(page, marks=pytest.mark.long("slow variation"))
+        for page in PROGRAMS
+    ],
+)
+def test_the_last_step_uses_three_servers(three_servers: Workspace, page: str) -> None:
+    (line,) = section_code(page, "Use three servers")
+    assert tuple(re.findall(r"redis://127\.0\.0\.1:(\d+)", line)) == THREE_SERVERS
+    compete(three_servers, page, page)
 
 
-def test_the_servers_have_no_health_warnings(workspace: Workspace) -> None:
-    assert json.loads(workspace.quorlock("health", "--json").stdout)["warnings"] == []
+def test_different_languages_share_the_lock(one_server: Workspace) -> None:
+    compete(one_server, PYTHON_PAGE, "docs/quick-start/node.md")
+
+
+def test_three_servers_have_no_health_warnings(three_servers: Workspace) -> None:
+    assert json.loads(three_servers.quorlock("health", "--json").stdout)["warnings"] == []
 
 
 @pytest.mark.long("slow variation")
@@ -253,6 +301,14 @@ def test_the_rust_page_shows_the_compiled_program() -> None:
     assert section_code(RUST_PAGE, "3.") == [
         (ROOT / "examples/rust/src/bin/quick-start.rs").read_text()
     ]
+
+
+@pytest.mark.parametrize("page", PROGRAMS)
+def test_every_page_starts_the_same_server(page: str) -> None:
+    with_docker, without_docker = section_code(page, "1.")
+    assert without_docker == section_code(PYTHON_PAGE, "1.")[1]
+    (image,) = re.findall(r"image: (.+)", (ROOT / "docs/quick-start/compose.yaml").read_text())
+    assert with_docker == f"docker run --rm --publish 127.0.0.1:6379:6379 {image}\n"
 
 
 def test_the_compose_file_matches_the_page_and_the_tested_settings() -> None:
