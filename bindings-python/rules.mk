@@ -22,6 +22,7 @@ build-python: languages | $(SERVERS) ## Build the Python package for use in .ven
 .PHONY: check-python
 check-python: lint-python build-python $(PYTHON_TOOLS) ## Check only Python
 	$(IN_PYTHON) python3 ../tests/release/compare.py python
+	$(IN_PYTHON) lint-imports --no-cache --no-logo
 	bash scripts/check-python-types.sh
 	$(IN_PYTHON) mypy tests/*.py
 	$(IN_PYTHON) mypy tests/integrations

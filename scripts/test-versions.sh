@@ -35,7 +35,7 @@ install_libraries() { # prefix
     # These take many minutes to compile, so they count as missing if they have no wheel. fakeredis needs lupa.
     local slow='^(fakeredis|gevent|uvloop)\b' separate
     pip+=('--only-binary=gevent,lupa,uvloop')
-    mapfile -t pins < <(grep -vE "^(#|\$|(basedpyright|maturin|mypy|ruff)==)|$slow" "$requirements")
+    mapfile -t pins < <(grep -vE "^(#|\$|(basedpyright|import-linter|maturin|mypy|ruff)==)|$slow" "$requirements")
     mapfile -t separate < <(grep -E "$slow" "$requirements")
     "${pip[@]}" "${pins[@]}" || separate+=("${pins[@]}")
     : >"$prefix/.missing"

@@ -28,8 +28,8 @@ from quorlock import (
     NotHeldError,
     Ticket,
 )
-from quorlock._loop import _bridges, running_bridge
 from quorlock._quorlock import NativeBridge
+from quorlock._runtime._loop import _bridges, running_bridge
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from quorlock import InvalidArgumentError, LeaseLostError, NotHeldError
-from quorlock._with_blocks import enter, leave
+from quorlock._holding._with_blocks import enter, leave
 
 if TYPE_CHECKING:
     from collections.abc import Callable

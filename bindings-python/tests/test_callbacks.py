@@ -7,8 +7,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-from quorlock import _process
-from quorlock._process import Inbox
+from quorlock._runtime import _process
+from quorlock._runtime._process import Inbox
 from scripts import run
 
 if TYPE_CHECKING:

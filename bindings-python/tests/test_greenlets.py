@@ -125,7 +125,7 @@ def test_inherited_background_greenlets_are_silent_in_a_forked_child() -> None:
     program = """
 import gc, os, time, quorlock
 
-quorlock._generators.UNREAD_SECONDS = 1
+quorlock._results._generators.UNREAD_SECONDS = 1
 client = quorlock.Client(["memory://"], on_event=lambda _: None)
 with client.mutex("a") as guard:
     guard.keep_until(spawn(time.sleep, 0.2))

@@ -8,7 +8,7 @@ from scripts import run
 def test_another_interpreter_is_refused() -> None:
     script = """
 import sys
-from quorlock._interpreter import _interpreters
+from quorlock._environment._interpreter import _interpreters
 other = _interpreters.create()
 _interpreters.run_string(other, f'''
 import sys

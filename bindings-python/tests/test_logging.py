@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 from polling import wait_until, wait_until_async
 from quorlock import AsyncClient, Client, LockTimeoutError
-from quorlock._process import inbox
+from quorlock._runtime._process import inbox
 from servers import Server
 
 if TYPE_CHECKING:

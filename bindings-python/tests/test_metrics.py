@@ -24,11 +24,11 @@ from quorlock import (
     InvalidArgumentError,
     LockTimeoutError,
     QuorumUnavailableError,
-    _events,
-    _metrics,
     opentelemetry,
     prometheus,
 )
+from quorlock._runtime import _events
+from quorlock._telemetry import _metrics
 from scripts import run
 
 if TYPE_CHECKING:
@@ -174,7 +174,7 @@ def test_failed_skipped_and_overdue_firings_are_counted_once(backend: Backend, c
 def test_a_scrape_waits_for_queued_events(
     backend: Backend, memory: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorlock._process._FLUSH_SECONDS", 30)
+    monkeypatch.setattr("quorlock._runtime._process._FLUSH_SECONDS", 30)
     kinds = []
 
     def slow(event: Event) -> None:
@@ -290,7 +290,7 @@ def test_multiprocess_mode_adds_up_forked_workers(tmp_path: Path) -> None:
         import multiprocessing, os, sys, threading, time
         import quorlock.prometheus
 
-        quorlock._process._FLUSH_SECONDS = 30
+        quorlock._runtime._process._FLUSH_SECONDS = 30
         quorlock.prometheus._GAUGE_SECONDS = 0.02
         # The slow callback leaves events in the queue when a worker exits.
         client = quorlock.Client(["memory://workers"], on_event=lambda _: time.sleep(0.02))
@@ -355,7 +355,7 @@ def test_multiprocess_mode_counts_failed_firings_before_and_after_a_fork(tmp_pat
 def test_a_fork_waits_until_a_metric_is_written() -> None:
     code, out, err = run("""
         import os, threading, time
-        from quorlock import _metrics
+        from quorlock._telemetry import _metrics
 
         started, steps = threading.Event(), []
 
@@ -387,7 +387,7 @@ def test_the_last_export_at_exit_has_every_event() -> None:
             (metric,) = [each for each in found if each.name == "quorlock_release_total"]
             return str(sum(point.value for point in metric.data.data_points))
 
-        quorlock._process._FLUSH_SECONDS = 30
+        quorlock._runtime._process._FLUSH_SECONDS = 30
         client = quorlock.Client(["memory://exit"], on_event=lambda _: time.sleep(0.02))
         quorlock.opentelemetry.instrument(client)
         reader = export.PeriodicExportingMetricReader(export.ConsoleMetricExporter(formatter=releases))

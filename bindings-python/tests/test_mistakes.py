@@ -8,7 +8,8 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from quorlock import AsyncClient, Client, _mistakes
+from quorlock import AsyncClient, Client
+from quorlock._arguments import _mistakes
 from scripts import run
 
 

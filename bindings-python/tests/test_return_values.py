@@ -26,10 +26,10 @@ from quorlock import (
     InvalidArgumentError,
     LeaseLostError,
     NotHeldError,
-    _generators,
-    _scopes,
 )
-from quorlock._deferred_results import hold_for
+from quorlock._holding import _scopes
+from quorlock._results import _generators
+from quorlock._results._deferred_results import hold_for
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator

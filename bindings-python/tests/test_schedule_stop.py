@@ -52,8 +52,8 @@ def test_standby_exits_without_running(kind: str) -> None:
 def test_exit_warns_of_each_call_that_no_replica_runs() -> None:
     # The later calls are still queued when the interpreter starts to exit.
     script = """
-import quorlock._stopping
-quorlock._stopping._EXIT_GRACE = 0.1
+import quorlock._runtime._stopping
+quorlock._runtime._stopping._EXIT_GRACE = 0.1
 pool = ThreadPoolExecutor(1)
 pool.submit(job)
 pool.submit(second)
@@ -93,8 +93,8 @@ ThreadPoolExecutor().submit(client.schedule("report").resume, lambda guard, due:
 
 def test_script_can_submit_a_job_to_a_pool_and_end() -> None:
     script = """
-import quorlock._stopping
-quorlock._stopping._EXIT_GRACE = 60
+import quorlock._runtime._stopping
+quorlock._runtime._stopping._EXIT_GRACE = 60
 def at_exit():
     while not threading._SHUTTING_DOWN:
         time.sleep(0.01)
@@ -188,7 +188,7 @@ class SlowResult:
 def test_stop_without_takeover_runs_or_reports_a_recorded_firing(
     client: Client, grace: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("quorlock._stopping._WINNER_GRACE", grace, raising=False)
+    monkeypatch.setattr("quorlock._runtime._stopping._WINNER_GRACE", grace, raising=False)
     run_call: Any = client._run
 
     def run_slowly(begin: Any, *args: Any, **options: Any) -> Any:
@@ -209,7 +209,7 @@ def test_stop_without_takeover_runs_or_reports_the_recorded_firing_of_a_task(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr("quorlock._stopping._WINNER_GRACE", grace, raising=False)
+    monkeypatch.setattr("quorlock._runtime._stopping._WINNER_GRACE", grace, raising=False)
 
     async def work(guard: AsyncGuard, due: datetime) -> None:
         guard.check()
@@ -236,7 +236,7 @@ def test_stop_without_takeover_cancels_a_standby(
     grace: float,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("quorlock._stopping._WINNER_GRACE", grace)
+    monkeypatch.setattr("quorlock._runtime._stopping._WINNER_GRACE", grace)
     schedule = client.schedule("report", takeover=False)
     guards = [client.mutex("other").acquire()] if holds_other_lock else []
     with ThreadPoolExecutor() as pool, Client(memory) as peer, peer.mutex("report"):

@@ -18,8 +18,8 @@ from quorlock import (
     InvalidArgumentError,
     LeaseLostError,
     NotHeldError,
-    _simulated_loss,
 )
+from quorlock._operations import _simulated_loss
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -22,6 +22,18 @@ REPLACED_INPUTS = (
     ),
     ("bindings-node/test/input.test.ts", "5, 'redis://a', {}", "5, 'memory://', {}"),
 )
+#: The private Python modules that the previous tests import from `quorlock`, by their current package.
+#: Empty this table after a release.
+MOVED_MODULES: dict[str, tuple[str, ...]] = {
+    "_arguments": ("_mistakes",),
+    "_environment": ("_interpreter",),
+    "_holding": ("_holders", "_scopes", "_with_blocks"),
+    "_operations": ("_simulated_loss",),
+    "_results": ("_deferred_results", "_generators"),
+    "_runtime": ("_events", "_loop", "_process", "_stopping"),
+    "_schedules": ("_firings",),
+    "_telemetry": ("_metrics",),
+}
 _QUEUES = ("celery", "rq", "arq", "dramatiq")
 
 PYTHON: dict[str, str] = {

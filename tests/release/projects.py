@@ -16,14 +16,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from differences import REPLACED_INPUTS
+from differences import MOVED_MODULES, REPLACED_INPUTS
 from installed import native
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 FILE_TIMEOUT_SECONDS = 900
 #: Development tools that no test needs.
-TOOLS = re.compile(r"pyright|maturin|mypy|ruff|eslint|prettier|publint|arethetypeswrong|napi-rs")
+TOOLS = re.compile(
+    r"pyright|import-linter|maturin|mypy|ruff|eslint|prettier|publint|arethetypeswrong|napi-rs"
+)
 
 
 @dataclass(frozen=True)
@@ -34,6 +36,23 @@ class Result:
     name: str
     status: str
     detail: str
+
+
+def with_moved_modules(source: str) -> str:
+    """Returns a previous release's Python test with the current paths of the `MOVED_MODULES`."""
+    packages = {module: package for package, modules in MOVED_MODULES.items() for module in modules}
+
+    def split_import(match: re.Match[str]) -> str:
+        names = re.findall(r"\w+(?: as \w+)?", match[1])
+        if packages.keys().isdisjoint(names):
+            return match[0]
+        parents = [f"quorlock.{packages[name]}" if name in packages else "quorlock" for name in names]
+        pairs = zip(parents, names, strict=True)
+        return "; ".join(f"from {parent} import {name}" for parent, name in pairs)
+
+    dotted = rf"\bquorlock\.({'|'.join(packages)})\b"
+    source = re.sub(dotted, lambda match: f"quorlock.{packages[match[1]]}.{match[1]}", source)
+    return re.sub(r"from quorlock import (\([^)]*\)|[\w, ]+)", split_import, source)
 
 
 class Project:
@@ -52,6 +71,8 @@ class Project:
                 if old not in text:
                     sys.exit(f"{name} does not contain {old}. Remove the entry from differences.py.")
                 (directory / name).write_text(text.replace(old, new))
+            for file in directory.glob("bindings-python/tests/**/*.py"):
+                file.write_text(with_moved_modules(file.read_text()))
         else:
             listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
             for name in subprocess.check_output(listing, cwd=ROOT, text=True).split("\0"):

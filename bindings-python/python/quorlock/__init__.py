@@ -13,7 +13,8 @@ Examples:
     True
 """
 
-from quorlock import _interpreter as _interpreter  # Must be first: it rejects subinterpreters.
+# Must be first: it rejects subinterpreters.
+from quorlock._environment import _interpreter as _interpreter
 from quorlock._quorlock import __version__
 from quorlock.async_client import AsyncClient
 from quorlock.async_election import AsyncElection

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from quorlock._holding._with_blocks import Entered
     from quorlock._quorlock import NativeLock
-    from quorlock._with_blocks import Entered
 
 
 class Described:

@@ -6,16 +6,16 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from quorlock._breaking import report_break
-from quorlock._events import Reporter
-from quorlock._firings import require_name
-from quorlock._loop import LoopBridge, running_bridge, running_loop
-from quorlock._mistakes import warn_of_milliseconds
-from quorlock._names import warn_of_none
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._arguments._names import warn_of_none
+from quorlock._operations._breaking import report_break
+from quorlock._operations._simulated_loss import simulate_loss_async
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
-from quorlock._process import _Closable
-from quorlock._scheduled_calls import requested
-from quorlock._simulated_loss import simulate_loss_async
+from quorlock._runtime._events import Reporter
+from quorlock._runtime._loop import LoopBridge, running_bridge, running_loop
+from quorlock._runtime._process import _Closable
+from quorlock._schedules._firings import require_name
+from quorlock._schedules._scheduled_calls import requested
 from quorlock.async_election import AsyncElection
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex

@@ -8,13 +8,14 @@ import inspect
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 from weakref import WeakMethod
 
-from quorlock import _fence, _holders
-from quorlock._base_guard import Holding
-from quorlock._eager import started_by
-from quorlock._mistakes import warn_of_milliseconds
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._holding import _holders
+from quorlock._holding._retention import end_span
+from quorlock._operations import _fence
+from quorlock._operations._base_guard import Holding
+from quorlock._operations._sending import check_send, warn_of_short_ticket
 from quorlock._quorlock import seconds_of
-from quorlock._retention import end_span
-from quorlock._sending import check_send, warn_of_short_ticket
+from quorlock._runtime._eager import started_by
 from quorlock.errors import ForkedProcessError, QuorlockError, invalid
 from quorlock.guard import lost_in_block
 from quorlock.reports import Released

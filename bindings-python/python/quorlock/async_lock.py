@@ -6,12 +6,12 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._arguments._parentheses import requires_parentheses
 from quorlock._base_lock import Described
-from quorlock._mistakes import warn_of_milliseconds
-from quorlock._parentheses import requires_parentheses
-from quorlock._sending import check_send, naming_ticket_ttl
-from quorlock._using import AsyncUsing
-from quorlock._with_blocks import Entered, enter, leave
+from quorlock._holding._with_blocks import Entered, enter, leave
+from quorlock._operations._sending import check_send, naming_ticket_ttl
+from quorlock._operations._using import AsyncUsing
 from quorlock.async_guard import AsyncGuard
 from quorlock.options import callback_of
 

@@ -8,10 +8,12 @@ import inspect
 import time
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock import _done_ids, _firings, _scheduled_calls, _scopes
-from quorlock._deferred_results import hold_for
-from quorlock._outcomes import outcome_of
-from quorlock._stopping import Stop, Stopped
+from quorlock._completion import _done_ids
+from quorlock._completion._outcomes import outcome_of
+from quorlock._holding import _scopes
+from quorlock._results._deferred_results import hold_for
+from quorlock._runtime._stopping import Stop, Stopped
+from quorlock._schedules import _firings, _scheduled_calls
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import QuorlockError
 from quorlock.options import callback_of, flag_of

@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from quorlock._mistakes import warn_of_milliseconds
-from quorlock._parentheses import requires_parentheses
-from quorlock._using import AsyncUsing
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._arguments._parentheses import requires_parentheses
+from quorlock._operations._using import AsyncUsing
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock
 from quorlock.options import callback_of

@@ -7,18 +7,18 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from quorlock._breaking import report_break
-from quorlock._events import Reporter
-from quorlock._firings import require_name
-from quorlock._greenlets import until_readable, wait_cooperatively, with_check
-from quorlock._loop import blocked_loops
-from quorlock._mistakes import warn_of_milliseconds
-from quorlock._names import warn_of_none
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._arguments._names import warn_of_none
+from quorlock._environment._greenlets import until_readable, wait_cooperatively, with_check
+from quorlock._environment._platform import can_run_threads
+from quorlock._operations._breaking import report_break
+from quorlock._operations._simulated_loss import simulate_loss
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
-from quorlock._platform import can_run_threads
-from quorlock._process import _Closable, flush_events, inbox
-from quorlock._scheduled_calls import requested
-from quorlock._simulated_loss import simulate_loss
+from quorlock._runtime._events import Reporter
+from quorlock._runtime._loop import blocked_loops
+from quorlock._runtime._process import _Closable, flush_events, inbox
+from quorlock._schedules._firings import require_name
+from quorlock._schedules._scheduled_calls import requested
 from quorlock.credentials import provider_of
 from quorlock.election import Election
 from quorlock.errors import InvalidArgumentError
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
     from quorlock._quorlock import NativeBridge, NativeCall
-    from quorlock._stopping import Stop
+    from quorlock._runtime._stopping import Stop
     from quorlock.credentials import CredentialsProvider
     from quorlock.options import ClientOptions, Span, WhenHeld
     from quorlock.reports import Event

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from quorlock._platform import can_run_threads
+from quorlock._environment._platform import can_run_threads
 from quorlock.errors import InvalidArgumentError, invalid
 
 if TYPE_CHECKING:

@@ -6,13 +6,14 @@ import math
 import time
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quorlock import _fence, _holders
-from quorlock._base_guard import Holding
-from quorlock._greenlets import until_readable
-from quorlock._mistakes import warn_of_milliseconds
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._environment._greenlets import until_readable
+from quorlock._holding import _holders
+from quorlock._holding._retention import end_span
+from quorlock._operations import _fence
+from quorlock._operations._base_guard import Holding
+from quorlock._operations._sending import check_send, reject_awaitable, warn_of_short_ticket
 from quorlock._quorlock import seconds_of
-from quorlock._retention import end_span
-from quorlock._sending import check_send, reject_awaitable, warn_of_short_ticket
 from quorlock.errors import ForkedProcessError, LeaseLostError, NodeOutcome, QuorlockError
 from quorlock.reports import Released
 from quorlock.ticket import Ticket

@@ -9,12 +9,12 @@ from datetime import timedelta
 from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from quorlock import _holders, _scopes
-from quorlock._deferred_results import follow
-from quorlock._functions import calls_as, reject_task
-from quorlock._keys import Template, call_key_function, wrapped_by
-from quorlock._mistakes import warn_of_nested_skip
-from quorlock._signature import signature_of
+from quorlock._arguments._functions import calls_as, reject_task
+from quorlock._arguments._keys import Template, call_key_function, wrapped_by
+from quorlock._arguments._mistakes import warn_of_nested_skip
+from quorlock._arguments._signature import signature_of
+from quorlock._holding import _holders, _scopes
+from quorlock._results._deferred_results import follow
 from quorlock.async_lock import AsyncMulti, AsyncMutex
 from quorlock.errors import LockContendedError, LockTimeoutError, invalid
 from quorlock.lock import Multi, Mutex

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from quorlock._mistakes import warn_of_milliseconds
-from quorlock._sending import check_send, naming_ticket_ttl
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._operations._sending import check_send, naming_ticket_ttl
 from quorlock.guard import Guard
 from quorlock.options import callback_of
 

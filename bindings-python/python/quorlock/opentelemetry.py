@@ -11,11 +11,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary, WeakSet, ref
 
-from quorlock import _metrics
-from quorlock._instrumentation import Instrumentation
-from quorlock._mistakes import warn_of_old_version
-from quorlock._process import flush_events
+from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._quorlock import __version__
+from quorlock._runtime._process import flush_events
+from quorlock._telemetry import _metrics
+from quorlock._telemetry._instrumentation import Instrumentation
 from quorlock.errors import invalid
 
 try:
@@ -28,7 +28,7 @@ except ModuleNotFoundError:
         name="opentelemetry",
     ) from None
 
-from quorlock._spans import LockTracer
+from quorlock._telemetry._spans import LockTracer
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,11 +11,11 @@ import time
 from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary
 
-from quorlock import _metrics
-from quorlock._events import suppress_metric_errors
-from quorlock._instrumentation import Instrumentation
-from quorlock._mistakes import warn_of_old_version
-from quorlock._process import flush_events
+from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._runtime._events import suppress_metric_errors
+from quorlock._runtime._process import flush_events
+from quorlock._telemetry import _metrics
+from quorlock._telemetry._instrumentation import Instrumentation
 from quorlock.errors import invalid
 
 try:

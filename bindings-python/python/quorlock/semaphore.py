@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from quorlock._mistakes import warn_of_milliseconds
-from quorlock._parentheses import requires_parentheses
-from quorlock._using import Using
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._arguments._parentheses import requires_parentheses
+from quorlock._operations._using import Using
 from quorlock.guard import Guard
 from quorlock.lock import Lock
 from quorlock.options import callback_of

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apscheduler.schedulers.blocking import BlockingScheduler
 from celery import Celery, beat
-from quorlock import Client, Guard, QuorlockError, Schedule, _firings
+from quorlock import Client, Guard, QuorlockError, Schedule
+from quorlock._schedules import _firings
 from quorlock.integrations.celery import Scheduler
 
 if TYPE_CHECKING:

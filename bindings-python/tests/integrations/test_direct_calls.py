@@ -25,8 +25,8 @@ from quorlock import (
     InvalidArgumentError,
     LeaseLostError,
     LockContendedError,
-    _mistakes,
 )
+from quorlock._arguments import _mistakes
 from quorlock.integrations import arq, rq
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
@@ -188,7 +188,7 @@ def test_thread_with_a_reused_id_does_not_share(
         guard = pool.submit(context.run, client.mutex("a").acquire).result()
         ident = pool.submit(threading.get_ident).result()
     with monkeypatch.context() as patch:
-        patch.setattr("quorlock._holders.threading", SimpleNamespace(get_ident=lambda: ident))
+        patch.setattr("quorlock._holding._holders.threading", SimpleNamespace(get_ident=lambda: ident))
         assert context.run(job) is None
     guard.release()
 

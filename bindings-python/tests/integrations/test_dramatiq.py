@@ -16,7 +16,8 @@ from dramatiq.middleware import AgeLimit, Middleware, Retries, SkipMessage, Time
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 from polling import wait_until
-from quorlock import Client, Guard, InvalidArgumentError, Ticket, _scopes
+from quorlock import Client, Guard, InvalidArgumentError, Ticket
+from quorlock._holding import _scopes
 from quorlock.integrations.dramatiq import (
     NotLockedError,
     QuorlockMiddleware,

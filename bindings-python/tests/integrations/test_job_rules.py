@@ -15,7 +15,7 @@ import pytest
 from polling import wait_until
 from queue_drivers import DRIVERS, LOCK, BrokerDown, Declined, Driver, settled
 from quorlock import AsyncGuard, Client, Guard, Ticket
-from quorlock._base_guard import Holding
+from quorlock._operations._base_guard import Holding
 from servers import Servers
 
 if TYPE_CHECKING:

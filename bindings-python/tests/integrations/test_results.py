@@ -14,7 +14,8 @@ import pytest
 from celery import Celery
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
-from quorlock import AsyncClient, Client, Guard, InvalidArgumentError, _scopes
+from quorlock import AsyncClient, Client, Guard, InvalidArgumentError
+from quorlock._holding import _scopes
 from quorlock.integrations import arq, rq
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING, Any
 
-from quorlock._signature import signature_of
+from quorlock._arguments._signature import signature_of
 from quorlock.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ import time
 from datetime import timedelta
 from typing import Any
 
-from quorlock._greenlets import until_readable, wait_cooperatively
+from quorlock._environment._greenlets import until_readable, wait_cooperatively
 from quorlock._option_types import TTL_MAX_SECONDS, WAIT_MAX_SECONDS
 from quorlock._redis_py.arguments import unsupported
 from quorlock._redis_py.settings import is_fake, library_of, settings_of

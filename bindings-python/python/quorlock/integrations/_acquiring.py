@@ -14,9 +14,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from quorlock._events import logger
 from quorlock._option_types import DEFAULT_TTL_SECONDS
 from quorlock._quorlock import seconds_of
+from quorlock._runtime._events import logger
 from quorlock.async_client import AsyncClient
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock

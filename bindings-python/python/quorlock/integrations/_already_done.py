@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quorlock import _done_ids
+from quorlock._completion import _done_ids
 
 if TYPE_CHECKING:
     from types import TracebackType

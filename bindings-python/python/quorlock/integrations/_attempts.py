@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Generic, TypeVar, cast
 
-from quorlock._events import logger
+from quorlock._runtime._events import logger
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import ClientClosedError, QuorlockError
 from quorlock.guard import Guard

@@ -7,11 +7,11 @@ import contextlib
 import traceback
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from quorlock import _holders, _scopes
-from quorlock._base_guard import Holding
-from quorlock._deferred_results import follow
-from quorlock._loop import blocked_loops
-from quorlock._mistakes import warn_of_bare_guard
+from quorlock._arguments._mistakes import warn_of_bare_guard
+from quorlock._holding import _holders, _scopes
+from quorlock._operations._base_guard import Holding
+from quorlock._results._deferred_results import follow
+from quorlock._runtime._loop import blocked_loops
 from quorlock.integrations._acquiring import acquire, run_blocking
 from quorlock.integrations._jobs import Delivery, JobRejected, Policy, job_scope
 from quorlock.integrations._pairs import covers

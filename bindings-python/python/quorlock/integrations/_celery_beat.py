@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from celery import beat, schedules
 from celery.utils.imports import symbol_by_name
 
-from quorlock._events import logger
 from quorlock._quorlock import seconds_of
+from quorlock._runtime._events import logger
 from quorlock.client import Client
 from quorlock.errors import (
     ConfigError,

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery.beat import SchedulingError
 
-from quorlock._events import logger
+from quorlock._runtime._events import logger
 
 if TYPE_CHECKING:
     from collections.abc import Callable

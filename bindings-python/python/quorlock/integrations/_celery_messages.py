@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from quorlock._events import logger
+from quorlock._runtime._events import logger
 from quorlock.guard import Guard
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._celery_rabbitmq import has_quorum_queue, is_dead_letter_header, source_queue

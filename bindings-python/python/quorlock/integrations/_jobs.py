@@ -14,9 +14,9 @@ from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
-from quorlock import _scopes
-from quorlock._deferred_results import hold_for
+from quorlock._holding import _scopes
 from quorlock._option_types import REDELIVERY_MAX_SECONDS, TTL_MAX_SECONDS
+from quorlock._results._deferred_results import hold_for
 from quorlock.async_client import AsyncClient
 from quorlock.client import Client
 from quorlock.errors import NotHeldError, invalid

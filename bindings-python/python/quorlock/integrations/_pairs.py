@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, cast
 
-from quorlock._retention import end_span
+from quorlock._holding._retention import end_span
 from quorlock.async_guard import AsyncGuard
 from quorlock.guard import Guard
 from quorlock.integrations._keys import Extent
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
 
-    from quorlock._base_guard import Holding
+    from quorlock._operations._base_guard import Holding
     from quorlock._quorlock import NativeBridge, NativeCall, NativeClient, NativeFence, NativeGuard
     from quorlock.integrations._keys import Key
     from quorlock.options import Span

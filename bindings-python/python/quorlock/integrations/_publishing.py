@@ -10,9 +10,9 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeVar, cast
 
+from quorlock._operations._sending import naming, naming_ticket_ttl
 from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._quorlock import NativeLock, NativeOnce, seconds_of
-from quorlock._sending import naming, naming_ticket_ttl
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_once import AsyncOnce
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid

@@ -35,9 +35,9 @@ from arq.jobs import Job
 from arq.worker import Retry, RetryJob, Worker
 from redis.exceptions import RedisError
 
-from quorlock._events import logger
-from quorlock._mistakes import warn_of_old_version
+from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._quorlock import seconds_of
+from quorlock._runtime._events import logger
 from quorlock.async_client import AsyncClient
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid

@@ -45,8 +45,8 @@ from celery.exceptions import Ignore, Retry, TaskPredicate
 from celery.result import EagerResult
 from celery.utils import uuid
 
-from quorlock._events import logger
-from quorlock._mistakes import warn_of_old_version
+from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._runtime._events import logger
 from quorlock.client import Client
 from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 from quorlock.integrations._acquiring import abandon, run_blocking

@@ -17,8 +17,8 @@ from celery.beat import SchedulingError
 from django.db import DatabaseError, InterfaceError
 from django_celery_beat import schedulers
 
-from quorlock._events import logger
-from quorlock._mistakes import warn_of_old_version
+from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._runtime._events import logger
 from quorlock.errors import LockTimeoutError
 from quorlock.integrations._celery_beat import client_of
 from quorlock.integrations._celery_entries import send_entry

@@ -53,9 +53,9 @@ from dramatiq.middleware import (
     TimeLimit,
 )
 
-from quorlock import _scopes
-from quorlock._events import logger
-from quorlock._mistakes import warn_of_old_version
+from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._holding import _scopes
+from quorlock._runtime._events import logger
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
 from quorlock.guard import Guard

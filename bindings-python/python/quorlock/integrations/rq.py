@@ -40,9 +40,9 @@ from rq.job import Job, JobStatus
 from rq.scheduler import RQScheduler
 from rq.utils import parse_timeout
 
-from quorlock._events import logger
-from quorlock._mistakes import warn_of_old_version
-from quorlock._process import flush_events
+from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._runtime._events import logger
+from quorlock._runtime._process import flush_events
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, invalid
 from quorlock.guard import Guard

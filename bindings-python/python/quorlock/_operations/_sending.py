@@ -6,7 +6,7 @@ import contextlib
 import inspect
 from typing import TYPE_CHECKING
 
-from quorlock._events import logger
+from quorlock._runtime._events import logger
 from quorlock.errors import InvalidArgumentError, invalid
 
 if TYPE_CHECKING:

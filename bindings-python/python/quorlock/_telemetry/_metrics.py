@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, get_args
 from weakref import WeakSet, ref
 
-from quorlock import _events
-from quorlock._platform import can_run_threads
-from quorlock._process import flush_events, inbox
+from quorlock._environment._platform import can_run_threads
 from quorlock._quorlock import ERROR_TABLE
+from quorlock._runtime import _events
+from quorlock._runtime._process import flush_events, inbox
 from quorlock.async_client import AsyncClient
 from quorlock.client import Client
 from quorlock.errors import invalid

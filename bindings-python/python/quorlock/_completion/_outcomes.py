@@ -9,7 +9,7 @@ import traceback
 from types import FrameType
 from typing import Literal
 
-from quorlock._done_ids import completes_job
+from quorlock._completion._done_ids import completes_job
 
 __all__: list[str] = []
 

@@ -8,11 +8,11 @@ import inspect
 import threading
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from quorlock._deferred_results import follow
-from quorlock._functions import calls_as, reject_task
-from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading
-from quorlock._running import Baseline
-from quorlock._with_blocks import Entered, enter, leave
+from quorlock._arguments._functions import calls_as, reject_task
+from quorlock._holding._running import Baseline
+from quorlock._holding._with_blocks import Entered, enter, leave
+from quorlock._results._deferred_results import follow
+from quorlock._results._generators import LockedAsyncGenerator, LockedGenerator, Reading
 from quorlock.errors import invalid
 from quorlock.options import flag_of
 

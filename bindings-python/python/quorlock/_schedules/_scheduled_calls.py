@@ -12,9 +12,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorlock._events import logger
-from quorlock._keys import wrapped_by
-from quorlock._signature import signature_of
+from quorlock._arguments._keys import wrapped_by
+from quorlock._arguments._signature import signature_of
+from quorlock._runtime._events import logger
 from quorlock.errors import invalid
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from quorlock._events import logger
-from quorlock._names import has_missing_value
+from quorlock._arguments._names import has_missing_value
+from quorlock._runtime._events import logger
 from quorlock.errors import AlreadyDoneError, invalid
 
 if TYPE_CHECKING:

@@ -15,11 +15,11 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from quorlock._greenlets import park_if_forked
-from quorlock._outcomes import outcome_of
+from quorlock._completion._outcomes import outcome_of
+from quorlock._environment._greenlets import park_if_forked
 
 if TYPE_CHECKING:
-    from quorlock._retention import Hold
+    from quorlock._holding._retention import Hold
 
 __all__: list[str] = []
 

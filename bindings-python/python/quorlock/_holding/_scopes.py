@@ -10,7 +10,7 @@ import threading
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from quorlock._running import Baseline
+from quorlock._holding._running import Baseline
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

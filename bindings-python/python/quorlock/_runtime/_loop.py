@@ -9,13 +9,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 from weakref import ref
 
-from quorlock._events import dispatch
-from quorlock._platform import after_fork, watch
+from quorlock._environment._platform import after_fork, watch
 from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
+from quorlock._runtime._events import dispatch
 
 if TYPE_CHECKING:
-    from quorlock._spans import LockTracer
-    from quorlock._stopping import Stop
+    from quorlock._runtime._stopping import Stop
+    from quorlock._telemetry._spans import LockTracer
 
 _SUPPORTED = "It supports asyncio, uvloop, and AnyIO with the asyncio backend."
 

@@ -10,10 +10,10 @@ import warnings
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from quorlock import _holders, _running, _scopes
-from quorlock._events import logger, register_listener, run_callback
-from quorlock._retention import Hold, Retention
-from quorlock._sending import naming_ticket_ttl
+from quorlock._holding import _holders, _running, _scopes
+from quorlock._holding._retention import Hold, Retention
+from quorlock._operations._sending import naming_ticket_ttl
+from quorlock._runtime._events import logger, register_listener, run_callback
 from quorlock.errors import invalid
 from quorlock.ticket import Ticket
 

@@ -13,8 +13,8 @@ import re
 import string
 from typing import TYPE_CHECKING, Any
 
-from quorlock._mistakes import warn_of_placeholder
-from quorlock._signature import signature_of
+from quorlock._arguments._mistakes import warn_of_placeholder
+from quorlock._arguments._signature import signature_of
 from quorlock.errors import invalid
 
 if TYPE_CHECKING:

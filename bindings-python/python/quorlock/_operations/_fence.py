@@ -10,15 +10,15 @@ import weakref
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, cast
 
-from quorlock import _done_ids
-from quorlock._events import logger
+from quorlock._completion import _done_ids
+from quorlock._runtime._events import logger
 from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from types import CodeType
 
-    from quorlock._base_guard import Holding
+    from quorlock._operations._base_guard import Holding
 
 # The number of exceptions that are read from a chain of causes.
 _CAUSES_MAX = 5

@@ -11,15 +11,15 @@ import weakref
 from collections.abc import AsyncGenerator, Generator
 from typing import TYPE_CHECKING, Any
 
-from quorlock import _holders, _scopes
-from quorlock._events import logger
-from quorlock._greenlets import park_if_forked
+from quorlock._environment._greenlets import park_if_forked
+from quorlock._holding import _holders, _scopes
+from quorlock._runtime._events import logger
 from quorlock.errors import NotHeldError, QuorlockError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Coroutine
 
-    from quorlock._retention import Hold
+    from quorlock._holding._retention import Hold
 
 __all__: list[str] = []
 

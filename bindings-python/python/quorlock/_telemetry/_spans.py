@@ -15,9 +15,9 @@ from weakref import ref
 from opentelemetry.context import get_current
 from opentelemetry.trace import INVALID_SPAN, StatusCode
 
-from quorlock._events import register_listener, suppress_span_errors
-from quorlock._platform import can_run_threads
+from quorlock._environment._platform import can_run_threads
 from quorlock._quorlock import ERROR_TABLE, NativeGuard
+from quorlock._runtime._events import register_listener, suppress_span_errors
 from quorlock.errors import LockContendedError, QuorlockError
 from quorlock.ticket import Ticket
 

@@ -6,7 +6,7 @@ import inspect
 from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
-from quorlock._keys import wrapped_by
+from quorlock._arguments._keys import wrapped_by
 from quorlock.errors import invalid
 
 if TYPE_CHECKING:

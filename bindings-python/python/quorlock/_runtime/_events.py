@@ -14,7 +14,7 @@ from asyncio import CancelledError
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 from weakref import WeakValueDictionary
 
-from quorlock._mistakes import warn_of_milliseconds
+from quorlock._arguments._mistakes import warn_of_milliseconds
 from quorlock._quorlock import NativeAsked, NativeClient
 from quorlock.credentials import CredentialsFetcher
 from quorlock.options import check_names
@@ -23,7 +23,7 @@ from quorlock.reports import Event
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from quorlock._metrics import Metrics, Recorder
+    from quorlock._telemetry._metrics import Metrics, Recorder
     from quorlock.credentials import AsyncCredentialsProvider
     from quorlock.options import ClientOptions, Span
 

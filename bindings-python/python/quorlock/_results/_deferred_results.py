@@ -18,10 +18,15 @@ from types import CoroutineType
 from typing import Any, TypeAlias
 from weakref import WeakKeyDictionary
 
-from quorlock import _running
-from quorlock._events import logger
-from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading, locked_coroutine
-from quorlock._iterators import LAZY, WRAPPERS, reads_lazy_source
+from quorlock._holding import _running
+from quorlock._results._generators import (
+    LockedAsyncGenerator,
+    LockedGenerator,
+    Reading,
+    locked_coroutine,
+)
+from quorlock._results._iterators import LAZY, WRAPPERS, reads_lazy_source
+from quorlock._runtime._events import logger
 from quorlock.errors import LeaseLostError, invalid
 
 __all__: list[str] = []

@@ -10,12 +10,12 @@ import time
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from quorlock import _holders, _scopes
-from quorlock._events import logger
-from quorlock._functions import calls_as, reject_task
-from quorlock._keys import Template, names_parameter, wrapped_by
-from quorlock._mistakes import warn_of_milliseconds
-from quorlock._outcomes import outcome_of
+from quorlock._arguments._functions import calls_as, reject_task
+from quorlock._arguments._keys import Template, names_parameter, wrapped_by
+from quorlock._arguments._mistakes import warn_of_milliseconds
+from quorlock._completion._outcomes import outcome_of
+from quorlock._holding import _holders, _scopes
+from quorlock._runtime._events import logger
 from quorlock.errors import ClientClosedError, InvalidArgumentError, invalid
 from quorlock.locked import _excludes, _is_plain
 from quorlock.options import callback_of, flag_of

@@ -1,0 +1,1 @@
+"""Adapts to the interpreter, the operating system and greenlet libraries."""

@@ -1,0 +1,1 @@
+"""Records which thread, task, block or background work holds a guard."""

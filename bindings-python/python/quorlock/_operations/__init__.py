@@ -1,0 +1,1 @@
+"""Implements the methods that the blocking API and the asyncio API share."""

@@ -1,0 +1,1 @@
+"""Keeps a lock for the generators, iterators and futures that a locked function returns."""

@@ -1,0 +1,1 @@
+"""Connects the engine to threads, event loops, forks and interpreter exit."""

@@ -1,0 +1,1 @@
+"""Prepares and records the firings of `Schedule` and `AsyncSchedule`."""

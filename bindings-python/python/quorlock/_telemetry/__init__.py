@@ -1,0 +1,1 @@
+"""Creates the metrics and spans of `quorlock.prometheus` and `quorlock.opentelemetry`."""
