@@ -13,24 +13,22 @@ import { blocksOf, declaredName, ROOT } from './markdown.js'
 import { waitUntil } from './nodes.js'
 
 const PAGE = 'docs/guides/nestjs-jobs.md'
-const PORTS = ['7001', '7002', '7003', '6379']
 
 test(
   'the scheduler and the handler charge each invoice once',
   long('compiles and starts four applications'),
   async (t) => {
-    const servers = await startServers(PORTS.length)
+    const [server] = await startServers(1)
     const directory = mkdtempSync(join(tmpdir(), 'quorlock-nestjs-jobs-'))
     const stops: (() => Promise<unknown>)[] = []
     t.after(async () => {
       await Promise.all(stops.map((stop) => stop()))
-      await Promise.all(servers.map((server) => server.stop()))
+      await server.stop()
       rmSync(directory, { recursive: true })
     })
     symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'))
     for (const block of blocksOf(PAGE)) {
-      const portOf = (port: string): string => String(servers[PORTS.indexOf(port)]?.port)
-      const code = block.code.replace(new RegExp(PORTS.join('|'), 'g'), portOf)
+      const code = block.code.replace(/\b6379\b/g, String(server.port))
       writeFileSync(join(directory, declaredName(block) ?? assert.fail()), code)
     }
     const [, compile] =

@@ -17,11 +17,11 @@ function expressExample(nodes: readonly string[]): string {
   assert.ok(block)
   const code = block.code
     .replace(
-      /new Client\(\[.*?\]\)/s,
+      /new Client\('.*?'\)/,
       `new Client(${JSON.stringify(nodes)}, ${JSON.stringify({ ...PATIENT, ttlMs: 60_000 })})`,
     )
     .replace('listen(3000)', "listen(0, '127.0.0.1', () => console.log(server.address().port))")
-  assert.doesNotMatch(code, /:700\d\b|\(3000/)
+  assert.doesNotMatch(code, /:6379\b|localhost|\(3000/)
   return transpile(code, { target: ScriptTarget.ES2022, module: ModuleKind.CommonJS })
 }
 

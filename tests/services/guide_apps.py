@@ -52,7 +52,8 @@ class Account(declarative_base()):
 def load(name: str, code: str) -> Any:
     """Runs `code` as the module `name`, with the test's lock server."""
     module = sys.modules[name] = types.ModuleType(name)
-    exec(re.sub(r'\["redis://.*?\]', repr([os.environ["NODE"]]), code), vars(module))
+    nodes = r'\["redis://.*?\]|"redis://[^"]*"'
+    exec(re.sub(nodes, repr([os.environ["NODE"]]), code), vars(module))
     return module
 
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 SOURCES = HERE / "node"
 GUIDES = ROOT / "docs/guides"
-NODES = r"\[\s*'redis://127.*?\]"
+NODE = r"'redis://127[^']*'"
 FENCE = r" *await guard\.fence\([^\n]*\n"
 ROW_LOCK = r" *lock: \{ mode: 'pessimistic_write' \},\n"
 
@@ -80,7 +80,7 @@ def _express(*removed: str) -> dict[str, str]:
     server = block("express.md", "ts", "// server.ts")
     route = block("express.md", "ts", "./payments.js")
     server = _replace(server, r"app\.post\(.*?\n\}\)\n", route)
-    server = _replace(server, NODES, "[process.env.NODE!], { ttlMs: Number(process.env.TTL_MS) }")
+    server = _replace(server, NODE, "process.env.NODE!, { ttlMs: Number(process.env.TTL_MS) }")
     port = "console.log('port', (server.address() as { port: number }).port)"
     server = _replace(server, r"listen\(3000\)", f"listen(0, '127.0.0.1', (): void => {port})")
     return {
@@ -94,7 +94,7 @@ def _express(*removed: str) -> dict[str, str]:
 
 def _nestjs(database: str, *removed: str) -> dict[str, str]:
     app = block("nestjs.md", "ts", "// app.module.ts")
-    app = _replace(app, NODES, "[process.env.NODE!], ttlMs: Number(process.env.TTL_MS)")
+    app = _replace(app, rf"\[{NODE}\]", "[process.env.NODE!], ttlMs: Number(process.env.TTL_MS)")
     app = _replace(app, r"imports: \[", "imports: [PaymentsModule,")
     service = block("nestjs.md", "ts", "class PaymentsService")
     module = block("nestjs.md", "ts", "class PaymentsModule")

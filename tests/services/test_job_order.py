@@ -58,7 +58,7 @@ def write_application(directory: Path, servers: Servers) -> None:
     for long, short in SHORTER.items():
         assert any(long in code for code in files.values())
         files = {name: code.replace(long, short) for name, code in files.items()}
-    files |= examples("docs/guides/bullmq.md")
+    files |= examples("docs/reference/bullmq.md")
     ports = {port: str(server.port) for port, server in zip(PORTS, servers.servers, strict=True)}
     for name, code in files.items():
         source = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code)

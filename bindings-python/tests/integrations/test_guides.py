@@ -208,9 +208,9 @@ def runner() -> Iterator[Runner]:
         yield runner
 
 
-def examples(guide: str) -> list[str]:
-    """Returns the blocks of a guide that `test_docs.py` does not run."""
-    return [block.code for block in blocks(f"docs/guides/{guide}") if block.test]
+def examples(page: str, section: str = "guides") -> list[str]:
+    """Returns the blocks of a page that `test_docs.py` does not run."""
+    return [block.code for block in blocks(f"docs/{section}/{page}") if block.test]
 
 
 def write_modules(guide: str, runner: Runner, directory: Path) -> None:
@@ -222,11 +222,12 @@ def write_modules(guide: str, runner: Runner, directory: Path) -> None:
 
 def test_celery_releases_the_lock_of_a_cancelled_task(runner: Runner, tmp_path: Path) -> None:
     write_modules("celery.md", runner, tmp_path)
-    runner.run("import cancel", tmp_path)
+    cancel, _ = examples("celery.md", "reference")
+    runner.run(cancel, tmp_path)
 
 
 def test_celery_with_flask_has_the_context_and_the_lock(runner: Runner, tmp_path: Path) -> None:
-    *_, flask, _ = examples("celery.md")
+    _, flask = examples("celery.md", "reference")
     runner.run(flask + CELERY_WORKER + CELERY_FLASK, tmp_path)
 
 
