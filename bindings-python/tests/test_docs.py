@@ -3,8 +3,9 @@
 Select a page with `-k`, for example `pytest tests/test_docs.py -k guides/celery.md`.
 
 Each block runs as a program in an empty directory. Test servers replace `127.0.0.1:7001` to `:7003`
-and `:6379`, and `redis://localhost`. A block that names another server fails. If a different test runs
-a block, put the line `<!-- test: PATH -->` before the block. That test must mention the page's file name.
+and `:6379`, and `redis://localhost`. A block that names another server fails. If a different test
+runs a block, put the line `<!-- test: PATH -->` before the block. That test must mention the page's
+file name.
 """
 
 from __future__ import annotations
