@@ -142,9 +142,14 @@ check-rust: ## Check only Rust
 	$(CARGO) clippy $(EVERYTHING) -- -D warnings
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc --no-deps -p quorlock --locked
 
+# Fetches the last release into a shallow clone once, before the comparisons that read it run in parallel.
+.PHONY: released-commit
+released-commit:
+	@bash scripts/released-file.sh Cargo.toml >/dev/null
+
 # Compares the engine's public API with core/api.txt.
 .PHONY: check-api
-check-api:
+check-api: released-commit
 	$(CARGO) run -q --locked -p quorlock-api
 	python3 tests/release/compare.py rust
 	python3 tests/release/planted.py

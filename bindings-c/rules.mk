@@ -16,7 +16,7 @@ header-c: ## Regenerate quorlock.h
 
 checks: check-c
 .PHONY: check-c
-check-c: ## Check only the C header
+check-c: released-commit ## Check only the C header
 	$(CARGO) run -q --locked -p quorlock-c-header -- --check
 	python3 tests/release/compare.py c
 

@@ -33,7 +33,7 @@ $(NODE_COMPILED): $(NODE_DECLARATIONS) $(NODE_SOURCES) $(NODE_MODULES) $(call FO
 	@mv $@.part $@
 
 .PHONY: check-node
-check-node: lint-node build-node ## Check only Node.js
+check-node: released-commit lint-node build-node ## Check only Node.js
 	$(IN_NODE) $(NPM) run --silent check
 	node tests/release/node.mjs
 

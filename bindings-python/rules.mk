@@ -20,7 +20,7 @@ build-python: languages | $(SERVERS) ## Build the Python package for use in .ven
 	@.venv/bin/python3 -m compileall -q --invalidation-mode checked-hash bindings-python/python/quorlock
 
 .PHONY: check-python
-check-python: lint-python build-python $(PYTHON_TOOLS) ## Check only Python
+check-python: released-commit lint-python build-python $(PYTHON_TOOLS) ## Check only Python
 	$(IN_PYTHON) python3 ../tests/release/compare.py python
 	$(IN_PYTHON) lint-imports --no-cache --no-logo
 	bash scripts/check-python-types.sh
