@@ -129,7 +129,7 @@ check: ## Check formatting, lints, types, generated files and repository rules
 	@$(MAKE) --no-print-directory --jobs=3 --keep-going $(OUTPUT_SYNC) checks
 
 .PHONY: checks
-checks: check-rust check-api check-generated check-messages check-house
+checks: check-rust check-api check-generated check-messages check-house check-version
 
 .PHONY: check-house
 check-house:
@@ -146,6 +146,12 @@ check-rust: ## Check only Rust
 .PHONY: released-commit
 released-commit:
 	@bash scripts/released-file.sh Cargo.toml >/dev/null
+
+# The second command injects the fault: the last release's own manifest must be rejected.
+.PHONY: check-version
+check-version: released-commit
+	bash scripts/check-version.sh <Cargo.toml
+	bash scripts/released-file.sh Cargo.toml | { ! bash scripts/check-version.sh 2>&1; } | grep 'already used' >/dev/null
 
 # Compares the engine's public API with core/api.txt.
 .PHONY: check-api
