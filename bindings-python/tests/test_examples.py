@@ -37,7 +37,6 @@ def test_all_are_listed() -> None:
 
 def run(example: str, urls: list[str]) -> None:
     environment = dict(os.environ)
-    environment.pop("QUORLOCK_NODES", None)
     if urls:
         environment["QUORLOCK_NODES"] = ",".join(urls)
     done = subprocess.run(

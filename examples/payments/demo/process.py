@@ -16,6 +16,18 @@ from pathlib import Path
 PR_SET_PDEATHSIG = 1
 
 
+def _inherited_environment() -> dict[str, str]:
+    """Returns the environment without the user's proxies and monitoring settings.
+
+    The `PG` variables remain, because they can hold the credentials for `--ledger`.
+    """
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if not name.upper().startswith(("OTEL_", "PROMETHEUS_")) and not name.upper().endswith("_PROXY")
+    }
+
+
 def _before_exec() -> None:
     """Runs in the child process before exec."""
     # Use a separate process group so that only the demo receives Ctrl-C. The demo stops its children.
@@ -54,7 +66,7 @@ class Process:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE if self._events else log,
                 stderr=log,
-                env=os.environ | (self._env or {}),
+                env=_inherited_environment() | (self._env or {}),
                 preexec_fn=_before_exec,
             )
         if self._events:

@@ -11,6 +11,8 @@ const { createServer, connect } = require('node:net')
 const { tmpdir } = require('node:os')
 const { join, resolve } = require('node:path')
 
+require('./clean-environment.js')
+
 const ROOT = resolve(__dirname, '../../..')
 
 /** Each kind of server: the variable that names its program, and its name in .venv/servers. */

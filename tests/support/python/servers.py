@@ -14,6 +14,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import clean_environment  # noqa: F401 - Cleans the environment of every program that starts a server.
 from long_form import require_long
 from polling import wait_until
 
