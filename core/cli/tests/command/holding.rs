@@ -1,11 +1,12 @@
 //! One holder at a time, and what the others are told.
 
 use std::fs;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use quorlock_test_support::{TempDir, eventually};
 
-use crate::rig::{LONG, Running, is_locked, run};
+use crate::rig::{LONG, Running, is_locked, quorlock, run};
 
 #[test]
 fn two_runs_exclude_each_other() {
@@ -49,22 +50,20 @@ fn two_runs_exclude_each_other() {
 
 #[test]
 fn the_lock_is_renewed_for_as_long_as_the_command_runs() {
-    let holder = Running::start(&[
-        "run",
-        "holding:renewed",
-        "--ttl",
-        "1s",
-        "--",
-        "sh",
-        "-c",
-        "echo in; sleep 3; echo out",
-    ]);
+    let mut command = quorlock();
+    command
+        .args(["run", "holding:renewed", "--ttl", "1s", "--"])
+        .args(["sh", "-c", "echo in; read line; echo out"])
+        .stdin(Stdio::piped());
+    let mut holder = Running::spawn(command);
     assert_eq!(holder.line(), "in");
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(2500) {
         let other = run(&["run", "holding:renewed", "--wait", "0", "--", "true"]);
         assert_eq!(other.code, Some(75), "{other:?}");
     }
+    // The command runs until its input closes, however long the last attempt took.
+    drop(holder.child.stdin.take());
     assert_eq!(holder.line(), "out");
     assert_eq!(holder.end().code, Some(0));
 }
