@@ -298,6 +298,28 @@ test('no difference: calls wait through a restart if the Redis client does', asy
   }
 })
 
+test('calls fail if a server stays down, even if the Redis client queues without limit', async () => {
+  const node = await Node.start()
+  const redis = ioredis(node, { retryStrategy: () => 50, maxRetriesPerRequest: null })
+  const calls: (() => Promise<unknown>)[] = []
+  for (const retryCount of [0, 3]) {
+    const redlock = ours.create([redis], { retryCount, retryDelay: 20 })
+    const extended = await redlock.acquire([`extended-${retryCount}`], LONG_MS)
+    const released = await redlock.acquire([`released-${retryCount}`], LONG_MS)
+    calls.push(
+      () => redlock.acquire(['a'], LONG_MS),
+      () => redlock.using(['b'], LONG_MS, () => Promise.resolve()),
+      () => extended.extend(LONG_MS),
+      () => released.release(),
+    )
+  }
+  node.down()
+  const outcomes: string[] = []
+  for (const call of calls) void outcome(call).then((result) => outcomes.push(result))
+  await waitUntil('every call has ended', () => outcomes.length === calls.length)
+  assert.deepEqual(new Set(outcomes), new Set(['ExecutionError']))
+})
+
 test('quit() ends a call that waits for a restart', async () => {
   const node = await Node.start()
   const redis = ioredis(node, { maxRetriesPerRequest: null })

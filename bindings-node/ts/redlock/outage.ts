@@ -1,7 +1,8 @@
 /**
  * Lets a call wait through a server restart, as redlock's commands wait in the offline queue of a Redis client.
  *
- * The application's clients decide how long that is: a `PING` through them waits or fails like redlock's own command.
+ * A `PING` through the application's clients waits or fails like redlock's own command. Some clients queue commands
+ * without limit, so the call also fails after {@link RESTART_MS}.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 
@@ -9,8 +10,8 @@ import { QuorumUnavailableError } from '../errors.js'
 import type { FaultClass } from '../reports.js'
 import { ping, type RedisClient } from './clients.js'
 
-/** How long the engine may take to reconnect once the application's clients have reconnected. */
-const RECONNECT_MS = 5_000
+/** How long a call waits for a restart, counted from its first failure. ioredis waits about as long by default. */
+const RESTART_MS = 10_000
 const RETRY_MS = 25
 
 /** The faults that a restart causes. */
@@ -32,23 +33,26 @@ export class Outage {
     const faults = error.outcomes.flatMap(({ fault }) => fault ?? [])
     const lasting = faults.filter((fault) => !RESTARTING.includes(fault)).length
     if (lasting === faults.length || lasting >= this.clients.length / 2) return false
-    if (performance.now() > (this.#deadline ?? Infinity) || !(await this.#hasQuorum())) return false
-    this.#deadline ??= performance.now() + RECONNECT_MS
+    this.#deadline ??= performance.now() + RESTART_MS
+    const leftMs = this.#deadline - performance.now()
+    if (leftMs <= 0 || !(await this.#hasQuorum(leftMs))) return false
     await delay(RETRY_MS)
     return true
   }
 
-  /** Resolves as soon as the replies to `PING` decide the quorum, or `quit()` is called. */
-  async #hasQuorum(): Promise<boolean> {
+  /** Resolves as soon as the replies to `PING` decide the quorum, `quit()` is called, or `limitMs` has elapsed. */
+  async #hasQuorum(limitMs: number): Promise<boolean> {
     const { clients, closing } = this
     if (closing.aborted) return false
-    let onClose = (): void => undefined
+    let giveUp = (): void => undefined
+    let timer: NodeJS.Timeout | undefined
     try {
       return await new Promise<boolean>((resolve) => {
-        onClose = () => {
+        giveUp = () => {
           resolve(false)
         }
-        closing.addEventListener('abort', onClose)
+        closing.addEventListener('abort', giveUp)
+        timer = setTimeout(giveUp, limitMs)
         let [replies, failures] = [0, 0]
         for (const client of clients) {
           ping(client).then(
@@ -62,7 +66,8 @@ export class Outage {
         }
       })
     } finally {
-      closing.removeEventListener('abort', onClose)
+      clearTimeout(timer)
+      closing.removeEventListener('abort', giveUp)
     }
   }
 }
