@@ -17,8 +17,8 @@ use crate::status::Status;
 ///
 /// Return NULL on success. Otherwise, return the database's error message, which must stay valid until
 /// the next call or until `quorlock_guard_fence` returns. If the server translates its messages, start the
-/// message with the SQLSTATE or the MySQL error number. Some statements are meant to fail, so do not roll
-/// back in the callback. It runs on the calling thread, and may block. It must not throw or `longjmp`.
+/// message with the SQLSTATE or the MySQL error number. The callback runs on the calling thread, and may
+/// block. It must not throw or `longjmp`.
 pub type SqlCallback =
     Option<unsafe extern "C" fn(sql: *const c_char, user_data: *mut c_void) -> *const c_char>;
 
@@ -31,10 +31,10 @@ pub type SqlCallback =
 /// `execute`, and does no other I/O.
 ///
 /// Errors: `QUORLOCK_LEASE_LOST`, `QUORLOCK_ALREADY_DONE` if an earlier transaction has committed
-/// `done`, `QUORLOCK_CONTENDED` for an outdated MySQL snapshot (see `quorlock_guard_fence_with`),
-/// `QUORLOCK_CANCELLED` if `execute` reported another error such as a deadlock,
+/// `done`, `QUORLOCK_CANCELLED` if `execute` reported another error such as a deadlock,
 /// `QUORLOCK_INVALID_CONFIG` for a missing table or fencing token, `QUORLOCK_INVALID_ARGUMENT` for
-/// autocommit, a wrong dialect or a reader's guard, `QUORLOCK_NOT_HELD`, `QUORLOCK_FORKED`.
+/// autocommit (except in SQLite), a wrong dialect or a reader's guard, `QUORLOCK_NOT_HELD`,
+/// `QUORLOCK_FORKED`.
 ///
 /// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
@@ -64,9 +64,9 @@ pub unsafe extern "C" fn quorlock_guard_fence(
 /// `unless_done` is a job ID to test without recording it. It cannot be combined with `done`.
 ///
 /// `snapshot` applies if a MySQL transaction reads a snapshot from before the previous holder's commit.
-/// `warn` (the default) emits a `warned` event, `strict` returns `QUORLOCK_CONTENDED` so that you retry the
-/// transaction, and `off` is for transactions that read with `FOR UPDATE`. With `warn`, a transaction's
-/// second fence also returns `QUORLOCK_CONTENDED`.
+/// `off` (the default) does not check. `strict` returns `QUORLOCK_CONTENDED` so that you retry the
+/// transaction. Pass `strict` to the transaction's later fences too. `warn` works like `off`, and emits
+/// one `warned` event.
 ///
 /// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]

@@ -8,17 +8,13 @@ use quorlock::{Fence, FenceOptions, Result};
 
 use crate::failure::Failure;
 
-/// The options of `Guard.fence()`, and the job that calls it.
+/// The options of `Guard.fence()`.
 #[napi(object, object_to_js = false)]
 pub struct NativeFenceOptions {
     pub dialect: String,
     pub done: Option<String>,
     pub unless_done: Option<String>,
     pub snapshot: String,
-    /// The name of the running job.
-    pub job: Option<String>,
-    /// The first ID that the running job has recorded.
-    pub first_id: Option<String>,
 }
 
 /// A fence in progress.
@@ -53,11 +49,6 @@ impl NativeFence {
             Err(error) => Either::B(Failure::from(&error)),
         }
     }
-
-    #[napi]
-    pub fn stops_batch(&self) -> bool {
-        self.fence().stops_batch()
-    }
 }
 
 pub(crate) fn fence_options(given: NativeFenceOptions) -> Result<FenceOptions> {
@@ -67,9 +58,6 @@ pub(crate) fn fence_options(given: NativeFenceOptions) -> Result<FenceOptions> {
     }
     if let Some(id) = given.unless_done {
         options = options.unless_done(id);
-    }
-    if let Some(name) = given.job {
-        options = options.in_job(&name, given.first_id.as_deref());
     }
     Ok(options)
 }

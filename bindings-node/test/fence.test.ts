@@ -72,10 +72,7 @@ test('an invalid option or guard writes nothing', async (t) => {
     [undefined, 'fence.dialect'],
     [{ dialect: 'oracle' }, 'fence.dialect'],
     [{ dialect, done: '' }, 'fence.done'],
-    [{ dialect, done: 'debit:undefined' }, 'fence.done'],
-    [{ dialect, done: 'debit-null' }, 'fence.done'],
-    [{ dialect, done: 'debit:[object Object]' }, 'fence.done'],
-    [{ dialect, unlessDone: 'NaN' }, 'fence.unless_done'],
+    [{ dialect, unlessDone: '' }, 'fence.unless_done'],
     [{ dialect, done: 42 }, 'fence.done'],
   ] as const) {
     await assert.rejects(guard.fence(execute, options as FenceOptions), { field })
@@ -112,11 +109,12 @@ test('a doubtful ID commits, and its repeat warns', async (t) => {
   const warn = t.mock.method(process, 'emitWarning', () => undefined)
   await using guard = await client.mutex('a').acquire()
   db.exec('BEGIN')
-  const options = { dialect, done: 'charge:42:null' } as const
-  await guard.fence(execute, options)
-  await assert.rejects(guard.fence(execute, options), AlreadyDoneError)
+  for (const done of ['charge:42:null', 'debit:undefined', 'debit-null']) {
+    await guard.fence(execute, { dialect, done })
+    await assert.rejects(guard.fence(execute, { dialect, done }), AlreadyDoneError)
+  }
   const messages = warn.mock.calls.map((call) => String(call.arguments[0]))
-  assert.equal(messages.filter((message) => message.includes('a missing value')).length, 1)
+  assert.equal(messages.filter((message) => message.includes('a missing value')).length, 3)
 })
 
 test('an undefined ID warns that nothing is recorded', async (t) => {
@@ -128,11 +126,29 @@ test('an undefined ID warns that nothing is recorded', async (t) => {
   assert.ok(warn.mock.calls.some((call) => String(call.arguments[0]).includes('done is undefined')))
 })
 
-test('autocommit is rejected before done is written', async (t) => {
+test('no statement fails in a transaction that succeeds', async (t) => {
   const { client, db, execute, names } = setUp(t)
   await using guard = await client.mutex('a').acquire()
-  await assert.rejects(guard.fence(execute, { dialect, done: 'job' }), /outside a transaction/)
-  assert.deepEqual([names('quorlock_done'), db.inTransaction], [[], false])
+  const watched = t.mock.fn(execute)
+  db.exec('BEGIN')
+  await guard.fence(watched, { dialect, done: 'job' })
+  assert.ok(watched.mock.calls.every((call) => call.error === undefined))
+  assert.equal(names('quorlock_done').length, 1)
+})
+
+test('a function that only records statements is accepted', async (t) => {
+  await using guard = await setUp(t).client.mutex('a').acquire()
+  const warn = t.mock.method(process, 'emitWarning', () => undefined)
+  const statements: string[] = []
+  for (const dialect of ['postgresql', 'mysql', 'sqlite'] as const) {
+    await guard.fence((sql) => Promise.resolve(void statements.push(sql)), { dialect })
+    guard.fenceSync((sql) => void statements.push(sql), { dialect })
+  }
+  assert.deepEqual(
+    statements.filter((sql) => /^(SELECT|BEGIN)/.test(sql)),
+    [],
+  )
+  assert.equal(warn.mock.callCount(), 0)
 })
 
 test('fenceSync finishes inside a synchronous transaction', async (t) => {
@@ -186,8 +202,8 @@ function runJob(client: Client, name: string, work: (guard: Guard) => unknown): 
   >[0])
 }
 
-test('a retried batch fails permanently, and a duplicate completes with a warning', async (t) => {
-  const { client, db, execute } = setUp(t)
+test('a job that ends at a repeated ID completes with a warning', async (t) => {
+  const { client, db, execute, names } = setUp(t)
   const warn = t.mock.method(process, 'emitWarning', () => undefined)
   const pay = (ids: string[]) => (guard: Guard) => {
     for (const done of ids) {
@@ -199,14 +215,11 @@ test('a retried batch fails permanently, and a duplicate completes with a warnin
       }
     }
   }
-  await runJob(client, 'single', pay(['1']))
-  await runJob(client, 'single', pay(['1']))
+  await runJob(client, 'batch', pay(['1', '2']))
+  await runJob(client, 'batch', pay(['1', '2']))
   assert.ok(warn.mock.calls.some((call) => String(call.arguments[0]).includes('already done')))
-  await runJob(client, 'batch', pay(['2', '3']))
-  const failure = { name: 'UnrecoverableError', message: /several done IDs/ }
-  await assert.rejects(runJob(client, 'batch', pay(['2', '3', '4'])), failure)
-  await assert.rejects(runJob(client, 'batch', pay(['5', '1', '6'])), failure)
-  await runJob(client, 'single', pay(['2']))
+  await runJob(client, 'batch', pay(['3', '1']))
+  assert.equal(names('quorlock_done').length, 3)
 })
 
 test('a transaction that is retried inside a job does not make its duplicate fail', async (t) => {

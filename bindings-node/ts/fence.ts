@@ -1,7 +1,7 @@
 /** Runs the engine's fence statements with the application's SQL function. */
 
 import type { NativeGuard } from '../native/index.js'
-import { currentJob, jobIdOf, noteRepeat } from './done-ids.js'
+import { warnIfShared } from './done-ids.js'
 import { AlreadyDoneError, errorOf, invalid } from './errors.js'
 import * as input from './input.js'
 import { warnOnce } from './warnings.js'
@@ -18,9 +18,9 @@ export interface FenceOptions {
   /** A job ID to test without recording it, for example before a slow call. It cannot be combined with `done`. */
   readonly unlessDone?: string | undefined
   /**
-   * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'warn'` emits a warning,
-   * `'strict'` throws `LockContendedError` so that you retry the transaction, and `'off'` is for transactions that read
-   * with `FOR UPDATE`. With `'warn'`, a transaction's second fence also throws. Default: `'warn'`.
+   * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'off'` does not check.
+   * `'strict'` throws `LockContendedError` so that you retry the transaction, and the transaction's later fences must
+   * use it too. `'warn'` works like `'off'`, and emits one warning. Default: `'off'`.
    */
   readonly snapshot?: 'warn' | 'strict' | 'off' | undefined
 }
@@ -152,22 +152,16 @@ function* statementsOf(
 ): Statements {
   input.callable('fence.execute', execute)
   const given = input.options('fence', options, FENCE_OPTIONS)
-  const { dialect = defaultDialect, snapshot = 'warn' } = given
+  const { dialect = defaultDialect, snapshot = 'off' } = given
   const common = {
     dialect: input.string('fence.dialect', dialect),
     snapshot: input.string('fence.snapshot', snapshot),
   }
-  const done = jobIdOf('fence.done', given.done)
-  const unlessDone = jobIdOf('fence.unless_done', given.unlessDone)
+  const done = input.optionalString('fence.done', given.done)
+  const unlessDone = input.optionalString('fence.unless_done', given.unlessDone)
   if ('done' in given && done === undefined && unlessDone === undefined)
     warnOnce('QUORLOCK_FENCE', UNDEFINED_ID)
-  const job = currentJob()
-  // A transaction that is retried with the same ID does not make its job a batch.
-  const firstId = job?.firstId === done ? undefined : job?.firstId
-  const last = { ...common, done, unlessDone, job: job?.name, firstId }
-  // A second check would fail instead of warning. The key's check suffices unless it is a permit.
-  if (snapshot === 'warn' && locks.length > 1 && locks[0]?.slots().length === 0)
-    last.snapshot = 'off'
+  const last = { ...common, done, unlessDone }
   const fences = locks.map((native, index) => {
     const fence = native.startFence(index === locks.length - 1 ? last : common)
     if ('code' in fence) throw errorOf(fence, { loss: native.loss() })
@@ -184,11 +178,9 @@ function* statementsOf(
     if (typeof next === 'string') continue
     if (next.code === UNEXPLAINED) throw latest?.cause
     const error = errorOf(next, latest)
-    if (error instanceof AlreadyDoneError)
-      noteRepeat(error, done ?? unlessDone ?? '', fence.stopsBatch())
+    if (error instanceof AlreadyDoneError) warnIfShared(done ?? unlessDone ?? '')
     throw error
   }
-  if (job !== undefined) job.firstId ??= done
 }
 
 function isPromise(value: unknown): boolean {

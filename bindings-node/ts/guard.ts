@@ -287,8 +287,8 @@ export class Guard {
    * @param execute runs one SQL statement in the open transaction, and returns its promise
    * @throws {LeaseLostError} if the lock was lost
    * @throws {AlreadyDoneError} if an earlier transaction has committed the job ID
-   * @throws {LockContendedError} if MySQL's snapshot is outdated. Retry the transaction.
-   * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, the job ID lacks a value, or this is
+   * @throws {LockContendedError} if `snapshot: 'strict'` finds an outdated MySQL snapshot. Retry the transaction.
+   * @throws {InvalidArgumentError} if no transaction is open (not detected in SQLite), the dialect is wrong, or this is
    * a reader's guard
    * @throws {ConfigError} if a table is missing, or the guard has no fencing token
    * @throws {NotHeldError} if the lock was released or detached
@@ -750,6 +750,9 @@ export function callToAcquire<T>(
   start: (id: number) => void,
   abortable: Abortable,
 ): Promise<T> {
+  const error = client.acquireError?.(abortable.resource ?? null)
+  // Reject in a later iteration of the event loop, so that a loop that ignores the error does not block the process.
+  if (error !== undefined) return new Promise((_, reject) => setTimeout(reject, 0, error))
   return (client.tracedCall ?? call)(start, { ...abortable, client })
 }
 

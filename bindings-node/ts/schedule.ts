@@ -6,8 +6,8 @@ import type { NativeGuard, NativeSchedule, RunReport } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion, type ResultOptions } from './deferred-results.js'
-import { completesJob, runAsJob } from './done-ids.js'
-import { errorOf, InternalError, invalid } from './errors.js'
+import { describeSkippedJob } from './done-ids.js'
+import { AlreadyDoneError, errorOf, InternalError, invalid } from './errors.js'
 import { callToAcquire, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import type { InspectOptions } from './lock.js'
@@ -131,7 +131,7 @@ export class Schedule {
    *
    * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
    * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`. An
-   * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded, unless it has several `done` IDs.
+   * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded, with a warning.
    *
    * Another replica can take over if `work` calls `guard.abandon()`, if it throws after `options.signal` was aborted, if
    * the lock is lost for another reason, or if the client is closed.
@@ -291,7 +291,8 @@ export class Schedule {
       }
     }
     // A firing that was already done must not hide the failure of another.
-    if (errors.length > 0) throw errors.find((error) => !completesJob(error)) ?? errors[0]
+    if (errors.length > 0)
+      throw errors.find((error) => !(error instanceof AlreadyDoneError)) ?? errors[0]
     return count
   }
 
@@ -357,9 +358,11 @@ async function runAndRecord<T>(guard: Guard, run: RunCall<T>, dueMs: number): Pr
     let result: T
     try {
       const call = (): T | PromiseLike<T> => work(guard, guard.signal, new Date(dueMs))
-      result = await runAsJob(guard.resource, () => runToCompletion(guard, call, run), warnOfRepeat)
+      result = await runToCompletion(guard, call, run)
     } catch (error) {
-      if (completesJob(error)) {
+      if (error instanceof AlreadyDoneError) {
+        const message = describeSkippedJob(guard.resource, error)
+        process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_ALREADY_DONE' })
         await complete(guard)
       } else if (signal?.aborted !== true) {
         guard.markFailed()
@@ -400,8 +403,4 @@ function millisecondsOf(due: unknown): number {
   const ms = new Date(due).getTime()
   if (Number.isNaN(ms)) throw invalid(field, 'is not a valid date')
   return ms
-}
-
-function warnOfRepeat(message: string): void {
-  process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_ALREADY_DONE' })
 }

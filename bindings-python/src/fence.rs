@@ -18,12 +18,4 @@ impl NativeFence {
         }
         Ok(self.0.next_statement()?)
     }
-
-    fn stops_batch(&self) -> bool {
-        self.0.stops_batch()
-    }
-
-    fn verify_caller(&mut self) {
-        self.0.verify_caller();
-    }
 }

@@ -172,7 +172,6 @@ impl NativeGuard {
         done: Option<&Bound<'_, PyAny>>,
         unless_done: Option<&Bound<'_, PyAny>>,
         snapshot: &Bound<'_, PyAny>,
-        job: Option<(String, Option<String>)>,
     ) -> Raising<NativeFence> {
         let mut options = FenceOptions::new(text("fence.dialect", dialect)?.parse()?)
             .snapshot(text("fence.snapshot", snapshot)?.parse()?);
@@ -181,9 +180,6 @@ impl NativeGuard {
         }
         if let Some(id) = unless_done {
             options = options.unless_done(text("fence.unless_done", id)?);
-        }
-        if let Some((name, first)) = job {
-            options = options.in_job(&name, first.as_deref());
         }
         Ok(NativeFence(self.guard.start_fence(options)?))
     }

@@ -95,11 +95,6 @@ def test_holders_of_different_permits_and_lock_types_do_not_reject_each_other(cl
         ({"dialect": "oracle"}, "fence.dialect"),
         ({"dialect": None}, "fence.dialect"),
         ({"dialect": "sqlite", "done": ""}, "fence.done"),
-        ({"dialect": "sqlite", "done": "debit:None"}, "fence.done"),
-        ({"dialect": "sqlite", "done": "debit-None"}, "fence.done"),
-        ({"dialect": "sqlite", "done": "debit:None:None"}, "fence.done"),
-        ({"dialect": "sqlite", "done": "Order object (None)"}, "fence.done"),
-        ({"dialect": "sqlite", "unless_done": "None"}, "fence.unless_done"),
         ({"dialect": "sqlite", "done": "a", "unless_done": "b"}, "fence.unless_done"),
         ({"dialect": "sqlite", "snapshot": "on"}, "fence.snapshot"),
         ({"dialect": "sqlite", "done": 42}, "fence.done"),
@@ -175,6 +170,8 @@ def test_async_guard_awaits_each_statement(async_client, db):
 @pytest.mark.parametrize(
     ("job", "warnings"),
     [
+        ("debit:None", 1),
+        ("Order object (None)", 1),
         ("charge:42:None", 1),
         ("a:b:None", 1),
         ("debit:", 1),
@@ -191,11 +188,24 @@ def test_doubtful_id_commits_and_its_repeat_warns(client, db, caplog, job, warni
     assert sum("missing value" in line for line in caplog.messages) == warnings
 
 
-def test_autocommit_is_rejected_before_done_is_written(client, db):
-    db.isolation_level = None
-    with client.mutex("a") as guard, pytest.raises(InvalidArgumentError, match="outside a transaction"):
-        guard.fence(db.execute, dialect="sqlite", done="job")
-    assert (names(db, "quorlock_done"), db.in_transaction) == ([], False)
+def test_function_that_rolls_back_after_an_error_keeps_its_transaction(client, db):
+    def execute(sql):
+        try:
+            db.execute(sql)
+        except sqlite3.Error:
+            db.rollback()
+            raise
+
+    with client.mutex("a") as guard:
+        guard.fence(execute, dialect="sqlite", done="job")
+        db.commit()
+        assert names(db, "quorlock_fences") != []
+        for increase, message in ((1, "newer holder"), (28_800_000_000, "clock")):
+            with db:
+                db.execute(f"UPDATE quorlock_fences SET token = token + {increase}")
+            with pytest.raises(LeaseLostError, match=message):
+                guard.fence(execute, dialect="sqlite")
+            assert not db.in_transaction
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -225,32 +235,28 @@ def test_missing_await_fails_the_block_and_records_nothing(async_client, db, cap
     assert sum("not awaited" in line for line in caplog.messages) == 1
 
 
-def test_async_function_that_runs_no_statement_is_rejected(async_client):
-    async def awaits_a_mock(sql):
-        await mock.AsyncMock()(sql)
-
-    async def main():
-        async with async_client, async_client.mutex("a") as guard:
-            await guard.fence(awaits_a_mock)
-            await guard.fence(mock.AsyncMock(return_value=None))
-            with pytest.raises(InvalidArgumentError, match="runs no statements"):
-                await guard.fence(lambda sql: None)
-
-    asyncio.run(main())
-
-
-def test_method_that_runs_no_statement_is_rejected(async_client):
+@pytest.mark.parametrize("dialect", ["postgresql", "mysql", "sqlite"])
+def test_function_that_only_records_statements_is_accepted(client, async_client, dialect, caplog):
     class Repository:
         async def execute(self, sql):
-            pass
+            statements.append(sql)
+
+    async def execute(sql):
+        statements.append(sql)
 
     async def main():
+        stubs = [execute, Repository().execute, functools.partial(execute), lambda sql: None]
         async with async_client, async_client.mutex("a") as guard:
-            for execute in (Repository().execute, functools.partial(Repository.execute, None)):
-                with pytest.raises(InvalidArgumentError, match="runs no statements"):
-                    await guard.fence(execute)
+            for stub in stubs:
+                await guard.fence(stub, dialect=dialect, done="job")
 
+    statements = []
     asyncio.run(main())
+    with client.mutex("a") as guard:
+        guard.fence(statements.append, dialect=dialect, done="job")
+    assert sum("quorlock_done" in sql for sql in statements) == 4
+    assert [sql for sql in statements if sql.startswith(("SELECT", "BEGIN"))] == []
+    assert [line for line in caplog.messages if "fence" in line] == []
 
 
 def test_coroutine_that_an_async_function_returns_is_awaited(async_client, db):
@@ -266,11 +272,6 @@ def test_coroutine_that_an_async_function_returns_is_awaited(async_client, db):
 
     asyncio.run(main())
     assert len(names(db, "quorlock_done")) == 1
-
-
-def test_oversized_id_is_rejected_for_its_size(client, db):
-    with client.mutex("a") as guard, pytest.raises(InvalidArgumentError, match="1024 bytes"):
-        guard.fence(db.execute, dialect="sqlite", done="None-" * 300)
 
 
 def test_transaction_that_is_retried_inside_a_job_does_not_fail_its_duplicate(client, db):
@@ -295,17 +296,24 @@ def test_async_fence_is_still_a_coroutine_function_for_mocks():
         assert isinstance(patched, mock.AsyncMock)
 
 
-def test_scheduled_batch_that_stops_at_a_repeat_is_recorded_as_failed(client, db):
-    def pay(guard, numbers):
-        for number in numbers:
-            with db:
+@pytest.mark.parametrize("has_declined_payment", [False, True])
+def test_duplicate_with_several_ids_succeeds_and_logs_an_error(
+    client, db, caplog, has_declined_payment
+):
+    def pay(guard, due):
+        if has_declined_payment:
+            guard.fence(db.execute, dialect="sqlite", done="card:1")
+            db.rollback()
+        with db:
+            for number in (1, 2):
                 guard.fence(db.execute, dialect="sqlite", done=f"pay:{number}")
 
     payroll = client.schedule("payroll")
-    payroll.run_now(lambda guard, due: pay(guard, [1, 2]))
+    payroll.run_now(pay)
     with pytest.raises(AlreadyDoneError):
-        payroll.run(lambda guard, due: pay(guard, [1, 2, 3]))
-    assert payroll.last_run().outcome == "failed"
+        payroll.run(pay)
+    assert (payroll.last_run().outcome, len(names(db, "quorlock_done"))) == ("succeeded", 2)
+    assert [each.levelname for each in caplog.records if "already done" in each.message] == ["ERROR"]
 
 
 def test_guide_has_the_current_schema():

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
-import psycopg
+import pymysql
 import pytest
 from celery import Celery
 from polling import wait_until
 from processes import TIMEOUT
 from quorlock import (
     AlreadyDoneError,
-    AsyncClient,
     Client,
     ConfigError,
     Guard,
@@ -105,7 +103,9 @@ def test_caught_repeat_still_stores_the_token(any_database: Database, client: Cl
         assert db.query("SELECT token FROM quorlock_fences") == [(guard.fencing_token,)]
 
 
-def test_retried_batch_fails_but_a_duplicate_succeeds(any_database: Database, client: Client) -> None:
+def test_retried_batch_that_stops_at_a_repeat_logs_an_error(
+    any_database: Database, client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
     db, faults = bank(any_database), [3]
     app = Celery(broker="memory://", set_as_current=False)
 
@@ -115,15 +115,10 @@ def test_retried_batch_fails_but_a_duplicate_succeeds(any_database: Database, cl
                 raise ConnectionError(faults.pop())
             pay(client, db, number)
 
-    def single() -> None:
-        pay(client, db, 0)
-
-    base = locked_task(client, key="job")
-    batch, one = (app.task(each, base=base, shared=False) for each in (payroll, single))
+    batch = app.task(payroll, base=locked_task(client, key="job"), shared=False)
     assert isinstance(batch.apply().result, ConnectionError)
-    retry = batch.apply()
-    assert (retry.state, type(retry.result), paid(db)) == ("FAILURE", AlreadyDoneError, [0, 1, 2])
-    assert one.apply().state == "SUCCESS"
+    assert (batch.apply().state, paid(db)) == ("SUCCESS", [0, 1, 2])
+    assert [each.levelname for each in caplog.records if "already done" in each.message] == ["ERROR"]
 
 
 def test_id_can_be_tested_without_recording_it(any_database: Database, client: Client) -> None:
@@ -160,31 +155,7 @@ def test_number_of_statements(any_database: Database, client: Client) -> None:
             guard.fence(execute, dialect=db.dialect, **options)
             connection.commit()
         counts.append(len(statements))
-    assert counts == ([2, 2, 4, 4] if db.dialect == "postgresql" else [5, 5, 6, 6])
-
-
-def test_async_function_that_drops_its_query_is_rejected(postgresql: Database) -> None:
-    db = bank(postgresql)
-
-    async def main() -> None:
-        async def drops(sql: str) -> None:
-            connection.execute(sql).close()
-
-        async def awaits(sql: str) -> None:
-            await connection.execute(sql)
-
-        async with (
-            AsyncClient(["memory://"]) as client,
-            client.mutex("a") as guard,
-            await psycopg.AsyncConnection.connect(db.url) as connection,
-        ):
-            with pytest.raises(InvalidArgumentError, match="runs no statements"):
-                await guard.fence(drops, done="pay:1")
-            await guard.fence(awaits, done="pay:1")
-            await connection.execute("INSERT INTO payments VALUES (1)")
-
-    asyncio.run(main())
-    assert (paid(db), db.query("SELECT count(*) FROM quorlock_done")) == ([1], [(1,)])
+    assert counts == ([2, 2, 4, 4] if db.dialect == "postgresql" else [3, 3, 4, 4])
 
 
 @pytest.mark.parametrize("history", ["first use", "earlier holder", "same holder"])
@@ -208,6 +179,25 @@ def test_strict_fence_rejects_an_outdated_snapshot(
             assert error.value.code == "QUORLOCK_CONTENDED"
             late.rollback()
             guard.fence(late.cursor().execute, dialect="mysql", snapshot="strict")
+
+
+def test_strict_fence_does_not_continue_after_its_function_has_rolled_back(
+    innodb: Database, client: Client
+) -> None:
+    def execute(sql: str) -> None:
+        try:
+            late.cursor().execute(sql)
+        except pymysql.Error:
+            late.rollback()
+            raise
+
+    db = bank(innodb)
+    with db.connect() as late:
+        execute("SELECT * FROM payments")
+        execute("INSERT INTO payments VALUES (1)")
+        debit(client, db, 1)
+        with client.mutex("account:1") as guard, pytest.raises(LockContendedError):
+            guard.fence(execute, dialect="mysql", snapshot="strict")
 
 
 @pytest.mark.parametrize(("snapshot", "warnings"), [("warn", 1), ("off", 0)])
@@ -248,26 +238,26 @@ def test_job_with_a_ticket_and_a_key_can_use_a_locking_read(innodb: Database, cl
     assert balances(db) == [98, 100]
 
 
-def test_fence_does_not_start_the_snapshot_for_a_second_lock(innodb: Database, client: Client) -> None:
+def test_first_strict_fence_does_not_start_the_snapshot(innodb: Database, client: Client) -> None:
     db = bank(innodb)
     with client.mutex("account:1") as first, db.connect() as connection:
-        first.fence(connection.cursor().execute, dialect="mysql")
+        first.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
         debit(client, db, 2)
         with client.mutex("account:2") as second:
-            second.fence(connection.cursor().execute, dialect="mysql")
+            second.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
             withdraw(connection, 2)
             connection.commit()
     assert balances(db) == [100, 98]
 
 
-def test_snapshot_that_an_earlier_fence_started_is_an_error(innodb: Database, client: Client) -> None:
+def test_snapshot_that_a_strict_fence_started_is_an_error(innodb: Database, client: Client) -> None:
     db = bank(innodb)
     with client.mutex("x") as first, client.mutex("y") as second, db.connect() as connection:
         for guard in (first, second):
-            guard.fence(connection.cursor().execute, dialect="mysql")
+            guard.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
         debit(client, db, 2)
         with client.mutex("account:2") as third, pytest.raises(LockContendedError):
-            third.fence(connection.cursor().execute, dialect="mysql")
+            third.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
 
 
 @pytest.mark.parametrize("isolation", ["REPEATABLE READ", "SERIALIZABLE"])
@@ -308,7 +298,11 @@ def test_translated_errors_are_recognised(innodb: Database, client: Client) -> N
         execute("UPDATE quorlock_fences SET token = token + 1")
         with pytest.raises(LeaseLostError, match="newer holder"):
             guard.fence(execute, dialect="mysql")
+        execute("UPDATE quorlock_fences SET token = token + 28800000000")
+        with pytest.raises(LeaseLostError, match="clock"):
+            guard.fence(execute, dialect="mysql")
         execute("DROP TABLE quorlock_fences")
+        execute("BEGIN")
         with pytest.raises(ConfigError) as error:
             guard.fence(execute, dialect="mysql")
         assert "no existe" in str(error.value.__cause__)

@@ -410,7 +410,7 @@ static void fence_stops_at_a_database_error_and_explains_it(void) {
     CHECK(db.statements == 4);
     db = (database){ "quorlock_fences", "integer overflow", 0 };
     EXPECT(QUORLOCK_LEASE_LOST, quorlock_guard_fence(guard, "sqlite", "charge:42", run_sql, &db));
-    CHECK(db.statements == 2);
+    CHECK(db.statements == 1);
     db = (database){ "quorlock_done", "integer overflow", 0 };
     EXPECT(QUORLOCK_ALREADY_DONE, quorlock_guard_fence(guard, "sqlite", "charge:42", run_sql, &db));
     EXPECT(QUORLOCK_ALREADY_DONE, quorlock_guard_fence_with(guard, "sqlite", NULL, "charge:42", NULL, run_sql, &db));

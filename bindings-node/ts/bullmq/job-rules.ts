@@ -12,7 +12,7 @@
 
 import { Client } from '../client.js'
 import { runToCompletion } from '../deferred-results.js'
-import { BATCH_ADVICE, completesJob, runAsJob } from '../done-ids.js'
+import { describeSkippedJob } from '../done-ids.js'
 import {
   AlreadyDoneError,
   ClientClosedError,
@@ -424,17 +424,13 @@ export class JobRules<T, R> {
   /** Calls `work`, and waits for unfinished work that it returns. `AlreadyDoneError` completes the job. */
   async #call(work: Work<R>, guard: Guard | null, signal: AbortSignal): Promise<R | undefined> {
     const { queued } = this
-    const warnOfRepeat = (message: string): void => {
-      warn(this.client, 'QUORLOCK_ALREADY_DONE', message)
-    }
     const unlessDone = async (): Promise<R | undefined> => {
       try {
-        return await runAsJob(queued.fullName, () => work(guard, signal), warnOfRepeat)
+        return await work(guard, signal)
       } catch (error) {
-        if (completesJob(error))
-          return queued.skip(`the job's work is already done: ${error.message}`)
         if (!(error instanceof AlreadyDoneError)) throw error
-        throw queued.permanent(error, BATCH_ADVICE)
+        warn(this.client, 'QUORLOCK_ALREADY_DONE', describeSkippedJob(queued.fullName, error))
+        return queued.skip(`the job's work is already done: ${error.message}`)
       }
     }
     const { inspectResult } = this.settings

@@ -70,8 +70,7 @@ export type LockedProcessor<T, R> = (
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried. A job with several
- *   `done` IDs fails instead.
+ * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.

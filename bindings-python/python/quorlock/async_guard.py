@@ -70,7 +70,7 @@ class AsyncGuard(Holding):
         dialect: str = "postgresql",
         done: str | None = None,
         unless_done: str | None = None,
-        snapshot: str = "warn",
+        snapshot: str = "off",
     ) -> None:
         """Makes your SQL database reject this transaction if a newer holder has used the database.
 
@@ -86,16 +86,16 @@ class AsyncGuard(Holding):
                 the same for every attempt of the job, and pass it only to the job's last fence.
             unless_done: A job ID to test without recording it, for example before a slow call.
             snapshot: Applies if a MySQL transaction reads a snapshot from before the previous
-                holder's commit. `warn` logs a warning, `strict` raises `LockContendedError`, and `off`
-                is for transactions that read with `FOR UPDATE`. With `warn`, a transaction's second
-                fence also raises.
+                holder's commit. `off` does not check. `strict` raises `LockContendedError`, and the
+                transaction's later fences must use it too. `warn` works like `off`, and logs one
+                warning.
 
         Raises:
             LeaseLostError: The lock was lost.
             AlreadyDoneError: An earlier transaction has committed the job ID.
-            LockContendedError: The snapshot is outdated. Retry the transaction.
-            InvalidArgumentError: No transaction is open, the dialect is wrong, the job ID lacks a
-                value, or this is a reader's guard.
+            LockContendedError: `strict` found an outdated snapshot. Retry the transaction.
+            InvalidArgumentError: No transaction is open (not detected in SQLite), the dialect is
+                wrong, or this is a reader's guard.
             ConfigError: A table is missing, or the guard has no fencing token.
             NotHeldError: The guard was released or detached.
         """

@@ -88,8 +88,8 @@ class Schedule:
 
         If another replica is running the job, waits for the outcome, and takes over if that replica
         dies. If `work` raises an `Exception` or calls `sys.exit`, the firing counts as run and the
-        exception propagates. Exit status 0 counts as success. So does `AlreadyDoneError`, unless the
-        job has several `done` IDs. After `KeyboardInterrupt`, an exit from a signal handler or
+        exception propagates. Exit status 0 counts as success. So does `AlreadyDoneError`, which is
+        logged as an error. After `KeyboardInterrupt`, an exit from a signal handler or
         `Guard.abandon`, another replica takes over. Also returns `False` if `overlap` skips the firing,
         and after `Client.stop_schedules`.
 

@@ -139,8 +139,8 @@ def test_job_succeeds_without_a_retry(
         run(memory, ledger, "a" if "key" in lock else None, dict(ticket))
 
     assert ledger.attempts == 1
-    assert sum("its work is already done" in line for line in caplog.messages) == 1
-    assert [record for record in caplog.records if record.levelno >= logging.ERROR] == []
+    (error,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
+    assert "its work is already done" in error.message
     assert not client.mutex("a").locked()
     if ticket:
         with pytest.raises(NotHeldError) as rejected:

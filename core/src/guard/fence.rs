@@ -1,11 +1,9 @@
 //! The methods with which a [`Guard`] fences a transaction in the application's SQL database.
 
-use std::sync::Arc;
-
 use super::Guard;
 use crate::error::{Error, ErrorKind, Result};
-use crate::sql::{Dialect, Fence, FenceOptions, Holder, Statements, explain_failure};
-use crate::types::{FencingToken, Mode};
+use crate::sql::{Dialect, Fence, FenceOptions, SnapshotCheck, Statements, explain_failure};
+use crate::types::Mode;
 
 impl Guard {
     /// Starts a fence, whose SQL statements make a database reject this guard's transaction if a newer holder has used
@@ -37,30 +35,25 @@ impl Guard {
     ///   than 1,024 bytes.
     /// * `Config` if the guard has no fencing token.
     pub fn start_fence(&self, options: FenceOptions) -> Result<Fence> {
-        let token = self.token_for(&options)?;
+        let statements = self.statements_for(&options)?;
         let (context, keys) = (&self.lease().context, &self.lease().held.keys);
-        let (events, warned_keys) = (Arc::clone(&context.events), keys.clone());
-        let holder = Holder {
-            keys,
-            token,
-            wall_micros: context.nodes.env.clock.wall_micros(),
-            warn: Box::new(move |warning| events.fence_warned(&warned_keys, warning)),
-        };
-        Ok(Fence::new(holder, options))
+        if options.dialect == Dialect::Mysql && options.snapshot == SnapshotCheck::Warn {
+            context.events.snapshot_warned(keys);
+        }
+        Ok(Fence::new(statements, keys.name(), options))
     }
 
     /// Returns the statements of a fence as a fixed list. If one fails, roll back and call [`Guard::fence_error`].
     ///
-    /// Prefer [`Guard::start_fence`], which also detects autocommit in SQLite and an outdated snapshot in MySQL, and
-    /// keeps a PostgreSQL transaction usable after a repeated job.
+    /// Prefer [`Guard::start_fence`], which can detect an outdated snapshot in MySQL, and keeps a PostgreSQL
+    /// transaction usable after a repeated job.
     ///
     /// # Errors
     /// Same as [`Guard::start_fence`].
     pub fn fence_statements(&self, dialect: Dialect, done: Option<&str>) -> Result<Vec<String>> {
         let mut options = FenceOptions::new(dialect);
         options.done = done.map(String::from);
-        let token = self.token_for(&options)?;
-        Ok(Statements::new(dialect, &self.lease().held.keys, token).list(done))
+        Ok(self.statements_for(&options)?.list(done))
     }
 
     /// Returns the reason why one of the [`Guard::fence_statements`] failed with the database's `message`.
@@ -71,8 +64,8 @@ impl Guard {
         explain_failure(statement, message).map(|error| self.lease().annotate("fence", error))
     }
 
-    /// Returns the token that a fence with `options` stores, if this guard can fence.
-    fn token_for(&self, options: &FenceOptions) -> Result<FencingToken> {
+    /// Returns the statements of a fence with `options`, if this guard can fence.
+    fn statements_for(&self, options: &FenceOptions) -> Result<Statements> {
         self.check_for("fence")?;
         let token = match (self.mode(), self.fencing_token()) {
             (Some(mode), _) if mode != Mode::Write => {
@@ -85,6 +78,12 @@ impl Guard {
             }
             (_, Some(token)) => options.validate().map(|()| token),
         };
-        token.map_err(|error| self.lease().annotate("fence", error))
+        let lease = self.lease();
+        let token = token.map_err(|error| lease.annotate("fence", error))?;
+        let (keys, now) = (
+            &lease.held.keys,
+            lease.context.nodes.env.clock.wall_micros(),
+        );
+        Ok(Statements::new(options.dialect, keys, token, now))
     }
 }

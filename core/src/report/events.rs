@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
@@ -22,7 +22,6 @@ use crate::report::schema::{Kind, Value, field_types, report};
 use crate::report::stats::{Counters, Stats, micros};
 use crate::report::warnings::Warning;
 use crate::runtime::run_user_callback;
-use crate::sql::FenceWarning;
 use crate::types::{BreakNotice, Keys, Ttl};
 
 // These messages follow a node's address. They are shared by `tracing` and `Event::message`.
@@ -325,8 +324,8 @@ pub(crate) type Observer = Arc<dyn Fn(&Event) + Send + Sync>;
 pub(crate) struct EventEmitter {
     observer: Option<Observer>,
     counters: Counters,
-    /// One bit for each kind of fence warning that was emitted.
-    fence_warnings: AtomicU8,
+    /// True once the `fence_old_snapshot` warning was emitted.
+    has_snapshot_warning: AtomicBool,
     /// True once the `long_ttl` warning was emitted.
     has_long_ttl_warning: AtomicBool,
 }
@@ -336,7 +335,7 @@ impl EventEmitter {
         EventEmitter {
             observer,
             counters: Counters::default(),
-            fence_warnings: AtomicU8::new(0),
+            has_snapshot_warning: AtomicBool::new(false),
             has_long_ttl_warning: AtomicBool::new(false),
         }
     }
@@ -391,13 +390,18 @@ impl EventEmitter {
         self.lock_warned(keys, name, cause);
     }
 
-    /// Emits `warning`, unless this client has already emitted it.
-    pub(crate) fn fence_warned(&self, keys: &Keys, warning: FenceWarning) {
-        let bit = 1 << warning as u8;
-        if self.fence_warnings.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
-            let cause = format!("lock {:?}: {}", keys.name(), warning.text());
-            self.lock_warned(keys, warning.name(), cause);
+    /// Reports the first MySQL fence of this client that uses `SnapshotCheck::Warn`.
+    pub(crate) fn snapshot_warned(&self, keys: &Keys) {
+        if self.has_snapshot_warning.swap(true, Ordering::Relaxed) {
+            return;
         }
+        let cause = format!(
+            "lock {:?}: the fence's option snapshot is \"warn\", which does not detect an outdated snapshot, because \
+             that check can itself lose updates. Set it to \"strict\" and retry rejected transactions. If you read \
+             nothing before the fence, or read with FOR UPDATE, set it to \"off\"",
+            keys.name()
+        );
+        self.lock_warned(keys, "fence_old_snapshot", cause);
     }
 
     /// Reports the first lock of this client whose TTL makes the restart guard wait for a long time.

@@ -48,14 +48,18 @@ pub(crate) fn explain_failure(statement: &str, message: &str) -> Option<Error> {
             || statement.contains(table) && is_overflow(message)
     };
     let checks_transaction = [LOCK_TABLE, SAVEPOINT, RELEASE, ROLLBACK_TO].contains(&statement);
-    if is_rejected_by(FENCES) {
+    if statement.contains(FENCES) && is_future_token(message) {
+        Some(future_token())
+    } else if is_rejected_by(FENCES) {
         let message = "the database has a newer holder's fencing token, so the lock was lost. Roll back the transaction";
         Some(Error::new(ErrorKind::LeaseLost, message))
     } else if is_rejected_by(DONE) {
         let message = "the database has already recorded this job ID as done. Skip the writes that belong to it";
         Some(Error::new(ErrorKind::AlreadyDone, message))
     } else if checks_transaction && NO_TRANSACTION.are_in(message) {
-        Some(no_transaction())
+        let message = "ran outside a transaction, in which a fence protects nothing. Begin a transaction, and run the \
+                       statements on its connection instead of the pool";
+        Some(Error::invalid("fence.execute", message))
     } else if NO_TABLE.are_in(message) {
         let message = "the table quorlock_fences or quorlock_done is missing, or lacks a column. Add the output of \
                        `quorlock schema` to your migrations";
@@ -68,10 +72,17 @@ pub(crate) fn explain_failure(statement: &str, message: &str) -> Option<Error> {
     }
 }
 
-pub(super) fn no_transaction() -> Error {
-    let message = "ran outside a transaction, in which a fence protects nothing. Begin a transaction, and run the \
-                   statements on its connection instead of the pool";
-    Error::invalid("fence.execute", message)
+pub(super) fn future_token() -> Error {
+    let message = "the database has a fencing token that is more than a minute ahead of this machine's clock, so a clock \
+                   is or was wrong, and retrying will not help. Correct the clocks of the lock servers and clients. \
+                   Then stop all holders, and delete the rows of quorlock_fences whose token is larger than the \
+                   current Unix time in microseconds";
+    Error::new(ErrorKind::LeaseLost, message)
+}
+
+/// Returns true if `message` is the error of MySQL or SQLite for a stored token that is far in the future.
+fn is_future_token(message: &str) -> bool {
+    is_overflow(message) && message.contains("DOUBLE") || message.contains("string or blob too big")
 }
 
 /// Returns true if `message` reports a failing expression of MySQL or SQLite.

@@ -12,6 +12,5 @@ mod statements;
 pub use dialect::Dialect;
 pub(crate) use failure::explain_failure;
 pub use fence::Fence;
-pub(crate) use fence::{FenceWarning, Holder};
 pub use options::{FenceOptions, SnapshotCheck};
 pub(crate) use statements::Statements;

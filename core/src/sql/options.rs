@@ -10,11 +10,10 @@ use crate::types::KEY_BYTES_MAX;
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct FenceOptions {
-    pub(super) dialect: Dialect,
+    pub(crate) dialect: Dialect,
     pub(crate) done: Option<String>,
     pub(super) unless_done: Option<String>,
-    pub(super) snapshot: SnapshotCheck,
-    pub(super) batch: Option<Batch>,
+    pub(crate) snapshot: SnapshotCheck,
 }
 
 /// What a fence does if a MySQL or MariaDB transaction reads a snapshot from before the previous holder's commit.
@@ -24,21 +23,15 @@ pub struct FenceOptions {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SnapshotCheck {
-    /// Emit a warning, once for each client. Fail like `Strict` if an earlier fence may have fixed the snapshot.
-    #[default]
+    /// Works like `Off`, and emits one warning for each client. Use `Strict` or `Off` instead. A check can start the
+    /// snapshot itself, so a check that only warns would lose updates.
     Warn,
-    /// Fail with `Contended`, so that the caller retries the transaction.
+    /// Fail with `Contended`, so that the caller retries the transaction. If the transaction has already written or
+    /// fenced, the check starts its snapshot, so use `Strict` for the transaction's later fences too.
     Strict,
-    /// Do not check, because the transaction reads with `FOR UPDATE`.
+    /// Do not check. Use it if the transaction reads nothing before the fence, or reads with `FOR UPDATE`.
+    #[default]
     Off,
-}
-
-/// How a job's fence relates to the first job ID that the job passes.
-#[derive(Debug, Clone)]
-pub(super) struct Batch {
-    /// The text whose digest names the row that records that more IDs follow the first.
-    pub(super) marker: String,
-    pub(super) is_first: bool,
 }
 
 impl FenceOptions {
@@ -65,18 +58,6 @@ impl FenceOptions {
     /// Sets how the fence handles an outdated snapshot in MySQL and MariaDB.
     pub fn snapshot(mut self, check: SnapshotCheck) -> Self {
         self.snapshot = check;
-        self
-    }
-
-    /// Declares that the fence is part of the queued job `name`, which has already recorded the ID `first` if given.
-    /// Call it after `done` or `unless_done`. See [`Fence::stops_batch`](crate::Fence::stops_batch).
-    #[doc(hidden)]
-    pub fn in_job(mut self, name: &str, first: Option<&str>) -> Self {
-        self.batch = self.job_id().map(|id| Batch {
-            // The NUL characters keep the text distinct from the IDs that applications build.
-            marker: format!("batch\0{name}\0{}", first.unwrap_or(id)),
-            is_first: first.is_none(),
-        });
         self
     }
 

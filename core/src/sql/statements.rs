@@ -18,20 +18,31 @@ pub(super) const ROLLBACK_TO: &str = "ROLLBACK TO SAVEPOINT quorlock";
 const HAS_SNAPSHOT: &str = "(TRUE /*M!100000 AND @@tx_isolation <> 'SERIALIZABLE' */ \
                             /*!50720 AND @@transaction_isolation <> 'SERIALIZABLE' */)";
 
+/// How far a stored token may be ahead of the local clock and of the holder's token, in microseconds.
+const CLOCK_SKEW_MAX: u64 = 60_000_000;
+
 /// The statements for one holder of a lock.
 #[derive(Debug)]
 pub(crate) struct Statements {
     pub(super) dialect: Dialect,
     names: Vec<String>,
     token: FencingToken,
+    /// No holder can have a larger token, unless a clock was wrong.
+    pub(super) token_max: u64,
 }
 
 impl Statements {
-    pub(crate) fn new(dialect: Dialect, keys: &Keys, token: FencingToken) -> Self {
+    pub(crate) fn new(
+        dialect: Dialect,
+        keys: &Keys,
+        token: FencingToken,
+        wall_micros: u64,
+    ) -> Self {
         Statements {
             dialect,
             names: row_names(keys),
             token,
+            token_max: wall_micros.max(token.get()).saturating_add(CLOCK_SKEW_MAX),
         }
     }
 
@@ -43,7 +54,7 @@ impl Statements {
             Dialect::Sqlite => Vec::new(),
         };
         list.push(self.store_token());
-        list.extend(done.map(|id| self.record(id, None)));
+        list.extend(done.map(|id| self.record(id)));
         list
     }
 
@@ -77,22 +88,11 @@ impl Statements {
         format!("SELECT (2 - ({is_current})) * {} INTO @quorlock", i64::MAX)
     }
 
-    /// Fails if one of the lock's rows has a token above `limit`.
-    pub(super) fn test_token_above(&self, limit: u64) -> String {
-        let (fail, names) = (self.failing_expression(FENCES), quoted(&self.names));
-        format!("UPDATE {FENCES} SET token = {fail} WHERE name IN ({names}) AND token > {limit}")
-    }
-
-    /// Records `id` as done, and fails if it is already recorded. Also writes a row for `marker`, which may exist.
-    pub(super) fn record(&self, id: &str, marker: Option<&str>) -> String {
-        let (mut names, mut token) = (vec![digest(id)], self.failing_expression(DONE));
-        if let Some(marker) = marker.map(digest) {
-            token =
-                format!("CASE WHEN {DONE}.name = '{marker}' THEN {DONE}.token ELSE {token} END");
-            names.push(marker);
-        }
-        let update = format!("token = {token}, updated_at = {}", self.now());
-        self.upsert(DONE, &names, &update)
+    /// Records `id` as done, and fails if it is already recorded.
+    pub(super) fn record(&self, id: &str) -> String {
+        let (fail, now) = (self.failing_expression(DONE), self.now());
+        let update = format!("token = {fail}, updated_at = {now}");
+        self.upsert(DONE, &[digest(id)], &update)
     }
 
     /// Fails if `id` is recorded as done.
@@ -101,20 +101,12 @@ impl Statements {
         format!("UPDATE {DONE} SET token = {fail} WHERE name = '{name}'")
     }
 
-    /// Like `test_recorded`, for a transaction that may still insert rows. In MySQL, an `UPDATE` would lock the gap of
-    /// a missing row, and two such transactions would deadlock.
-    pub(super) fn test_marker(&self, marker: &str) -> String {
-        if self.dialect != Dialect::Mysql {
-            return self.test_recorded(marker);
-        }
-        let (fail, name) = (self.failing_expression(DONE), digest(marker));
-        format!("SELECT MAX({fail}) INTO @quorlock FROM {DONE} WHERE name = '{name}'")
-    }
-
     fn store_token_if(&self, condition: &str) -> String {
         let (token, stale, now) = (self.token, self.failing_expression(FENCES), self.now());
-        let newest =
-            format!("CASE WHEN {FENCES}.token <= {token}{condition} THEN {token} ELSE {stale} END");
+        let future = self.future_token_clause();
+        let newest = format!(
+            "CASE WHEN {FENCES}.token <= {token}{condition} THEN {token}{future} ELSE {stale} END"
+        );
         // A snapshot is compared by token and time, so a holder's second transaction within a second must change one.
         let time = match self.dialect {
             Dialect::Mysql => format!(
@@ -124,6 +116,18 @@ impl Statements {
         };
         let update = format!("token = {newest}, updated_at = {time}");
         self.upsert(FENCES, &self.names, &update)
+    }
+
+    /// Returns a `WHEN` clause that raises a different error for a token from the future. A second statement cannot ask
+    /// for the reason: if the caller has already rolled back, that statement would begin a transaction and lock the row.
+    fn future_token_clause(&self) -> String {
+        let fail = match self.dialect {
+            // The error for a stale token contains the stored token.
+            Dialect::Postgresql => return String::new(),
+            Dialect::Mysql => format!("CAST(EXP({FENCES}.token) AS SIGNED)"),
+            Dialect::Sqlite => format!("zeroblob({FENCES}.token)"),
+        };
+        format!(" WHEN {FENCES}.token > {} THEN {fail}", self.token_max)
     }
 
     fn rows(&self) -> String {

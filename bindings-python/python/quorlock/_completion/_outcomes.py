@@ -9,7 +9,7 @@ import traceback
 from types import FrameType
 from typing import Literal
 
-from quorlock._completion._done_ids import completes_job
+from quorlock.errors import AlreadyDoneError
 
 __all__: list[str] = []
 
@@ -19,7 +19,7 @@ _TIME_LIMIT = getattr(signal, "SIGALRM", None)
 
 def outcome_of(error: BaseException) -> Literal["succeeded", "failed", "interrupted"]:
     """Returns the outcome to record for a job that raised `error`."""
-    if completes_job(error):
+    if isinstance(error, AlreadyDoneError):
         return "succeeded"
     if isinstance(error, SystemExit):
         status = error.code

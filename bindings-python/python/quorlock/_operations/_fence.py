@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import dis
-import functools
 import inspect
 import weakref
 from collections.abc import Coroutine
@@ -16,7 +14,6 @@ from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
-    from types import CodeType
 
     from quorlock._operations._base_guard import Holding
 
@@ -24,9 +21,6 @@ if TYPE_CHECKING:
 _CAUSES_MAX = 5
 
 NOT_AWAITED = "was not awaited, so the transaction was not fenced, and may have committed. Add `await`"
-
-# The functions that return no result, but have shown that they run their statements.
-_verified: weakref.WeakSet[CodeType] = weakref.WeakSet()
 
 
 def fence(guard: Holding, execute: Callable[[str], object], **options: Any) -> None:
@@ -50,7 +44,6 @@ def start_async(
     statement, which records nothing, until the coroutine is awaited.
     """
     run = _Run(guard, execute, **options)
-    run.unverified = _unverified_code(execute)
     first = run.advance()
 
     async def fence() -> None:
@@ -67,7 +60,6 @@ def start_async(
             except Exception as error:
                 pending = run.advance(error)
             else:
-                run.note_result(result)
                 pending = run.advance()
 
     coroutine = fence()
@@ -77,24 +69,8 @@ def start_async(
     return coroutine
 
 
-def _unverified_code(execute: object) -> CodeType | None:
-    """Returns the code of a function, method or partial function that has not been verified yet."""
-    while isinstance(execute, functools.partial):
-        execute = cast("object", execute.func)
-    if inspect.ismethod(execute):
-        execute = execute.__func__
-    if inspect.isfunction(execute) and execute.__code__ not in _verified:
-        # A function that awaits something has not forgotten to, and may be a test's wrapper of a mock.
-        is_awaiting = dis.opmap["GET_AWAITABLE"] in execute.__code__.co_code[::2]
-        return None if is_awaiting else execute.__code__
-    return None
-
-
 class _Run:
     """One call of `guard.fence()`."""
-
-    unverified: CodeType | None = None
-    """The code of a function that may have dropped an async driver's coroutine."""
 
     def __init__(
         self,
@@ -104,18 +80,12 @@ class _Run:
         dialect: str = "postgresql",
         done: str | None = None,
         unless_done: str | None = None,
-        snapshot: str = "warn",
+        snapshot: str = "off",
     ) -> None:
         _check_function(execute)
-        _done_ids.check("fence.done", done)
-        _done_ids.check("fence.unless_done", unless_done)
-        self._execute, self._done, self._job_id = execute, done, done or unless_done or ""
-        self._job = job = _done_ids.current_job()
-        self._verifying: CodeType | None = None
+        self._execute, self._job_id = execute, done or unless_done or ""
         self._cause: Exception | None = None
-        # A transaction that is retried with the same ID does not make its job a batch.
-        in_job = None if job is None else (job.name, None if job.first_id == done else job.first_id)
-        self._native = guard._native.start_fence(dialect, done, unless_done, snapshot, in_job)
+        self._native = guard._native.start_fence(dialect, done, unless_done, snapshot)
 
     def advance(self, failure: Exception | None = None) -> Awaitable[object] | None:
         """Runs statements until one returns an awaitable, and returns that. Returns `None` at the end.
@@ -130,21 +100,9 @@ class _Run:
             else:
                 if inspect.isawaitable(result):
                     return result
-                self.note_result(result)
         # An expected failure's traceback would keep the caller's frames alive in a reference cycle.
         self._cause = failure = None
-        if self._verifying is not None:
-            _verified.add(self._verifying)
-        if self._job is not None and self._job.first_id is None:
-            self._job.first_id = self._done
         return None
-
-    def note_result(self, result: object) -> None:
-        """Makes a function that returns nothing show that it runs its statements."""
-        if result is None and self.unverified is not None:
-            self._verifying = self.unverified
-            self._native.verify_caller()
-        self.unverified = None
 
     def _next_statement(self, failure: Exception | None) -> str | None:
         if failure is not None:
@@ -157,7 +115,7 @@ class _Run:
             # The application must handle this failure as usual, as it would a deadlock.
             raise failure
         if isinstance(explained, AlreadyDoneError):
-            _done_ids.note_repeat(explained, self._job_id, stops_batch=self._native.stops_batch())
+            _done_ids.warn_if_shared(self._job_id)
         raise explained from self._cause
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from quorlock._completion import _done_ids
+from quorlock.errors import AlreadyDoneError
 
 if TYPE_CHECKING:
     from types import TracebackType
 
 
 class SkipIfDone:
-    """Suppresses an `AlreadyDoneError` that stands for the whole job, so that the adapter completes it.
+    """Logs and suppresses an `AlreadyDoneError`, so that the adapter completes the job.
 
     Enter it inside the guard's block, so that the job's ticket is recorded as done. Do not use it for a
     direct call: the caller may have a transaction open, which the error must roll back.
@@ -32,4 +33,4 @@ class SkipIfDone:
         traceback: TracebackType | None,
     ) -> bool:
         self._running.__exit__(kind, error, traceback)
-        return _done_ids.completes_job(error)
+        return isinstance(error, AlreadyDoneError)

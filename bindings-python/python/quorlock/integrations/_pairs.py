@@ -115,16 +115,13 @@ class _NativePair:
         done: str | None,
         unless_done: str | None,
         snapshot: str,
-        job: tuple[str, str | None] | None,
     ) -> NativeFence | _FencePair:
         self.check()
         # The tokens of readers have no order, so the database cannot check them.
         if self.keyed.mode not in (None, "write"):
-            return self.adopted.start_fence(dialect, done, unless_done, snapshot, job)
-        # A second check would fail instead of warning. The key's check suffices unless it is a permit.
-        second = "off" if snapshot == "warn" and not self.keyed.slots else snapshot
-        last = self.adopted.start_fence(dialect, done, unless_done, second, job)
-        return _FencePair(self.keyed.start_fence(dialect, None, None, snapshot, None), last)
+            return self.adopted.start_fence(dialect, done, unless_done, snapshot)
+        last = self.adopted.start_fence(dialect, done, unless_done, snapshot)
+        return _FencePair(self.keyed.start_fence(dialect, None, None, snapshot), last)
 
     def keep_finished_work(self) -> None:
         for native in self.parts:
@@ -180,9 +177,6 @@ class _FencePair:
 
     def __init__(self, first: NativeFence, last: NativeFence) -> None:
         self._current, self._last = first, last
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._current, name)
 
     def next_statement(self, failure: str | None) -> str | None:
         statement = self._current.next_statement(failure)
