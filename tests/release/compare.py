@@ -22,19 +22,7 @@ SNAPSHOTS = {
 }
 
 # Intended differences from the last release, each with the reason why it breaks no program.
-MEANT: dict[str, str] = dict.fromkeys(
-    (
-        "module quorlock.integrations.arq.enqueue_locked() 2: key",
-        "module quorlock.integrations.arq.locked_job() key=",
-        "module quorlock.integrations.celery.locked_task() key=",
-        "module quorlock.integrations.dramatiq.send_locked() 1: key",
-        "module quorlock.integrations.rq.enqueue_locked() 2: key",
-        "module quorlock.integrations.rq.locked_job() key=",
-        "quorlock.integrations.celery.LockedTask.apply() lock_key=",
-        "quorlock.integrations.celery.LockedTask.lock_and_apply() 1: key",
-    ),
-    "The argument also accepts a run-once lock.",
-)
+MEANT: dict[str, str] = {}
 
 
 def rust(text: str) -> dict[str, str]:

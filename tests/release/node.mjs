@@ -27,19 +27,11 @@ const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */
 const MEANT = new Map([
-  ['new quorlock Client() takes 0', 'It also accepts one URL as a string.'],
-  ['typeof quorlock Client.connect() takes 0', 'It also accepts one URL as a string.'],
-  ['quorlock/nestjs QuorlockOptions.nodes', 'It also accepts one URL as a string.'],
-  ['quorlock/bullmq addLocked() takes 1', 'It also accepts a run-once lock.'],
   [
-    'quorlock/bullmq LockedProcessorOptions.key',
-    'Its result is a type parameter whose default is string.',
+    'quorlock/nestjs QuorlockOptions.nodes',
+    'It is `any`, which accepts both earlier types and can be read as either.',
   ],
-  ['quorlock/bullmq lockedProcessor() takes 2', '`key` may also return a run-once lock.'],
-  [
-    'new quorlock/nestjs-bullmq LockedWorkerHost() takes 1',
-    '`key` may also return a run-once lock.',
-  ],
+  ['typeof quorlock/nestjs QuorlockModule.forRoot() takes 0', 'The same type has a new name.'],
 ])
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */
@@ -133,9 +125,13 @@ for (const entry of ENTRIES) {
       const name = one.replace(/^type /, '')
       if (name === '' || (isType === undefined && name === one)) continue
       lines.push(`has<keyof ${now}.${applied(name)}, keyof ${then}.${applied(name)}>()`)
+      // Programs also read options and fields, so a wider type breaks them. `MEANT` cannot waive this check.
+      lines.push(`fits<${then}.${applied(name)}>(null! as ${now}.${applied(name)})`)
     }
   }
 }
+// Earlier releases declared an array, so their programs read this option as one.
+lines.push(`fits<readonly string[]>(null! as now_nestjs.QuorlockOptions['nodes'])`)
 write('check.ts', lines.join('\n') + '\n')
 write('package.json', '{ "type": "commonjs" }\n')
 const compilerOptions = {

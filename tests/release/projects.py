@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from differences import MOVED_MODULES, REPLACED_INPUTS
 from installed import native
 
 HERE = Path(__file__).resolve().parent
@@ -38,23 +37,6 @@ class Result:
     detail: str
 
 
-def with_moved_modules(source: str) -> str:
-    """Returns a previous release's Python test with the current paths of the `MOVED_MODULES`."""
-    packages = {module: package for package, modules in MOVED_MODULES.items() for module in modules}
-
-    def split_import(match: re.Match[str]) -> str:
-        names = re.findall(r"\w+(?: as \w+)?", match[1])
-        if packages.keys().isdisjoint(names):
-            return match[0]
-        parents = [f"quorlock.{packages[name]}" if name in packages else "quorlock" for name in names]
-        pairs = zip(parents, names, strict=True)
-        return "; ".join(f"from {parent} import {name}" for parent, name in pairs)
-
-    dotted = rf"\bquorlock\.({'|'.join(packages)})\b"
-    source = re.sub(dotted, lambda match: f"quorlock.{packages[match[1]]}.{match[1]}", source)
-    return re.sub(r"from quorlock import (\([^)]*\)|[\w, ]+)", split_import, source)
-
-
 class Project:
     """A copy of `commit`, or of the working tree if `commit` is `None`."""
 
@@ -66,13 +48,6 @@ class Project:
         if commit:
             archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
             subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
-            for name, old, new in REPLACED_INPUTS:
-                text = (directory / name).read_text()
-                if old not in text:
-                    sys.exit(f"{name} does not contain {old}. Remove the entry from differences.py.")
-                (directory / name).write_text(text.replace(old, new))
-            for file in directory.glob("bindings-python/tests/**/*.py"):
-                file.write_text(with_moved_modules(file.read_text()))
         else:
             listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
             for name in subprocess.check_output(listing, cwd=ROOT, text=True).split("\0"):

@@ -87,28 +87,28 @@ for (const [publisherName, publisher] of Object.entries(releases)) {
   }
 }
 
-test('a previous worker requeues a run-once job in each of its states', async (t) => {
-  const { queue, deliver } = open(t)
-  const { current } = releases
-  const lock = current.client.once(queue.name, 60_000)
-  const job = await current.addLocked(queue, lock, 'pay', {}, RETRIED)
-  const work = t.mock.fn(async () => undefined)
-  const key = () => queue.name
-  const assertRequeued = async () => {
-    for (const options of [undefined, { key }, { key, limit: 1 }, { whenUnlocked: 'run' }])
-      assert.equal(await deliver(releases.previous, work, options), 'requeued')
-  }
-  await assertRequeued()
-  assert.equal(await deliver(current, decline, { key }), 'declined')
-  await assertRequeued()
-  assert.equal(await deliver(current, decline, { key }), 'declined')
-  await waitUntil('the job has failed', () => job.isFailed())
-  await job.retry()
-  await assertRequeued()
-  assert.equal(work.mock.callCount(), 0)
-  assert.equal(await deliver(current, work), 'completed')
-  assert.equal(await lock.isDone(), true)
-})
+for (const [firstName, secondName] of [
+  ['previous', 'current'],
+  ['current', 'previous'],
+]) {
+  test(`run-once job: ${firstName} fails, ${secondName} publishes and retries`, async (t) => {
+    const { queue, deliver } = open(t)
+    const [first, second] = [releases[firstName], releases[secondName]]
+    const publish = ({ client, addLocked }) =>
+      addLocked(queue, client.once(queue.name, 60_000), 'pay', {}, RETRIED)
+    const key = () => queue.name
+    const job = await publish(second)
+    assert.equal(await deliver(first, decline, { key }), 'declined')
+    assert.equal(await publish(first), null)
+    assert.equal(await deliver(second, decline, { key }), 'declined')
+    await waitUntil('the job has failed', () => job.isFailed())
+    await job.retry()
+    const work = t.mock.fn(async () => undefined)
+    assert.equal(await deliver(first, work), 'completed')
+    assert.equal(work.mock.callCount(), 1)
+    for (const release of [first, second]) assert.equal(await publish(release), null)
+  })
+}
 
 test("a run-once key runs a previous publisher's jobs once", async (t) => {
   const { queue, deliver } = open(t)

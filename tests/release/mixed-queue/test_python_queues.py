@@ -85,16 +85,24 @@ def test_a_mutex_job_keeps_its_lock_and_completes_once(
 
 
 @pytest.mark.parametrize("options", [{}, {"key": "payment"}], ids=["no key", "key"])
-def test_a_previous_worker_requeues_a_run_once_job(
-    queue: str, options: dict[str, str], fleet: Fleet
+@pytest.mark.parametrize(("first", "second"), list(itertools.permutations(RELEASES)))
+def test_a_run_once_job_keeps_its_lock_and_completes_once(
+    queue: str, first: str, second: str, options: dict[str, str], fleet: Fleet
 ) -> None:
-    assert fleet.ask("current", queue, "once")
-    assert not fleet.ask("previous", queue, "mutex")
-    assert fleet.ask("previous", queue, "succeed", **options) == "requeued"
-    assert fleet.ask("current", queue, "fail", **options) == "retried"
-    assert fleet.ask("previous", queue, "succeed", **options) == "requeued"
-    assert fleet.ask("current", queue, "succeed", **options) == "completed after adopting"
-    assert not fleet.ask("current", queue, "once")
+    assert fleet.ask(second, queue, "once")
+    assert not fleet.ask(first, queue, "mutex")
+    assert fleet.ask(first, queue, "fail", **options) == "retried"
+    assert not fleet.ask(second, queue, "once")
+    assert fleet.ask(second, queue, "succeed", **options) == "completed after adopting"
+    assert not any(fleet.ask(release, queue, "once") for release in RELEASES)
+
+
+@pytest.mark.parametrize(("publisher", "worker"), list(itertools.permutations(RELEASES)))
+def test_a_job_runs_if_its_ticket_and_key_differ(
+    queue: str, publisher: str, worker: str, fleet: Fleet
+) -> None:
+    assert fleet.ask(publisher, queue, "mutex")
+    assert fleet.ask(worker, queue, "succeed", key="account") == "completed after adopting"
 
 
 def test_a_run_once_key_runs_a_previous_publishers_jobs_once(queue: str, fleet: Fleet) -> None:
