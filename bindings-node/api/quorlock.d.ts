@@ -256,8 +256,7 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried. A job with several
- *   `done` IDs fails instead.
+ * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
@@ -900,9 +899,9 @@ export interface FenceOptions {
     /** A job ID to test without recording it, for example before a slow call. It cannot be combined with `done`. */
     readonly unlessDone?: string | undefined;
     /**
-     * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'warn'` emits a warning,
-     * `'strict'` throws `LockContendedError` so that you retry the transaction, and `'off'` is for transactions that read
-     * with `FOR UPDATE`. With `'warn'`, a transaction's second fence also throws. Default: `'warn'`.
+     * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'off'` does not check.
+     * `'strict'` throws `LockContendedError` so that you retry the transaction, and the transaction's later fences must
+     * use it too. `'warn'` works like `'off'`, and emits one warning. Default: `'off'`.
      */
     readonly snapshot?: 'warn' | 'strict' | 'off' | undefined;
 }
@@ -1021,8 +1020,8 @@ export declare class Guard {
      * @param execute runs one SQL statement in the open transaction, and returns its promise
      * @throws {LeaseLostError} if the lock was lost
      * @throws {AlreadyDoneError} if an earlier transaction has committed the job ID
-     * @throws {LockContendedError} if MySQL's snapshot is outdated. Retry the transaction.
-     * @throws {InvalidArgumentError} if no transaction is open, the dialect is wrong, the job ID lacks a value, or this is
+     * @throws {LockContendedError} if `snapshot: 'strict'` finds an outdated MySQL snapshot. Retry the transaction.
+     * @throws {InvalidArgumentError} if no transaction is open (not detected in SQLite), the dialect is wrong, or this is
      * a reader's guard
      * @throws {ConfigError} if a table is missing, or the guard has no fencing token
      * @throws {NotHeldError} if the lock was released or detached
@@ -1439,7 +1438,7 @@ import type { Guard } from '../guard.js';
  * acquires the lock. If the override calls neither method and completes a job that needs a lock, the job runs unlocked
  * and the process emits the warning `QUORLOCK_LOCK_BYPASSED`.
  *
- * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 30 s and requeued. To set another limit
+ * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 26 s and requeued. To set another limit
  * for all jobs, use `shutdownMs`.
  */
 export declare abstract class LockedWorkerHost<T extends object, R> extends WorkerHost implements OnModuleDestroy {
@@ -1759,7 +1758,7 @@ export declare function scheduleOf<Instance extends Record<Name, (...args: never
 // nestjs/module.d.ts
 /** Defines `QuorlockModule`, which turns module options into an injectable client. */
 import { type DynamicModule } from '@nestjs/common';
-import type { QuorlockAsyncOptions, QuorlockNaming, QuorlockOptions } from './options.js';
+import type { ModuleOptions, QuorlockAsyncOptions, QuorlockNaming } from './options.js';
 /**
  * The Nest module that provides a `Client`.
  *
@@ -1776,7 +1775,7 @@ import type { QuorlockAsyncOptions, QuorlockNaming, QuorlockOptions } from './op
  */
 export declare class QuorlockModule {
     /** Registers a client with the given options. */
-    static forRoot(options: QuorlockOptions & QuorlockNaming): DynamicModule;
+    static forRoot(options: ModuleOptions & QuorlockNaming): DynamicModule;
     /** Registers a client whose options come from a factory, such as one that reads a config service. */
     static forRootAsync(options: QuorlockAsyncOptions): DynamicModule;
 }
@@ -1787,18 +1786,26 @@ import type { ModuleMetadata, Type } from '@nestjs/common';
 import type { ClientOptions } from '../options.js';
 /** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {
-    /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string. */
-    readonly nodes: string | readonly string[];
+    /**
+     * An array of `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string.
+     * The type is `any`, because no other type both accepts a string and can be read as an array.
+     */
+    readonly nodes: any;
     /**
      * How long locked methods and jobs may keep running after shutdown starts, in milliseconds. After that, their signals
      * are aborted and no lock can be acquired. Calls that are still running one second later reject with
      * `LeaseLostError`. Each lock is kept until its method ends or the process exits.
      *
-     * By default, requests and jobs have no limit, as in plain NestJS, and locks can be acquired until the client closes.
-     * Elections, schedule standbys and methods that use their signal end after 5 s. Queue jobs that use their signal, work
-     * that keeps polling `isHeld` or `check()`, and other waits for a lock end after 30 s.
+     * By default, requests and jobs have no limit, as in plain NestJS. Elections, schedule standbys and methods that use
+     * their signal end after 5 s. Work that keeps polling `isHeld` or `check()`, loops that acquire locks, and other waits
+     * for a lock end after 20 s, or after 26 s while requests or jobs run. Queue jobs that use their signal end after 26 s.
      */
     readonly shutdownMs?: number | undefined;
+}
+/** {@link QuorlockOptions} with the exact type of `nodes`. */
+export interface ModuleOptions extends QuorlockOptions {
+    /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string. */
+    readonly nodes: string | readonly string[];
 }
 /** The name and visibility of a module's client. */
 export interface QuorlockNaming {
@@ -3174,7 +3181,7 @@ export declare class Schedule {
      *
      * If `work` throws, the error is passed through and the run is recorded as failed. The firing still counts as run,
      * so that the replicas do not repeat the failure in turn. The same applies if `work` exceeds `holdMaxMs`. An
-     * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded, unless it has several `done` IDs.
+     * `AlreadyDoneError` is passed through too, but the run is recorded as succeeded, with a warning.
      *
      * Another replica can take over if `work` calls `guard.abandon()`, if it throws after `options.signal` was aborted, if
      * the lock is lost for another reason, or if the client is closed.
