@@ -360,6 +360,17 @@ test('a factory that returns no options is told so', async () => {
   )
 })
 
+test('QuorlockOptions.nodes compiles as an array and as a string', () => {
+  const one: QuorlockOptions = { nodes: 'memory://a' }
+  const many: QuorlockOptions = { nodes: ['memory://a', 'memory://b'] }
+  /* eslint-disable @typescript-eslint/no-unsafe-call, @typescript-eslint/no-unsafe-member-access */
+  assert.equal(many.nodes.join(), 'memory://a,memory://b')
+  /* eslint-enable @typescript-eslint/no-unsafe-call, @typescript-eslint/no-unsafe-member-access */
+  QuorlockModule.forRoot(one)
+  // @ts-expect-error `forRoot()` still checks the type of `nodes`.
+  QuorlockModule.forRoot({ nodes: undefined })
+})
+
 test('a shutdown waits for what runs, gives back what is held, and closes', async () => {
   const nodes = memory()
   const outside = new Client(nodes)

@@ -8,6 +8,7 @@ import { optionalNumber } from '../input.js'
 import { SHARED_MODULES, ClientRegistry } from './application.js'
 import { QuorlockHealthIndicator } from './health.js'
 import type {
+  ModuleOptions,
   QuorlockAsyncOptions,
   QuorlockNaming,
   QuorlockOptions,
@@ -32,7 +33,7 @@ import { quorlockToken } from './tokens.js'
 @Module({})
 export class QuorlockModule {
   /** Registers a client with the given options. */
-  static forRoot(options: QuorlockOptions & QuorlockNaming): DynamicModule {
+  static forRoot(options: ModuleOptions & QuorlockNaming): DynamicModule {
     const { name, isGlobal, ...rest } = options
     const provider = { provide: optionsToken(name), useValue: rest }
     return dynamicModule({ name, isGlobal }, [provider], [])

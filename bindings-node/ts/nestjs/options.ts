@@ -6,18 +6,28 @@ import type { ClientOptions } from '../options.js'
 
 /** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {
-  /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string. */
-  readonly nodes: string | readonly string[]
+  /**
+   * An array of `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string.
+   * The type is `any`, because no other type both accepts a string and can be read as an array.
+   */
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any
+  readonly nodes: any
   /**
    * How long locked methods and jobs may keep running after shutdown starts, in milliseconds. After that, their signals
    * are aborted and no lock can be acquired. Calls that are still running one second later reject with
    * `LeaseLostError`. Each lock is kept until its method ends or the process exits.
    *
-   * By default, requests and jobs have no limit, as in plain NestJS, and locks can be acquired until the client closes.
-   * Elections, schedule standbys and methods that use their signal end after 5 s. Queue jobs that use their signal, work
-   * that keeps polling `isHeld` or `check()`, and other waits for a lock end after 30 s.
+   * By default, requests and jobs have no limit, as in plain NestJS. Elections, schedule standbys and methods that use
+   * their signal end after 5 s. Work that keeps polling `isHeld` or `check()`, loops that acquire locks, and other waits
+   * for a lock end after 20 s, or after 26 s while requests or jobs run. Queue jobs that use their signal end after 26 s.
    */
   readonly shutdownMs?: number | undefined
+}
+
+/** {@link QuorlockOptions} with the exact type of `nodes`. */
+export interface ModuleOptions extends QuorlockOptions {
+  /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. One URL can be a string. */
+  readonly nodes: string | readonly string[]
 }
 
 /** The name and visibility of a module's client. */
