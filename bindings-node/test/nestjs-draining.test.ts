@@ -3,6 +3,7 @@ import 'reflect-metadata'
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { connect } from 'node:net'
 import { Readable } from 'node:stream'
 import { after, before, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -27,7 +28,7 @@ const SLOW_MS = 6_500
 let broker: Server
 let last = 0
 const cases = new Map<string, () => Promise<void>>()
-/** The cases that reach the limit of 30 s. */
+/** The cases that reach the limits of 20 s and 26 s. */
 const longCases: typeof cases = new Map()
 
 before(async () => {
@@ -36,10 +37,14 @@ before(async () => {
 
 after(() => broker.stop())
 
-async function start(metadata: ModuleMetadata, nodes = memory()): Promise<INestApplication> {
+async function start(
+  metadata: ModuleMetadata,
+  nodes = memory(),
+  shutdownMs?: number,
+): Promise<INestApplication> {
   @Module({
     ...metadata,
-    imports: [QuorlockModule.forRoot({ nodes }), ...(metadata.imports ?? [])],
+    imports: [QuorlockModule.forRoot({ nodes, shutdownMs }), ...(metadata.imports ?? [])],
   })
   class App {}
 
@@ -47,8 +52,18 @@ async function start(metadata: ModuleMetadata, nodes = memory()): Promise<INestA
   return app.init()
 }
 
+/** Closes an application, and fails if that takes longer than Kubernetes' default grace period. */
+async function closeInTime(app: INestApplication): Promise<void> {
+  const isKilled = sleep(30_000, true, { ref: false })
+  const isClosed = app.close().then(() => false)
+  assert.equal(await Promise.race([isKilled, isClosed]), false, 'the shutdown took 30 s')
+}
+
 /** Closes an application while `processor` runs a job, and returns the job's state and its failed attempts. */
-async function closeDuringJob(processor: Type): Promise<[state: string, failures: number]> {
+async function closeDuringJob(
+  processor: Type,
+  close = (app: INestApplication) => app.close(),
+): Promise<[state: string, failures: number]> {
   const name = `draining-${++last}`
   const connection = { host: '127.0.0.1', port: broker.port }
   Processor(name)(processor)
@@ -58,7 +73,7 @@ async function closeDuringJob(processor: Type): Promise<[state: string, failures
   try {
     const job = await queue.add('job', {})
     await waitUntil('the job holds a lock', () => app.get(Client).stats().acquired > 0)
-    await app.close()
+    await close(app)
     const state = await job.getState()
     if (state !== 'completed')
       assert.match((await queue.getJobLogs(job.id ?? '')).logs.join(), /shutdownMs/)
@@ -132,7 +147,7 @@ const UNTIL_ABORTED: Record<string, Body> = {
 }
 for (const [name, body] of Object.entries(UNTIL_ABORTED)) {
   longCases.set(`a job that ${name} is stopped and requeued`, async () => {
-    assert.deepEqual(await closeDuringJob(lockedHost(body)), ['waiting', 0])
+    assert.deepEqual(await closeDuringJob(lockedHost(body), closeInTime), ['waiting', 0])
   })
 }
 
@@ -297,6 +312,84 @@ cases.set('a hung method does not block the shutdown, and is recorded if it ends
   assert.deepEqual(outcome, [undefined, true])
 })
 
+for (const shutdownMs of [undefined, 8_000, Infinity]) {
+  for (const hook of ['onModuleDestroy', 'beforeApplicationShutdown']) {
+    cases.set(
+      `its provider's ${hook} stops a scheduled method (shutdownMs: ${shutdownMs})`,
+      async () => {
+        const nodes = memory()
+        await using other = new Client(nodes)
+        const events: string[] = []
+
+        class Outbox {
+          @Scheduled('outbox')
+          async drain(): Promise<void> {
+            events.push('started')
+            while (events.length === 1 && !currentGuard().signal.aborted) await later(10)
+            assert.equal(await other.mutex('outbox').tryAcquire(), null)
+          }
+
+          [hook](): void {
+            events.push('hook')
+          }
+        }
+
+        const app = await start({ providers: [Outbox] }, nodes, shutdownMs)
+        const running = app.get(Outbox).drain()
+        await waitUntil('the method starts', () => events.length > 0)
+        const isLate = later(5_000).then(() => events.length === 1)
+        await app.close()
+        await running
+        assert.equal(await isLate, false, 'the hook had not run after 5 s')
+        assert.deepEqual(events, ['started', 'hook'])
+        assert.equal((await other.schedule('outbox').lastRun())?.outcome, 'succeeded')
+      },
+    )
+  }
+}
+
+/** Closes an application during a scheduled method, which `isDone` ends. The hook belongs to another provider. */
+async function closeWithOtherHook(
+  shutdownMs: number | undefined,
+  isDone: (hasHookRun: boolean, batches: number) => boolean,
+): Promise<{ hasHookRun: boolean }> {
+  let [hasHookRun, batches] = [false, 0]
+
+  class Lifecycle {
+    onModuleDestroy(): void {
+      hasHookRun = true
+    }
+  }
+
+  class Outbox {
+    @Scheduled('outbox')
+    async drain(): Promise<{ hasHookRun: boolean }> {
+      while (!isDone(hasHookRun, batches++) && !currentGuard().signal.aborted) await later(100)
+      return { hasHookRun }
+    }
+  }
+
+  const app = await start({ providers: [Lifecycle, Outbox] }, memory(), shutdownMs)
+  const running = app.get(Outbox).drain()
+  await waitUntil('the method starts', () => batches > 0)
+  return (await Promise.all([running, app.close()]))[0]
+}
+
+for (const shutdownMs of [undefined, 3_000, Infinity]) {
+  const name = `another provider's hook stops a scheduled method (shutdownMs: ${shutdownMs})`
+  ;(shutdownMs === Infinity ? longCases : cases).set(name, async () => {
+    await closeWithOtherHook(shutdownMs, (hasHookRun) => hasHookRun)
+  })
+}
+
+cases.set(
+  'shutdownMs lets a slow scheduled method finish before other providers close',
+  async () => {
+    const result = await closeWithOtherHook(60_000, (_, batches) => batches * 100 >= SLOW_MS)
+    assert.deepEqual(result, { hasHookRun: false })
+  },
+)
+
 const ENDLESS: Record<string, Body> = {
   'its signal is aborted': (_, signal) => once(signal, 'abort'),
   'its lock is lost': pollLock,
@@ -385,7 +478,7 @@ async function closeDuringTask(
   const app = await start({ providers: [Background] }, nodes)
   const service = app.get(Background)
   service.task = task(app.get(Client), service, other)
-  await app.close()
+  await closeInTime(app)
   return await service.task
 }
 
@@ -458,12 +551,84 @@ longCases.set('a waiting acquire() is stopped', () =>
   ),
 )
 
+const LOOPS: Record<
+  string,
+  (client: Client, service: Background, turn: number) => Promise<unknown>
+> = {
+  'one lock': (client) => client.mutex('free').using(() => later(100)),
+  'a new lock each time': (client, _, turn) => client.mutex(`free:${turn}`).using(() => later(100)),
+  'a held lock': (client) =>
+    client
+      .mutex('held')
+      .tryAcquire()
+      .then(() => later(100)),
+  'a lock with @Locked()': (_, service) => service.run(() => later(100)),
+}
+for (const [name, step] of Object.entries(LOOPS)) {
+  const loop = async (client: Client, service: Background): Promise<void> => {
+    for (let turn = 0; ; turn++) await step(client, service, turn)
+  }
+  longCases.set(`a hook's loop that acquires ${name} is stopped`, () =>
+    assert.rejects(closeDuringTask(loop), { ...CLOSED, message: /shutdownMs/ }),
+  )
+}
+
+longCases.set("a hook's loop is stopped although a connection stays open", async () => {
+  const app = await start({ providers: [Background] })
+  await app.listen(0, '127.0.0.1')
+  const socket = connect(Number(new URL(await app.getUrl()).port), '127.0.0.1')
+  await once(socket, 'connect')
+  const service = app.get(Background)
+  const loop = async (): Promise<void> => {
+    for (;;) await service.run(() => later(100))
+  }
+  service.task = loop().finally(() => socket.destroy())
+  await closeInTime(app)
+  await assert.rejects(service.task, CLOSED)
+})
+
+longCases.set(
+  'a request of 30 s keeps acquiring locks, and so does the hook after it',
+  async () => {
+    const events: string[] = []
+
+    @Controller()
+    class Pages {
+      constructor(private readonly client: Client) {}
+
+      @Get()
+      async page(): Promise<string> {
+        events.push('started')
+        for (let step = 0; step < 30; step++)
+          await this.client.mutex('step').using(() => later(1_000))
+        return 'done'
+      }
+
+      async onModuleDestroy(): Promise<void> {
+        await this.client.mutex('hook').using(() => events.push('first hook'))
+      }
+
+      async onApplicationShutdown(): Promise<void> {
+        await this.client.mutex('hook').using(() => events.push('last hook'))
+      }
+    }
+
+    const app = await start({ controllers: [Pages] })
+    await app.listen(0, '127.0.0.1')
+    const body = fetch(await app.getUrl()).then((response) => response.text())
+    await waitUntil('the request runs', () => events.length > 0)
+    await app.close()
+    assert.equal(await body, 'done')
+    assert.deepEqual(events, ['started', 'first hook', 'last hook'])
+  },
+)
+
 const CONCURRENT = { concurrency: true, timeout: 60_000 }
 
 test('a shutdown with default settings', CONCURRENT, async (t) => {
   await Promise.all([...cases].map(([name, run]) => t.test(name, run)))
 })
 
-test('the longer default limit', { ...CONCURRENT, ...long('waits for 30 s') }, async (t) => {
+test('the longer default limit', { ...CONCURRENT, ...long('waits for up to 32 s') }, async (t) => {
   await Promise.all([...longCases].map(([name, run]) => t.test(name, run)))
 })

@@ -76,6 +76,8 @@ export class Client {
   declare onWork?: (guard: Guard) => void
   /** @internal Called when work reads `guard.isHeld` or calls `guard.check()`. */
   declare onCheck?: (guard: Guard) => void
+  /** @internal Returns the error with which a new acquisition must fail, if any. */
+  declare acquireError?: (resource: string | null) => Error | undefined
   /** @internal Called before the client joins an election, which it can prevent by throwing. */
   declare beforeElect?: () => void
   /** @internal Called with each new election. */

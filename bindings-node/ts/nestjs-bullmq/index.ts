@@ -61,7 +61,7 @@ const INJECTED = Symbol('quorlock.host')
  * acquires the lock. If the override calls neither method and completes a job that needs a lock, the job runs unlocked
  * and the process emits the warning `QUORLOCK_LOCK_BYPASSED`.
  *
- * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 30 s and requeued. To set another limit
+ * A shutdown waits for running jobs. A job that uses its `signal` is aborted after 26 s and requeued. To set another limit
  * for all jobs, use `shutdownMs`.
  */
 export abstract class LockedWorkerHost<T extends object, R>

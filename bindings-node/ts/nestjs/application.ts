@@ -22,8 +22,9 @@ import { HttpAdapterHost, ModulesContainer } from '@nestjs/core'
 import { Client } from '../client.js'
 import { checkPeer } from '../peers.js'
 import { logWarnings } from '../warnings.js'
+import { watchActivity } from './activity.js'
 import { DefaultFilter } from './exception-filter.js'
-import type { QuorlockOptions } from './options.js'
+import type { ModuleOptions } from './options.js'
 import { OverrideCheck } from './overrides.js'
 import { ScheduleCheck } from './schedule-check.js'
 import { resumeAtStartup } from './schedule-resume.js'
@@ -39,7 +40,7 @@ const DISCONNECT_MS = 20
 /** A client and the module options that it was created from. */
 interface Registration {
   readonly name: string | undefined
-  readonly options: QuorlockOptions
+  readonly options: ModuleOptions
   readonly isGlobal: boolean
   readonly client: Client
 }
@@ -57,6 +58,7 @@ export class ClientRegistry {
   readonly #registrations: Registration[] = []
   #startedBoundaries = 0
   #firstBoundary: BoundaryModule | undefined
+  #isShuttingDown = false
   #isClosed = false
 
   constructor(
@@ -69,7 +71,7 @@ export class ClientRegistry {
   }
 
   /** Returns the client for these options, and creates it if necessary. Modules with equal options share a client. */
-  getOrCreate(name: string | undefined, requested: QuorlockOptions, isGlobal: boolean): Client {
+  getOrCreate(name: string | undefined, requested: ModuleOptions, isGlobal: boolean): Client {
     // In a test, the testing module's options replace the application's, so that no real server is contacted.
     const test = this.testOptions(name)
     const options = test === undefined || requested.nodes === test.nodes ? requested : test
@@ -94,11 +96,11 @@ export class ClientRegistry {
   }
 
   /** Returns the options of the first `QuorlockTestingModule` for the client `name`, if there is one. */
-  testOptions(name: string | undefined): QuorlockOptions | undefined {
+  testOptions(name: string | undefined): ModuleOptions | undefined {
     const token = testToken(name)
     for (const { providers } of this.#modules.values()) {
       const provider = providers.get(token)
-      if (provider !== undefined) return provider.instance as QuorlockOptions
+      if (provider !== undefined) return provider.instance as ModuleOptions
     }
     return undefined
   }
@@ -131,17 +133,20 @@ export class ClientRegistry {
 
   /** Stops BullMQ workers from taking new jobs, and waits for scheduled methods while all modules are still open. */
   async beginShutdown(): Promise<void> {
+    if (this.#isShuttingDown) return
+    this.#isShuttingDown = true
     // Nest closes BullMQ workers late. Jobs that start in the meantime would prolong the shutdown, and would find
     // their client closed after `shutdownMs`.
-    for (const instance of this.#providers())
-      workerOf(instance)
-        ?.close()
-        .catch(() => undefined)
-    await Promise.all(this.#registrations.map(({ client }) => shutdownOf(client).begin()))
+    const closing = [...this.#providers()].flatMap((instance) => workerOf(instance)?.close() ?? [])
+    const activity = watchActivity(this.#server(), closing)
+    const shutdowns = this.#registrations.map(({ client }) => shutdownOf(client))
+    await Promise.all(shutdowns.map((shutdown) => shutdown.begin(activity)))
+    for (const shutdown of shutdowns) shutdown.startHooks()
   }
 
   /** Handles the shutdown hook of a boundary module. The second boundary to call it closes the clients. */
   async end(end: BoundaryModule): Promise<void> {
+    await this.beginShutdown()
     this.#firstBoundary ??= end
     if (this.#firstBoundary === end) return
     this.#isClosed = true
@@ -160,15 +165,19 @@ export class ClientRegistry {
    * keeps one open for several seconds after a late response.
    */
   #closeIdleConnections(): void {
-    // An application without an HTTP server has no adapter.
-    const { httpAdapter } = this.#adapterHost as Partial<HttpAdapterHost>
-    const server = httpAdapter?.getHttpServer() as Partial<Server> | undefined
+    const server = this.#server()
     const timer = setInterval(() => {
       if (this.#isClosed) clearInterval(timer)
       // While the server accepts requests, a client may be about to reuse its connection.
       else if (server?.listening !== true) server?.closeIdleConnections?.()
     }, DISCONNECT_MS)
     timer.unref()
+  }
+
+  #server(): Partial<Server> | undefined {
+    // An application without an HTTP server has no adapter.
+    const { httpAdapter } = this.#adapterHost as Partial<HttpAdapterHost>
+    return httpAdapter?.getHttpServer() as Partial<Server> | undefined
   }
 
   *#providers(): Iterable<unknown> {
@@ -181,10 +190,10 @@ export class ClientRegistry {
 /** Warns about two global clients with the same name. Nest chooses between them by import order. */
 function warnAboutDuplicate(
   name: string | undefined,
-  one: QuorlockOptions,
-  other: QuorlockOptions,
+  one: ModuleOptions,
+  other: ModuleOptions,
 ): void {
-  const keys = new Set([...Object.keys(one), ...Object.keys(other)]) as Set<keyof QuorlockOptions>
+  const keys = new Set([...Object.keys(one), ...Object.keys(other)]) as Set<keyof ModuleOptions>
   // Log only the option names, because node URLs contain passwords.
   const differing = [...keys].filter((key) => !isDeepStrictEqual(one[key], other[key]))
   const clients = name === undefined ? 'unnamed clients' : `clients named '${name}'`

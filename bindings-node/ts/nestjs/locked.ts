@@ -177,7 +177,9 @@ export function Locked<Args extends readonly any[]>(
         // BullMQ stores the result of a `@Processor()` class's `process` method.
         return isQueued ? storable(job, result) : result
       }
-      return shutdownOf(owner).run([names].flat().join(', '), run, isScheduled)
+      return shutdownOf(owner).run([names].flat().join(', '), run, () =>
+        isScheduled() ? self : undefined,
+      )
     }
     const locked = types.isGeneratorFunction(method)
       ? async function* (this: object | undefined, ...args: [...Args]): Items {

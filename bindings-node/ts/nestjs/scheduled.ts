@@ -170,7 +170,7 @@ export function Scheduled(
         return schedule.run({ ...options, due: request?.due ?? plannedTime() }, run)
       }
       try {
-        await shutdown.run(name, runFiring, () => true)
+        await shutdown.run(name, runFiring, () => this)
       } catch (error) {
         // A shutdown cancels the wait. Nest would log that as a failure of the job, but another replica runs the firing.
         if (isManual || call.hasStarted || !(error instanceof AbortError)) throw error

@@ -3,7 +3,8 @@
  *
  * By default, NestJS decides how long requests and jobs may run, and locks stay available until the last hook. Only
  * work that may be waiting for the client to close has a limit: {@link SHUTDOWN_MS} or {@link LONG_MS}. With
- * `shutdownMs`, the whole client is interrupted after that time, and rejects new calls.
+ * `shutdownMs`, the whole client is interrupted after that time, and rejects new calls. No work is interrupted before
+ * the application's hooks have had time to stop it.
  *
  * Interrupted work is not recorded as completed, but its lock is renewed until the work ends or the process exits. A
  * call that is still running a second later is rejected, so that it cannot block the shutdown. The client closes after
@@ -23,11 +24,19 @@ import { ClientClosedError, LeaseLostError } from '../errors.js'
 import { guardsWithSignalOf, type Guard } from '../guard.js'
 import { waitUntilFreed } from '../loss-signal.js'
 import { isForwarded, onSignalUse } from '../signal-use.js'
+import type { Activity } from './activity.js'
 
 /** The default limit for elections, for schedule standbys, and for methods that use their signal. */
 const SHUTDOWN_MS = 5_000
-/** The default limit for queue jobs that use their signal, for work that polls its lock, and for other waits. */
-const LONG_MS = 30_000
+/** The default limit for work that keeps polling its lock or acquiring locks, and for other waits. */
+const LONG_MS = 20_000
+/** Replaces {@link LONG_MS} while requests or jobs run. It leaves time to exit within Kubernetes' grace period of 30 s. */
+const BUSY_MS = 26_000
+/** The least time for work that starts near or after {@link LONG_MS}, such as a hook that runs after a slow job. */
+const LATE_MS = 2_000
+/** How long a scheduled method delays the hooks if its own provider has a hook, which may be what stops the method. */
+const OWN_HOOK_MS = 1_000
+const HOOKS = ['onModuleDestroy', 'beforeApplicationShutdown', 'onApplicationShutdown']
 const ADVICE =
   '. The application is shutting down. To give work more time, set shutdownMs in QuorlockModule.forRoot().'
 /** How long a call may keep running after its signal was aborted, before its promise is rejected. */
@@ -43,8 +52,8 @@ const TIMER_MS_MAX = 2 ** 31 - 1
 interface Call {
   /** The name of the call's lock, or `null` for a job that runs without one. */
   readonly resource: string | null
-  /** Returns true if a timer starts this call. NestJS does not wait for such calls. */
-  readonly isScheduled: (() => boolean) | undefined
+  /** Returns the method's provider if a timer starts this call. NestJS does not wait for such calls. */
+  readonly scheduledOn: (() => object | undefined) | undefined
   /** The value of `performance.now()` when the call started, or 0 if it started before the shutdown. */
   readonly startedMs: number
   /** Rejects the caller's promise, even if the work is still running. */
@@ -76,18 +85,24 @@ export class Shutdown {
   readonly #collected = new FinalizationRegistry<WeakRef<Election>>((one) =>
     this.#elections.delete(one),
   )
-  /** When each guard's checks start to interrupt its work, as a value of `performance.now()`. */
-  readonly #checkDeadlines = new WeakMap<Guard, number>()
   readonly #started = new AbortController()
+  // All times are values of `performance.now()`.
   #startedMs = 0
-  /** The timers of the shutdown, by the guard, call, wait or shutdown that each applies to. Fired timers stay in the map. */
-  readonly #timers = new Map<object, NodeJS.Timeout>()
+  /** When the application's hooks started. */
+  #hooksMs = Infinity
+  /** When the shutdown first saw each wait, each guard with a signal, and each interrupted call. */
+  readonly #seenMs = new WeakMap<object, number>()
+  /** When the work of each guard first checked its lock during the shutdown. */
+  readonly #checkedMs = new WeakMap<object, number>()
+  /** When the first acquisition started, not counting those before the last request or job ended. */
+  #acquiredMs: number | undefined
+  /** Guards that have reached their limit, and are interrupted as soon as their signal is used. */
+  readonly #due = new WeakSet<Guard>()
+  /** Guards whose call outlives the application. */
+  readonly #background = new WeakSet<Guard>()
+  #applicationActivity: () => Activity = () => 'idle'
+  #timer: NodeJS.Timeout | undefined
   #poller: NodeJS.Timeout | undefined
-  /**
-   * Interruptions that are due while scheduled methods delay the application's hooks. A hook may stop the work cleanly,
-   * so they are postponed until a second after the hooks have started.
-   */
-  #postponed: (() => void)[] | undefined
   #closed: Promise<unknown> | undefined
 
   constructor(client: Client) {
@@ -108,9 +123,9 @@ export class Shutdown {
   }
 
   /** Runs `work`, and makes a shutdown wait for it. `work` passes its guard to `track` as soon as it has one. */
-  run<T>(resource: string | null, work: Work<T>, isScheduled?: () => boolean): Promise<T> {
+  run<T>(resource: string | null, work: Work<T>, scheduledOn?: Call['scheduledOn']): Promise<T> {
     const startedMs = this.signal.aborted ? performance.now() : 0
-    const call: Call = { resource, isScheduled, startedMs }
+    const call: Call = { resource, scheduledOn, startedMs }
     // Pass `resolve` and `reject` directly, and attach no other handler. V8 then continues async stack traces through
     // this promise, which deadlock detection relies on.
     return new Promise<T>((resolve, reject) => {
@@ -119,29 +134,46 @@ export class Shutdown {
     })
   }
 
-  /** Starts the shutdown, and waits until the running scheduled methods have ended or used their time. */
-  async begin(): Promise<void> {
-    if (this.signal.aborted) return
-    this.#start()
-    const scheduled = [...this.#calls].filter((call) => call.isScheduled?.())
-    if (scheduled.length === 0) return
-    const postponed: (() => void)[] = (this.#postponed = [])
-    const isRunning = (): boolean => scheduled.some((call) => this.#calls.has(call))
-    await waitWhile(isRunning, this.#startedMs + (this.limitMs ?? SHUTDOWN_MS))
-    const overdue =
-      this.limitMs === undefined ? [] : scheduled.filter((call) => this.#calls.has(call))
-    for (const call of overdue) call.guard?.interrupt()
-    await waitWhile(isRunning, performance.now() + GRACE_MS)
-    for (const call of overdue) this.#reject(call)
-    this.#after(postponed, GRACE_MS, () => {
-      this.#postponed = undefined
-      for (const interrupt of postponed) interrupt()
+  /** Starts the shutdown, and gives the running scheduled methods time to end before the application's hooks. */
+  async begin(activity: () => Activity): Promise<void> {
+    this.#started.abort()
+    this.#startedMs = performance.now()
+    this.#applicationActivity = activity
+    this.#client.shutdownAdvice = ADVICE
+    if (this.limitMs === undefined) {
+      this.#client.onCheck = this.#onCheck.bind(this)
+      this.#client.acquireError = this.#acquireError.bind(this)
+      this.#poller = setInterval(this.#poll.bind(this), POLL_MS)
+      this.#poll()
+    }
+    const longestMs = Math.min(this.limitMs ?? SHUTDOWN_MS + GRACE_MS, LONG_MS)
+    const waits = [...this.#calls].map(async (call) => {
+      const provider = call.scheduledOn?.()
+      if (provider === undefined) return
+      const ms = HOOKS.some((hook) => hook in provider) ? OWN_HOOK_MS : Infinity
+      await waitWhile(() => this.#calls.has(call), this.#startedMs + Math.min(ms, longestMs))
     })
+    await Promise.all(waits)
+  }
+
+  /** Starts the limits that leave the application's hooks time to stop the work. Call it after {@link begin}. */
+  startHooks(): void {
+    this.#hooksMs = performance.now()
+    const { limitMs } = this
+    if (limitMs === undefined) {
+      this.#timer = setTimeout(() => {
+        this.onExpired?.()
+        this.#endElections()
+      }, SHUTDOWN_MS)
+    } else if (limitMs <= TIMER_MS_MAX) {
+      const leftMs = this.#startedMs + limitMs - this.#hooksMs
+      const ms = Math.max(leftMs, Math.min(limitMs, SHUTDOWN_MS))
+      this.#timer = setTimeout(this.#expire.bind(this), ms)
+    }
   }
 
   /** Waits until the running calls have ended or used their time, and then closes the client. */
   async end(): Promise<void> {
-    if (!this.signal.aborted) this.#start()
     // This includes calls that are still waiting for their lock.
     const isBusy = (): boolean => this.#calls.size > 0 || [...this.#guards].some(isHeld)
     await waitWhile(isBusy, this.#deadlineMs())
@@ -166,41 +198,15 @@ export class Shutdown {
     if (inUse.every((guard) => guard.msToDeadline === 0)) await this.#close()
   }
 
-  #start(): void {
-    this.#started.abort()
-    this.#startedMs = performance.now()
-    this.#client.shutdownAdvice = ADVICE
-    this.#client.onCheck = this.#onCheck.bind(this)
-    const { limitMs } = this
-    if (limitMs === undefined) {
-      this.#after(this, SHUTDOWN_MS, () => {
-        this.onExpired?.()
-        this.#whenHooksHaveStarted(this.#endElections.bind(this))
-      })
-      this.#poller = setInterval(() => {
-        this.#startTimers()
-      }, POLL_MS).unref()
-      this.#startTimers()
-    } else if (limitMs <= TIMER_MS_MAX) {
-      this.#after(this, limitMs, () => {
-        this.#whenHooksHaveStarted(this.#expire.bind(this))
-      })
-    }
-  }
-
   /** Returns the time until which the last hook waits. With `shutdownMs`, rejecting the calls ends the wait. */
   #deadlineMs(): number {
     if (this.limitMs !== undefined) return Infinity
-    const calls = [...this.#calls]
-    const latestMs = calls.reduce((ms, call) => Math.max(ms, call.startedMs), this.#startedMs)
+    const latestMs = [...this.#calls].reduce(
+      (ms, call) => Math.max(ms, call.startedMs),
+      this.#hooksMs,
+    )
     // A hook may have just asked a call to stop.
-    const graceMs = calls.every((call) => call.isScheduled?.()) ? 0 : GRACE_MS
-    return Math.max(latestMs + SHUTDOWN_MS + GRACE_MS, performance.now() + graceMs)
-  }
-
-  #whenHooksHaveStarted(interrupt: () => void): void {
-    if (this.#postponed === undefined) interrupt()
-    else this.#postponed.push(interrupt)
+    return Math.max(latestMs + SHUTDOWN_MS, performance.now()) + GRACE_MS
   }
 
   #endElections(): void {
@@ -214,12 +220,40 @@ export class Shutdown {
         .catch(() => undefined)
   }
 
+  /** Returns the application's activity, including the jobs of workers that NestJS does not manage. */
+  #activity(): Activity {
+    const activity = this.#applicationActivity()
+    const jobs = guardsWithSignalOf(this.#client).filter((guard) => isForwarded(guard.signal))
+    if (activity === 'finishing' || jobs.length === 0) return activity
+    // A worker that still starts jobs this late has not been closed.
+    const isLast = (job: Guard): boolean => firstMs(this.#seenMs, job) < this.#startedMs + LONG_MS
+    return jobs.some(isLast) ? 'finishing' : 'serving'
+  }
+
+  /** Returns true if work that the shutdown first saw at `sinceMs` has reached the longer default limit. */
+  #isOverdue(sinceMs: number, activity: Activity): boolean {
+    const deadlineMs =
+      activity === 'idle'
+        ? Math.max(this.#startedMs + LONG_MS, sinceMs + LATE_MS)
+        : // A slow loop may have run for a while before the shutdown saw it.
+          Math.max(this.#startedMs, sinceMs - SHUTDOWN_MS) + BUSY_MS
+    return performance.now() >= deadlineMs
+  }
+
   /** Interrupts work that keeps checking its lock, because it may run until the check fails. */
   #onCheck(guard: Guard): void {
-    if (this.limitMs !== undefined || !isHeld(guard)) return
-    const deadlineMs = this.#checkDeadlines.get(guard)
-    if (deadlineMs === undefined) this.#checkDeadlines.set(guard, performance.now() + LONG_MS)
-    else if (performance.now() >= deadlineMs) guard.interrupt()
+    if (!isHeld(guard)) return
+    const sinceMs = firstMs(this.#checkedMs, guard)
+    if (this.#background.has(guard) || this.#isOverdue(sinceMs, this.#activity())) guard.interrupt()
+  }
+
+  /** Ends a loop of acquisitions, which may run until the client closes. The last requests and jobs have no limit. */
+  #acquireError(resource: string | null): Error | undefined {
+    const activity = this.#activity()
+    if (activity === 'finishing') return undefined
+    this.#acquiredMs ??= performance.now()
+    if (!this.#isOverdue(this.#acquiredMs, activity)) return undefined
+    return closedError(resource, `the lock ${inspect(resource)} can no longer be acquired`)
   }
 
   /**
@@ -229,46 +263,39 @@ export class Shutdown {
   #finishInBackground(guard: Guard): void {
     guard.spare()
     onSignalUse(guard.signal, guard.interrupt.bind(guard))
-    this.#checkDeadlines.set(guard, 0)
+    this.#background.add(guard)
   }
 
-  /** Starts the default time limits of new guards, of waiting calls and of interrupted calls. */
-  #startTimers(): void {
-    const guards = guardsWithSignalOf(this.#client)
-    const waits = waitsOf(this.#client)
-    const current = new Set<unknown>([
-      this,
-      this.#postponed,
-      ...guards,
-      ...this.#calls,
-      ...waits.values(),
-    ])
-    for (const subject of this.#timers.keys()) if (!current.has(subject)) this.#cancel(subject)
+  /** Applies the default limits to guards with a signal, to waiting calls and to interrupted calls. */
+  #poll(): void {
+    const activity = this.#activity()
+    if (activity === 'finishing') this.#acquiredMs = undefined
+    const isDue = (subject: object, isLong: boolean): boolean => {
+      const sinceMs = firstMs(this.#seenMs, subject)
+      if (isLong) return this.#isOverdue(sinceMs, activity)
+      return performance.now() >= Math.max(sinceMs, this.#hooksMs) + SHUTDOWN_MS
+    }
+    const guards = guardsWithSignalOf(this.#client).filter((guard) => !this.#due.has(guard))
     for (const guard of guards) {
-      this.#after(guard, isForwarded(guard.signal) ? LONG_MS : SHUTDOWN_MS, () => {
-        const interruptOnUse = (): void => {
-          onSignalUse(guard.signal, guard.interrupt.bind(guard))
-        }
-        if ([...this.#calls].some((call) => call.guard === guard && call.isScheduled?.()))
-          interruptOnUse()
-        else this.#whenHooksHaveStarted(interruptOnUse)
-      })
+      if (!isDue(guard, isForwarded(guard.signal))) continue
+      this.#due.add(guard)
+      onSignalUse(guard.signal, guard.interrupt.bind(guard))
     }
-    for (const call of this.#calls) {
-      if (call.guard?.loss === 'closed') {
-        this.#after(call, GRACE_MS, () => {
-          this.#reject(call)
-        })
-      }
-    }
-    for (const [id, wait] of waits) {
+    for (const [id, wait] of waitsOf(this.#client)) {
       const { resource = null, isStandby } = wait
-      const ms = isStandby === true ? SHUTDOWN_MS : LONG_MS
-      this.#after(wait, ms, () => {
-        const message = `the lock ${inspect(resource)} was not acquired within ${ms} ms${ADVICE}`
-        cancelWait(id, () => new ClientClosedError(message, { code: 'QUORLOCK_CLOSED', resource }))
-      })
+      if (!isDue(wait, isStandby !== true)) continue
+      const limit = isStandby === true ? `within ${SHUTDOWN_MS} ms` : 'in time'
+      cancelWait(id, () =>
+        closedError(resource, `the lock ${inspect(resource)} was not acquired ${limit}`),
+      )
     }
+    const interrupted = [...this.#calls].filter((call) => call.guard?.loss === 'closed')
+    for (const call of interrupted) {
+      if (performance.now() >= firstMs(this.#seenMs, call) + GRACE_MS) this.#reject(call)
+    }
+    // If a hook throws, `end` is never called. The poller must then let the process exit.
+    if (guards.length + interrupted.length > 0) this.#poller?.ref()
+    else this.#poller?.unref()
   }
 
   /** Removes the guards whose lock is free from `#working`, and returns the remaining guards. */
@@ -308,15 +335,13 @@ export class Shutdown {
     this.onExpired?.()
     if (this.#calls.size === 0) return
     // A request or job whose work ignores the signal would block the shutdown.
-    this.#cancel(this)
-    this.#after(this, GRACE_MS, () => {
+    this.#timer = setTimeout(() => {
       for (const call of this.#calls) this.#reject(call)
-    })
+    }, GRACE_MS)
   }
 
   /** Rejects a call whose work is still running. */
   #reject(call: Call): void {
-    if (!this.#calls.has(call)) return
     const { resource } = call
     const work = resource === null ? 'the work' : `the work on ${inspect(resource)}`
     const problem =
@@ -336,20 +361,22 @@ export class Shutdown {
     return (this.#closed ??= this.#client.close(CLOSE_MS).catch(() => false))
   }
 
-  /** Starts a timer for `subject`, unless it already has one. */
-  #after(subject: object, ms: number, callback: () => void): void {
-    if (!this.#timers.has(subject)) this.#timers.set(subject, setTimeout(callback, ms))
-  }
-
-  #cancel(subject: object): void {
-    clearTimeout(this.#timers.get(subject))
-    this.#timers.delete(subject)
-  }
-
   #clearTimers(): void {
     clearInterval(this.#poller)
-    for (const subject of this.#timers.keys()) this.#cancel(subject)
+    clearTimeout(this.#timer)
   }
+}
+
+/** Returns the error for an acquisition that a default limit has cancelled or rejected. */
+function closedError(resource: string | null, problem: string): ClientClosedError {
+  return new ClientClosedError(problem + ADVICE, { code: 'QUORLOCK_CLOSED', resource })
+}
+
+/** Returns the time that `times` has for `subject`. The first call stores the current time. */
+function firstMs(times: WeakMap<object, number>, subject: object): number {
+  const ms = times.get(subject) ?? performance.now()
+  times.set(subject, ms)
+  return ms
 }
 
 /** Returns true if `error`, or its cause, reports that a shutdown interrupted a call or cancelled its wait. */
