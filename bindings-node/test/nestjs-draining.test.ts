@@ -314,7 +314,8 @@ cases.set('a hung method does not block the shutdown, and is recorded if it ends
 
 for (const shutdownMs of [undefined, 8_000, Infinity]) {
   for (const hook of ['onModuleDestroy', 'beforeApplicationShutdown']) {
-    cases.set(
+    const isFirst = hook === 'onModuleDestroy'
+    ;(isFirst || shutdownMs !== Infinity ? cases : longCases).set(
       `its provider's ${hook} stops a scheduled method (shutdownMs: ${shutdownMs})`,
       async () => {
         const nodes = memory()
@@ -340,7 +341,7 @@ for (const shutdownMs of [undefined, 8_000, Infinity]) {
         const isLate = later(5_000).then(() => events.length === 1)
         await app.close()
         await running
-        assert.equal(await isLate, false, 'the hook had not run after 5 s')
+        assert.equal(await isLate, !isFirst, 'only onModuleDestroy runs within 5 s')
         assert.deepEqual(events, ['started', 'hook'])
         assert.equal((await other.schedule('outbox').lastRun())?.outcome, 'succeeded')
       },
@@ -364,7 +365,7 @@ async function closeWithOtherHook(
   class Outbox {
     @Scheduled('outbox')
     async drain(): Promise<{ hasHookRun: boolean }> {
-      while (!isDone(hasHookRun, batches++) && !currentGuard().signal.aborted) await later(100)
+      while (!isDone(hasHookRun, batches++) && currentGuard().isHeld) await later(100)
       return { hasHookRun }
     }
   }
@@ -389,6 +390,67 @@ cases.set(
     assert.deepEqual(result, { hasHookRun: false })
   },
 )
+
+longCases.set('shutdownMs delays the hooks for more than 20 s', async () => {
+  const result = await closeWithOtherHook(60_000, (_, batches) => batches >= 210)
+  assert.deepEqual(result, { hasHookRun: false })
+})
+
+/** Closes an application during a scheduled method whose class has the empty `hook`. Returns the order of events. */
+async function closeWithDatabase(
+  body: Body,
+  shutdownMs?: number,
+  hook = 'none',
+): Promise<string[]> {
+  const events: string[] = []
+
+  class Database {
+    onModuleDestroy(): void {
+      events.push('closed')
+    }
+  }
+
+  class Tasks {
+    @Scheduled('task')
+    async run(): Promise<void> {
+      events.push('started')
+      await body(currentGuard(), currentGuard().signal)
+      events.push('ended')
+    }
+  }
+  Object.assign(Tasks.prototype, { [hook]: () => undefined })
+
+  const app = await start({ providers: [Database, Tasks] }, memory(), shutdownMs)
+  const running = Promise.allSettled([app.get(Tasks).run()])
+  await waitUntil('the method starts', () => events.length > 0)
+  const limit = later((shutdownMs ?? 5_000) + 900).then(() => events.push('late'))
+  await Promise.all([app.close(), running, limit])
+  return events.slice(1)
+}
+
+for (const hook of ['beforeApplicationShutdown', 'onApplicationShutdown']) {
+  cases.set(`${hook} does not shorten the wait for a scheduled method`, async () => {
+    const events = await closeWithDatabase(() => later(2_000), undefined, hook)
+    assert.deepEqual(events, ['ended', 'closed', 'late'])
+  })
+}
+
+const untilAborted: Body = (_, signal) => once(signal, 'abort')
+
+for (const shutdownMs of [undefined, 3_000]) {
+  cases.set(`a signal stops a method before the hooks (shutdownMs: ${shutdownMs})`, async () => {
+    const events = await closeWithDatabase(untilAborted, shutdownMs)
+    assert.deepEqual(
+      events.filter((event) => event !== 'late'),
+      ['ended', 'closed'],
+    )
+  })
+}
+
+cases.set('shutdownMs includes the time before the hooks', async () => {
+  const events = await closeWithDatabase(untilAborted, 3_000, 'onModuleDestroy')
+  assert.deepEqual(events, ['closed', 'ended', 'late'])
+})
 
 const ENDLESS: Record<string, Body> = {
   'its signal is aborted': (_, signal) => once(signal, 'abort'),
@@ -572,6 +634,15 @@ for (const [name, step] of Object.entries(LOOPS)) {
     assert.rejects(closeDuringTask(loop), { ...CLOSED, message: /shutdownMs/ }),
   )
 }
+
+longCases.set("a slow hook's separate acquisitions are not a loop", () =>
+  closeDuringTask(async (client) => {
+    await later(500)
+    await client.mutex('first').using(() => 0)
+    await later(21_000)
+    for (const name of ['first', 'second', 'second']) await client.mutex(name).using(() => 0)
+  }).then(() => undefined),
+)
 
 longCases.set("a hook's loop is stopped although a connection stays open", async () => {
   const app = await start({ providers: [Background] })

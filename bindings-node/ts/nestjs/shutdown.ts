@@ -3,8 +3,8 @@
  *
  * By default, NestJS decides how long requests and jobs may run, and locks stay available until the last hook. Only
  * work that may be waiting for the client to close has a limit: {@link SHUTDOWN_MS} or {@link LONG_MS}. With
- * `shutdownMs`, the whole client is interrupted after that time, and rejects new calls. No work is interrupted before
- * the application's hooks have had time to stop it.
+ * `shutdownMs`, the whole client is interrupted after that time, and rejects new calls. The application's hooks get time
+ * to stop work before it is interrupted, except for a scheduled method that uses its signal and has no hook.
  *
  * Interrupted work is not recorded as completed, but its lock is renewed until the work ends or the process exits. A
  * call that is still running a second later is rejected, so that it cannot block the shutdown. The client closes after
@@ -24,6 +24,7 @@ import { ClientClosedError, LeaseLostError } from '../errors.js'
 import { guardsWithSignalOf, type Guard } from '../guard.js'
 import { waitUntilFreed } from '../loss-signal.js'
 import { isForwarded, onSignalUse } from '../signal-use.js'
+import { Acquisitions } from './acquisitions.js'
 import type { Activity } from './activity.js'
 
 /** The default limit for elections, for schedule standbys, and for methods that use their signal. */
@@ -34,9 +35,9 @@ const LONG_MS = 20_000
 const BUSY_MS = 26_000
 /** The least time for work that starts near or after {@link LONG_MS}, such as a hook that runs after a slow job. */
 const LATE_MS = 2_000
-/** How long a scheduled method delays the hooks if its own provider has a hook, which may be what stops the method. */
+/** How long a scheduled method delays the hooks if its provider has `onModuleDestroy`, which may stop the method. */
 const OWN_HOOK_MS = 1_000
-const HOOKS = ['onModuleDestroy', 'beforeApplicationShutdown', 'onApplicationShutdown']
+const LATER_HOOKS = ['beforeApplicationShutdown', 'onApplicationShutdown']
 const ADVICE =
   '. The application is shutting down. To give work more time, set shutdownMs in QuorlockModule.forRoot().'
 /** How long a call may keep running after its signal was aborted, before its promise is rejected. */
@@ -94,8 +95,8 @@ export class Shutdown {
   readonly #seenMs = new WeakMap<object, number>()
   /** When the work of each guard first checked its lock during the shutdown. */
   readonly #checkedMs = new WeakMap<object, number>()
-  /** When the first acquisition started, not counting those before the last request or job ended. */
-  #acquiredMs: number | undefined
+  /** The acquisitions since the last request or job ended. */
+  #acquisitions: Acquisitions | undefined
   /** Guards that have reached their limit, and are interrupted as soon as their signal is used. */
   readonly #due = new WeakSet<Guard>()
   /** Guards whose call outlives the application. */
@@ -146,14 +147,35 @@ export class Shutdown {
       this.#poller = setInterval(this.#poll.bind(this), POLL_MS)
       this.#poll()
     }
-    const longestMs = Math.min(this.limitMs ?? SHUTDOWN_MS + GRACE_MS, LONG_MS)
-    const waits = [...this.#calls].map(async (call) => {
-      const provider = call.scheduledOn?.()
-      if (provider === undefined) return
-      const ms = HOOKS.some((hook) => hook in provider) ? OWN_HOOK_MS : Infinity
-      await waitWhile(() => this.#calls.has(call), this.#startedMs + Math.min(ms, longestMs))
-    })
-    await Promise.all(waits)
+    await Promise.all([...this.#calls].map(this.#delayHooks.bind(this)))
+  }
+
+  /** Resolves when `call` no longer delays the application's hooks. Only a scheduled method delays them. */
+  async #delayHooks(call: Call): Promise<void> {
+    const provider = call.scheduledOn?.()
+    if (provider === undefined) return
+    const { limitMs } = this
+    const isRunning = (): boolean => this.#calls.has(call)
+    const waitUntil = (ms: number): Promise<void> => waitWhile(isRunning, this.#startedMs + ms)
+    const delayMs = hookDelayMs(limitMs)
+    if ('onModuleDestroy' in provider) return waitUntil(Math.min(OWN_HOOK_MS, delayMs))
+    if (limitMs === Infinity || LATER_HOOKS.some((hook) => hook in provider))
+      return waitUntil(delayMs)
+    // The provider has no hook. If the method uses its signal, stop the method while all modules are still open.
+    if (limitMs === undefined) {
+      await waitUntil(SHUTDOWN_MS)
+      const { guard } = call
+      if (isRunning() && guard !== undefined) onSignalUse(guard.signal, guard.interrupt.bind(guard))
+      return waitUntil(delayMs)
+    }
+    const signal = { isUsed: false }
+    if (call.guard !== undefined) onSignalUse(call.guard.signal, () => (signal.isUsed = true))
+    await waitUntil(delayMs)
+    if (!signal.isUsed) return
+    await waitUntil(limitMs)
+    if (isRunning()) call.guard?.interrupt()
+    await waitUntil(limitMs + GRACE_MS)
+    if (isRunning()) this.#reject(call)
   }
 
   /** Starts the limits that leave the application's hooks time to stop the work. Call it after {@link begin}. */
@@ -167,7 +189,8 @@ export class Shutdown {
       }, SHUTDOWN_MS)
     } else if (limitMs <= TIMER_MS_MAX) {
       const leftMs = this.#startedMs + limitMs - this.#hooksMs
-      const ms = Math.max(leftMs, Math.min(limitMs, SHUTDOWN_MS))
+      // If a scheduled method has consumed the limit, the hooks still need time to stop other work.
+      const ms = leftMs > 0 ? leftMs : Math.min(limitMs, GRACE_MS)
       this.#timer = setTimeout(this.#expire.bind(this), ms)
     }
   }
@@ -251,8 +274,9 @@ export class Shutdown {
   #acquireError(resource: string | null): Error | undefined {
     const activity = this.#activity()
     if (activity === 'finishing') return undefined
-    this.#acquiredMs ??= performance.now()
-    if (!this.#isOverdue(this.#acquiredMs, activity)) return undefined
+    const acquisitions = (this.#acquisitions ??= new Acquisitions())
+    const isLoop = acquisitions.record(resource) >= LATE_MS
+    if (!isLoop || !this.#isOverdue(acquisitions.firstMs, activity)) return undefined
     return closedError(resource, `the lock ${inspect(resource)} can no longer be acquired`)
   }
 
@@ -269,7 +293,7 @@ export class Shutdown {
   /** Applies the default limits to guards with a signal, to waiting calls and to interrupted calls. */
   #poll(): void {
     const activity = this.#activity()
-    if (activity === 'finishing') this.#acquiredMs = undefined
+    if (activity === 'finishing') this.#acquisitions = undefined
     const isDue = (subject: object, isLong: boolean): boolean => {
       const sinceMs = firstMs(this.#seenMs, subject)
       if (isLong) return this.#isOverdue(sinceMs, activity)
@@ -365,6 +389,14 @@ export class Shutdown {
     clearInterval(this.#poller)
     clearTimeout(this.#timer)
   }
+}
+
+/** Returns how long a scheduled method may delay the hooks, which must get a chance to stop it before `limitMs`. */
+function hookDelayMs(limitMs: number | undefined): number {
+  if (limitMs === undefined) return SHUTDOWN_MS + GRACE_MS
+  // Without a bound, a method that only a hook stops would block the shutdown forever.
+  if (limitMs === Infinity) return LONG_MS
+  return Math.max(limitMs - GRACE_MS, limitMs / 2)
 }
 
 /** Returns the error for an acquisition that a default limit has cancelled or rejected. */
