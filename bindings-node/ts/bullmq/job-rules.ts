@@ -44,7 +44,6 @@ import {
 import { isOnce, keyOf, type Key } from './key.js'
 import { limitFor, rejectPublishedPermit } from './limit.js'
 import { DEFAULT_QUEUE_WAIT_MS, lockFromData, withTicket, type JobLock } from './locked-data.js'
-import { warn } from './log.js'
 import { isOlderCopy, publishGuard } from './older-copies.js'
 import type { Settings } from './processor-options.js'
 import type { QueuedJob } from './queued-job.js'
@@ -429,7 +428,11 @@ export class JobRules<T, R> {
         return await work(guard, signal)
       } catch (error) {
         if (!(error instanceof AlreadyDoneError)) throw error
-        warn(this.client, 'QUORLOCK_ALREADY_DONE', describeSkippedJob(queued.fullName, error))
+        // Each job needs its own warning, because it may have skipped work.
+        process.emitWarning(describeSkippedJob(queued.fullName, error), {
+          type: 'QuorlockWarning',
+          code: 'QUORLOCK_ALREADY_DONE',
+        })
         return queued.skip(`the job's work is already done: ${error.message}`)
       }
     }
