@@ -3,7 +3,7 @@
 use std::ffi::{CStr, c_char, c_void};
 use std::ptr;
 
-use engine::{Dialect, FenceOptions, SnapshotCheck};
+use engine::{Dialect, FenceOptions};
 
 use crate::boundary::boundary;
 use crate::c_string::to_c_string;
@@ -64,9 +64,9 @@ pub unsafe extern "C" fn quorlock_guard_fence(
 /// `unless_done` is a job ID to test without recording it. It cannot be combined with `done`.
 ///
 /// `snapshot` applies if a MySQL transaction reads a snapshot from before the previous holder's commit.
-/// `off` (the default) does not check. `strict` returns `QUORLOCK_CONTENDED` so that you retry the
-/// transaction. Pass `strict` to the transaction's later fences too. `warn` works like `off`, and emits
-/// one `warned` event.
+/// `off` does not check. `strict` returns `QUORLOCK_CONTENDED` so that you retry the transaction. The
+/// default checks only after a `strict` fence in the same transaction. `warn` works like the default,
+/// and emits one `warned` event.
 ///
 /// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
@@ -86,9 +86,10 @@ pub unsafe extern "C" fn quorlock_guard_fence_with(
         // SAFETY: the caller passes NULL or a NUL-terminated string for each of the four options.
         let read = |name, text| unsafe { read_optional_str(name, text) };
         let dialect = read("dialect", dialect)?.map_or(Ok(Dialect::default()), str::parse)?;
-        let snapshot = read("snapshot", snapshot)?;
-        let mut options = FenceOptions::new(dialect)
-            .snapshot(snapshot.map_or(Ok(SnapshotCheck::default()), str::parse)?);
+        let mut options = FenceOptions::new(dialect);
+        if let Some(check) = read("snapshot", snapshot)? {
+            options = options.snapshot(check.parse()?);
+        }
         if let Some(id) = read("done", done)? {
             options = options.done(id);
         }

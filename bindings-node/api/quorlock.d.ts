@@ -900,8 +900,8 @@ export interface FenceOptions {
     readonly unlessDone?: string | undefined;
     /**
      * Applies if a MySQL transaction reads a snapshot from before the previous holder's commit. `'off'` does not check.
-     * `'strict'` throws `LockContendedError` so that you retry the transaction, and the transaction's later fences must
-     * use it too. `'warn'` works like `'off'`, and emits one warning. Default: `'off'`.
+     * `'strict'` throws `LockContendedError` so that you retry the transaction. The default checks only after a
+     * `'strict'` fence in the same transaction. `'warn'` works like the default, and emits one warning.
      */
     readonly snapshot?: 'warn' | 'strict' | 'off' | undefined;
 }

@@ -14,7 +14,7 @@ pub struct NativeFenceOptions {
     pub dialect: String,
     pub done: Option<String>,
     pub unless_done: Option<String>,
-    pub snapshot: String,
+    pub snapshot: Option<String>,
 }
 
 /// A fence in progress.
@@ -52,7 +52,10 @@ impl NativeFence {
 }
 
 pub(crate) fn fence_options(given: NativeFenceOptions) -> Result<FenceOptions> {
-    let mut options = FenceOptions::new(given.dialect.parse()?).snapshot(given.snapshot.parse()?);
+    let mut options = FenceOptions::new(given.dialect.parse()?);
+    if let Some(check) = given.snapshot {
+        options = options.snapshot(check.parse()?);
+    }
     if let Some(id) = given.done {
         options = options.done(id);
     }

@@ -165,16 +165,18 @@ impl NativeGuard {
         Ok(self.guard.check()?)
     }
 
-    /// Starts a fence. `job` has the name of the running job, and the first ID that it has recorded.
+    #[pyo3(signature = (dialect, done, unless_done, snapshot))]
     fn start_fence(
         &self,
         dialect: &Bound<'_, PyAny>,
         done: Option<&Bound<'_, PyAny>>,
         unless_done: Option<&Bound<'_, PyAny>>,
-        snapshot: &Bound<'_, PyAny>,
+        snapshot: Option<&Bound<'_, PyAny>>,
     ) -> Raising<NativeFence> {
-        let mut options = FenceOptions::new(text("fence.dialect", dialect)?.parse()?)
-            .snapshot(text("fence.snapshot", snapshot)?.parse()?);
+        let mut options = FenceOptions::new(text("fence.dialect", dialect)?.parse()?);
+        if let Some(check) = snapshot {
+            options = options.snapshot(text("fence.snapshot", check)?.parse()?);
+        }
         if let Some(id) = done {
             options = options.done(text("fence.done", id)?);
         }

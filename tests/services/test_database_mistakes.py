@@ -250,6 +250,23 @@ def test_first_strict_fence_does_not_start_the_snapshot(innodb: Database, client
     assert balances(db) == [100, 98]
 
 
+def test_default_fence_checks_only_on_the_connection_of_a_strict_fence(
+    innodb: Database, client: Client
+) -> None:
+    db = bank(innodb)
+    with client.mutex("x") as first, db.connect() as connection, db.connect() as other:
+        connection.cursor().execute("UPDATE accounts SET balance = balance - 1 WHERE id = 1")
+        first.fence(connection.cursor().execute, dialect="mysql", snapshot="strict")
+        other.cursor().execute("SELECT * FROM accounts")
+        debit(client, db, 2)
+        with client.mutex("account:2") as second:
+            with pytest.raises(LockContendedError):
+                second.fence(connection.cursor().execute, dialect="mysql")
+            second.fence(connection.cursor().execute, dialect="mysql", snapshot="off")
+            connection.rollback()
+            second.fence(other.cursor().execute, dialect="mysql")
+
+
 def test_snapshot_that_a_strict_fence_started_is_an_error(innodb: Database, client: Client) -> None:
     db = bank(innodb)
     with client.mutex("x") as first, client.mutex("y") as second, db.connect() as connection:

@@ -70,7 +70,7 @@ class AsyncGuard(Holding):
         dialect: str = "postgresql",
         done: str | None = None,
         unless_done: str | None = None,
-        snapshot: str = "off",
+        snapshot: str | None = None,
     ) -> None:
         """Makes your SQL database reject this transaction if a newer holder has used the database.
 
@@ -86,9 +86,9 @@ class AsyncGuard(Holding):
                 the same for every attempt of the job, and pass it only to the job's last fence.
             unless_done: A job ID to test without recording it, for example before a slow call.
             snapshot: Applies if a MySQL transaction reads a snapshot from before the previous
-                holder's commit. `off` does not check. `strict` raises `LockContendedError`, and the
-                transaction's later fences must use it too. `warn` works like `off`, and logs one
-                warning.
+                holder's commit. `off` does not check. `strict` raises `LockContendedError`. The
+                default checks only after a `strict` fence in the same transaction. `warn` works like
+                the default, and logs one warning.
 
         Raises:
             LeaseLostError: The lock was lost.

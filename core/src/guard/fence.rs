@@ -37,10 +37,25 @@ impl Guard {
     pub fn start_fence(&self, options: FenceOptions) -> Result<Fence> {
         let statements = self.statements_for(&options)?;
         let (context, keys) = (&self.lease().context, &self.lease().held.keys);
-        if options.dialect == Dialect::Mysql && options.snapshot == SnapshotCheck::Warn {
-            context.events.snapshot_warned(keys);
+        let mut strict_holders = Vec::new();
+        if options.dialect == Dialect::Mysql {
+            match (options.snapshot, self.fencing_token()) {
+                (Some(SnapshotCheck::Strict), Some(token)) => {
+                    context.record_strict_fence(self.lease(), token);
+                }
+                (Some(SnapshotCheck::Off), _) => {}
+                _ => strict_holders = context.strict_holders(),
+            }
+            if options.snapshot == Some(SnapshotCheck::Warn) {
+                context.events.snapshot_warned(keys);
+            }
         }
-        Ok(Fence::new(statements, keys.name(), options))
+        Ok(Fence::new(
+            statements,
+            keys.name(),
+            options,
+            &strict_holders,
+        ))
     }
 
     /// Returns the statements of a fence as a fixed list. If one fails, roll back and call [`Guard::fence_error`].

@@ -24,7 +24,7 @@ use crate::protocol::ClientId;
 use crate::quorum::Membership;
 use crate::report::EventEmitter;
 use crate::runtime::{Calls, OnRuntimeLost, ProcessLocal, Pulse, locked};
-use crate::types::{BootTime, Keys};
+use crate::types::{BootTime, FencingToken, Keys};
 
 /// The state that all leases of one client share.
 pub(crate) struct LeaseContext {
@@ -36,6 +36,8 @@ pub(crate) struct LeaseContext {
     /// Locked while a renewal is submitted and while a lease ends, so that no renewal is sent after the release.
     pub(crate) renewal_gate: Mutex<()>,
     renewals: mpsc::UnboundedSender<u64>,
+    /// The token with which each lease last ran a strict MySQL fence, by lease ID.
+    strict_fences: Mutex<HashMap<u64, FencingToken>>,
     /// The watchdog for the application's event loop, and how long the loop may be unresponsive.
     watchdog: Option<(Pulse, Duration)>,
 }
@@ -65,6 +67,7 @@ impl LeaseContext {
             slot_hints: SlotHints::new(client),
             renewal_gate: Mutex::new(()),
             renewals,
+            strict_fences: Mutex::default(),
             watchdog,
         })
     }
@@ -80,6 +83,20 @@ impl LeaseContext {
     pub(super) fn reschedule(&self, lease: &Lease) {
         // The receiver lives as long as this context, unless its runtime has shut down.
         let _ = self.renewals.send(lease.id);
+    }
+
+    /// Records that `lease` runs a strict MySQL fence, which may start its transaction's snapshot.
+    pub(crate) fn record_strict_fence(&self, lease: &Lease, token: FencingToken) {
+        let mut fences = locked(&self.strict_fences);
+        fences.retain(|id, _| self.leases.contains(*id));
+        fences.insert(lease.id, token);
+    }
+
+    /// Returns the tokens of the held leases that have run a strict MySQL fence.
+    pub(crate) fn strict_holders(&self) -> Vec<FencingToken> {
+        let mut fences = locked(&self.strict_fences);
+        fences.retain(|id, _| self.leases.contains(*id));
+        fences.values().copied().collect()
     }
 
     /// Pings the application's event loop, if the client has a watchdog.

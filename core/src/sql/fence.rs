@@ -2,6 +2,7 @@
 //!
 //! With default options, a fence must not change what a correct transaction does. It therefore runs no plain read, which
 //! would start a MySQL snapshot, and a statement fails only if the fence fails too. `SnapshotCheck::Strict` does both.
+//! Its read can start the snapshot, so the later fences of that transaction must check too.
 //! See "SQL tables" in `docs/internals/wire-format.md` for the sequences.
 
 use std::collections::VecDeque;
@@ -12,6 +13,7 @@ use crate::sql::dialect::Dialect;
 use crate::sql::failure::{explain_failure, future_token, is_overflow, rejecting_token};
 use crate::sql::options::{FenceOptions, SnapshotCheck};
 use crate::sql::statements::{LOCK_TABLE, RELEASE, ROLLBACK_TO, SAVEPOINT, Statements};
+use crate::types::FencingToken;
 
 /// A fence in progress. See [`Guard::start_fence`](crate::Guard::start_fence).
 #[must_use = "a fence checks nothing until you run its statements"]
@@ -37,6 +39,8 @@ enum Purpose {
     Run,
     /// Restores the transaction after a failure that the fence has already explained.
     Recover,
+    /// MySQL: fails if a strict fence precedes this fence.
+    TestAfterStrict,
     /// MySQL: fails if the token is stale, or if a row has changed since the snapshot was read.
     StoreIfUnchanged,
     /// MySQL: fails if the snapshot is outdated.
@@ -48,7 +52,13 @@ enum Purpose {
 }
 
 impl Fence {
-    pub(crate) fn new(sql: Statements, resource: &str, options: FenceOptions) -> Self {
+    /// `strict_holders` has the tokens of the held guards whose strict fence may precede this fence.
+    pub(crate) fn new(
+        sql: Statements,
+        resource: &str,
+        options: FenceOptions,
+        strict_holders: &[FencingToken],
+    ) -> Self {
         let mut fence = Fence {
             sql,
             options,
@@ -57,7 +67,7 @@ impl Fence {
             running: None,
             error: None,
         };
-        fence.steps.extend(fence.token_steps());
+        fence.steps.extend(fence.token_steps(strict_holders));
         fence.steps.extend(fence.job_steps());
         fence
     }
@@ -97,7 +107,7 @@ impl Fence {
     }
 
     /// Returns the steps that check for a transaction and store the token.
-    fn token_steps(&self) -> Vec<Step> {
+    fn token_steps(&self, strict_holders: &[FencingToken]) -> Vec<Step> {
         let store = Purpose::Run.of(self.sql.store_token());
         match self.sql.dialect {
             // One savepoint checks for a transaction, and keeps it usable after a repeated job.
@@ -107,15 +117,29 @@ impl Fence {
             Dialect::Postgresql => vec![Purpose::Run.of(LOCK_TABLE), store],
             // SQLite reveals an open transaction only through a statement that fails in it.
             Dialect::Sqlite => vec![store],
-            // If the read is the transaction's first query, the rollback discards the snapshot that it has started.
-            Dialect::Mysql if self.options.snapshot == SnapshotCheck::Strict => vec![
-                Purpose::Run.of(SAVEPOINT),
-                Purpose::Run.of(self.sql.read_snapshot()),
-                Purpose::Run.of(ROLLBACK_TO),
-                Purpose::StoreIfUnchanged.of(self.sql.store_token_if_unchanged()),
-            ],
-            Dialect::Mysql => vec![Purpose::Run.of(SAVEPOINT), Purpose::Run.of(RELEASE), store],
+            Dialect::Mysql if self.options.snapshot == Some(SnapshotCheck::Strict) => {
+                self.strict_steps()
+            }
+            Dialect::Mysql => {
+                let mut steps = vec![Purpose::Run.of(SAVEPOINT), Purpose::Run.of(RELEASE), store];
+                if !strict_holders.is_empty() {
+                    let test = Statements::test_after_strict(strict_holders);
+                    steps.insert(1, Purpose::TestAfterStrict.of(test));
+                }
+                steps
+            }
         }
+    }
+
+    /// Returns the steps that store the token in MySQL unless the snapshot is outdated.
+    fn strict_steps(&self) -> Vec<Step> {
+        // If the read is the transaction's first query, the rollback discards the snapshot that it has started.
+        vec![
+            Purpose::Run.of(SAVEPOINT),
+            Purpose::Run.of(self.sql.read_snapshot()),
+            Purpose::Run.of(ROLLBACK_TO),
+            Purpose::StoreIfUnchanged.of(self.sql.store_token_if_unchanged()),
+        ]
     }
 
     /// Returns the steps that test or record the job ID.
@@ -137,6 +161,11 @@ impl Fence {
         let kind = explained.as_ref().map(Error::kind);
         match step.purpose {
             Purpose::Recover => self.steps.clear(),
+            Purpose::TestAfterStrict if is_overflow(message) => {
+                self.steps = VecDeque::from([Purpose::TestTransaction.of(RELEASE)]);
+                self.steps.extend(self.strict_steps());
+                self.steps.extend(self.job_steps());
+            }
             // The previous holder may also have committed while the upsert waited, which is harmless without a snapshot.
             Purpose::StoreIfUnchanged if is_overflow(message) => self.run_next(vec![
                 Purpose::TestTransaction.of(RELEASE),

@@ -13,7 +13,7 @@ pub struct FenceOptions {
     pub(crate) dialect: Dialect,
     pub(crate) done: Option<String>,
     pub(super) unless_done: Option<String>,
-    pub(crate) snapshot: SnapshotCheck,
+    pub(crate) snapshot: Option<SnapshotCheck>,
 }
 
 /// What a fence does if a MySQL or MariaDB transaction reads a snapshot from before the previous holder's commit.
@@ -23,11 +23,11 @@ pub struct FenceOptions {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SnapshotCheck {
-    /// Works like `Off`, and emits one warning for each client. Use `Strict` or `Off` instead. A check can start the
+    /// Works like a fence without this option, and emits one warning for each client. Use `Strict` or `Off` instead. A check can start the
     /// snapshot itself, so a check that only warns would lose updates.
     Warn,
     /// Fail with `Contended`, so that the caller retries the transaction. If the transaction has already written or
-    /// fenced, the check starts its snapshot, so use `Strict` for the transaction's later fences too.
+    /// fenced, the check starts its snapshot.
     Strict,
     /// Do not check. Use it if the transaction reads nothing before the fence, or reads with `FOR UPDATE`.
     #[default]
@@ -55,9 +55,10 @@ impl FenceOptions {
         self
     }
 
-    /// Sets how the fence handles an outdated snapshot in MySQL and MariaDB.
+    /// Sets how the fence handles an outdated snapshot in MySQL and MariaDB. By default, the fence checks only if a
+    /// guard that is still held has run a `Strict` fence on the same connection.
     pub fn snapshot(mut self, check: SnapshotCheck) -> Self {
-        self.snapshot = check;
+        self.snapshot = Some(check);
         self
     }
 

@@ -69,11 +69,22 @@ impl Statements {
         self.store_token_if(&format!(" AND (@quorlock = '*' OR {is_read})"))
     }
 
-    /// MySQL: saves the versions of the lock's rows in the transaction's snapshot, or `*` if there is no snapshot.
+    /// MySQL: saves the versions of the lock's rows in the transaction's snapshot, or `*` if there is no snapshot. Also
+    /// saves the holder's token for `test_after_strict`.
     pub(super) fn read_snapshot(&self) -> String {
         let (rows, version) = (self.rows(), version());
         let versions = format!("IF({HAS_SNAPSHOT}, GROUP_CONCAT({version}), '*')");
-        format!("SELECT {versions} INTO @quorlock FROM {rows} AND {HAS_SNAPSHOT}")
+        let token = self.token;
+        format!(
+            "SELECT {versions}, {token} INTO @quorlock, @quorlock_strict FROM {rows} AND {HAS_SNAPSHOT}"
+        )
+    }
+
+    /// MySQL: fails if the holder of one of `tokens` was the last to read a snapshot on this connection. Uses no table.
+    pub(super) fn test_after_strict(tokens: &[FencingToken]) -> String {
+        let tokens: Vec<String> = tokens.iter().map(FencingToken::to_string).collect();
+        let is_after = format!("COALESCE(@quorlock_strict, 0) IN ({})", tokens.join(", "));
+        format!("SELECT (1 + ({is_after})) * {} INTO @quorlock", i64::MAX)
     }
 
     /// MySQL: locks the lock's rows without changing them, and creates the missing rows.

@@ -80,7 +80,7 @@ class _Run:
         dialect: str = "postgresql",
         done: str | None = None,
         unless_done: str | None = None,
-        snapshot: str = "off",
+        snapshot: str | None = None,
     ) -> None:
         _check_function(execute)
         self._execute, self._job_id = execute, done or unless_done or ""

@@ -114,7 +114,7 @@ class _NativePair:
         dialect: str,
         done: str | None,
         unless_done: str | None,
-        snapshot: str,
+        snapshot: str | None,
     ) -> NativeFence | _FencePair:
         self.check()
         # The tokens of readers have no order, so the database cannot check them.
