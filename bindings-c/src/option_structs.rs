@@ -147,6 +147,12 @@ pub struct ClientOptions {
     pub local_handover: i32,
     /// Reserved. Keep the value that the `_INIT` macro sets.
     pub reserved: i32,
+    /// Maximum time for which a queued run-once job keeps its lock. If a job's ticket expires in
+    /// the queue, the next ticket for that name lasts twice as long, up to this time. Without this
+    /// option, the default TTL of a ticket grows from 10 minutes to 24 h, and a TTL that you pass
+    /// when publishing does not grow. This option never shortens a TTL that you pass. The unit is
+    /// milliseconds. Range: 10 ms to 24 h.
+    pub ticket_ttl_max_ms: u64,
 }
 
 impl ClientOptions {
@@ -190,11 +196,12 @@ impl ClientOptions {
             label: ptr::null(),
             local_handover: UNSET_FLAG,
             reserved: UNSET_FLAG,
+            ticket_ttl_max_ms: UNSET,
         }
     }
 
     /// Returns the value of each option that is set, with the name under which the engine accepts it.
-    pub(crate) fn values(&self) -> [(&'static str, Option<CValue>); 29] {
+    pub(crate) fn values(&self) -> [(&'static str, Option<CValue>); 30] {
         let unset = Self::unset();
         [
             ("ttl", (self.ttl_ms != unset.ttl_ms).then_some(CValue::Number(self.ttl_ms))),
@@ -226,6 +233,7 @@ impl ClientOptions {
             ("silence_max", (self.silence_max_ms != unset.silence_max_ms).then_some(CValue::Number(self.silence_max_ms))),
             ("label", (self.label != unset.label).then_some(CValue::String(self.label))),
             ("local_handover", (self.local_handover != unset.local_handover).then_some(CValue::Int(self.local_handover))),
+            ("ticket_ttl_max", (self.ticket_ttl_max_ms != unset.ticket_ttl_max_ms).then_some(CValue::Number(self.ticket_ttl_max_ms))),
         ]
     }
 
@@ -242,6 +250,7 @@ impl ClientOptions {
             (offset_of!(Self, silence_ms_max), self.silence_ms_max),
             (offset_of!(Self, hold_max_ms), self.hold_max_ms),
             (offset_of!(Self, silence_max_ms), self.silence_max_ms),
+            (offset_of!(Self, ticket_ttl_max_ms), self.ticket_ttl_max_ms),
         ];
         let aliases = [
             (self.hold_ms_max, self.hold_max_ms),

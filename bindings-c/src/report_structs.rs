@@ -10,7 +10,7 @@ use crate::report_fields::{FieldReader, ReportStruct};
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 24;
+pub(crate) const ABI_VERSION: u32 = 26;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -73,6 +73,9 @@ pub struct CStats {
     /// unfinished firings that a run of this client has overtaken, until they are completed, discarded or
     /// older than the retention.
     pub firings_overdue: u64,
+    /// The number of run-once jobs that this client published again because their ticket had expired in the
+    /// queue. It rises if workers are behind or stopped, or if the queue loses jobs.
+    pub tickets_expired: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -109,6 +112,7 @@ impl ReportStruct for CStats {
             firings_failed: fields.integer("firings_failed"),
             firings_skipped: fields.integer("firings_skipped"),
             firings_overdue: fields.integer("firings_overdue"),
+            tickets_expired: fields.integer("tickets_expired"),
         }
     }
 }

@@ -2178,6 +2178,13 @@ export interface EngineClientOptions {
      */
     readonly hostSilenceMaxMs?: number | undefined;
     /**
+     * Maximum time for which a queued run-once job keeps its lock. If a job's ticket expires in the queue, the next
+     * ticket for that name lasts twice as long, up to this time. Without this option, the default TTL of a ticket grows
+     * from 10 minutes to 24 h, and a TTL that you pass when publishing does not grow. This option never shortens a TTL
+     * that you pass. The unit is milliseconds. Range: 10 ms to 24 h.
+     */
+    readonly ticketTtlMaxMs?: number | undefined;
+    /**
      * Deprecated alias of `holdMaxMs`. Setting both is an error.
      */
     readonly holdMsMax?: number | undefined;
@@ -2864,6 +2871,12 @@ export interface Stats {
      * they are completed, discarded or older than the retention.
      */
     readonly firingsOverdue: number;
+    /**
+     * The number of run-once jobs that this client published again because their ticket had
+     * expired in the queue. It rises if workers are behind or stopped, or if the queue loses
+     * jobs.
+     */
+    readonly ticketsExpired: number;
     /** An alias of `renewalMarginMinMs`, with the same value. */
     readonly renewalMarginMsMin: number | null;
 }

@@ -36,11 +36,12 @@ pub struct NativeClientOptions {
     pub cohort: Option<bool>,
     pub host_silence_max_ms: Option<f64>,
     pub host_silence_ms_max: Option<f64>,
+    pub ticket_ttl_max_ms: Option<f64>,
 }
 
 impl NativeClientOptions {
     /// Returns each field with the name under which the engine accepts it.
-    pub(crate) fn into_values(self) -> [(&'static str, Option<JsValue>); 29] {
+    pub(crate) fn into_values(self) -> [(&'static str, Option<JsValue>); 30] {
         [
             ("ttl", self.ttl_ms.map(JsValue::Number)),
             ("wait", self.wait_ms.map(JsValue::Number)),
@@ -71,6 +72,7 @@ impl NativeClientOptions {
             ("cohort", self.cohort.map(JsValue::Boolean)),
             ("silence_max", self.host_silence_max_ms.map(JsValue::Number)),
             ("hostSilenceMsMax", self.host_silence_ms_max.map(JsValue::Number)),
+            ("ticket_ttl_max", self.ticket_ttl_max_ms.map(JsValue::Number)),
         ]
     }
 }

@@ -172,6 +172,13 @@ export interface EngineClientOptions {
    */
   readonly hostSilenceMaxMs?: number | undefined
   /**
+   * Maximum time for which a queued run-once job keeps its lock. If a job's ticket expires in the queue, the next
+   * ticket for that name lasts twice as long, up to this time. Without this option, the default TTL of a ticket grows
+   * from 10 minutes to 24 h, and a TTL that you pass when publishing does not grow. This option never shortens a TTL
+   * that you pass. The unit is milliseconds. Range: 10 ms to 24 h.
+   */
+  readonly ticketTtlMaxMs?: number | undefined
+  /**
    * Deprecated alias of `holdMaxMs`. Setting both is an error.
    */
   readonly holdMsMax?: number | undefined
@@ -216,6 +223,7 @@ export const CLIENT_SPECS: readonly OptionSpec[] = [
   { name: 'assumeFresh', type: 'boolean', field: 'assume_fresh' },
   { name: 'localHandover', type: 'boolean', field: 'cohort', alias: 'cohort' },
   { name: 'hostSilenceMaxMs', type: 'number', field: 'silence_ms_max', alias: 'hostSilenceMsMax' },
+  { name: 'ticketTtlMaxMs', type: 'number', field: 'ticket_ttl_max_ms' },
 ]
 
 /** The engine's options for every call that acquires a lock. */

@@ -384,6 +384,12 @@ export interface Stats {
    * they are completed, discarded or older than the retention.
    */
   readonly firingsOverdue: number
+  /**
+   * The number of run-once jobs that this client published again because their ticket had
+   * expired in the queue. It rises if workers are behind or stopped, or if the queue loses
+   * jobs.
+   */
+  readonly ticketsExpired: number
   /** An alias of `renewalMarginMinMs`, with the same value. */
   readonly renewalMarginMsMin: number | null
 }

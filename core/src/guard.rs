@@ -161,7 +161,7 @@ impl Guard {
     /// Returns true if the lock was adopted from a ticket, and so has been held continuously since the publisher
     /// acquired it. Returns false if `relock` had to acquire it again.
     pub fn is_adopted(&self) -> bool {
-        self.lease().held.adopted().is_some()
+        self.lease().is_adopted()
     }
 
     /// Returns true if this guard belongs to a [`Once`](crate::Once) job. Releasing such a guard records the job as

@@ -134,6 +134,11 @@ class ClientOptions(TypedDict, total=False):
     after the client acquired the mutex from the servers. If no other client is waiting, they can
     continue for up to 50 ms in total. While other clients are waiting, there are at most 16 handovers
     in a row. Each holder still gets a new fencing token. Default: ``True``."""
+    ticket_ttl_max: Span | None
+    """Maximum time for which a queued run-once job keeps its lock. If a job's ticket expires in the
+    queue, the next ticket for that name lasts twice as long, up to this time. Without this option, the
+    default TTL of a ticket grows from 10 minutes to 24 h, and a TTL that you pass when publishing does
+    not grow. This option never shortens a TTL that you pass. Range: 10 ms to 24 h."""
     timeout: Span | None
     """Deprecated alias of ``wait``. Setting both is an error."""
     owner: str | None

@@ -399,6 +399,10 @@ class Stats:
     Also counts the unfinished firings that a run of this client has overtaken, until they are
     completed, discarded or older than the retention.
     """
+    tickets_expired: int = 0
+    """The number of run-once jobs that this client published again because their ticket had expired
+    in the queue. It rises if workers are behind or stopped, or if the queue loses jobs.
+    """
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> Stats:
@@ -426,6 +430,7 @@ class Stats:
             firings_failed=fields["firings_failed"],
             firings_skipped=fields["firings_skipped"],
             firings_overdue=fields["firings_overdue"],
+            tickets_expired=fields["tickets_expired"],
         )
 
 

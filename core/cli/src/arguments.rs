@@ -465,6 +465,7 @@ mod tests {
         ("cohort", "the process has only one waiter"),
         ("waiters_max", "the process has only one waiter"),
         ("renew", "the lock is always renewed while the command runs"),
+        ("ticket_ttl_max", "the command publishes no run-once jobs"),
         ("on_event", "takes Rust code"),
         ("pulse", "takes Rust code"),
         ("runtime", "takes Rust code"),

@@ -4,7 +4,7 @@
 //! most one adopter succeeds. If concurrent adopters split the votes, each rolls back and retries after a random pause.
 //!
 //! With the `relock` option, an expired ticket is not an error. The lock is acquired normally, and the ticket is then
-//! checked again, so that a redelivered job does not run twice.
+//! checked again, so that a redelivered job does not run twice. For a run-once ticket, see also `takeover.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +12,28 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::acquire::acquisition::{LockRequest, acquire};
+use crate::acquire::takeover::{Takeover, take_over, until_queued};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
 use crate::lease::{Lease, Share};
 use crate::quorum::{
-    AdoptFailReason, AdoptFailure, FailReason, GRANTED_TOO_LATE, VoteFailure, adopt as try_once,
-    completion_marks, no_quorum_message, register_worker, retry_on_slow_nodes,
+    AdoptFailReason, AdoptFailure, FailReason, GRANTED_TOO_LATE, HeldLock, VoteFailure,
+    adopt as try_once, clear_displaced, clear_expiries, completion_marks, is_displaced,
+    mark_displaced, no_quorum_message, register_worker, retry_on_slow_nodes,
 };
 use crate::types::{InjectedBug, Keys, RwState, Ticket};
 
 /// How long an adoption without `relock` is retried at most, for example while several adopters split the votes.
 const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// How many times a run-once job starts over if a lock that looked free is held, usually by a new publisher.
+const LOST_RACES_MAX: u32 = 3;
+
 /// Takes over the lock of `ticket`. With `relock`, acquires the lock again if the ticket has expired.
 pub(crate) async fn adopt(
     engine: Arc<Engine>,
-    (keys, options): (Keys, LeaseOptions),
+    (keys, mut options): (Keys, LeaseOptions),
     ticket: Ticket,
     relock: bool,
 ) -> Result<Share> {
@@ -40,6 +45,10 @@ pub(crate) async fn adopt(
     };
     let connected_by = Instant::now() + nodes.env.settings.connect_timeout;
     nodes.current().wait_connected(connected_by).await;
+    // Even a call that does not wait may take one node timeout, and a live publisher needs much less for its send.
+    let takeover_deadline =
+        deadline.max(Instant::now() + nodes.env.settings.node_timeout(options.ttl));
+    let (mut was_displaced, mut lost_races) = (false, 0);
     let report_failure = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
         let error = error
             .with_operation("adopt")
@@ -86,6 +95,9 @@ pub(crate) async fn adopt(
                         Vec::new(),
                     ));
                 }
+                if ticket.is_once() {
+                    clear_expiries(&list, &keys);
+                }
                 let waited = nodes.env.clock.now().since(started);
                 engine.events.adopted(&keys, waited, attempts);
                 return Ok(share);
@@ -95,20 +107,42 @@ pub(crate) async fn adopt(
         if let Err(closed) = engine.calls.check_open() {
             return Err(report_failure(closed, attempts, failure.outcomes));
         }
-        if relock
-            && matches!(
-                failure.reason,
-                AdoptFailReason::Expired | AdoptFailReason::Overtaken
-            )
-        {
-            let share = Box::pin(reacquire(&engine, &keys, &ticket, options, deadline)).await?;
-            match Box::pin(become_worker(&engine, &share)).await {
-                Ok(()) => return Ok(share),
-                // Dropping the share releases the lock without marking the ticket as spent.
-                Err(rejected) => failure = rejected,
+        if matches!(failure.reason, AdoptFailReason::Stranded) {
+            mark_displaced(&list, &keys, &ticket, None);
+        }
+        let is_gone = failure.reason.is_lock_gone();
+        if is_gone && ticket.is_once() && !relock && !was_displaced {
+            was_displaced = Box::pin(is_displaced(&list, &keys, &ticket)).await;
+            // The caller does not expect a wait for the lock.
+            options.wait = Duration::ZERO;
+        }
+        let mut retry_until = None;
+        if is_gone && (relock || was_displaced) {
+            let deadlines = (deadline, takeover_deadline);
+            let relocking = lock_again(&engine, (&keys, options), &ticket, &failure, deadlines);
+            match Box::pin(relocking).await {
+                Ok(Some(share)) => match Box::pin(become_worker(&engine, &share, &ticket)).await {
+                    Ok(()) => return Ok(share),
+                    // Dropping the share releases the lock without marking the ticket as spent.
+                    Err(rejected) => failure = rejected,
+                },
+                Ok(None) => retry_until = Some(takeover_deadline),
+                Err(error) if error.kind() != ErrorKind::Contended => return Err(error),
+                Err(_)
+                    if ticket.is_once()
+                        && failure.blockers.is_empty()
+                        && lost_races < LOST_RACES_MAX =>
+                {
+                    lost_races += 1;
+                    retry_until = Some(takeover_deadline);
+                }
+                Err(_) if was_displaced => failure.reason = AdoptFailReason::Adopted,
+                Err(error) => return Err(error),
             }
         }
-        let AdoptFailure { reason, outcomes } = failure;
+        let AdoptFailure {
+            reason, outcomes, ..
+        } = failure;
         let is_retryable = match &reason {
             AdoptFailReason::NoQuorum(
                 FailReason::Misconfigured(_) | FailReason::Vote(VoteFailure::Permanent),
@@ -116,16 +150,18 @@ pub(crate) async fn adopt(
             AdoptFailReason::NoQuorum(_) => true,
             _ => false,
         };
-        if !is_retryable || Instant::now() >= deadline {
+        let may_retry = is_retryable && Instant::now() < deadline;
+        let Some(retry_until) = retry_until.or(may_retry.then_some(deadline)) else {
             return Err(report_failure(
                 rejection_error(reason, &outcomes),
                 attempts,
                 outcomes,
             ));
-        }
+        };
         // The rollback is queued ahead of the next attempt. Jitter lets one of the adopters win.
         let backoff = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
-        sleep_until(deadline.min(Instant::now() + backoff / 4 + nodes.env.jitter(backoff))).await;
+        sleep_until(retry_until.min(Instant::now() + backoff / 4 + nodes.env.jitter(backoff)))
+            .await;
         if !nodes.env.bugs.has(InjectedBug::AdoptWithOneToken) {
             token = nodes.env.fresh_token();
         }
@@ -139,6 +175,33 @@ fn unanswered(error: &AdoptFailure) -> Option<&[NodeOutcome]> {
         AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Unavailable))
     );
     is_unanswered.then_some(&error.outcomes)
+}
+
+/// Gets the lock of an expired ticket after the adoption `failure`. Returns `None` if the caller should start over,
+/// which happens only for a run-once ticket.
+async fn lock_again(
+    engine: &Arc<Engine>,
+    (keys, options): (&Keys, LeaseOptions),
+    ticket: &Ticket,
+    failure: &AdoptFailure,
+    (deadline, takeover_deadline): (Instant, Instant),
+) -> Result<Option<Share>> {
+    if !ticket.is_once() {
+        return reacquire(engine, keys, ticket, options, deadline)
+            .await
+            .map(Some);
+    }
+    let takeover = take_over(engine, (keys, options), ticket, &failure.blockers).await;
+    match takeover.map_err(|closed| closed.with_operation("adopt").with_resource(keys.name()))? {
+        Takeover::Done(share) => return Ok(Some(share)),
+        Takeover::Undecided if Instant::now() < takeover_deadline => return Ok(None),
+        Takeover::Undecided | Takeover::NotQueued => {}
+    }
+    tokio::select! {
+        biased;
+        share = reacquire(engine, keys, ticket, options, deadline) => share.map(Some),
+        () = until_queued(engine, keys, ticket, deadline) => Ok(None),
+    }
 }
 
 /// Acquires the lock of an expired ticket, waiting until `deadline`. Releasing the lock marks the ticket as spent.
@@ -168,21 +231,36 @@ async fn reacquire(
 }
 
 /// Checks the ticket again now that we hold the lock: another worker may have completed the job, or be running it.
-async fn become_worker(engine: &Engine, share: &Share) -> Result<(), AdoptFailure> {
+async fn become_worker(
+    engine: &Engine,
+    share: &Share,
+    ticket: &Ticket,
+) -> Result<(), AdoptFailure> {
     if engine.env.bugs.has(InjectedBug::RelockChecksTooEarly) {
         return Ok(());
     }
     let (list, _voting) = engine.membership.current_for_vote();
-    let held = &share.lease.held;
+    // After a takeover, `held.ttl` covers the queued ticket's TTL, which the restart guard must not record.
+    let held = &HeldLock {
+        ttl: share.lease.options.ttl,
+        ..share.lease.held.clone()
+    };
     let round = || register_worker(&list, held);
     retry_on_slow_nodes(&list, held.ttl, round, unanswered).await?;
-    match share.lease.is_held() {
-        true => Ok(()),
-        false => Err(AdoptFailure {
+    if !share.lease.is_held() {
+        return Err(AdoptFailure {
             reason: AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
             outcomes: Vec::new(),
-        }),
+            blockers: Vec::new(),
+        });
     }
+    if ticket.is_once() {
+        clear_displaced(&list, &held.keys, ticket);
+    }
+    if engine.env.bugs.has(InjectedBug::TakeoverResetsExpiries) {
+        clear_expiries(&list, &held.keys);
+    }
+    Ok(())
 }
 
 fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
@@ -207,7 +285,7 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
             TicketState::Expired,
             "the ticket has expired, and another client holds the lock. Acquire the lock again",
         ),
-        AdoptFailReason::Expired => not_held(
+        AdoptFailReason::Expired | AdoptFailReason::Stranded => not_held(
             TicketState::Expired,
             "the ticket has expired or was released. It is also possible that this client and the ticket's publisher \
              use different nodes or key prefixes. Acquire the lock again only if those settings match. Otherwise, \

@@ -19,7 +19,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result};
 use crate::quorum::{
     Holder, LockReading, NodeSet, delete_holder, failures, free_ticket, no_quorum_message,
-    read_lock, read_ticket_note, swap_owner,
+    read_lock, swap_owner,
 };
 use crate::report::{BreakOutcome, BreakReport, ListedHolder};
 use crate::types::{BreakNotice, Keys, Mode, PERMITS_MAX, Ticket};
@@ -154,7 +154,7 @@ impl Breaker<'_> {
     /// Returns the report's entry for each of `holders`, and whether that holder is a ticket.
     async fn describe(&self, holders: &[Holder]) -> Vec<(ListedHolder, bool)> {
         let nodes = self.nodes;
-        let notes = join_all(holders.iter().map(|holder| read_ticket_note(nodes, holder))).await;
+        let notes = join_all(holders.iter().map(|holder| holder.ticket(nodes))).await;
         let now = nodes.env.clock.wall_micros();
         let entry = |(holder, is_ticket): (&Holder, bool)| {
             let voters = nodes.not_guarded(&holder.keys);
@@ -279,7 +279,7 @@ impl Breaker<'_> {
     /// Makes one attempt to break `holder`. The result includes the outcomes of the nodes that failed.
     async fn break_holder(&self, holder: &Holder, reading: &LockReading) -> Vec<NodeOutcome> {
         if !self.options.force
-            && let Some(ticket) = read_ticket_note(self.nodes, holder).await
+            && let Some(ticket) = holder.ticket(self.nodes).await
         {
             return self.free(&ticket).await;
         }

@@ -9,6 +9,7 @@
 //! | `acquisition`, `errors` | The state of one call, its attempts and its error |
 //! | `exclusive`, `permits`, `readers` | Which callers of a client contact the nodes, for each kind of admission |
 //! | `wait`, `without_waiting` | The attempts of a call that waits, and of a call that does not |
+//! | `publisher`, `adopt`, `takeover` | The calls of a job's publisher and of its worker |
 //! | `waiter`, `heartbeat`, `stale_key`, `write_intents` | A position in the queue on the nodes |
 
 mod acquisition;
@@ -21,6 +22,7 @@ mod permits;
 mod publisher;
 mod readers;
 mod stale_key;
+mod takeover;
 mod upgrade;
 mod wait;
 mod waiter;

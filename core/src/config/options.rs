@@ -171,6 +171,14 @@ options! {
             // Rust passes it to `ClientBuilder::pulse`.
             rustdoc: hidden,
         }
+
+        /// Maximum time for which a queued run-once job keeps its lock. If a job's ticket expires in the queue, the next
+        /// ticket for that name lasts twice as long, up to this time. Without this option, the default TTL of a ticket
+        /// grows from 10 minutes to 24 h, and a TTL that you pass when publishing does not grow. This option never
+        /// shortens a TTL that you pass.
+        ticket_ttl_max(Duration) -> Option<Duration> {
+            field: "ticket_ttl_max_ms", min: [10 ms], max: [24 h],
+        }
     }
 
     acquire {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::config::options::AcquireOptions;
+use crate::config::options::{AcquireOptions, Settings};
+use crate::config::settings::LeaseOptions;
 use crate::error::Result;
 use crate::types::Ttl;
 
@@ -12,7 +13,7 @@ use crate::types::Ttl;
 #[must_use]
 pub struct PublishOptions {
     ticket_ttl: Option<Duration>,
-    delay: Duration,
+    pub(crate) delay: Duration,
     expires: Option<Duration>,
     pub(crate) acquire: AcquireOptions,
     pub(crate) is_retry: bool,
@@ -25,7 +26,8 @@ impl PublishOptions {
     }
 
     /// Sets how long the job keeps its lock while it waits for a worker, from 10 ms to 24 h. If the lock's own TTL is
-    /// longer, that TTL is used. Default: the lock's TTL, or 10 minutes for a run-once job.
+    /// longer, that TTL is used. Default: the lock's TTL. For a run-once job, the default is 10 minutes, and doubles
+    /// each time a ticket expires in the queue. See [`ClientBuilder::ticket_ttl_max`](crate::ClientBuilder::ticket_ttl_max).
     pub fn ticket_ttl(mut self, ttl: Duration) -> Self {
         self.ticket_ttl = Some(ttl);
         self
@@ -58,15 +60,29 @@ impl PublishOptions {
         self
     }
 
-    /// Returns the TTL of the ticket for a lock whose own TTL is `lock_ttl`.
-    pub(crate) fn resolve_ticket_ttl(&self, lock_ttl: Ttl, is_once: bool) -> Result<Ttl> {
+    /// Returns the TTL of the ticket for a lease with the options `lease` and the current TTL `lock_ttl`. `expiries` is
+    /// the number of the lock's tickets that have expired in a row.
+    pub(crate) fn resolve_ticket_ttl(
+        &self,
+        settings: &Settings,
+        (lease, lock_ttl): (&LeaseOptions, Ttl),
+        expiries: u32,
+    ) -> Result<Ttl> {
         let field = "detach.ttl_ms";
-        let queue_wait = match self.ticket_ttl {
-            Some(ttl) => Ttl::from_duration(field, ttl)?,
-            None if is_once => Ttl::TEN_MINUTES,
-            None => lock_ttl,
+        let explicit = self.ticket_ttl.map(|ttl| Ttl::from_duration(field, ttl));
+        let explicit = explicit.transpose()?.map(Ttl::as_duration);
+        let queue_wait = match lease.once_retention_ms {
+            None => explicit.unwrap_or(lock_ttl.as_duration()),
+            Some(_) => {
+                let mut ttl = explicit.unwrap_or(Ttl::TEN_MINUTES.as_duration());
+                if expiries > 0 {
+                    ttl = ttl.max(lock_ttl.as_duration()) * 2u32.saturating_pow(expiries);
+                }
+                let max = explicit.max(settings.ticket_ttl_max);
+                ttl.min(max.unwrap_or(Ttl::MAX.as_duration()))
+            }
         };
-        let total = queue_wait.as_duration().saturating_add(self.delay);
+        let total = queue_wait.saturating_add(self.delay);
         let total = total.min(self.expires.unwrap_or(total));
         Ttl::from_duration(
             field,

@@ -283,6 +283,7 @@ impl AcquireOptions {
             once_retention_ms: None,
             firing_ms: None,
             is_publisher: false,
+            is_takeover: false,
             reports_job_time: false,
             queue_score: None,
             is_background: self.is_background,
@@ -332,6 +333,8 @@ pub struct LeaseOptions {
     pub firing_ms: Option<u64>,
     /// Whether the lock is acquired in order to publish a job. The owner token shows that to other publishers.
     pub is_publisher: bool,
+    /// Whether a worker took the lock from the ticket of another queued job.
+    pub is_takeover: bool,
     /// Whether the release reports the holding time to the line of requeued jobs.
     pub reports_job_time: bool,
     /// The caller's score in the wait queue, in place of its arrival time. In microseconds on the queue node's clock.

@@ -151,9 +151,9 @@ impl Lease {
         Arc::clone(locked(&self.state).nodes.next(current))
     }
 
-    /// Returns true if background renewal is on and has not reached `renewals_max`.
+    /// Returns true if background renewal is on, and has neither reached `renewals_max` nor stopped for a send.
     pub(super) fn auto_renews(&self, state: &State) -> bool {
-        self.options.renew && state.renewals < self.options.renewals_max
+        self.options.renew && state.renewals < self.options.renewals_max && !self.expires_in_send()
     }
 
     /// Returns the TTL for a background renewal. A lease without auto-renewal is renewed only to migrate, so it

@@ -49,6 +49,7 @@ use crate::config::LeaseOptions;
 use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::lease::local_handover::LocalHandover;
 use crate::lease::migration::LeaseNodes;
+use crate::lease::offer::Offer;
 use crate::lease::release::{End, LossCallback};
 use crate::node::{Node, VoteStatus};
 use crate::protocol::HistoryChange;
@@ -56,7 +57,7 @@ use crate::quorum::{
     Acquired, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released, Sent,
 };
 use crate::runtime::{locked, run_user_callback};
-use crate::types::{BootTime, BreakNotice, FencingToken, Mode, RwState, Ticket, Ttl};
+use crate::types::{BootTime, BreakNotice, FencingToken, Mode, RwState, Ttl};
 
 /// A held lock, shared by its guards and the renewal task.
 pub(crate) struct Lease {
@@ -120,7 +121,7 @@ struct State {
     /// keys, even on nodes that did not have them.
     offered_ttl: Option<Ttl>,
     /// The ticket that the holder is sending to a broker. See `offer.rs`.
-    offer: Option<Box<Ticket>>,
+    offer: Option<Box<Offer>>,
     /// The holder's entry in this client's queue for the lock. The entry is kept while the lock is held.
     local_waiter: Option<LocalWaiter>,
     /// How the holder ended the lease: by releasing, abandoning or detaching it.
@@ -291,6 +292,11 @@ impl Lease {
     /// Returns the node list whose majority confirmed the lease.
     pub(crate) fn nodes(&self) -> Arc<NodeSet> {
         Arc::clone(locked(&self.state).nodes.nodes())
+    }
+
+    /// Returns true if the lock has been held continuously since the publisher of its ticket acquired it.
+    pub(crate) fn is_adopted(&self) -> bool {
+        self.held.adopted().is_some() && !self.options.is_takeover
     }
 
     /// Returns true if the lease is valid now. Takes no lock and does no I/O. Returns false in a forked child.
@@ -508,7 +514,7 @@ impl Lease {
         }
         if self.is_offered() {
             // The usual cause is that a worker has adopted the ticket, and no work runs under this lease.
-            return;
+            return self.lose_offer(state, loss);
         }
         // Use a separate task, because a callback may call into this lease, whose state is locked here.
         let (events, keys) = (Arc::clone(&self.context.events), self.held.keys.clone());

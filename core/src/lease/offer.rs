@@ -1,8 +1,8 @@
 //! Passes a lease to a job in two steps, so that the nodes never show a queued job that the broker does not have.
 //!
-//! 1. *Offering* creates the ticket, without I/O. The lease keeps its own TTL and is still renewed, so it expires soon
-//!    if the publisher dies. A worker may adopt the ticket at any time, so the guard no longer holds the lock, and a
-//!    loss is not reported.
+//! 1. *Offering* creates the ticket, without I/O. The lease keeps its own TTL, so it expires soon if the publisher dies.
+//!    A run-once lease is no longer renewed, so it also expires if the send hangs. A worker may adopt the ticket at any
+//!    time, so the guard no longer holds the lock, and a loss is not reported.
 //! 2. *Confirming* follows the send. It ends the lease, stores the ticket note, gives the keys the ticket's TTL, and
 //!    retires the ticket from which the lease came.
 //!
@@ -15,19 +15,26 @@ use tracing::warn;
 
 use crate::config::PublishOptions;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::lease::Lease;
 use crate::lease::release::End;
+use crate::lease::{Lease, State};
 use crate::protocol::Renewal;
 use crate::quorum::{
-    LeaseStatus, LeaseVotes, Loss, RenewalRound, no_quorum_message, retry_on_slow_nodes,
-    store_ticket_note,
+    Expiries, LeaseStatus, LeaseVotes, Loss, RenewalRound, mark_displaced, no_quorum_message,
+    nodes_with_mark, retry_on_slow_nodes, store_expiries, store_ticket_note,
 };
 use crate::runtime::{CallStyle, Pending, locked};
 use crate::types::{BootTime, InjectedBug, Ticket, TicketId};
 
-/// The first sentence of every error from a confirmation.
+/// The first sentence of most errors from a confirmation.
 const UNCONFIRMED: &str = "the job was sent, but its lock may expire while the job is queued, and a duplicate can then \
                            be published";
+
+/// A job that the holder is sending to a broker.
+pub(super) struct Offer {
+    ticket: Ticket,
+    /// The lock's expiry record, if the publisher has read it.
+    expiries: Option<Expiries>,
+}
 
 impl Lease {
     /// Returns true from the moment at which the holder has created a ticket to send.
@@ -37,11 +44,37 @@ impl Lease {
 
     /// Returns the ticket that [`Lease::offer`] has created.
     pub(crate) fn offered_ticket(&self) -> Option<Ticket> {
-        locked(&self.state).offer.as_deref().cloned()
+        let state = locked(&self.state);
+        state.offer.as_ref().map(|offer| offer.ticket.clone())
+    }
+
+    /// Returns true if the lease is not renewed because its job is being sent. Only a run-once lock can allow that:
+    /// if another publisher then sends a second job, the work still runs once.
+    pub(super) fn expires_in_send(&self) -> bool {
+        let bugs = &self.context.nodes.env.bugs;
+        self.is_offered()
+            && self.options.once_retention_ms.is_some()
+            && !bugs.has(InjectedBug::SendingPublisherRenews)
+    }
+
+    /// Keeps the offered ticket usable if the lease has expired because the send is slow.
+    pub(super) fn lose_offer(&self, state: &State, loss: Loss) {
+        let is_slow = loss == Loss::Expired && self.expires_in_send();
+        if let Some(offer) = state.offer.as_ref().filter(|_| is_slow) {
+            let (nodes, keys) = (Arc::clone(state.nodes.nodes()), self.held.keys.clone());
+            let ticket = offer.ticket.clone();
+            let marking = async move { mark_displaced(&nodes, &keys, &ticket, None) };
+            self.context.nodes.env.spawn(marking);
+        }
     }
 
     /// Creates the ticket for a job. Fails if the holder is no longer `holder_id`.
-    pub(crate) fn offer(&self, holder_id: u32, options: &PublishOptions) -> Result<Ticket> {
+    pub(crate) fn offer(
+        &self,
+        holder_id: u32,
+        options: &PublishOptions,
+        expiries: Option<Expiries>,
+    ) -> Result<Ticket> {
         if self.options.firing_ms.is_some() {
             let message = "belongs to a schedule's firing, which cannot be passed to a worker. Publish the job with \
                            a separate lock";
@@ -49,10 +82,15 @@ impl Lease {
         }
         self.check_not_reentered("publishing it")?;
         let once_retention_ms = self.options.once_retention_ms;
-        let ttl = options.resolve_ticket_ttl(self.ttl(), once_retention_ms.is_some())?;
         let env = &self.context.nodes.env;
+        let doublings = expiries.filter(|_| !env.bugs.has(InjectedBug::TicketNeverGrows));
+        let doublings = doublings.unwrap_or_default().count;
+        let ttl =
+            options.resolve_ticket_ttl(&env.settings, (&self.options, self.ttl()), doublings)?;
+        // Other copies of a run-once job do not take over a retry's ticket, and so respect its delay.
+        let is_retry = options.is_retry || once_retention_ms.is_some() && !options.delay.is_zero();
         let id = match &self.held.ticket {
-            Some(spent) if options.is_retry && !spent.ticket.is_once() => {
+            Some(spent) if is_retry && !spent.ticket.is_once() => {
                 spent.ticket.next_attempt(&*env.entropy)
             }
             _ => TicketId::published_by(&self.held.token),
@@ -67,7 +105,10 @@ impl Lease {
             drop(state);
             return Err(self.ended_error());
         }
-        state.offer = Some(Box::new(ticket.clone()));
+        state.offer = Some(Box::new(Offer {
+            ticket: ticket.clone(),
+            expiries,
+        }));
         self.is_offered.store(true, Ordering::Release);
         let callbacks = std::mem::take(&mut state.on_lost);
         drop(state);
@@ -104,6 +145,15 @@ impl Lease {
                 },
                 // A worker has adopted the ticket.
                 LeaseStatus::Lost(Loss::Majority) => return Ok(()),
+                LeaseStatus::Lost(Loss::Expired) if lease.expires_in_send() => {
+                    // Without renewals, the lease does not notice an adoption.
+                    if nodes_with_mark(&lease.nodes(), &lease.held.keys, ticket.id).await != 0 {
+                        return Ok(());
+                    }
+                    let message = "the job was sent, but sending took longer than the lock's TTL, so a second job can \
+                                   be published. Only one of them completes the work";
+                    Error::new(ErrorKind::LeaseLost, message)
+                }
                 LeaseStatus::Lost(loss) => {
                     Error::new(ErrorKind::LeaseLost, format!("{UNCONFIRMED}: {loss}"))
                 }
@@ -126,6 +176,22 @@ impl Lease {
     /// Gives the keys the TTL of `ticket`, unless a worker has adopted it. `deadline` is the end of the lease.
     async fn extend_to(&self, ticket: &Ticket, deadline: BootTime) -> Result<(), Vec<NodeOutcome>> {
         let (nodes, ttl) = (self.nodes(), self.ttl());
+        if ticket.is_once() {
+            let expiries = locked(&self.state)
+                .offer
+                .as_ref()
+                .and_then(|offer| offer.expiries);
+            // The record comes before the long TTL, so that it shows the expiry no later than the keys do.
+            store_expiries(
+                &nodes,
+                &self.held.keys,
+                ticket,
+                expiries.map(|expiries| expiries.count),
+            );
+            if expiries.is_some_and(|expiries| expiries.includes_latest) {
+                self.context.events.ticket_expired(&self.held.keys);
+            }
+        }
         let round = || async {
             // The note comes first. Other publishers would wait for a key that has a long TTL and no note.
             store_ticket_note(&nodes, &self.held.keys, ticket);

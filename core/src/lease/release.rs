@@ -19,7 +19,8 @@ use crate::lease::local_queue::LocalWaiter;
 use crate::lease::{Lease, State};
 use crate::protocol::TurnAction;
 use crate::quorum::{
-    Cleanup, LeaseStatus, Loss, Released, release_outcome, report_turn, start_release,
+    Cleanup, LeaseStatus, Loss, Released, clear_expiries, release_outcome, report_turn,
+    start_release,
 };
 use crate::runtime::{locked, return_to_engine};
 use crate::types::{BootTime, FencingToken, InjectedBug};
@@ -402,6 +403,15 @@ impl Lease {
         }
         if let Some(run) = run {
             self.report_end(&nodes, &run, end == End::Released);
+        }
+        // An adoption has already cleared the record.
+        let completes_once_ticket = self.options.once_retention_ms.is_some()
+            && held
+                .ticket
+                .as_ref()
+                .is_some_and(|spent| spent.written_job().is_some());
+        if completes_once_ticket && !self.is_adopted() {
+            clear_expiries(&nodes, &held.keys);
         }
         let cleanup = start_release(&nodes, &held);
         if self.options.reports_job_time {

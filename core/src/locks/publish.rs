@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join;
 use tokio::time::Instant;
 
 use crate::acquire::{LockRequest, acquire_for_publishing};
@@ -15,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::guard::Guard;
 use crate::locks::lock::Lock;
 use crate::locks::once::{Once, granted_too_late, is_done};
+use crate::quorum::{Expiries, read_expiries};
 use crate::runtime::{CallStyle, Pending, forked_error};
 use crate::types::{InjectedBug, Ticket};
 
@@ -77,7 +79,11 @@ impl Once {
     ///
     /// The worker's release records the job as done. The job is then neither published nor run again during its
     /// retention, even if a ticket expired and a second job was published. If the worker abandons its guard, the job
-    /// can be published again. The ticket is valid for 10 minutes by default.
+    /// can be published again.
+    ///
+    /// The ticket is valid for 10 minutes by default. If it expires in the queue, the next ticket lasts twice as long,
+    /// and the first job that reaches a worker with `relock` takes the lock from the queued one. The lock is not renewed
+    /// during `send`, so a send that hangs blocks other publishers for only one TTL.
     ///
     /// # Errors
     /// Same as [`Lock::publish`].
@@ -127,13 +133,18 @@ impl Guard {
     /// [`Lock::start_publish`].
     #[doc(hidden)]
     pub fn offer_ticket(&self, options: &PublishOptions) -> Result<Ticket> {
+        self.offer_after(options, None)
+    }
+
+    /// Offers a ticket whose TTL depends on the `expiries` of earlier tickets.
+    fn offer_after(&self, options: &PublishOptions, expiries: Option<Expiries>) -> Result<Ticket> {
         if self.is_stale() {
             return Err(forked_error());
         }
         // Read the ID before the check. If the check passes, the ID was still this guard's.
         let holder_id = self.lease().holder_id();
         self.check_for("publish")?;
-        let offered = self.lease().offer(holder_id, options);
+        let offered = self.lease().offer(holder_id, options, expiries);
         offered.map_err(|error| self.lease().annotate("publish", error))
     }
 
@@ -221,7 +232,7 @@ fn start_publish(
 ) -> Pending<Option<Guard>> {
     let ready = ready.and_then(|(request, lease)| {
         // Reject an invalid TTL before any I/O.
-        options.resolve_ticket_ttl(lease.ttl, lease.once_retention_ms.is_some())?;
+        options.resolve_ticket_ttl(client.settings(), (&lease, lease.ttl), 0)?;
         Ok((request, lease))
     });
     let call = ("try_acquire", Some(name));
@@ -244,10 +255,19 @@ async fn acquire_and_offer(
     };
     // From here on, dropping the guard releases the lock without recording the job.
     let guard = Guard::new(&engine, share);
+    let mut expiries = None;
     if lease.once_retention_ms.is_some() {
-        let call = ("publish", Instant::now());
-        match is_done(&engine, &keys, &lease.done_mark(), Some(&guard), call).await? {
-            Some(false) => {}
+        let (nodes, mark) = (engine.membership.current(), lease.done_mark());
+        let checking = is_done(
+            &engine,
+            &keys,
+            &mark,
+            Some(&guard),
+            ("publish", Instant::now()),
+        );
+        let (record, is_done) = join(read_expiries(&nodes, &keys), checking).await;
+        match is_done? {
+            Some(false) => expiries = Some(record),
             Some(true) => return guard.start_abandon().await.map(|()| None),
             None => return Err(granted_too_late(&engine, &keys)),
         }
@@ -256,6 +276,6 @@ async fn acquire_and_offer(
         engine.calls.check_open()?;
         return Err(granted_too_late(&engine, &keys));
     }
-    guard.offer_ticket(&options)?;
+    guard.offer_after(&options, expiries)?;
     Ok(Some(guard))
 }

@@ -169,6 +169,20 @@ pub enum Command {
         /// The mark's TTL in milliseconds.
         ms: u64,
     },
+    /// Deletes a mark.
+    DeleteMark {
+        /// The job's lock.
+        keys: Keys,
+        /// The ID of the mark.
+        mark: TicketId,
+    },
+    /// Reads or changes the record of how many tickets of a run-once lock have expired in a row.
+    Expiries {
+        /// The job's lock.
+        keys: Keys,
+        /// What to do with the record.
+        action: ExpiryAction,
+    },
     /// Reads or updates the line of requeued jobs for a lock.
     Turn {
         /// The lock.
@@ -296,6 +310,24 @@ pub enum Scan {
         /// would change the eviction order of a cache.
         is_first: bool,
     },
+}
+
+/// An operation on the expiry record of a run-once lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExpiryAction {
+    /// Reads the record.
+    Read,
+    /// Writes the record if the lock still has this owner.
+    Store {
+        /// The owner that created the queued ticket.
+        owner: OwnerToken,
+        /// The number of expired tickets. `None` keeps the stored number.
+        count: Option<u32>,
+        /// The record's TTL in milliseconds.
+        ms: u64,
+    },
+    /// Deletes the record.
+    Clear,
 }
 
 /// An event in the line of requeued jobs for a lock.
@@ -583,6 +615,8 @@ impl Command {
             Command::Leave { keys, .. }
             | Command::NotifyNext { keys, .. }
             | Command::CheckQueue { keys }
+            | Command::DeleteMark { keys, .. }
+            | Command::Expiries { keys, .. }
             | Command::Turn { keys, .. }
             | Command::ReadBacklog { keys }
             | Command::ReportParked { keys, .. }

@@ -18,8 +18,8 @@ use crate::protocol::capabilities::{
     Capabilities, channel_prefix_arg, counter_arg, fence_target, proposal_arg,
 };
 use crate::protocol::command::{
-    Claim, Command, HistoryChange, QueuePosition, Release, Renewal, SpentTicket, TurnAction,
-    WaiterId, Wake,
+    Claim, Command, ExpiryAction, HistoryChange, QueuePosition, Release, Renewal, SpentTicket,
+    TurnAction, WaiterId, Wake,
 };
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::resp::Encoded;
@@ -199,6 +199,8 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.command(&["SET", &keys.ticket_mark(mark), "spent", "NX", "PX"]);
             out.number(*ms);
         }
+        Command::DeleteMark { keys, mark } => out.command(&["DEL", &keys.ticket_mark(mark)]),
+        Command::Expiries { keys, action } => expiries(out, keys, action),
         Command::ReadBacklog { keys } => out.command(&["GET", &keys.turns()]),
         Command::ReportParked { keys, worker, jobs } => {
             out.call_script(&script::PARKED, [keys.parked()].iter());
@@ -327,6 +329,26 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
         _ => return Ok(()),
     };
     Err(Fault::refused(class, message))
+}
+
+fn expiries(out: &mut Encoded, keys: &Keys, action: &ExpiryAction) {
+    let record = keys.expiries();
+    match action {
+        ExpiryAction::Read => {
+            out.command(&["GET", &record]);
+            out.command(&["PTTL", &record]);
+        }
+        ExpiryAction::Store { owner, count, ms } => {
+            out.call_script(&script::EXPIRIES, [keys.lock(), &record].into_iter());
+            out.arg(owner.as_bytes());
+            match count {
+                Some(count) => out.number((*count).into()),
+                None => out.arg(b""),
+            }
+            out.number(*ms);
+        }
+        ExpiryAction::Clear => out.command(&["DEL", &record]),
+    }
 }
 
 fn runs(out: &mut Encoded, keys: &Keys, change: &HistoryChange) {

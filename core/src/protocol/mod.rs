@@ -23,8 +23,8 @@ pub use capabilities::{
     CLOCK_TOLERANCE_MICROS, Capabilities, CompareDelete, is_plausible_proposal,
 };
 pub use command::{
-    Claim, ClientId, Command, HistoryChange, JobMark, QueuePosition, Release, Renewal, Scan,
-    SpentTicket, TurnAction, WaiterId, Wake,
+    Claim, ClientId, Command, ExpiryAction, HistoryChange, JobMark, QueuePosition, Release,
+    Renewal, Scan, SpentTicket, TurnAction, WaiterId, Wake,
 };
 pub use encode::Request;
 #[cfg(feature = "testing")]

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::error::{Fault, FaultClass};
 use crate::protocol::capabilities::Capabilities;
-use crate::protocol::command::Command;
+use crate::protocol::command::{Command, ExpiryAction};
 use crate::protocol::error_reply::{classify, to_fault, unexpected_reply};
 use crate::protocol::marker::{FORMAT, Marker, MarkerState, MarkerUpdate};
 use crate::protocol::reply::{
@@ -63,6 +63,10 @@ fn parse_main(
         Command::Inspect { .. } if !caps.scripts => return plain::parse_view(responses),
         Command::Trial { .. } => return trial::parse(responses),
         Command::CheckDone { owner, .. } => return parse_check_done(owner.as_ref(), responses),
+        Command::Expiries {
+            action: ExpiryAction::Read,
+            ..
+        } => return parse_expiries(responses),
         Command::Scan(step) => return scan::parse(step, responses),
         Command::RefreshInfo => return parse_refresh(responses),
         _ => {}
@@ -130,6 +134,7 @@ fn parse_main(
             | Command::StoreTicketNote { .. },
             RespValue::Okay | RespValue::Nil,
         ) => Ok(Reply::Stored),
+        (Command::DeleteMark { .. } | Command::Expiries { .. }, _) => Ok(Reply::Stored),
         (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
         (Command::ReadBacklog { .. }, RespValue::Nil) => Ok(Reply::Backlog(0)),
         (Command::ReadBacklog { .. }, RespValue::Bytes(line)) => Ok(parse_backlog(&line)),
@@ -190,6 +195,18 @@ fn parse_check_done(
             .map(|ms| Reply::DoneFor(Some(ms)))
             .map_err(|_| unexpected_reply()),
         response => Err(to_fault(response)),
+    }
+}
+
+/// Parses the value and the remaining TTL of an expiry record. A damaged record counts as missing.
+fn parse_expiries(mut responses: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
+    match (responses.next(), responses.next()) {
+        (Some(RespValue::Bytes(count)), Some(RespValue::Int(left_ms))) => {
+            let count = String::from_utf8_lossy(&count).parse().ok();
+            Ok(Reply::Expiries(count.zip(u64::try_from(left_ms).ok())))
+        }
+        (Some(RespValue::Nil), _) => Ok(Reply::Expiries(None)),
+        (Some(RespValue::Bytes(_)), response) | (response, _) => Err(to_fault(response)),
     }
 }
 

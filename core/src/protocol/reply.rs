@@ -33,7 +33,9 @@ pub enum Reply {
     Inspected(LockView),
     /// The milliseconds until a run-once job's "done" mark expires, or `None` if there is no mark.
     DoneFor(Option<u64>),
-    /// The "done" mark, the waiting flag or a ticket note was stored.
+    /// The count in a run-once lock's expiry record, and the record's remaining milliseconds.
+    Expiries(Option<(u32, u64)>),
+    /// A mark, the waiting flag, a ticket note or an expiry record was stored or deleted.
     Stored,
     /// The place of a job in the line of requeued jobs.
     Turn(TurnStatus),

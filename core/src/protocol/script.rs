@@ -74,6 +74,8 @@ scripts! {
     ADOPT = "scripts/adopt.lua" with "scripts/ticket.lua";
     /// Rolls back an adoption.
     UNADOPT = "scripts/unadopt.lua" alone;
+    /// Stores the expiry record of a run-once lock.
+    EXPIRIES = "scripts/expiries.lua" alone;
     /// Reads the state of a mutex or semaphore.
     INSPECT = "scripts/inspect.lua" alone;
     /// Replaces the owner of a mutex or a semaphore slot with a placeholder.

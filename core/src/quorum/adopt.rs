@@ -13,6 +13,7 @@
 //! worker acquires, renews and releases together with its lease. See "Tickets" in `docs/internals/proofs.md`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
@@ -34,6 +35,19 @@ pub struct AdoptFailure {
     pub reason: AdoptFailReason,
     /// The outcome on each node.
     pub outcomes: Vec<NodeOutcome>,
+    /// The other owners that have the lock on some nodes.
+    pub blockers: Vec<Blocker>,
+}
+
+/// An owner whose key made nodes refuse an adoption.
+#[derive(Debug)]
+pub struct Blocker {
+    /// The owner.
+    pub owner: OwnerToken,
+    /// The number of nodes that have its key.
+    pub nodes: usize,
+    /// The longest time that one of those keys has left, if known.
+    pub remaining: Option<Duration>,
 }
 
 /// The reason why a ticket could not be adopted.
@@ -49,8 +63,18 @@ pub enum AdoptFailReason {
     Overtaken,
     /// The lease expired before it was adopted, or was released.
     Expired,
+    /// A run-once ticket has its key on too few of the reachable nodes, where it blocks every acquire. The rollback
+    /// deletes those keys.
+    Stranded,
     /// The vote failed for a reason that can also fail an ordinary acquire.
     NoQuorum(FailReason),
+}
+
+impl AdoptFailReason {
+    /// Returns true if the ticket no longer has its lock, and its job is neither running nor done.
+    pub fn is_lock_gone(&self) -> bool {
+        matches!(self, Self::Expired | Self::Overtaken | Self::Stranded)
+    }
 }
 
 /// Makes one attempt to adopt `ticket` under the new owner `token`. A failed or cancelled attempt is rolled back.
@@ -90,6 +114,7 @@ pub async fn adopt(
         ticket: spent,
         refusals: AdoptRefusals::new(nodes),
         ticket_ttl: Some(ticket.ttl),
+        is_once: ticket.is_once(),
         claimed: 0,
         won: false,
     };
@@ -139,6 +164,8 @@ struct Adoption<'a> {
     refusals: AdoptRefusals,
     /// The TTL with which a rollback restores the ticket. `None` once it is known that no worker can adopt it.
     ticket_ttl: Option<Ttl>,
+    /// True if a second job for the same name cannot repeat the work, so that the ticket may be given up.
+    is_once: bool,
     /// The nodes that had no key and were asked to grant the free lock, one bit for each.
     claimed: u32,
     won: bool,
@@ -189,7 +216,22 @@ impl Adoption<'_> {
         self.ballot.tally.close(|_| false);
         let failure = self.refusals.no_quorum(&self.ballot.tally);
         let reason = self.refusals.reason(self.overdue_grants());
+        let reason = reason.or(self.is_stranded().then_some(AdoptFailReason::Stranded));
         Err(self.failure(reason.unwrap_or(failure)))
+    }
+
+    /// Returns true if a run-once ticket lacks a majority, although a majority has responded and has no other adopter.
+    fn is_stranded(&self) -> bool {
+        let grants = self.ballot.tally.count(Vote::For);
+        let is_kept = self
+            .ballot
+            .nodes
+            .env
+            .bugs
+            .has(InjectedBug::StrandedTicketKept);
+        self.is_once
+            && !is_kept
+            && matches!(self.refusals.reason(grants), Some(AdoptFailReason::Expired))
     }
 
     /// Returns the number of nodes that granted the adoption if the ticket is older than its TTL, and otherwise 0.
@@ -250,15 +292,14 @@ impl Adoption<'_> {
     }
 
     fn failure(&mut self, reason: AdoptFailReason) -> AdoptFailure {
-        if let AdoptFailReason::Spent | AdoptFailReason::Expired | AdoptFailReason::Overtaken =
-            reason
-        {
+        if matches!(reason, AdoptFailReason::Spent) || reason.is_lock_gone() {
             // The remaining keys would only block the lock, and every further delivery would renew them.
             self.ticket_ttl = None;
         }
         AdoptFailure {
             reason,
             outcomes: self.ballot.round.outcomes(),
+            blockers: self.refusals.blockers(),
         }
     }
 }
@@ -316,6 +357,30 @@ impl AdoptRefusals {
     fn take_missing(&mut self, node: usize) -> bool {
         let is_missing = |refusal: &mut Refusal| refusal.kind == RefusalKind::Missing;
         self.by_node[node].take_if(is_missing).is_some()
+    }
+
+    /// Returns the owners that the refusals name, unless their format is unknown.
+    fn blockers(&self) -> Vec<Blocker> {
+        let mut blockers: Vec<Blocker> = Vec::new();
+        for refusal in self.by_node.iter().flatten() {
+            let text = refusal.owner.as_deref().map(String::from_utf8_lossy);
+            let Some(owner) = text.and_then(|text| OwnerToken::parse(&text)) else {
+                continue;
+            };
+            let remaining = refusal.ttl_ms.map(Duration::from_millis);
+            match blockers.iter_mut().find(|known| known.owner == owner) {
+                Some(known) => {
+                    known.nodes += 1;
+                    known.remaining = known.remaining.max(remaining);
+                }
+                None => blockers.push(Blocker {
+                    owner,
+                    nodes: 1,
+                    remaining,
+                }),
+            }
+        }
+        blockers
     }
 
     /// Returns the smallest number of nodes that every majority overlaps.
@@ -425,8 +490,11 @@ pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<()
         Some(reason) => reason,
         None => refusals.no_quorum(&tally),
     };
-    let outcomes = round.outcomes();
-    Err(AdoptFailure { reason, outcomes })
+    Err(AdoptFailure {
+        reason,
+        outcomes: round.outcomes(),
+        blockers: Vec::new(),
+    })
 }
 
 /// Releases only the worker lock of `held`, whose other keys now belong to a new ticket.

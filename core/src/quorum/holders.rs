@@ -62,6 +62,11 @@ impl Holder {
         self.tokens().find(|token| BreakNotice::of(token).is_none())
     }
 
+    /// Reads the ticket into which the holder has detached its lock, if a node has a note of it.
+    pub async fn ticket(&self, nodes: &NodeSet) -> Option<Ticket> {
+        read_ticket_note(nodes, &self.keys, self.owner()?).await
+    }
+
     /// Returns who broke the lock and why, if a node has a placeholder.
     pub fn notice(&self) -> Option<BreakNotice> {
         self.tokens().find_map(BreakNotice::of)
@@ -193,11 +198,10 @@ pub async fn read_longest_wait(nodes: &NodeSet, keys: &Keys, node: usize) -> Opt
     }
 }
 
-/// Returns the ticket into which `holder` has detached its lock, if a node has a note of it.
-pub async fn read_ticket_note(nodes: &NodeSet, holder: &Holder) -> Option<Ticket> {
-    let owner = holder.owner()?;
+/// Returns the ticket into which `owner` has detached the lock `keys`, if a node has a note of it.
+pub async fn read_ticket_note(nodes: &NodeSet, keys: &Keys, owner: &OwnerToken) -> Option<Ticket> {
     let command = Command::ReadTicketNote {
-        keys: holder.keys.clone(),
+        keys: keys.clone(),
         owner: owner.clone(),
     };
     let settings = &nodes.env.settings;
@@ -219,7 +223,7 @@ pub async fn has_sent_job(nodes: &NodeSet, keys: &Keys, holder: &Holder) -> bool
         return false;
     };
     // The note is read first. A worker deletes it only after it has written the mark.
-    read_ticket_note(nodes, holder).await.is_some()
+    holder.ticket(nodes).await.is_some()
         || nodes_with_mark(nodes, keys, TicketId::published_by(owner)).await != 0
 }
 
@@ -231,14 +235,14 @@ pub async fn is_used_ticket(nodes: &NodeSet, keys: &Keys, holder: &Holder) -> bo
     if holder.entries.len() >= nodes.quorum() {
         return false;
     }
-    let Some(ticket) = read_ticket_note(nodes, holder).await else {
+    let Some(ticket) = holder.ticket(nodes).await else {
         return false;
     };
     nodes_with_mark(nodes, keys, ticket.id).await & !holder.nodes() != 0
 }
 
-/// Returns the nodes on which a worker has tried the ticket `mark`, one bit for each.
-async fn nodes_with_mark(nodes: &NodeSet, keys: &Keys, mark: TicketId) -> u32 {
+/// Returns the nodes that have `mark`, one bit for each. A ticket has a mark once a worker has tried it.
+pub async fn nodes_with_mark(nodes: &NodeSet, keys: &Keys, mark: TicketId) -> u32 {
     let command = Command::CheckDone {
         keys: keys.clone(),
         mark,

@@ -17,7 +17,7 @@
 //! | `claim`, `adopt`, `queue_node` | Acquiring a lock or adopting a ticket, in a fair order |
 //! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
 //! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt, and resending missed writes |
-//! | `once` | Checking whether a run-once job is done |
+//! | `once`, `queued` | Checking whether a run-once job is done, and hints about its queued tickets |
 //! | `holders`, `breaking` | Reading who holds a lock, and taking it from its holder |
 //! | `restart_guard` | Keeping a node that lost its data from voting |
 //!
@@ -41,6 +41,7 @@ mod node_set;
 mod once;
 mod overdue;
 mod queue_node;
+mod queued;
 mod release;
 mod renewal;
 mod reservation;
@@ -52,7 +53,8 @@ mod turn;
 
 pub use addresses::{AddressRecorder, find_other_addresses};
 pub use adopt::{
-    AdoptFailReason, AdoptFailure, adopt, completion_marks, register_worker, release_worker_lock,
+    AdoptFailReason, AdoptFailure, Blocker, adopt, completion_marks, register_worker,
+    release_worker_lock,
 };
 pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
 pub use ballot::{Acquired, FailReason, VoteFailure, reserve_tokens};
@@ -68,8 +70,8 @@ pub use environment::{
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
 pub use holders::{
-    Holder, LockReading, ask_all, failures, has_sent_job, is_used_ticket, read_lock,
-    read_longest_wait, read_ticket_note,
+    Holder, LockReading, ask_all, failures, has_sent_job, is_used_ticket, nodes_with_mark,
+    read_lock, read_longest_wait, read_ticket_note,
 };
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
 #[cfg(feature = "testing")]
@@ -78,6 +80,10 @@ pub use node_set::{Membership, NodeSet};
 pub use once::{DONE_POLL_INTERVAL, DoneCheckFailure, is_job_done, mark_job_done};
 pub use queue_node::{
     HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node, send_heartbeat,
+};
+pub use queued::{
+    Expiries, clear_displaced, clear_expiries, is_displaced, mark_displaced, read_expiries,
+    store_expiries,
 };
 pub use release::{Released, downgrade, release_outcome, start_release, undo_claim};
 pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_keys};

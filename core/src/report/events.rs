@@ -34,6 +34,9 @@ const UNSHARED: &str = "is a separate in-memory node in each process, so several
 const LEFT_BEHIND: &str = "did not confirm every release before the client closed. The remaining keys expire with \
                            their TTL";
 
+/// The name of the warning about a run-once ticket that expired in the queue.
+const TICKET_EXPIRED: &str = "ticket_expired";
+
 /// The kind of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -207,6 +210,7 @@ impl Event {
     pub fn alert(&self) -> Option<Alert<'_>> {
         let (code, once_key) = match self.kind {
             EventKind::Warned if self.detail.starts_with("fence_") => ("QUORLOCK_FENCE", None),
+            EventKind::Warned if self.detail == TICKET_EXPIRED => ("QUORLOCK_WORKERS_BEHIND", None),
             EventKind::Warned if !self.resource.is_empty() => ("QUORLOCK_SCHEDULE_HUNG", None),
             EventKind::Warned => ("QUORLOCK_WEAK_LOCKS", Some(&*self.detail)),
             EventKind::Unverified => ("QUORLOCK_UNVERIFIED", Some(self.kind.name())),
@@ -328,6 +332,8 @@ pub(crate) struct EventEmitter {
     has_snapshot_warning: AtomicBool,
     /// True once the `long_ttl` warning was emitted.
     has_long_ttl_warning: AtomicBool,
+    /// True once the `ticket_expired` warning was emitted.
+    has_ticket_warning: AtomicBool,
 }
 
 impl EventEmitter {
@@ -337,6 +343,7 @@ impl EventEmitter {
             counters: Counters::default(),
             has_snapshot_warning: AtomicBool::new(false),
             has_long_ttl_warning: AtomicBool::new(false),
+            has_ticket_warning: AtomicBool::new(false),
         }
     }
 
@@ -430,6 +437,21 @@ impl EventEmitter {
             cause,
             ..Event::for_lock(EventKind::Warned, keys)
         });
+    }
+
+    /// Counts a run-once ticket that expired in the queue, and warns about this client's first one.
+    pub(crate) fn ticket_expired(&self, keys: &Keys) {
+        self.counters.tickets_expired.add(1);
+        counter!("quorlock_tickets_expired_total").increment(1);
+        if !self.has_ticket_warning.swap(true, Ordering::Relaxed) {
+            let cause = format!(
+                "lock {:?}: a job's ticket expired in the queue, so the job was published again. The work still runs \
+                 once. Workers are behind or stopped, or the queue has lost jobs. Further expired tickets are only \
+                 counted",
+                keys.name()
+            );
+            self.lock_warned(keys, TICKET_EXPIRED, cause);
+        }
     }
 
     pub(crate) fn firing_skipped(&self) {

@@ -16,7 +16,7 @@ use crate::error::{Error, ErrorKind, Fault, NodeStatus, Result};
 use crate::protocol::SCAN_DENIED;
 use crate::quorum::{
     Holder, LockReading, NodeSet, failures, no_quorum_message, read_backlog, read_lock,
-    read_longest_wait, read_ticket_note,
+    read_longest_wait,
 };
 use crate::report::listed::{ListedHolder, ListedLock, ListedNode, Listing, LockKind};
 use crate::report::scan::scan;
@@ -232,7 +232,7 @@ impl Reader<'_> {
         let longest_wait =
             longest_wait.map(|wait| wait.saturating_sub(Duration::from_micros(elapsed)));
         let listed = reading.holders.iter().map(|holder| async move {
-            let is_ticket = read_ticket_note(self.nodes, holder).await.is_some();
+            let is_ticket = holder.ticket(self.nodes).await.is_some();
             let voters = self.voting.not_guarded(keys);
             ListedHolder::new(self.nodes, voters, holder, is_ticket, self.wall_micros)
         });

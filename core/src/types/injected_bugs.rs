@@ -284,6 +284,24 @@ injected_bugs! {
     AdoptWithTicketTtl,
     /// Failed adoptions keep renewing a minority of a ticket's keys after the ticket's TTL has passed.
     OverdueTicketKept,
+    /// The worker of an expired run-once ticket waits for a queued job of the same name.
+    NoTakeover,
+    /// The worker of an expired run-once ticket also takes the lock from a running holder.
+    TakeoverOfAnyHolder,
+    /// The worker of an expired run-once ticket also takes the lock from a retry that awaits its backoff.
+    TakeoverOfRetry,
+    /// A retry after a takeover spends the queued job's ticket.
+    TakeoverSpendsTicket,
+    /// A takeover resets the TTL of the following ticket.
+    TakeoverResetsExpiries,
+    /// A run-once ticket that lost its lock early is reported as expired.
+    DisplacedTicketExpires,
+    /// A run-once ticket that expired in the queue is followed by a ticket with the same TTL.
+    TicketNeverGrows,
+    /// A run-once lock is renewed while its publisher is sending.
+    SendingPublisherRenews,
+    /// While a node is down, a run-once ticket on a minority of the nodes blocks its own job.
+    StrandedTicketKept,
 }
 
 #[cfg(feature = "testing")]

@@ -285,6 +285,11 @@ impl Keys {
         self.companion(&["ticket:", owner.id()].concat())
     }
 
+    /// Returns the key that counts the tickets of a run-once lock that have expired in a row.
+    pub fn expiries(&self) -> String {
+        self.companion("expiries")
+    }
+
     /// Returns the ticket's mark and the owner's tombstone. Scripts read both to detect a delayed hand-over command.
     pub fn late_command_markers(&self, ticket: &TicketId, owner: &OwnerToken) -> [String; 2] {
         [self.ticket_mark(ticket), self.tombstone(owner)]

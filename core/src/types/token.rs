@@ -285,6 +285,11 @@ impl TicketId {
         TicketId(self.0.chars().take(JOB_DIGITS).collect())
     }
 
+    /// Returns the ID of the mark which shows that this ticket lost its lock before its TTL had passed.
+    pub fn displaced(&self) -> Self {
+        TicketId(format!("{}:displaced", self.0))
+    }
+
     /// Returns the fixed ID under which all clients record that a run-once job is done.
     pub fn once() -> Self {
         TicketId(ONCE.to_owned())

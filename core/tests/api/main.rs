@@ -39,6 +39,8 @@ mod setting_warnings;
 mod slow_nodes;
 #[cfg(feature = "testing")]
 mod sql;
+#[cfg(feature = "testing")]
+mod takeover;
 mod telemetry;
 mod terms;
 mod tickets;

@@ -305,7 +305,15 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         | MarkPerAttempt
         | OnceTicketNotRecorded
         | AdoptWithTicketTtl => Scenario::calm_publishing(),
-        OverdueTicketKept => Scenario::publishing_with_failed_node(),
+        NoTakeover
+        | TakeoverOfAnyHolder
+        | TakeoverOfRetry
+        | TakeoverSpendsTicket
+        | TakeoverResetsExpiries
+        | DisplacedTicketExpires
+        | TicketNeverGrows
+        | SendingPublisherRenews => Scenario::calm_publishing(),
+        OverdueTicketKept | StrandedTicketKept => Scenario::publishing_with_failed_node(),
         // The swap must reach one node long before the others.
         BreakLeavesNoTombstone => Scenario {
             nodes: (3, 3),

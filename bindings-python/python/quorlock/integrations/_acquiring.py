@@ -222,12 +222,16 @@ async def _adopt(
     options = delivery.acquire_options(ticket)
     lock = client.mutex(ticket.resource) if key is None else _lock_under(key)
 
+    # In a backlog, most run-once tickets have expired, which causes neither a warning nor an error.
+    is_overdue = policy.expired == "relock" and ticket.is_once and not _has_time_left(ticket)
+
     async def attempt() -> AnyGuard:
-        try:
-            return await settled(client.adopt(ticket, **options))
-        except NotHeldError as error:
-            _reject_unless_expired(error, policy)
-            await _apply_expired(client, ticket, error, policy)
+        if not is_overdue:
+            try:
+                return await settled(client.adopt(ticket, **options))
+            except NotHeldError as error:
+                _reject_unless_expired(error, policy)
+                await _apply_expired(client, ticket, error, policy)
         try:
             return await settled(client.adopt(ticket, wait=0, relock=True, **options))
         except LockContendedError as error:

@@ -253,6 +253,8 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::Runs { keys, .. }
         | Command::Break { keys, .. }
         | Command::StoreTicketNote { keys, .. }
+        | Command::DeleteMark { keys, .. }
+        | Command::Expiries { keys, .. }
         | Command::MarkDone { keys, .. } => Some(keys),
         Command::RwLock(_, inner) => keys_of(inner),
         Command::WriteIntent { keys, .. } | Command::Downgrade { keys, .. } => Some(keys),

@@ -34,6 +34,8 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::ReadAddresses { .. } => "read-addresses",
         Command::Runs { .. } => "runs",
         Command::Break { .. } => "break",
+        Command::DeleteMark { .. } => "delete-mark",
+        Command::Expiries { .. } => "expiries",
         Command::StoreTicketNote { .. } => "store-note",
         Command::ReadTicketNote { .. } => "read-note",
         Command::LongestWait { .. } => "longest-wait",

@@ -1,0 +1,9 @@
+-- Stores the expiry record of a run-once lock, unless a worker has already adopted the publisher's ticket.
+-- KEYS 1 lock  2 expiry record
+-- ARGV 1 the publisher's owner token  2 number of expired tickets, or '' = keep the stored number  3 the record's ttl_ms
+-- -> {}
+if redis.call('GET', KEYS[1]) == ARGV[1] then
+  local count = ARGV[2] ~= '' and ARGV[2] or redis.call('GET', KEYS[2]) or '0'
+  redis.call('SET', KEYS[2], count, 'PX', ARGV[3])
+end
+return {}

@@ -1,0 +1,104 @@
+//! The two hints that the nodes keep about the queued jobs of a run-once lock. Safety depends on neither.
+//!
+//! * The *expiry record* counts the tickets of a name that expired in a row before a worker adopted them. Each expiry
+//!   doubles the next ticket's TTL, so that a long queue gains few copies of a job. Losing the record costs a copy.
+//! * A ticket is *displaced* if it lost its lock before its TTL had passed, without a worker having used it. Its job
+//!   then acquires the lock again, even without `relock`.
+//!
+//! The writes here are not awaited. Most precede a command on the same connection whose reply is.
+
+use std::time::Duration;
+
+use crate::protocol::{Command, ExpiryAction, Reply};
+use crate::quorum::holders::{ask_all, nodes_with_mark};
+use crate::quorum::node_set::NodeSet;
+use crate::types::{InjectedBug, Keys, Ticket, Ttl};
+
+/// How long an expiry record outlives its ticket. A record with less time left shows that the ticket has expired.
+const RECORD_MS: u64 = Ttl::MAX.as_millis();
+
+/// The tickets of one run-once name that have expired in a row.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Expiries {
+    /// The number of these tickets.
+    pub count: u32,
+    /// True if the latest ticket is one of them. The stored count does not include that ticket yet.
+    pub includes_latest: bool,
+}
+
+/// Reads the expiry record of `keys`. The caller must hold the lock, so that the latest ticket is gone.
+pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> Expiries {
+    let settings = &nodes.env.settings;
+    let command = expiry_command(keys, ExpiryAction::Read);
+    let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    let (mut records, mut without_record) = (Vec::new(), 0);
+    while let Some(response) = round.next().await {
+        match response.result {
+            Ok(Reply::Expiries(Some((count, left_ms)))) => records.push((left_ms, count)),
+            Ok(Reply::Expiries(None)) => without_record += 1,
+            _ => {}
+        }
+        // A record on the remaining nodes would have missed its deletion.
+        if without_record >= nodes.quorum() {
+            return Expiries::default();
+        }
+    }
+    let newest = records.into_iter().max();
+    newest.map_or_else(Expiries::default, |(left_ms, count)| {
+        let includes_latest = left_ms <= RECORD_MS;
+        Expiries {
+            count: count.saturating_add(includes_latest.into()),
+            includes_latest,
+        }
+    })
+}
+
+/// Records that `ticket` is queued, on the nodes where no worker has adopted it yet. `None` keeps the stored count.
+pub fn store_expiries(nodes: &NodeSet, keys: &Keys, ticket: &Ticket, count: Option<u32>) {
+    let action = ExpiryAction::Store {
+        owner: ticket.token.clone(),
+        count,
+        ms: ticket.ttl.as_millis() + RECORD_MS,
+    };
+    send_to_all(nodes, expiry_command(keys, action));
+}
+
+/// Deletes the expiry record, so that the next ticket of `keys` has its initial TTL.
+pub fn clear_expiries(nodes: &NodeSet, keys: &Keys) {
+    send_to_all(nodes, expiry_command(keys, ExpiryAction::Clear));
+}
+
+/// Marks `ticket` as displaced, for its `remaining` time if that is known, and otherwise for its TTL.
+pub fn mark_displaced(nodes: &NodeSet, keys: &Keys, ticket: &Ticket, remaining: Option<Duration>) {
+    if nodes.env.bugs.has(InjectedBug::DisplacedTicketExpires) {
+        return;
+    }
+    let remaining = remaining.unwrap_or(Duration::MAX).min(ticket.ttl());
+    let command = Command::MarkDone {
+        keys: keys.clone(),
+        mark: ticket.id.displaced(),
+        ms: (remaining.as_millis() as u64).max(1),
+    };
+    send_to_all(nodes, command);
+}
+
+/// Returns true if a node has marked `ticket` as displaced.
+pub async fn is_displaced(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) -> bool {
+    nodes_with_mark(nodes, keys, ticket.id.displaced()).await != 0
+}
+
+/// Deletes the mark of [`mark_displaced`], because a worker is now using `ticket`.
+pub fn clear_displaced(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) {
+    let (keys, mark) = (keys.clone(), ticket.id.displaced());
+    send_to_all(nodes, Command::DeleteMark { keys, mark });
+}
+
+fn expiry_command(keys: &Keys, action: ExpiryAction) -> Command {
+    let keys = keys.clone();
+    Command::Expiries { keys, action }
+}
+
+fn send_to_all(nodes: &NodeSet, command: Command) {
+    let settings = &nodes.env.settings;
+    drop(ask_all(nodes, command, settings.node_timeout(settings.ttl)));
+}

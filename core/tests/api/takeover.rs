@@ -1,0 +1,344 @@
+//! Run-once jobs in a queue that is longer than their tickets: takeovers, growing tickets and slow sends.
+//! Time is virtual.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorlock::testing::config::Settings;
+use quorlock::testing::protocol::Command;
+use quorlock::{
+    AcquireOptions, Client, ErrorKind, Guard, Once, PublishOptions, Result, Ticket, TicketState,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::slow_nodes::{Delivery, Servers};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+/// The default TTLs of a lock and of a run-once ticket.
+const TTL: Duration = Duration::from_secs(10);
+const TICKET_TTL: Duration = Duration::from_secs(600);
+
+fn payment(client: &Client) -> Once {
+    client.once("payment", Duration::from_secs(30 * 24 * 60 * 60))
+}
+
+async fn keep(ticket: Ticket) -> Result<Ticket> {
+    Ok(ticket)
+}
+
+async fn publish_with(client: &Client, options: PublishOptions) -> Ticket {
+    let published = payment(client).publish(options, keep).await;
+    published.expect("no faults").expect("the lock is free")
+}
+
+async fn publish(client: &Client) -> Ticket {
+    publish_with(client, PublishOptions::new()).await
+}
+
+/// Publishes a job, and waits until its ticket has expired.
+async fn expired_ticket(client: &Client) -> Ticket {
+    let ticket = publish(client).await;
+    sleep(ticket.ttl() + SECOND).await;
+    ticket
+}
+
+/// Publishes a job whose send takes `duration`.
+fn publish_slowly(client: &Client, duration: Duration) -> impl Future<Output = Ticket> + use<> {
+    let payment = payment(client);
+    let sending = tokio::spawn(async move {
+        let send = async move |ticket| {
+            sleep(duration).await;
+            keep(ticket).await
+        };
+        payment.publish((), send).await
+    });
+    async {
+        sending
+            .await
+            .expect("no panic")
+            .expect("sent")
+            .expect("free")
+    }
+}
+
+/// Adopts as the queue adapters do: with `relock`, and without a wait.
+async fn deliver(client: &Client, ticket: &Ticket) -> Result<Guard> {
+    let options = AcquireOptions::new().relock(true).wait(Duration::ZERO);
+    client.adopt_with(ticket, options).await
+}
+
+#[track_caller]
+fn assert_state(adopted: Result<Guard>, state: TicketState) {
+    let error = adopted.expect_err("the job must not run");
+    assert_eq!(error.ticket_state(), Some(state), "{error}");
+}
+
+#[track_caller]
+fn assert_contended(adopted: Result<Guard>) {
+    let error = adopted.expect_err("the lock is held");
+    assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
+}
+
+/// Returns the TTLs in minutes of `count` tickets that expire one after another.
+async fn ttls_in_a_paused_queue(
+    client: &Client,
+    options: PublishOptions,
+    count: usize,
+) -> Vec<u64> {
+    let mut minutes = Vec::new();
+    for _ in 0..count {
+        let ticket = publish_with(client, options.clone()).await;
+        minutes.push(ticket.ttl().as_secs() / 60);
+        sleep(ticket.ttl() + SECOND).await;
+    }
+    minutes
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_job_takes_over_and_its_copy_is_skipped() {
+    let client = Servers::start().healthy_client();
+    let first = expired_ticket(&client).await;
+    let second = publish(&client).await;
+    assert_state(client.adopt(&first).await, TicketState::Expired);
+
+    let guard = deliver(&client, &first).await.expect("takes over");
+    assert!(!guard.is_adopted() && guard.remaining() <= TTL);
+    assert!(guard.fencing_token() > second.fencing_token());
+    assert_state(deliver(&client, &first).await, TicketState::Adopted);
+    assert_state(deliver(&client, &second).await, TicketState::Adopted);
+
+    guard.complete().await.expect("no faults");
+    assert_state(deliver(&client, &second).await, TicketState::Spent);
+    assert_state(client.adopt(&second).await, TicketState::Spent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn displaced_job_runs_without_relock_if_the_first_job_fails() {
+    let client = Servers::start().healthy_client();
+    let first = expired_ticket(&client).await;
+    let second = publish(&client).await;
+    drop(deliver(&client, &first).await.expect("takes over"));
+
+    let other = client.mutex("payment").acquire(()).await.expect("free");
+    let started = Instant::now();
+    assert_state(client.adopt(&second).await, TicketState::Adopted);
+    assert!(started.elapsed() < SECOND);
+    other.release().await.expect("no faults");
+
+    let guard = client.adopt(&second).await.expect("it has time left");
+    guard.start_abandon().await.expect("no faults");
+    assert_state(client.adopt(&second).await, TicketState::Expired);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_neither_skips_the_backoff_of_a_retry_nor_is_spent_by_it() {
+    for retry_options in [
+        PublishOptions::new().retry(true),
+        PublishOptions::new().delay(MINUTE),
+    ] {
+        let client = Servers::start().healthy_client();
+        let (first, copy) = (expired_ticket(&client).await, expired_ticket(&client).await);
+        let second = publish(&client).await;
+        let guard = deliver(&client, &first).await.expect("takes over");
+        let retry = guard.publish(retry_options, keep).await.expect("sent");
+
+        assert_state(deliver(&client, &first).await, TicketState::Spent);
+        assert_state(deliver(&client, &second).await, TicketState::Adopted);
+        assert_contended(deliver(&client, &copy).await);
+        drop(client.adopt(&retry).await.expect("it has kept the lock"));
+        deliver(&client, &second).await.expect("the retry failed");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_holder_and_mutex_ticket_keep_the_lock() {
+    let client = Servers::start().healthy_client();
+    let first = expired_ticket(&client).await;
+    let running = client.adopt(&publish(&client).await).await.expect("valid");
+    assert_contended(deliver(&client, &first).await);
+    running.extend().await.expect("still held");
+    running.start_abandon().await.expect("no faults");
+
+    let other_work = client.mutex("payment").publish((), keep).await;
+    let other_work = other_work.expect("no faults").expect("free");
+    assert_contended(deliver(&client, &first).await);
+    sleep(TTL + SECOND).await;
+
+    let queued = publish(&client).await;
+    assert_contended(deliver(&client, &other_work).await);
+    assert!(client.adopt(&queued).await.expect("valid").is_adopted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn worker_takes_over_only_after_the_publisher_has_sent_its_job() {
+    let servers = Servers::start();
+    let (publisher, worker) = (servers.healthy_client(), servers.healthy_client());
+    let first = expired_ticket(&publisher).await;
+    let _sending = publish_slowly(&publisher, 2 * SECOND);
+    sleep(SECOND).await;
+
+    let started = Instant::now();
+    deliver(&worker, &first).await.expect("takes over");
+    assert!(started.elapsed() >= SECOND && started.elapsed() < 2 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_worker_takes_over_a_job_that_is_queued_during_its_wait() {
+    let servers = Servers::start();
+    let (publisher, worker) = (servers.healthy_client(), servers.healthy_client());
+    let first = expired_ticket(&publisher).await;
+    let holder = payment(&publisher)
+        .begin(())
+        .await
+        .expect("free")
+        .expect("not done");
+    let started = Instant::now();
+    let publishing = async {
+        sleep(SECOND).await;
+        holder.publish((), keep).await
+    };
+    let waiting = worker.adopt_with(&first, AcquireOptions::new().relock(true));
+    let (published, guard) = tokio::join!(publishing, waiting);
+    published.expect("sent");
+    guard.expect("takes over");
+    assert!(started.elapsed() < 2 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_runs_while_a_ticket_is_on_one_of_two_reachable_nodes() {
+    for is_own_ticket in [true, false] {
+        let servers = Servers::start();
+        let without = |down| {
+            servers.client(move |node, _| match node == down {
+                true => Delivery::Stalled,
+                false => Delivery::Normal,
+            })
+        };
+        let (publisher, worker) = (without(0), without(1));
+        let first = expired_ticket(&publisher).await;
+        let second = publish(&publisher).await;
+        let adopted = match is_own_ticket {
+            true => worker.adopt(&second).await,
+            false => deliver(&worker, &first).await,
+        };
+        let guard = adopted.expect("a majority is reachable");
+        guard.complete().await.expect("no faults");
+        assert_state(deliver(&publisher, &second).await, TicketState::Spent);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn default_ticket_doubles_up_to_a_day_and_each_expiry_is_counted() {
+    let client = Servers::start().healthy_client();
+    let minutes = ttls_in_a_paused_queue(&client, PublishOptions::new(), 10).await;
+    assert_eq!(minutes, [10, 20, 40, 80, 160, 320, 640, 1280, 1440, 1440]);
+    assert_eq!(client.stats().expect("open").tickets_expired, 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn explicit_ticket_ttl_grows_only_up_to_the_maximum() {
+    for (explicit, max, expected) in [
+        (Some(1), None, [1, 1, 1, 1]),
+        (Some(1), Some(5), [1, 2, 4, 5]),
+        (Some(7), Some(5), [7, 7, 7, 7]),
+        (None, Some(25), [10, 20, 25, 25]),
+        (None, Some(5), [5, 5, 5, 5]),
+    ] {
+        let mut settings = Settings::default();
+        settings.ticket_ttl_max = max.map(|max| MINUTE * max);
+        let client = Servers::start().client_with(settings, |_, _| Delivery::Normal);
+        let options = explicit.map_or_else(PublishOptions::new, |ttl| {
+            PublishOptions::new().ticket_ttl(MINUTE * ttl)
+        });
+        assert_eq!(ttls_in_a_paused_queue(&client, options, 4).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ticket_stays_long_until_a_job_arrives_in_time() {
+    let client = Servers::start().healthy_client();
+    let first = expired_ticket(&client).await;
+    publish(&client).await;
+    drop(deliver(&client, &first).await.expect("takes over"));
+    let third = publish(&client).await;
+    assert_eq!(third.ttl(), 2 * TICKET_TTL);
+
+    drop(deliver(&client, &third).await.expect("valid"));
+    sleep(60 * MINUTE).await;
+    assert_eq!(publish(&client).await.ttl(), TICKET_TTL);
+    assert_eq!(client.stats().expect("open").tickets_expired, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn completed_job_leaves_no_expiry_record() {
+    for is_late in [true, false] {
+        let client = Servers::start().healthy_client();
+        let payment = client.once("payment", MINUTE);
+        let send = async |ticket: Ticket| {
+            if !is_late {
+                client.adopt(&ticket).await?.complete().await?;
+            }
+            keep(ticket).await
+        };
+        let ticket = payment
+            .publish((), send)
+            .await
+            .expect("sent")
+            .expect("free");
+        sleep(TICKET_TTL + SECOND).await;
+        if is_late {
+            deliver(&client, &ticket)
+                .await
+                .expect("free")
+                .complete()
+                .await
+                .expect("no faults");
+            sleep(2 * MINUTE).await;
+        }
+        assert_eq!(publish(&client).await.ttl(), TICKET_TTL);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn publishing_succeeds_if_the_expiry_record_is_unavailable() {
+    let is_denied = Arc::new(AtomicBool::new(false));
+    let denies = Arc::clone(&is_denied);
+    let client = Servers::start().client(move |_, command| match command {
+        Command::Expiries { .. } if denies.load(Ordering::Relaxed) => Delivery::Stalled,
+        _ => Delivery::Normal,
+    });
+    expired_ticket(&client).await;
+    is_denied.store(true, Ordering::Relaxed);
+    assert_eq!(publish(&client).await.ttl(), TICKET_TTL);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_publisher_blocks_its_job_for_one_ttl() {
+    let servers = Servers::start();
+    let (hung, healthy) = (servers.healthy_client(), servers.healthy_client());
+    let started = Instant::now();
+    let sending = publish_slowly(&hung, MINUTE);
+    sleep(SECOND).await;
+    let second = publish(&healthy).await;
+    assert!(started.elapsed() < TTL + SECOND);
+
+    // The late job still runs, even in a worker that does not use `relock`.
+    let guard = healthy.adopt(&sending.await).await.expect("displaced");
+    guard.complete().await.expect("no faults");
+    assert_state(healthy.adopt(&second).await, TicketState::Spent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_job_that_runs_inside_the_send_is_no_failure() {
+    let client = Servers::start().healthy_client();
+    let run = async |ticket: Ticket| {
+        let guard = client.adopt(&ticket).await?;
+        sleep(3 * TTL).await;
+        guard.complete().await
+    };
+    payment(&client).publish((), run).await.expect("no faults");
+    let stats = client.stats().expect("open");
+    assert_eq!((stats.failed, stats.lost), (0, 0));
+}
