@@ -269,6 +269,7 @@ include tests/bench/rules.mk
 include tests/docs/rules.mk
 include tests/release/rules.mk
 include tests/services/rules.mk
+include tests/billing/rules.mk
 include tests/deployments/python.mk
 include tests/crashes/rules.mk
 include tests/deployments/node.mk
@@ -308,7 +309,7 @@ demo: prerequisites ## Process payments in three languages while servers and wor
 	.venv/bin/python3 examples/payments/demo $(ARGS)
 
 .PHONY: bench
-bench: bench-engine bench-python bench-node bench-c bench-overhead bench-jobs bench-limits bench-fleet ## Run every benchmark
+bench: bench-engine bench-python bench-node bench-c bench-overhead bench-jobs bench-limits bench-fleet bench-billing ## Run every benchmark
 
 .PHONY: simulate
 simulate: ## Simulate the engine in virtual time, plus a tenth as many seeds in the socket mode (SEEDS=100000)

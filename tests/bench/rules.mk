@@ -14,7 +14,7 @@ export QUORLOCK_VALKEY_SERVER := $(QUORLOCK_SERVER_UNDER_TEST)
 $(info server: $(shell '$(QUORLOCK_SERVER_UNDER_TEST)' --version))
 endif
 
-BENCHMARKS := bench-engine bench-node bench-python bench-c bench-overhead-node bench-overhead-python bench-jobs-node bench-jobs-python bench-limits bench-fleet
+BENCHMARKS := bench-engine bench-node bench-python bench-c bench-overhead-node bench-overhead-python bench-jobs-node bench-jobs-python bench-limits bench-fleet bench-billing
 $(BENCHMARKS): export QUORLOCK_LONG := 1
 
 # Benchmarks ignore installed servers, so that their results stay comparable. Only bench-engine also measures Redis.

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import shutil
 import signal
-import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -14,12 +11,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 import redis
-from databases import schema
-from pages import blocks
 from polling import wait_until
-from processes import HERE, ROOT, TIMEOUT
+from processes import HERE, TIMEOUT
 from quorlock import Client
 from servers import free_port, is_listening
+from task_pages import PageApplication, files_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -28,11 +24,6 @@ if TYPE_CHECKING:
     from databases import Database
     from servers import Server
 
-PACKAGES = {
-    **{name: ROOT / "node_modules" / name for name in ("bullmq", "express", "node-cron")},
-    "pg": HERE / "node/node_modules/pg",
-    "quorlock": ROOT / "bindings-node",
-}
 #: The examples get shorter durations, and call `task_faults` instead of sleeping and printing.
 REPLACEMENTS = {
     "python": {
@@ -57,72 +48,25 @@ REPLACEMENTS = {
         "{ key: ": "{ busyMs: 100, key: ",
     },
 }
-IMPORTS = {
-    "python": "import task_faults as faults\n",
-    "js": "import * as faults from './task_faults.mjs'\n",
-}
 
 
-class Application:
-    """The files of one page in one language, and their processes."""
+class Application(PageApplication):
+    """An example that records its steps with `task_faults`."""
 
     def __init__(self, language: str, directory: Path, server: Server) -> None:
-        self.language, self.directory, self.server = language, directory, server
-        self.environment = dict(os.environ)
-        self.processes: list[subprocess.Popen[bytes]] = []
-        self.services: list[tuple[list[str], subprocess.Popen[bytes]]] = []
+        super().__init__(language, directory)
+        self.server = server
 
     def write(self, page: str) -> None:
-        for block in blocks(f"docs/tasks/{page}", self.language):
-            code = block.code
-            for old, new in REPLACEMENTS[self.language].items():
-                code = code.replace(old, new)
-            code = IMPORTS[self.language] + code.replace("6379", str(self.server.port))
-            (self.directory / block.code.split()[1]).write_text(code)
-        for name in ("task_faults.py", "task_faults.mjs"):
-            shutil.copy(HERE / name, self.directory)
-        (self.directory / "events").touch()
-        (self.directory / "node_modules").mkdir()
-        for name, package in PACKAGES.items():
-            (self.directory / "node_modules" / name).symlink_to(package)
-
-    def create_tables(self, page: str, postgresql: Database) -> Database:
-        """Creates a database with only the page's SQL, which must match `quorlock schema`."""
-        (tables,) = blocks(f"docs/tasks/{page}", "sql")
-        for statement in schema("postgresql"):
-            assert statement.strip() in tables.code.replace("IF NOT EXISTS ", "")
-        database = postgresql.create(f"{page.removesuffix('.md').replace('-', '_')}_{self.language}")
-        database.query("DROP TABLE quorlock_fences, quorlock_done")
-        database.query(tables.code)
-        self.environment["DATABASE_URL"] = database.url
-        return database
-
-    def command(self, name: str) -> list[str]:
-        if self.language == "js":
-            return ["node", f"{name}.mjs"]
-        if name == "worker":
-            return [sys.executable, "-m", "celery", "-A", "tasks", "worker", "-c4", "--without-mingle"]
-        return [sys.executable, f"{name}.py"]
-
-    def start(self, command: list[str]) -> subprocess.Popen[bytes]:
-        self.processes.append(
-            subprocess.Popen(command, cwd=self.directory, env=self.environment, start_new_session=True)
-        )
-        return self.processes[-1]
+        replacements = {**REPLACEMENTS[self.language], "6379": str(self.server.port)}
+        self.install(files_of(page, self.language), replacements, HERE / "task_faults")
 
     def run(self, name: str) -> None:
         assert self.start(self.command(name)).wait(TIMEOUT) == 0
 
-    def serve(self, *names: str) -> None:
-        """Starts programs that `wait_until` restarts after a kill. Celery replaces its own children."""
-        self.services += [(command, self.start(command)) for command in map(self.command, names)]
-
     def wait_until(self, what: str, condition: Callable[[], object]) -> None:
         def poll() -> bool:
-            for index, (command, process) in enumerate(self.services):
-                if process.poll() is not None:
-                    assert process.returncode == -signal.SIGKILL, f"{command} has failed"
-                    self.services[index] = (command, self.start(command))
+            self.restart_killed()
             return bool(condition())
 
         wait_until(what, poll, TIMEOUT)
@@ -155,12 +99,6 @@ class Application:
                 running = {run for run in running if run[0] != process}
             most = max(most, len(running))
         return most
-
-    def close(self) -> None:
-        for process in self.processes:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
 
 
 @pytest.fixture(params=["python", "js"])

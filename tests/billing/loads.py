@@ -1,0 +1,55 @@
+"""The loads of the billing run, and the durations that follow from a run's size."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+#: Each load, and the share of the run's payments that it uses.
+LOADS = {"outage": 1 / 3, "backlog": 1.0, "standing": 1 / 3, "lost": 1.0, "failing": 1.0}
+WORKERS = 2
+KILL_POINTS = ("before-send", "after-send", "after-charge", "after-commit")
+#: Durations in ticket lifetimes.
+BACKLOG, STANDING_QUEUE, OUTAGE = 10, 5, 50
+#: The duration in seconds of each job in the standing queue.
+OTHER_SECONDS = 0.25
+
+
+@dataclass(frozen=True)
+class Size:
+    """The size of a run. Durations are in seconds."""
+
+    payments: int
+    job_seconds: float
+    #: The number of concurrent jobs in each worker.
+    concurrency: int
+    #: The TTL of a payment's first ticket. Default: a tenth of the work, and at least one second.
+    lifetime: float | None = None
+    #: The TTL of a worker's lock. Default: a quarter of the lifetime, from 1 to 10 seconds.
+    worker_ttl: float | None = None
+
+
+class Load:
+    """One load at one size. Payments are numbered from 1."""
+
+    def __init__(self, name: str, size: Size) -> None:
+        self.name, self.size = name, size
+        self.payments = round(size.payments * LOADS[name])
+        slots = WORKERS * size.concurrency
+        work = self.payments * size.job_seconds / slots
+        self.lifetime = round(size.lifetime or max(work / BACKLOG, 1.0), 2)
+        self.worker_ttl = size.worker_ttl or round(min(max(self.lifetime / 4, 1.0), 10.0), 1)
+        # A ticket is never shorter than its publisher's lock.
+        self.scheduler_ttl = min(self.worker_ttl, self.lifetime)
+        self.poll_seconds = min(self.lifetime / 2, 5.0)
+        others = math.ceil(STANDING_QUEUE * self.lifetime * slots / OTHER_SECONDS)
+        self.others = others if name == "standing" else 0
+        everything = range(1, self.payments + 1)
+        self.declined = set(everything[2::10] if name == "failing" else ())
+        self.failing = set(everything[6::20] if name == "failing" else ())
+        self.payable = sorted(set(everything) - self.declined - self.failing)
+        #: The payment at which a process is killed, for each point.
+        self.kills = {
+            point: self.payable[len(self.payable) * index // 6]
+            for index, point in enumerate(KILL_POINTS, 1)
+        }

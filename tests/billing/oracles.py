@@ -1,0 +1,94 @@
+"""The requirements that a billing run must meet. Each function returns its violations."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from databases import Database
+    from history import Delivery, History, Payment
+    from loads import Load
+
+#: The most that a run may take, as a multiple of the plain recipe's time.
+RATIO_MAX = 1.15
+#: `RATIO_MAX` applies to jobs of at least this many seconds.
+TIMED_JOB_SECONDS = 0.05
+#: A worker waits at least this many seconds for a publisher that is still sending.
+SENDER_WAIT_SECONDS = 0.4
+
+
+def recorded_once(load: Load, database: Database) -> Iterator[str]:
+    """Checks that each payable row is charged and recorded once, and that no other row is."""
+    expected = {
+        "SELECT payment FROM ledger": load.payable,
+        "SELECT split_part(idempotency_key, ':', 2)::int FROM provider_charges": load.payable,
+        "SELECT id FROM payments WHERE status = 'paid'": load.payable,
+        "SELECT id FROM payments WHERE status = 'declined'": sorted(load.declined),
+    }
+    for sql, payments in expected.items():
+        found = sorted(payment for (payment,) in database.query(sql))
+        if found != payments:
+            yield f"{sql} returns {len(found)} rows of {len(set(found))} payments, not {len(payments)}"
+
+
+def runs_on_arrival(history: History) -> Iterator[str]:
+    """Checks that each job runs its payment when it reaches a worker, unless the job has a reason."""
+    for number, payment in history.payments.items():
+        for delivery in payment.deliveries:
+            has_not_run = delivery.outcome is not None and delivery.ran_at is None
+            if has_not_run and not _has_reason(history, payment, delivery):
+                yield f"job {delivery.job} was {delivery.outcome} without running payment {number}"
+                break
+
+
+def few_copies(load: Load, history: History) -> Iterator[str]:
+    """Checks that a payment has at most 2 + log2(wait / first TTL) queued jobs."""
+    for number, payment in history.payments.items():
+        wait = max((left_at - job.call_began for job, left_at in history.stays(payment)), default=0)
+        lifetimes, count = max(wait / load.lifetime, 1), history.most_queued(payment)
+        # A publisher that outlasts its lock counts as hung, and another job must be allowed to follow.
+        hung = sum(ended - began >= load.scheduler_ttl for began, ended in payment.calls)
+        if count - hung > 2 + math.log2(lifetimes):
+            yield f"payment {number} had {count} queued jobs, with a wait of {lifetimes:.1f} lifetimes"
+
+
+def in_time(load: Load, seconds: float, plain_seconds: float, ticket_wait: float) -> Iterator[str]:
+    """Checks the run's time. `ticket_wait` is the longest TTL that a lost job's ticket can have."""
+    limit = RATIO_MAX * plain_seconds + ticket_wait
+    if load.size.job_seconds >= TIMED_JOB_SECONDS and seconds > limit:
+        yield f"the run took {seconds:.1f} s, and the limit is {limit:.1f} s"
+
+
+def tickets_expired(history: History) -> Iterator[str]:
+    """Checks the run itself: a ticket expired although no process was killed while it held the lock."""
+    for payment in history.payments.values():
+        was_hit = payment.killed_calls or any(each.outcome is None for each in payment.deliveries)
+        if len(payment.jobs) > 1 and not was_hit:
+            return
+    yield "no ticket expired, so the load was too light"
+
+
+def _has_reason(history: History, payment: Payment, delivery: Delivery) -> bool:
+    """Returns whether the payment was done, or a process held its lock. A queued job is no reason."""
+    held: list[tuple[float, float]] = []
+    for other in payment.deliveries:
+        if other.outcome is None:
+            held.append(
+                (other.began, _next_holder(payment, history.kills.get(other.process, math.inf)))
+            )
+        elif other.ran_at is not None:
+            held.append((other.began, math.inf if other.outcome == "completed" else other.ended))
+    held += [(at, _next_holder(payment, at)) for at in payment.killed_calls]
+    if delivery.ended - delivery.began >= SENDER_WAIT_SECONDS:
+        held += payment.calls
+    return any(began < delivery.ended and delivery.began < ended for began, ended in held)
+
+
+def _next_holder(payment: Payment, killed_at: float) -> float:
+    """Returns the time of the first event that shows that a killed process no longer has the lock."""
+    times = [job.queued_at for job in payment.jobs.values() if job.call_began > killed_at]
+    times += [each.ran_at for each in payment.deliveries if each.ran_at and each.began > killed_at]
+    return min(times, default=math.inf)

@@ -1,0 +1,26 @@
+"""The Celery scheduler without Quorlock. A `due` column delays the next job of a payment."""
+
+import logging
+import time
+
+import psycopg
+from tasks import DATABASE_URL, charge
+
+REPUBLISH_SECONDS = 600
+CLAIM = """
+    UPDATE payments SET due = now() + %s * interval '1 second'
+    WHERE id IN (
+        SELECT id FROM payments WHERE status = 'unpaid' AND due <= now() FOR UPDATE SKIP LOCKED
+    )
+    RETURNING id, amount
+"""
+
+while True:
+    try:
+        with psycopg.connect(DATABASE_URL) as db:
+            due = db.execute(CLAIM, (REPUBLISH_SECONDS,)).fetchall()
+        for payment, amount in due:
+            charge.apply_async(args=(payment, amount))
+    except Exception:
+        logging.exception("publishing failed, and will be retried")
+    time.sleep(5)

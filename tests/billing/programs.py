@@ -1,0 +1,124 @@
+"""Writes the programs of a run: the code of the page, or the plain recipe, with the same changes."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from loads import OTHER_SECONDS
+from task_pages import SUFFIXES, PageApplication, files_of
+
+if TYPE_CHECKING:
+    from loads import Load
+
+HERE = Path(__file__).resolve().parent
+PAGE = "charge-once.md"
+LANGUAGES = {"bullmq": "js", "celery": "python"}
+#: The maximum TTL of a ticket in lifetimes, as with the defaults of 10 minutes and 24 hours.
+GROWTH = 144
+
+
+@dataclass(frozen=True)
+class Packages:
+    """The builds of Quorlock to run. Default: the builds in this checkout."""
+
+    python: Path | None = None
+    node: Path | None = None
+    #: False for a release without the option `ticket_ttl_max`.
+    has_ticket_ttl_max: bool = True
+
+
+def install(
+    app: PageApplication, load: Load, packages: Packages, broker_port: int, lock_port: int | None
+) -> None:
+    """Writes the page's programs. Without `lock_port`, writes the plain recipe."""
+    is_python = app.language == "python"
+    replacements = _for_celery(load) if is_python else _for_bullmq(load)
+    if lock_port is None:
+        paths = (HERE / "plain").glob(f"*{SUFFIXES[app.language]}")
+        files = {path.name: path.read_text() for path in paths}
+        if is_python:
+            replacements["charge.apply_async("] = "faults.publish(charge.apply_async, "
+            replacements["REPUBLISH_SECONDS = 600"] = f"REPUBLISH_SECONDS = {load.lifetime}"
+    else:
+        files = files_of(PAGE, app.language)
+        for_page = _for_celery_page if is_python else _for_bullmq_page
+        replacements |= for_page(load, f"redis://127.0.0.1:{lock_port}", packages.has_ticket_ttl_max)
+    replacements["6379"] = str(broker_port)
+    for old in replacements:
+        assert any(old in code for code in files.values()), f"{list(files)} do not contain {old!r}"
+
+    app.concurrency = load.size.concurrency
+    if packages.python:
+        app.environment["PYTHONPATH"] = str(packages.python.resolve())
+    if packages.node:
+        app.packages["quorlock"] = packages.node.resolve()
+    app.install(files, replacements, HERE / "billing_faults")
+    settings = {
+        "job_seconds": load.size.job_seconds,
+        "concurrency": load.size.concurrency,
+        "lifetime_ms": _ms(load.lifetime),
+        "worker_ttl": load.worker_ttl,
+        "others": load.others,
+        "other_seconds": OTHER_SECONDS,
+        "declined": sorted(load.declined),
+        "failing": sorted(load.failing),
+        "kills": load.kills,
+    }
+    (app.directory / "settings.json").write_text(json.dumps(settings))
+
+
+def _for_celery(load: Load) -> dict[str, str]:
+    call = "call_provider(amount, idempotency_key=key)"
+    return {
+        "app.conf.update(": "faults.observe(app)\napp.conf.update(",
+        "time.sleep(3)": "faults.work()",
+        "time.sleep(5)": f"time.sleep({load.poll_seconds})",
+        "print(": "faults.report(",
+        call: f"if faults.is_declined(payment):\n            return\n        {call}",
+    }
+
+
+def _for_celery_page(load: Load, url: str, has_ticket_ttl_max: bool) -> dict[str, str]:
+    ttl = f"{load.scheduler_ttl} if faults.IS_SCHEDULER else {load.worker_ttl}"
+    options = f"ttl={ttl}, node_timeout={ttl}"
+    if has_ticket_ttl_max:
+        options += f", ticket_ttl_max={_ticket_ttl_max(load)}"
+    return {
+        'Client("redis://127.0.0.1:6379")': f'Client("{url}", {options})',
+        "charge.lock_and_apply(": "faults.publish(charge.lock_and_apply, ",
+        "args=(payment, amount)": f"args=(payment, amount), ticket_ttl={load.lifetime}",
+    }
+
+
+def _for_bullmq(load: Load) -> dict[str, str]:
+    call = "await callProvider(amount, key)"
+    return {
+        "new Queue(": "new faults.Queue(",
+        "new Worker(": "new faults.Worker(",
+        "sleep(3_000)": "faults.work(idempotencyKey)",
+        "sleep(5_000)": f"sleep({_ms(load.poll_seconds)})",
+        "console.log(": "faults.report(job, ",
+        call: f"if (await faults.isDeclined(pool, id)) return\n{call}",
+    }
+
+
+def _for_bullmq_page(load: Load, url: str, has_ticket_ttl_max: bool) -> dict[str, str]:
+    ttl = f"faults.IS_SCHEDULER ? {_ms(load.scheduler_ttl)} : {_ms(load.worker_ttl)}"
+    options = f"ttlMs: {ttl}, nodeTimeoutMs: {ttl}"
+    if has_ticket_ttl_max:
+        options += f", ticketTtlMaxMs: {_ms(_ticket_ttl_max(load))}"
+    return {
+        "Client('redis://127.0.0.1:6379')": f"Client('{url}', {{ {options} }})",
+        "await addLocked(": "await faults.publish(addLocked, ",
+    }
+
+
+def _ticket_ttl_max(load: Load) -> float:
+    return min(GROWTH * load.lifetime, 24 * 3600)
+
+
+def _ms(seconds: float) -> int:
+    return round(seconds * 1000)

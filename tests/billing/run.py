@@ -1,0 +1,198 @@
+"""Runs one load through one queue, with Quorlock or with the plain recipe."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import shutil
+import time
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+import oracles
+import redis
+from history import History
+from loads import OUTAGE, WORKERS
+from processes import ROOT, TIMEOUT
+from programs import LANGUAGES, PAGE, install
+from servers import Servers
+from task_pages import PageApplication
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from databases import Database
+    from loads import Load
+    from programs import Packages
+
+#: A failing payment must be published and attempted at least this many times.
+ATTEMPTS = 3
+
+
+@dataclass
+class Result:
+    """The measurements of a run."""
+
+    #: The time from the first job, or from the first delivery after an outage, to the last payment.
+    seconds: float = math.inf
+    #: Includes one delivery for each job that is still queued.
+    deliveries: int = 0
+    most_queued: int = 0
+    requeues: int = 0
+    #: The lock server's peak memory in bytes. `None` for the plain recipe.
+    memory: int | None = None
+    #: The longest TTL in seconds that the ticket of a lost job can have.
+    ticket_wait: float = 0.0
+    violations: list[str] = field(default_factory=list)
+
+
+class StalledError(Exception):
+    """The run has stopped making progress."""
+
+
+class Run:
+    """One run, with a separate broker, lock server and database."""
+
+    def __init__(self, queue: str, load: Load, *, is_plain: bool) -> None:
+        self.queue, self.load, self.is_plain = queue, load, is_plain
+        self.name = f"{queue}-{load.name}-{'plain' if is_plain else 'quorlock'}"
+        self.directory = ROOT / "target/billing-logs" / self.name
+        self._app = PageApplication(LANGUAGES[queue], self.directory)
+        self._history = History(self.directory / "events")
+
+    def execute(self, postgresql: Database, packages: Packages, *, drains: bool) -> Result:
+        """Runs until all payments are settled. With `drains`, also delivers the remaining jobs."""
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.directory.mkdir(parents=True)
+        result, paid_at = Result(), math.inf
+        with contextlib.ExitStack() as stack:
+            servers = stack.enter_context(Servers(1 if self.is_plain else 2)).servers
+            broker = stack.enter_context(redis.Redis.from_url(servers[0].url))
+            lock_port = None if self.is_plain else servers[1].port
+            install(self._app, self.load, packages, servers[0].port, lock_port)
+            database = self._create_payments(postgresql)
+            connection = stack.enter_context(database.connect(autocommit=True))
+            self._app.output = stack.enter_context((self.directory / "output").open("ab"))
+            stack.callback(self._app.close)
+            try:
+                paid_at = self._pay(connection, broker)
+                self._finish(connection, broker, drains=drains)
+            except StalledError as error:
+                result.violations.append(str(error))
+            self._app.close()
+            self._history.read().ended_at = time.monotonic()
+            if not self.is_plain:
+                with redis.Redis.from_url(servers[1].url) as locks:
+                    memory: Any = locks.info("memory")
+                result.memory = memory["used_memory_peak"]
+        self._measure(result, paid_at)
+        self._check(result, database)
+        return result
+
+    def _create_payments(self, postgresql: Database) -> Database:
+        database = self._app.create_tables(PAGE, postgresql, self.name)
+        database.query("TRUNCATE payments")
+        if self.is_plain and self.queue == "celery":
+            database.query("ALTER TABLE payments ADD due TIMESTAMPTZ NOT NULL DEFAULT now()")
+        ids = f"generate_series(1, {self.load.payments}) AS id"
+        database.query(f"INSERT INTO payments (id, amount) SELECT id, 10 + id % 90 FROM {ids}")
+        database.query("ANALYZE payments")
+        return database
+
+    def _pay(self, connection: Any, broker: Any) -> float:
+        """Applies the load, and returns the time at which the last payment was settled."""
+        load, history, workers = self.load, self._history, ["worker"] * WORKERS
+
+        def settled() -> int:
+            sql = "SELECT count(*) FROM payments WHERE status <> 'unpaid'"
+            return int(connection.execute(sql).fetchone()[0])
+
+        if load.name != "outage":
+            self._app.serve(*workers)
+            self._wait("workers have started", lambda: history.read().ready_workers, WORKERS)
+        self._app.serve("scheduler", "scheduler")
+        if load.name == "outage":
+            self._wait("payments are published", lambda: len(history.read().payments), 1)
+            ends_at = time.monotonic() + OUTAGE * load.lifetime
+            while time.monotonic() < ends_at:
+                self._app.restart_killed()
+                time.sleep(0.05)
+            self._app.serve(*workers)
+        if load.name == "lost":
+            self._wait("payments are settled", settled, load.payments // 4)
+            self._lose_queue(broker)
+        self._wait("payments are settled", settled, load.payments - len(load.failing))
+        return time.monotonic()
+
+    def _lose_queue(self, broker: Any) -> None:
+        # The events identify a job by its ID, so BullMQ's counter must not restart.
+        broker.pipeline().flushall().set("bull:payments:id", 10**9).execute()
+        self._history.lost_at = time.monotonic()
+
+    def _finish(self, connection: Any, broker: Any, *, drains: bool) -> None:
+        """Waits for the attempts of the failing payments, and for the jobs that remain."""
+
+        def attempts() -> int:
+            payments = self._history.read().payments
+            counts = (
+                sum(each.ran_at is not None for each in payments[number].deliveries)
+                for number in self.load.failing
+            )
+            return sum(min(count, ATTEMPTS) for count in counts)
+
+        def queued() -> int:
+            counts = broker.pipeline().llen("celery").hlen("unacked").zcard("bull:payments:delayed")
+            return sum(counts.llen("bull:payments:wait").llen("bull:payments:active").execute())
+
+        self._wait("attempts of failing payments have run", attempts, ATTEMPTS * len(self.load.failing))
+        self._wait(
+            "processes are killed", lambda: len(self._history.read().kills), len(self.load.kills)
+        )
+        if drains:
+            connection.execute("UPDATE payments SET status = 'cancelled' WHERE status = 'unpaid'")
+            (self.directory / "draining").touch()
+            remaining = queued()
+            self._wait("remaining jobs have run", lambda: remaining - queued(), remaining)
+
+    def _wait(self, what: str, count: Callable[[], int], total: int) -> None:
+        """Polls until `count()` reaches `total`. Only an increase of the count is progress."""
+        patience = TIMEOUT + 10 * self.load.lifetime
+        most, deadline = 0, time.monotonic() + patience
+        while (current := count()) < total:
+            self._app.restart_killed()
+            if current > most:
+                most, deadline = current, time.monotonic() + patience
+            if time.monotonic() > deadline:
+                raise StalledError(f"stalled: {most} of {total} {what}")
+            # Counting many rows takes CPU time from the workers.
+            time.sleep(max(0.05, self.load.payments / 100_000))
+
+    def _measure(self, result: Result, paid_at: float) -> None:
+        history, deliveries = self._history, self._history.deliveries()
+        payments = history.payments.values()
+        stays = [stay for payment in payments for stay in history.stays(payment)]
+        starts = [job.call_began for job, _ in stays]
+        if self.load.name == "outage":
+            starts = [delivery.began for delivery in deliveries]
+        started_at = min(starts, default=0.0)
+        result.seconds = paid_at - started_at
+        result.deliveries = len(deliveries) + sum(left_at == history.ended_at for _, left_at in stays)
+        result.most_queued = max(map(history.most_queued, payments), default=0)
+        result.requeues = sum(delivery.outcome == "requeued" for delivery in deliveries)
+        if history.lost_at is not None:
+            # A ticket lasts as long as all earlier tickets of its payment, plus one lifetime.
+            result.ticket_wait = history.lost_at - started_at + self.load.lifetime
+
+    def _check(self, result: Result, database: Database) -> None:
+        checks = [oracles.recorded_once(self.load, database)]
+        if not self.is_plain:
+            checks += [
+                oracles.runs_on_arrival(self._history),
+                oracles.few_copies(self.load, self._history),
+            ]
+            # A lifetime that the user has chosen may be longer than the queue.
+            if self.load.size.lifetime is None:
+                checks.append(oracles.tickets_expired(self._history))
+        for check in checks:
+            found = list(check)
+            result.violations += found[:3] + [f"and {len(found) - 3} more"] * (len(found) > 3)
