@@ -98,6 +98,7 @@ test('numbers of the client', async () => {
       ['nodeTimeoutMs', 'node_timeout_ms'],
       ['connectTimeoutMs', 'connect_timeout_ms'],
       ['ticketRetentionMs', 'ticket_retention_ms'],
+      ['ticketTtlMaxMs', 'ticket_ttl_max_ms'],
       ['waitersMax', 'waiters_max'],
       ['hostSilenceMsMax', 'silence_ms_max'],
     ] as const) {

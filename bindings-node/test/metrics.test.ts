@@ -158,13 +158,28 @@ for (const [name, create] of Object.entries(LIBRARIES)) {
     await expectValues(library, { firings_failed_total: 2, firings_skipped_total: 1 })
   })
 
+  test(`${name}: expired tickets are counted`, async (t) => {
+    const library = create()
+    const client = clientOf(t)
+    t.mock.method(process, 'emitWarning', () => undefined)
+    library.instrument(client)
+    const options = { ttlMs: 1_000, acquire: { ttlMs: 1_000 } }
+    const publish = async (): Promise<boolean> =>
+      (await client.once('a', 60_000).publish(options, () => true)) ?? false
+    for (const count of [0, 1]) {
+      await waitUntil('the job is published', publish)
+      assert.equal(await valueOf(library, 'tickets_expired_total'), count)
+    }
+  })
+
   test(`${name}: a client of an older package copy counts no firings`, async (t) => {
     const library = create()
     const client = clientOf(t)
-    const fields = Object.entries(client.stats()).filter(([key]) => !key.startsWith('firings'))
+    const fields = Object.entries(client.stats()).filter(([key]) => !/^(firings|tickets)/.test(key))
     t.mock.method(client, 'stats', () => Object.fromEntries(fields))
     library.instrument(client)
     assert.equal(await valueOf(library, 'firings_failed_total'), 0)
+    assert.equal(await valueOf(library, 'tickets_expired_total'), 0)
   })
 
   test(`${name}: the label group is limited to 100 values, and survives a failing function`, async (t) => {

@@ -3,7 +3,7 @@ import { test, type TestContext } from 'node:test'
 
 import { Client, LockTimeoutError, type Mutex, type Ticket } from 'quorlock'
 
-import { memory } from './nodes.js'
+import { memory, waitUntil } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
 
 function open(t: TestContext): Client {
@@ -99,4 +99,19 @@ test('publish rejects invalid arguments, and a guard then keeps its lock', async
   }
   await assert.rejects(guard.publish({ acquire: {} } as object, keep), { field: 'publish.acquire' })
   assert.ok(guard.isHeld)
+})
+
+test('expired run-once tickets grow up to ticketTtlMaxMs, and warn once', async (t) => {
+  const warnings = captureWarnings(t, 'QUORLOCK_WORKERS_BEHIND')
+  const client = new Client(memory(), { ttlMs: 1_000, ticketTtlMaxMs: 3_000 })
+  t.after(() => client.close())
+  const ttls: number[] = []
+  await waitUntil('the job is published three times', async () => {
+    await client.once('a', 60_000).publish({ ttlMs: 1_000 }, ({ ttlMs }) => ttls.push(ttlMs))
+    return ttls.length === 3
+  })
+  assert.deepEqual(ttls, [1_000, 2_000, 3_000])
+  assert.equal(client.stats().ticketsExpired, 2)
+  assert.equal(warnings().length, 1)
+  assert.match(warnings()[0] ?? '', /"a".*Workers are behind/)
 })

@@ -71,7 +71,9 @@ const NODE_COUNTERS = {
 
 type Counter = keyof typeof LOCK_COUNTERS | keyof typeof NODE_COUNTERS
 /** The counters of `Stats` that have no events. */
-type FiringCounts = Record<'firingsFailed' | 'firingsSkipped', number>
+const STATS_COUNTERS = ['firingsFailed', 'firingsSkipped', 'ticketsExpired'] as const
+type StatsCounts = Record<(typeof STATS_COUNTERS)[number], number>
+const NO_COUNTS: Readonly<StatsCounts> = { firingsFailed: 0, firingsSkipped: 0, ticketsExpired: 0 }
 type CounterTable = Record<string, readonly [help: string, label?: string, values?: string]>
 
 /** @internal Returns the engine's name for an error code, such as `Timeout` for `QUORLOCK_TIMEOUT`. */
@@ -92,8 +94,8 @@ export function checkClient(client: Client): void {
 function statsOf(client: WeakRef<Client>): Stats | undefined {
   try {
     const stats = client.deref()?.stats()
-    // A client from an older copy of the package does not count firings.
-    const defaults: Partial<Stats> = { firingsFailed: 0, firingsSkipped: 0, firingsOverdue: 0 }
+    // A client from an older copy of the package lacks some of the statistics.
+    const defaults: Partial<Stats> = { ...NO_COUNTS, firingsOverdue: 0 }
     return stats && { ...defaults, ...stats }
   } catch {
     return undefined
@@ -106,8 +108,8 @@ export class Metrics {
    * Each client, with its counts when they were last read. The references are weak, so that a registry does not prevent
    * the garbage collection of a client.
    */
-  readonly #clients = new Map<WeakRef<Client>, FiringCounts | undefined>()
-  readonly #firings: FiringCounts = { firingsFailed: 0, firingsSkipped: 0 }
+  readonly #clients = new Map<WeakRef<Client>, StatsCounts | undefined>()
+  readonly #totals: StatsCounts = { ...NO_COUNTS }
   readonly #collected = new FinalizationRegistry<WeakRef<Client>>((client) =>
     this.#clients.delete(client),
   )
@@ -146,12 +148,17 @@ export class Metrics {
     backend.observedCounter(
       'quorlock_firings_failed_total',
       'Runs of schedules that failed',
-      () => this.#countFirings().firingsFailed,
+      () => this.#countFromStats().firingsFailed,
     )
     backend.observedCounter(
       'quorlock_firings_skipped_total',
       'Firings that the overlap option skipped',
-      () => this.#countFirings().firingsSkipped,
+      () => this.#countFromStats().firingsSkipped,
+    )
+    backend.observedCounter(
+      'quorlock_tickets_expired_total',
+      'Run-once jobs that were published again because their ticket had expired',
+      () => this.#countFromStats().ticketsExpired,
     )
     this.#startAtZero(NODE_COUNTERS, {})
   }
@@ -178,7 +185,7 @@ export class Metrics {
       }
     })
     return () => {
-      this.#countFirings()
+      this.#countFromStats()
       if (this.#clients.delete(reference)) reference.deref()?.observe(this, undefined)
     }
   }
@@ -237,16 +244,15 @@ export class Metrics {
     }
   }
 
-  /** Adds each client's new firings to the totals, and returns the totals. They never fall when a client is removed. */
-  #countFirings(): FiringCounts {
+  /** Adds each client's new counts to the totals, and returns the totals. They never fall when a client is removed. */
+  #countFromStats(): StatsCounts {
     for (const [client, counted] of this.#clients) {
       const stats = statsOf(client)
       if (stats === undefined) continue
-      this.#firings.firingsFailed += stats.firingsFailed - (counted?.firingsFailed ?? 0)
-      this.#firings.firingsSkipped += stats.firingsSkipped - (counted?.firingsSkipped ?? 0)
+      for (const name of STATS_COUNTERS) this.#totals[name] += stats[name] - (counted?.[name] ?? 0)
       this.#clients.set(client, stats)
     }
-    return this.#firings
+    return this.#totals
   }
 
   #sum(

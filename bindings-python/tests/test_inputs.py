@@ -54,6 +54,7 @@ CLIENT_SPANS = {
     "node_timeout": "node_timeout_ms",
     "connect_timeout": "connect_timeout_ms",
     "ticket_retention": "ticket_retention_ms",
+    "ticket_ttl_max": "ticket_ttl_max_ms",
 }
 ACQUIRE_SPANS = {
     "ttl": "acquire.ttl_ms",

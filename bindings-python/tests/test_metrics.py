@@ -171,6 +171,14 @@ def test_failed_skipped_and_overdue_firings_are_counted_once(backend: Backend, c
     assert (backend.value("firings_failed_total"), backend.value("firings_skipped_total")) == (2, 1)
 
 
+def test_expired_tickets_are_counted(backend: Backend, memory: list[str]) -> None:
+    with Client(memory, ttl=1, node_timeout=1) as client:
+        backend.instrument(client)
+        for count in range(2):
+            wait_until("the job is published", lambda: client.once("a", 60).publish(str, ticket_ttl=1))
+            assert backend.value("tickets_expired_total") == count
+
+
 def test_a_scrape_waits_for_queued_events(
     backend: Backend, memory: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

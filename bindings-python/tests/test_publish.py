@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from polling import wait_until
 from quorlock import (
     AsyncClient,
     Client,
@@ -74,6 +75,25 @@ def test_a_run_once_job_is_not_published_after_a_worker_completed_it(client: Cli
     assert (ticket.is_once, ticket.ttl) == (True, 600)
     client.adopt(ticket).complete()
     assert once.publish(sent) is None
+
+
+def test_expired_run_once_tickets_grow_up_to_the_maximum_and_warn_once(
+    memory: list[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    tickets: list[Ticket] = []
+
+    def send(ticket: Ticket) -> bool:
+        tickets.append(ticket)
+        return True
+
+    with Client(memory, ttl=1, node_timeout=1, ticket_ttl_max=3) as client:
+        for _ in range(3):
+            wait_until("the job is published", lambda: client.once("a", 60).publish(send, ticket_ttl=1))
+        assert client.stats().tickets_expired == 2
+    assert [ticket.ttl for ticket in tickets] == [1, 2, 3]
+    wait_until("the warning is logged", lambda: "Workers are behind" in caplog.text)
+    warnings = [record for record in caplog.records if "Workers are behind" in record.getMessage()]
+    assert [(record.name, record.levelname) for record in warnings] == [("quorlock", "WARNING")]
 
 
 def test_a_retry_retires_the_previous_ticket_only_after_the_send(client: Client) -> None:

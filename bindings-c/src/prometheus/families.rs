@@ -127,6 +127,11 @@ pub(super) fn families() -> Vec<Family> {
             "Firings that cannot start because of an earlier firing or a missing quorum.",
         ),
         Family::new(
+            "quorlock_tickets_expired_total",
+            Kind::Counter,
+            "Run-once jobs that were published again because their ticket had expired.",
+        ),
+        Family::new(
             "quorlock_left_behind_total",
             Kind::Counter,
             "Nodes that had not confirmed every release when a client closed.",

@@ -110,6 +110,35 @@ static void each_call_is_counted(void) {
     OK(quorlock_queue_free(queue));
 }
 
+static bool read_ttl(const char *text, void *ttl_ms) {
+    quorlock_ticket *ticket;
+    quorlock_ticket_info info = QUORLOCK_TICKET_INFO_INIT;
+    OK(quorlock_ticket_decode(text, &ticket));
+    OK(quorlock_ticket_read(ticket, &info));
+    OK(quorlock_ticket_free(ticket));
+    *(uint64_t *)ttl_ms = info.ttl_ms;
+    return true;
+}
+
+static void an_expired_ticket_is_counted_and_followed_by_a_longer_one(void) {
+    quorlock_client_options options = QUORLOCK_CLIENT_OPTIONS_INIT;
+    quorlock_stats stats = QUORLOCK_STATS_INIT;
+    uint64_t ttl_ms = 0;
+    bool published;
+    options.ttl_ms = 1000;
+    options.node_timeout_ms = 1000;
+    options.ticket_ttl_max_ms = 1500;
+    quorlock_client *publisher = connect_with(&options);
+    CHECK(value_in(scrape(), "quorlock_tickets_expired_total") == 0);
+    for (int64_t end = now_ms() + PATIENCE_MS; ttl_ms <= 1000 && now_ms() < end; sleep_ms(50)) {
+        OK(quorlock_once_publish(publisher, "late", 60000, 1000, NULL, read_ttl, &ttl_ms, &published));
+    }
+    OK(quorlock_client_stats(publisher, &stats));
+    CHECK(ttl_ms == 1500 && stats.tickets_expired == 1);
+    CHECK(reaches("quorlock_tickets_expired_total", 1));
+    OK(quorlock_client_free(publisher));
+}
+
 static atomic_int next_name, thread_failures;
 
 static void *lock_and_scrape(void *unused) {
@@ -164,6 +193,7 @@ int main(int argc, char **argv) {
         TEST(metrics_must_be_enabled_before_the_first_client),
         TEST(series_start_at_zero),
         TEST(each_call_is_counted),
+        TEST(an_expired_ticket_is_counted_and_followed_by_a_longer_one),
         TEST(threads_lose_no_count_and_a_child_starts_at_zero),
     };
     return RUN(tests);

@@ -11,7 +11,7 @@ use crate::program::{binding, compile, compiler, folder, library, succeed};
 /// The structs of the interface and their sizes on 64-bit targets: they may grow, and then
 /// `QUORLOCK_ABI_VERSION` grows, and `SIZE_MIN` keeps the size that is here.
 const SIZES: [(&str, usize); 23] = [
-    ("client_options", 264),
+    ("client_options", 272),
     ("acquire_options", 64),
     ("schedule_options", 40),
     ("run_info", 48),
@@ -31,7 +31,7 @@ const SIZES: [(&str, usize); 23] = [
     ("health_info", 40),
     ("node_health", 112),
     ("warning", 24),
-    ("stats", 136),
+    ("stats", 144),
     ("completion", 104),
     ("event", 56),
 ];

@@ -169,6 +169,12 @@ FIRINGS_SKIPPED = Metric(
     "Firings that the overlap option skipped.",
     is_per_lock=False,
 )
+TICKETS_EXPIRED = Metric(
+    "quorlock_tickets_expired_total",
+    "counter",
+    "Run-once jobs that were published again because their ticket had expired.",
+    is_per_lock=False,
+)
 FIRINGS_OVERDUE = Metric(
     "quorlock_firings_overdue",
     "gauge",
@@ -183,7 +189,7 @@ CONFIGURED = Metric(
 VOTING = Metric("quorlock_nodes_voting", "gauge", "Nodes that can vote now.", is_per_lock=False)
 
 COUNTERS = (
-    *(ACQUIRE, RENEW, LOST, RELEASE, DETACH, ADOPT),
+    *(ACQUIRE, RENEW, LOST, RELEASE, DETACH, ADOPT, TICKETS_EXPIRED),
     *(NODE_FAULT, NODE, NODE_GUARD, LEFT_BEHIND, DROPPED, FIRINGS_FAILED, FIRINGS_SKIPPED),
 )
 HISTOGRAMS = (ACQUIRE_SECONDS, ACQUIRE_ROUNDS, RENEW_MARGIN, HOLD_SECONDS)
@@ -209,7 +215,7 @@ class Metrics:
         """Writes the counters that come from `stats`. A subclass can also write its gauges here."""
         with writing:
             for recorder in self.recorders:
-                recorder.count_firings()
+                recorder.count_from_stats()
 
     def start_counters(self, group: str | None, *, per_lock: bool) -> None:
         """Creates counters at zero, so that a query for their increase includes the first event."""
@@ -273,7 +279,7 @@ class Recorder:
         self._has_group_failed = False
         stats = client.stats()
         # The client's counts that are already recorded or predate the recorder, and their process.
-        self._counted = _firing_counts(stats)
+        self._counted = _counts_without_events(stats)
         self._counted_pid = os.getpid()
         with writing:
             if any(other.client() is client for other in metrics.recorders):
@@ -314,15 +320,15 @@ class Recorder:
         if (util := sys.modules.get("multiprocessing.util")) is not None:
             util.Finalize(self, flush_events, exitpriority=0)
 
-    def count_firings(self) -> None:
-        """Adds the firings that failed or were skipped since the last call. They emit no events."""
+    def count_from_stats(self) -> None:
+        """Adds the increase, since the last call, of the counters that have no events."""
         client = self.client()
         if client is None or self.pid != os.getpid():
             return
         if self._counted_pid != self.pid:
             # A forked child's statistics start at zero.
             self._counted, self._counted_pid = {}, self.pid
-        for metric, count in _firing_counts(client.stats()).items():
+        for metric, count in _counts_without_events(client.stats()).items():
             self._metrics.add(metric, count - self._counted.get(metric, 0))
             self._counted[metric] = count
 
@@ -383,8 +389,12 @@ class Recorder:
         return group
 
 
-def _firing_counts(stats: Stats) -> dict[Metric, int]:
-    return {FIRINGS_FAILED: stats.firings_failed, FIRINGS_SKIPPED: stats.firings_skipped}
+def _counts_without_events(stats: Stats) -> dict[Metric, int]:
+    return {
+        FIRINGS_FAILED: stats.firings_failed,
+        FIRINGS_SKIPPED: stats.firings_skipped,
+        TICKETS_EXPIRED: stats.tickets_expired,
+    }
 
 
 def check_arguments(client: object, group: Any) -> None:
