@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { after, before, test, type TestContext } from 'node:test'
 
 import { DelayedError, Queue, Worker, type Job } from 'bullmq'
-import { Client, type Guard, type Once } from 'quorlock'
+import { Client, Ticket, type Guard, type Once } from 'quorlock'
 import {
   addLocked,
   lockedProcessor,
@@ -22,6 +22,7 @@ interface Step {
   readonly broker?: 'down'
   readonly attempts?: number
   readonly ticket_ttl_ms?: number
+  readonly ticket_ttl_max_ms?: number
   readonly lock?: string
 }
 
@@ -71,7 +72,7 @@ class Player {
   readonly #guards = new Map<string, Guard>()
   readonly #warnings: string[] = []
   readonly #t: TestContext
-  readonly #settings: NonNullable<Row['worker']>
+  #settings: NonNullable<Row['worker']>
   #client!: Client
   /** The job that was published or delivered last. */
   #job: Job<Data> | undefined
@@ -92,10 +93,12 @@ class Player {
 
   async publish(
     kind: string,
-    { attempts = 1, ticket_ttl_ms: ttlMs, broker, then }: Step,
+    { attempts = 1, ticket_ttl_ms: ttlMs, ticket_ttl_max_ms: ticketTtlMaxMs, broker, then }: Step,
   ): Promise<void> {
     const job = { attempts, backoff: 60_000 }
-    const lock = kind === 'once' ? this.#other.once(LOCK, RETENTION_MS) : this.#other.mutex(LOCK)
+    const client = new Client(this.#nodes, { ticketTtlMaxMs })
+    this.#t.after(() => client.close())
+    const lock = kind === 'once' ? client.once(LOCK, RETENTION_MS) : client.mutex(LOCK)
     const acquire = { ttlMs: Math.min(ttlMs ?? Infinity, 10_000) }
     if (broker === 'down')
       this.#t.mock.method(this.#queue, 'add', () => Promise.reject(BROKER_DOWN), { times: 1 })
@@ -169,6 +172,14 @@ class Player {
 
   open(): void {
     this.#client = new Client(this.#nodes, { keyPrefix: this.#settings.key_prefix })
+  }
+
+  configure(settings: Row['worker']): void {
+    this.#settings = { ...this.#settings, ...settings }
+  }
+
+  ticket_ms(ttlMs: number): void {
+    assert.equal(Ticket.decode(this.#job?.data.quorlock.ticket ?? '').ttlMs, ttlMs)
   }
 
   async locked(names: string[]): Promise<void> {

@@ -80,10 +80,12 @@ class Driver(ABC):
     def wait_for(self, result: Any) -> Any:
         return result
 
-    def publish(self, kind: str, attempts: int = 1, ticket_ttl: float | None = None) -> bool:
+    def publish(
+        self, kind: str, attempts: int = 1, ticket_ttl: float | None = None, **client_options: Any
+    ) -> bool:
         """Publishes a job with a lock of `kind`. Returns `False` for a duplicate."""
         ttl = min(ticket_ttl or 10, 10)
-        client = self.client_class(self.nodes, node_timeout=min(ttl, 5), ttl=ttl)
+        client = self.client_class(self.nodes, node_timeout=min(ttl, 5), ttl=ttl, **client_options)
         lock = {"none": None, "mutex": LOCK, "once": client.once(LOCK, RETENTION)}[kind]
         try:
             self.sent = self.wait_for(self._publish(client, lock, attempts, ticket_ttl))

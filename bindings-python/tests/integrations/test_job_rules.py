@@ -7,13 +7,14 @@ import json
 import sqlite3
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
 import pytest
 from polling import wait_until
-from queue_drivers import DRIVERS, LOCK, BrokerDown, Declined, Driver, settled
+from queue_drivers import DRIVERS, LOCK, RETENTION, BrokerDown, Declined, Driver, settled
 from quorlock import AsyncGuard, Client, Guard, Ticket
 from quorlock._operations._base_guard import Holding
 from servers import Servers
@@ -75,8 +76,9 @@ class Player:
     def publish(self, kind: str, step: dict[str, Any]) -> None:
         ttl = step["ticket_ttl_ms"] / 1000 if "ticket_ttl_ms" in step else None
         self.driver.delay = step.get("delay_ms", 0) / 1000
+        ttl_max = step["ticket_ttl_max_ms"] / 1000 if "ticket_ttl_max_ms" in step else None
         try:
-            is_queued = self.driver.publish(kind, step.get("attempts", 1), ttl)
+            is_queued = self.driver.publish(kind, step.get("attempts", 1), ttl, ticket_ttl_max=ttl_max)
             outcome = "queued" if is_queued else "duplicate"
         except BrokerDown:
             outcome = "error"
@@ -130,6 +132,21 @@ class Player:
     def vanish(self, *_: object) -> None:
         self.other.adopt(self.tickets[-1]).abandon()
 
+    def publish_later(self, name: str, _: object) -> None:
+        """Holds the run-once lock until a worker waits for it, and then passes it to a queued job."""
+        guard = self.other.once(name, RETENTION).begin()
+        assert guard is not None
+
+        def publish() -> None:
+            wait_until("a worker waits", lambda: self.other.inspect(name).nodes[0].waiters, 30)
+            guard.publish(str)
+
+        self.publisher = threading.Thread(target=publish)
+        self.publisher.start()
+
+    def join(self, *_: object) -> None:
+        self.publisher.join()
+
     def give_back(self, *_: object) -> None:
         assert self.driver.wait_for(self.driver.give_back())
 
@@ -138,6 +155,12 @@ class Player:
 
     def open(self, *_: object) -> None:
         self.driver.open()
+
+    def configure(self, options: dict[str, Any], _: object) -> None:
+        self.driver.options = {**self.driver.options, **options}
+
+    def ticket_ms(self, ttl_ms: int, _: object) -> None:
+        assert self.tickets[-1].ttl * 1000 == ttl_ms
 
     def locked(self, names: list[str], _: object) -> None:
         assert self.held() == names
@@ -236,3 +259,19 @@ def test_a_job_that_was_closed_while_it_ran_relocks_whatever_expired_specifies(
         {"deliver": "succeed", "then": "completed"},
     ]
     play(queue, {"worker": {"expired": "fail"}, "steps": steps}, request)
+
+
+@pytest.mark.parametrize("key", [{}, {"key": "account"}], ids=["no key", "key"])
+@pytest.mark.parametrize("queue", DRIVERS)
+def test_a_waiting_job_takes_the_lock_when_it_passes_to_a_queued_copy(
+    queue: str, key: dict[str, str], request: pytest.FixtureRequest
+) -> None:
+    steps = [
+        {"publish": "once", "ticket_ttl_ms": 1000, "then": "queued"},
+        {"expire": LOCK},
+        {"publish_later": LOCK},
+        {"deliver": "succeed", "adopted": False, "then": "completed"},
+        {"join": "publisher"},
+        {"warnings": []},
+    ]
+    play(queue, {"worker": {"when_held": "wait", **key}, "steps": steps}, request)

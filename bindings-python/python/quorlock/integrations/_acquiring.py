@@ -207,7 +207,10 @@ async def _adopt_with_key(
             await _abandon_guard(keyed)
             if not isinstance(error, LockHeld) or policy.when_held != "wait":
                 raise
-            await _wait_until_free(client.mutex(ticket.resource))
+            if _is_overdue(ticket, policy):
+                await _abandon_guard(await _adopt(client, ticket, policy, delivery))
+            else:
+                await _wait_until_free(client.mutex(ticket.resource))
             continue
         guard = pair(adopted, keyed)
         if keyed.is_held:
@@ -221,9 +224,9 @@ async def _adopt(
     """Adopts `ticket`. If the ticket is for the job's `key`, a wait for the lock uses that key."""
     options = delivery.acquire_options(ticket)
     lock = client.mutex(ticket.resource) if key is None else _lock_under(key)
-
-    # In a backlog, most run-once tickets have expired, which causes neither a warning nor an error.
-    is_overdue = policy.expired == "relock" and ticket.is_once and not _has_time_left(ticket)
+    is_overdue = _is_overdue(ticket, policy)
+    # Unlike a plain wait, a waiting adoption notices when the lock passes to a queued copy.
+    wait = None if is_overdue and policy.when_held == "wait" else 0
 
     async def attempt() -> AnyGuard:
         if not is_overdue:
@@ -233,7 +236,7 @@ async def _adopt(
                 _reject_unless_expired(error, policy)
                 await _apply_expired(client, ticket, error, policy)
         try:
-            return await settled(client.adopt(ticket, wait=0, relock=True, **options))
+            return await settled(client.adopt(ticket, wait=wait, relock=True, **options))
         except LockContendedError as error:
             _reject_held(error, policy)
         except NotHeldError as error:
@@ -249,6 +252,12 @@ async def _adopt(
                 raise
         # After the wait, the ticket shows whether another delivery completed the job.
         await _wait_until_free(lock)
+
+
+def _is_overdue(ticket: Ticket, policy: Policy) -> bool:
+    """Returns whether a run-once ticket has expired and relocks, which is normal in a backlog."""
+    relocks = policy.expired == "relock" or policy.has_started
+    return relocks and ticket.is_once and not _has_time_left(ticket)
 
 
 async def _wait_until_free(lock: Lock | AsyncLock) -> None:
