@@ -121,3 +121,52 @@ test("a run-once key runs a previous publisher's jobs once", async (t) => {
   }
   assert.equal(work.mock.callCount(), 1)
 })
+
+for (const publishers of [
+  ['previous', 'current'],
+  ['current', 'previous'],
+]) {
+  const title = `backlog published by ${publishers.join(' and ')}`
+  const { previous, current } = releases
+
+  /** Queues a run-once job whose ticket has expired, and a copy that has the lock. */
+  const openBacklog = async (t) => {
+    const { queue, deliver } = open(t)
+    const publish = ({ client, addLocked }, ttlMs = 60_000) => {
+      const options = { ttlMs, acquire: { ttlMs: 2_000 } }
+      return addLocked(queue, client.once(queue.name, 60_000), 'pay', {}, options)
+    }
+    assert.ok(await publish(releases[publishers[0]], 2_000))
+    await waitUntil('the copy is published', () => publish(releases[publishers[1]]))
+    const work = t.mock.fn(async () => undefined)
+    const assertDoneOnce = async () => {
+      assert.equal(work.mock.callCount(), 1)
+      assert.equal(await queue.count(), 0)
+      for (const release of [previous, current]) assert.equal(await publish(release), null)
+    }
+    return { deliver, work, assertDoneOnce }
+  }
+
+  test(`${title}: current takes the lock, and previous skips the copy`, async (t) => {
+    const { deliver, work, assertDoneOnce } = await openBacklog(t)
+    assert.equal(await deliver(current, work), 'completed')
+    assert.equal(await deliver(previous, work), 'completed')
+    await assertDoneOnce()
+  })
+
+  test(`${title}: current takes the lock and fails, and previous runs the copy`, async (t) => {
+    const { deliver, work, assertDoneOnce } = await openBacklog(t)
+    assert.equal(await deliver(current, decline), 'declined')
+    assert.equal(await deliver(previous, work), 'completed')
+    await assertDoneOnce()
+  })
+
+  test(`${title}: previous gets the expired job, and current gets the rest`, async (t) => {
+    const { deliver, work, assertDoneOnce } = await openBacklog(t)
+    // Depending on its version, the previous release requeues the expired job or completes it.
+    const jobsLeft = (await deliver(previous, work)) === 'requeued' ? 2 : 1
+    for (let count = 0; count < jobsLeft; count++)
+      assert.equal(await deliver(current, work), 'completed')
+    await assertDoneOnce()
+  })
+}

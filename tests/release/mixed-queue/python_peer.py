@@ -16,7 +16,12 @@ from queue_drivers import DRIVERS, Declined, Driver
 
 
 def act(driver: Driver, action: str) -> bool | str:
-    """Publishes with a `mutex` or `once` lock, or delivers a job: `succeed`, `fail` or `redeliver`."""
+    """Publishes with a `mutex` or `once` lock, or delivers a job: `succeed`, `fail` or `redeliver`.
+
+    `expiring` publishes a run-once job whose ticket lasts for one second.
+    """
+    if action == "expiring":
+        return driver.publish("once", ticket_ttl=1)
     if action in ("mutex", "once"):
         return driver.publish(action, attempts=2, ticket_ttl=600)
     is_adopted = False

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from polling import wait_until
 from servers import Servers
 
 if TYPE_CHECKING:
@@ -109,3 +110,41 @@ def test_a_run_once_key_runs_a_previous_publishers_jobs_once(queue: str, fleet: 
     for outcome in ("completed", "skipped"):
         assert fleet.ask("previous", queue, "mutex")
         assert fleet.ask("current", queue, "succeed", key="payment", key_is_once=True) == outcome
+
+
+def publish_backlog(fleet: Fleet, queue: str, publishers: tuple[str, str]) -> None:
+    """Queues a run-once job whose ticket has expired, and a copy that has the lock."""
+    assert fleet.ask(publishers[0], queue, "expiring")
+    wait_until("the copy is published", lambda: fleet.ask(publishers[1], queue, "once"), 30)
+
+
+@pytest.mark.parametrize("publishers", list(itertools.permutations(RELEASES)), ids="-".join)
+def test_an_expired_job_takes_the_lock_from_its_copy(
+    queue: str, publishers: tuple[str, str], fleet: Fleet
+) -> None:
+    publish_backlog(fleet, queue, publishers)
+    assert fleet.ask("current", queue, "succeed") == "completed"
+    assert fleet.ask("previous", queue, "succeed") == "skipped"
+    assert not any(fleet.ask(release, queue, "once") for release in RELEASES)
+
+
+@pytest.mark.parametrize("publishers", list(itertools.permutations(RELEASES)), ids="-".join)
+def test_a_previous_worker_runs_the_copy_after_a_failed_takeover(
+    queue: str, publishers: tuple[str, str], fleet: Fleet
+) -> None:
+    publish_backlog(fleet, queue, publishers)
+    assert fleet.ask("current", queue, "fail") == "failed"
+    assert fleet.ask("previous", queue, "succeed") == "completed"
+    assert not any(fleet.ask(release, queue, "once") for release in RELEASES)
+
+
+@pytest.mark.parametrize("publishers", list(itertools.permutations(RELEASES)), ids="-".join)
+def test_a_backlog_completes_once_if_a_previous_worker_gets_the_expired_job(
+    queue: str, publishers: tuple[str, str], fleet: Fleet
+) -> None:
+    publish_backlog(fleet, queue, publishers)
+    # Depending on its version, the previous release requeues the expired job or completes it.
+    outcomes = [fleet.ask("previous", queue, "succeed")]
+    while outcomes[-1] != "skipped":
+        outcomes.append(fleet.ask("current", queue, "succeed"))
+    assert outcomes in (["requeued", "completed after adopting", "skipped"], ["completed", "skipped"])
