@@ -2,6 +2,9 @@
 //!
 //! The broker and the callers of the publishers run in the process that never fails. A caller repeats its call in a
 //! random process until it gets a job or "duplicate". The broker redelivers a message until a worker acknowledges it.
+//!
+//! With a [`BacklogScenario`](crate::scenario::BacklogScenario), every message waits for longer than the first ticket
+//! lasts, a rejected job goes to the back of the queue, and a caller publishes its payment until it is paid.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,12 +12,14 @@ use std::time::Duration;
 
 use quorlock::testing::owner_of;
 use quorlock::testing::types::{OwnerToken, TicketId};
-use quorlock::{AcquireOptions, Error, Guard, Lock, Once, PublishOptions, Ticket, TicketState};
+use quorlock::{
+    AcquireOptions, Error, ErrorKind, Guard, Lock, Once, PublishOptions, Ticket, TicketState,
+};
 use tokio::time::sleep;
 
 use crate::counts::Count;
 use crate::judge::Oracle;
-use crate::judge::publishing::{Message, Payment};
+use crate::judge::publishing::{Message, Offer, Payment};
 use crate::net::faults::Trouble;
 use crate::net::micros;
 use crate::rng::Rng;
@@ -27,6 +32,9 @@ const RELOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// The longest time for one way between a process and the broker, unless that way is slow.
 const BROKER_DELAY_MS: u64 = 4;
+
+/// How many ordinary TTLs a hung send takes.
+const HUNG_TTLS: u32 = 5;
 
 /// The chance, in thousandths, that a publisher calls the separate steps that the language bindings use.
 const IN_STEPS: u64 = 300;
@@ -55,20 +63,36 @@ impl From<Error> for PublishError {
     }
 }
 
-type Sending = Pin<Box<dyn Future<Output = Result<(), PublishError>> + Send>>;
+/// A send, which returns the [`Message::owner`] of its ticket.
+type Sending = Pin<Box<dyn Future<Output = Result<String, PublishError>> + Send>>;
+
+/// Another attempt of a job.
+struct Retry {
+    job: usize,
+    /// The owner of the lock that the worker passes on.
+    owner: OwnerToken,
+    backoff: Duration,
+}
+
+/// A worker's response to a delivery.
+#[derive(PartialEq, Eq)]
+enum Response {
+    Acknowledge,
+    /// Sends the message to the back of a long queue.
+    Requeue,
+}
 
 /// The result of a call to `publish` that the engine did not fail.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Published {
-    Sent,
+    Sent { owner: String },
     Duplicate,
     SendFailed,
 }
 
 impl Published {
-    fn from_result(result: Result<Option<()>, PublishError>) -> quorlock::Result<Self> {
+    fn from_result(result: Result<Option<String>, PublishError>) -> quorlock::Result<Self> {
         match result {
-            Ok(Some(())) => Ok(Published::Sent),
+            Ok(Some(owner)) => Ok(Published::Sent { owner }),
             Ok(None) => Ok(Published::Duplicate),
             Err(PublishError::Send) => Ok(Published::SendFailed),
             Err(PublishError::Engine(error)) => Err(error),
@@ -83,13 +107,17 @@ struct Actor {
     /// The index of the payment, and of its name if its lock has one name.
     payment: usize,
     lock_type: LockType,
+    /// The chance, in thousandths, that a worker has no `relock`.
+    without_relock: u64,
 }
 
 /// Starts the callers that publish each payment, and the task that shows the stored keys to the oracles.
 pub(crate) fn start_publishers(stage: &Arc<Stage>, scenario: PublishScenario, seed: u64) {
     let plan = &stage.world.plan;
     let rng = &mut Rng::stream(seed, 44);
-    let lock_types = if plan.shared {
+    let lock_types = if scenario.backlog.is_some() {
+        vec![LockType::Once; plan.resources.min(2)]
+    } else if plan.shared {
         vec![LockType::Write; plan.resources]
     } else if plan.resources > 1 && rng.chance(plan.scenario.multi) {
         vec![LockType::Multi]
@@ -110,6 +138,9 @@ pub(crate) fn start_publishers(stage: &Arc<Stage>, scenario: PublishScenario, se
         };
         let log = Payment::new(places, lock_type == LockType::Once);
         stage.world.judge().publishing.payments.push(log);
+        let without_relock = scenario
+            .backlog
+            .map_or(0, |backlog| rng.within(backlog.without_relock));
         let mut starts_at = rng.below(plan.quiet_micros / 2);
         for _ in 0..rng.within(scenario.publications) {
             let caller = Actor {
@@ -117,6 +148,7 @@ pub(crate) fn start_publishers(stage: &Arc<Stage>, scenario: PublishScenario, se
                 scenario,
                 payment,
                 lock_type,
+                without_relock,
             };
             caller.start(move |caller| caller.publish_until_accepted(starts_at));
             starts_at += match rng.chance(plan.scenario.together) {
@@ -159,11 +191,13 @@ impl Actor {
     /// Creates another actor for the same payment from `user`.
     fn with_user(&self) -> impl FnOnce(User) -> Actor + Send + use<> {
         let (scenario, payment, lock_type) = (self.scenario, self.payment, self.lock_type);
+        let without_relock = self.without_relock;
         move |user| Actor {
             user,
             scenario,
             payment,
             lock_type,
+            without_relock,
         }
     }
 
@@ -181,23 +215,25 @@ impl Actor {
         self.user.start(move |user| Box::pin(work(actor(user))));
     }
 
-    /// Runs `attempt` in random processes until it returns true. Returns false if no process can use a majority.
-    async fn repeat<F>(&mut self, attempt: impl FnOnce(Actor) -> F + Clone + Send + 'static) -> bool
+    /// Runs `attempt` in random processes until it returns a value. Returns `None` if no process can use a majority.
+    async fn repeat<T, F>(
+        &mut self,
+        attempt: impl FnOnce(Actor) -> F + Clone + Send + 'static,
+    ) -> Option<T>
     where
-        F: Future<Output = bool> + Send + 'static,
+        T: Send + 'static,
+        F: Future<Output = Option<T>> + Send + 'static,
     {
         let stage = Arc::clone(&self.user.stage);
         let plan = &stage.world.plan;
         loop {
             let usable = (0..plan.clients).filter(|client| !stage.is_stranded(*client));
             let usable: Vec<usize> = usable.collect();
-            let Some(&client) = usable.get(self.user.rng.index(usable.len())) else {
-                return false;
-            };
+            let client = *usable.get(self.user.rng.index(usable.len()))?;
             let (actor, attempt) = (self.with_user(), attempt.clone());
             let result = self.user.run_in(client, move |user| attempt(actor(user)));
-            if result.await == Some(true) {
-                return true;
+            if let Some(Some(result)) = result.await {
+                return Some(result);
             }
             sleep(self.user.some_ms((1, micros(plan.ttl) / 4000))).await;
         }
@@ -233,9 +269,15 @@ impl Actor {
     async fn publish_until_accepted(mut self, starts_at: u64) {
         sleep(Duration::from_micros(starts_at)).await;
         let (world, payment) = (Arc::clone(&self.user.stage.world), self.payment);
-        world.judge().publication_started(world.now(), payment);
-        self.repeat(Actor::publish).await;
-        world.judge().publication_ended(payment);
+        let (began, ttl_ms) = (world.now(), micros(world.plan.ttl) / 1000);
+        world.judge().publication_started(began, payment);
+        while self.repeat(Actor::publish).await.is_some() && self.scenario.backlog.is_some() {
+            sleep(self.user.some_ms((ttl_ms / 4, ttl_ms))).await;
+            if world.judge().is_paid(payment) {
+                break;
+            }
+        }
+        world.judge().publication_ended(began, payment);
     }
 
     fn lock(&self) -> Lock {
@@ -262,11 +304,12 @@ impl Actor {
     /// Returns the longest time that a call may spend on sending a job and in its rounds.
     fn publish_limit(&self) -> Duration {
         let plan = &self.user.stage.world.plan;
-        plan.ttl * 3 + plan.call_slack() * 6
+        let hang = self.scenario.backlog.map_or(0, |_| HUNG_TTLS);
+        plan.ttl * (3 + hang) + plan.call_slack() * 6
     }
 
-    /// Calls `publish` once. Returns true if the caller can forget the payment.
-    async fn publish(mut self) -> bool {
+    /// Calls `publish` once. Returns `None` if the caller must repeat the call.
+    async fn publish(mut self) -> Option<()> {
         let stage = Arc::clone(&self.user.stage);
         let (world, scenario) = (&stage.world, &stage.world.plan.scenario);
         let (began, wait) = (world.now(), self.user.some_ms(scenario.wait_ms));
@@ -285,14 +328,17 @@ impl Actor {
         };
         let limit = wait + self.publish_limit();
         match self.user.call("publish", limit, patience, publishing).await {
-            Some(Ok(Published::Sent)) => true,
+            Some(Ok(Published::Sent { owner })) => {
+                world.judge().ticket_confirmed(world.now(), &owner);
+                Some(())
+            }
             Some(Ok(Published::Duplicate)) => {
                 let last_fault = stage.last_fault();
                 let mut judge = world.judge();
                 judge.reported_duplicate(world.now(), self.payment, began, last_fault);
-                true
+                Some(())
             }
-            _ => false,
+            _ => None,
         }
     }
 
@@ -301,7 +347,7 @@ impl Actor {
         &self,
         options: PublishOptions,
         send: impl FnOnce(Ticket) -> Sending,
-    ) -> Result<Option<()>, PublishError> {
+    ) -> Result<Option<String>, PublishError> {
         let acquiring = match self.once() {
             Some(once) => once.start_publish(options),
             None => self.lock().start_publish(options),
@@ -310,12 +356,19 @@ impl Actor {
             return Ok(None);
         };
         let ticket = guard.offered_ticket().expect("the guard has offered it");
+        let world = &self.user.stage.world;
+        let began = world.now();
         let sent = send(ticket).await;
+        // A run-once lease is not renewed during the send. It began a few round trips earlier.
+        let elapsed = world.now() - began + 8 * world.plan.scenario.delay_micros.1;
+        let may_expire =
+            self.lock_type == LockType::Once && elapsed > micros(world.plan.ttl) * 97 / 100;
         self.check_offered(&guard);
         if sent.is_err() {
             guard.start_abandon().await?;
         } else if let Err(error) = guard.start_confirm_sent().await
-            && self.user.stage.world.plan.calm
+            && world.plan.calm
+            && !(may_expire && error.kind() == ErrorKind::LeaseLost)
         {
             self.object(Oracle::Honesty, &format!("has no fault, but {error}"));
         }
@@ -332,15 +385,36 @@ impl Actor {
         }
     }
 
-    /// Sends `ticket` to this broker. A retry passes its job and the owner of its lock.
-    fn send(mut self, ticket: Ticket, retry: Option<(usize, OwnerToken)>) -> Sending {
+    /// Sends `ticket` to this broker.
+    fn send(mut self, ticket: Ticket, retry: Option<Retry>) -> Sending {
         let stage = Arc::clone(&self.user.stage);
         let (world, scenario) = (&stage.world, self.scenario);
-        let (there, back) = (self.broker_delay(), self.broker_delay());
+        let (mut there, back) = (self.broker_delay(), self.broker_delay());
         let fails = self.user.rng.chance(scenario.failed_send);
         let arrives = !fails || self.user.rng.chance(500);
-        let ends_at = world.now() + micros(there + back);
-        world.judge().expect_delay(self.payment, ends_at);
+        if scenario
+            .backlog
+            .is_some_and(|backlog| self.user.rng.chance(backlog.hung_send))
+        {
+            world.judge().count(Count::SendHung);
+            there += world.plan.ttl * HUNG_TTLS;
+        }
+        let owner = match &retry {
+            Some(retry) => TicketId::published_by(&retry.owner).as_str().to_owned(),
+            None => ticket.id().to_owned(),
+        };
+        let offer = Offer {
+            payment: self.payment,
+            ttl: ticket.ttl(),
+            is_retry: retry.is_some(),
+            is_slow: there + back > Duration::from_millis(2 * BROKER_DELAY_MS),
+            sent_at: world.now(),
+            send_ends_at: world.now() + micros(there + back),
+        };
+        if fails || offer.is_slow {
+            world.judge().expect_delay(self.payment, offer.send_ends_at);
+        }
+        world.judge().ticket_offered(&owner, offer);
         if fails {
             world.judge().count(match arrives {
                 true => Count::SendUnanswered,
@@ -348,9 +422,10 @@ impl Actor {
             });
         }
         if arrives {
+            let owner = owner.clone();
             self.start(move |mut broker| async move {
                 sleep(there).await;
-                broker.receive(&ticket, retry);
+                broker.receive(&ticket, owner, retry);
             });
         }
         Box::pin(async move {
@@ -358,7 +433,7 @@ impl Actor {
             sleep(there + back + Duration::from_millis(1)).await;
             match fails {
                 true => Err(PublishError::Send),
-                false => Ok(()),
+                false => Ok(owner),
             }
         })
     }
@@ -372,25 +447,29 @@ impl Actor {
     }
 
     /// Stores a message. Each copy is delivered until a worker acknowledges that copy.
-    fn receive(&mut self, ticket: &Ticket, retry: Option<(usize, OwnerToken)>) {
+    fn receive(&mut self, ticket: &Ticket, owner: String, retry: Option<Retry>) {
         let world = Arc::clone(&self.user.stage.world);
-        let (job, owner) = match retry {
-            Some((job, owner)) => (job, TicketId::published_by(&owner).as_str().to_owned()),
-            None => (world.judge().job_published(), ticket.id().to_owned()),
+        let (job, backoff) = match &retry {
+            Some(retry) => (retry.job, retry.backoff),
+            None => (world.judge().job_published(), Duration::ZERO),
         };
-        let message = Message {
-            payment: self.payment,
-            job,
-            owner,
-            ticket: ticket.encode(),
-        };
-        for _ in 0..self.user.rng.within(world.plan.scenario.deliveries) {
-            let delay = match self.user.rng.chance(world.plan.scenario.together) {
+        for copy in 0..self.user.rng.within(world.plan.scenario.deliveries) {
+            let keeps_order = copy == 0 && self.scenario.backlog.is_some();
+            let spread = match keeps_order || self.user.rng.chance(world.plan.scenario.together) {
                 true => 0,
                 false => micros(world.plan.ttl) * world.plan.scenario.delivered_percent / 100,
             };
-            let (delay, message) = (self.user.rng.below(delay), message.clone());
-            world.judge().message_stored(world.now(), &message, delay);
+            let delay = micros(backoff + world.plan.queue_wait) + self.user.rng.below(spread);
+            let message = Message {
+                payment: self.payment,
+                job,
+                owner: owner.clone(),
+                ticket: ticket.encode(),
+                due: world.now() + delay,
+            };
+            world
+                .judge()
+                .message_stored(world.now(), &message, retry.is_some());
             self.broker().start(move |mut broker| async move {
                 sleep(Duration::from_micros(delay)).await;
                 broker.deliver(message).await;
@@ -400,33 +479,76 @@ impl Actor {
 
     async fn deliver(&mut self, message: Message) {
         let (world, copy) = (Arc::clone(&self.user.stage.world), message.clone());
-        let is_acknowledged = self.repeat(move |worker| worker.process(copy)).await;
+        let process = move |worker: Actor| worker.process(copy);
+        let mut response = self.repeat(process.clone()).await;
+        while response == Some(Response::Requeue) {
+            world.judge().count(Count::DeliveryRequeued);
+            sleep(world.plan.queue_wait).await;
+            response = self.repeat(process.clone()).await;
+        }
         let mut judge = world.judge();
-        judge.message_removed(world.now(), &message, is_acknowledged);
+        judge.message_removed(world.now(), &message, response.is_some());
     }
 
-    /// Handles one delivery. Returns true to acknowledge it.
-    async fn process(mut self, message: Message) -> bool {
+    /// Handles one delivery. Returns `None` if the broker must deliver the message again soon.
+    async fn process(mut self, message: Message) -> Option<Response> {
         let stage = Arc::clone(&self.user.stage);
+        let (world, client) = (&stage.world, self.user.client);
         let ticket = Ticket::decode(&message.ticket).expect("the engine encoded it");
-        let options = AcquireOptions::new().wait(RELOCK_WAIT).relock(true);
-        self.maybe_crash();
-        let adopting = stage.clients[self.user.client].adopt_with(&ticket, options);
-        let limit = 2 * RELOCK_WAIT + Duration::from_millis(400);
-        let is_acknowledged = match self.user.call("relock", limit, None, adopting).await {
-            Some(Ok(guard)) => {
-                stage.world.net().old_owners.replace(ticket.id());
-                self.run(&message, Arc::new(guard)).await
-            }
-            Some(Err(error)) if error.ticket_state() == Some(TicketState::Spent) => {
-                stage.world.judge().count(Count::DeliverySkipped);
-                true
-            }
-            _ => false,
+        let has_backlog = self.scenario.backlog.is_some();
+        let relock = !(has_backlog && self.user.rng.chance(self.without_relock));
+        // The queue adapters do not wait for a lock.
+        let wait = match has_backlog && self.user.rng.chance(700) {
+            true => Duration::ZERO,
+            false => RELOCK_WAIT,
         };
+        let options = AcquireOptions::new().wait(wait).relock(relock);
+        self.maybe_crash();
+        let delivery = world.judge().delivery_began(world.now(), client, &message);
+        let adopting = stage.clients[client].adopt_with(&ticket, options);
+        let limit = 2 * RELOCK_WAIT + Duration::from_millis(400);
+        let response = match self.user.call("relock", limit, None, adopting).await? {
+            Ok(guard) => {
+                world.net().old_owners.replace(ticket.id());
+                let is_acknowledged = self.run(&message, Arc::new(guard)).await;
+                is_acknowledged.then_some(Response::Acknowledge)
+            }
+            Err(error) if error.ticket_state() == Some(TicketState::Spent) => {
+                world.judge().count(Count::DeliverySkipped);
+                Some(Response::Acknowledge)
+            }
+            Err(error) => self.reject((delivery, &message), &error, relock),
+        };
+        world.judge().delivery_ended(world.now(), delivery);
         // The process can die before the broker has the acknowledgement.
         sleep(self.user.some_ms((0, BROKER_DELAY_MS))).await;
-        is_acknowledged
+        response
+    }
+
+    /// Handles a delivery whose adoption has failed with `error`.
+    fn reject(&self, delivery: (usize, &Message), error: &Error, relock: bool) -> Option<Response> {
+        let (world, last_fault) = (&self.user.stage.world, self.user.stage.last_fault());
+        let mut judge = world.judge();
+        judge.delivery_rejected(world.now(), delivery, error, last_fault);
+        if !relock && error.ticket_state() == Some(TicketState::Expired) {
+            judge.job_failed(delivery.1, Count::DeliveryDropped);
+            return Some(Response::Acknowledge);
+        }
+        let is_held = !matches!(
+            error.kind(),
+            ErrorKind::QuorumUnavailable | ErrorKind::Closed
+        );
+        (is_held && self.scenario.backlog.is_some()).then_some(Response::Requeue)
+    }
+
+    /// Returns true with the given chance, unless the payment has reached its limit of failed attempts.
+    fn attempt_fails(&mut self, chance: u64) -> bool {
+        let limit = self
+            .scenario
+            .backlog
+            .map_or(u32::MAX, |backlog| backlog.failures_max);
+        self.user.rng.chance(chance)
+            && self.user.stage.world.judge().count_failure(self.payment) <= limit
     }
 
     /// Runs a job, which completes, is retried or fails permanently. Returns true to acknowledge its message.
@@ -442,11 +564,11 @@ impl Actor {
         sleep(self.user.some_ms(world.plan.scenario.hold_ms)).await;
         self.maybe_crash();
         world.judge().giving_up(number, true);
-        if self.user.rng.chance(self.scenario.retry) {
+        if self.attempt_fails(self.scenario.retry) {
             return self.retry(message, &guard).await;
         }
-        if self.user.rng.chance(self.scenario.fail) {
-            world.judge().job_failed(message);
+        if self.attempt_fails(self.scenario.fail) {
+            world.judge().job_failed(message, Count::JobFailed);
             let _ = guard.start_abandon().await;
             return true;
         }
@@ -464,22 +586,31 @@ impl Actor {
 
     /// Publishes another attempt of the job. Returns true if the broker has confirmed that attempt.
     async fn retry(&mut self, message: &Message, guard: &Guard) -> bool {
-        let (broker, retry) = (self.broker(), (message.job, owner_of(guard)));
+        let world = Arc::clone(&self.user.stage.world);
+        let backoff = match self.scenario.backlog {
+            Some(_) => self.user.some_ms((0, micros(world.plan.ttl) / 1000)),
+            None => Duration::ZERO,
+        };
+        let retry = Retry {
+            job: message.job,
+            owner: owner_of(guard),
+            backoff,
+        };
+        let (broker, options) = (self.broker(), self.options().retry(true).delay(backoff));
         let retrying = async {
             let send = move |ticket| broker.send(ticket, Some(retry));
-            Published::from_result(
-                guard
-                    .publish(self.options().retry(true), send)
-                    .await
-                    .map(Some),
-            )
+            Published::from_result(guard.publish(options, send).await.map(Some))
         };
         let limit = self.publish_limit();
         let Some(Ok(published)) = self.user.call("retry", limit, None, retrying).await else {
             return false;
         };
         self.check_offered(guard);
-        self.user.stage.world.judge().count(Count::Retried);
-        published == Published::Sent
+        world.judge().count(Count::Retried);
+        let Published::Sent { owner } = published else {
+            return false;
+        };
+        world.judge().ticket_confirmed(world.now(), &owner);
+        true
     }
 }

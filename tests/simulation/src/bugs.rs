@@ -27,14 +27,20 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | ClientClockForExpiry
         | SlowQueueNodeAlwaysLeft
         | OverdueTicketKept => 2,
-        GuardedNodeRenewsMissingKey | VotesByClientClock | BreakLeavesNoTombstone => 3,
+        GuardedNodeRenewsMissingKey
+        | VotesByClientClock
+        | BreakLeavesNoTombstone
+        | StrandedTicketKept => 3,
         UnchangedCounterCounts | OwnKeyCountsAsHeld => 4,
-        RelockChecksTooEarly | UnansweredCountsAsUnsent => 5,
+        RelockChecksTooEarly | UnansweredCountsAsUnsent | DisplacedTicketExpires => 5,
         StartAfterSend
         | ReleaseFirstOfMulti
         | PositionIgnoresLatency
         | HolderTtlNotCounted
-        | NoMarkBeforeStart => 6,
+        | NoMarkBeforeStart
+        | TakeoverOfRetry
+        | TakeoverSpendsTicket
+        | SendingPublisherRenews => 6,
         WorkerLockNotRenewed => 7,
         WaitersOfHeldLockHidden
         | SentinelFailoverIgnored
@@ -305,15 +311,18 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         | MarkPerAttempt
         | OnceTicketNotRecorded
         | AdoptWithTicketTtl => Scenario::calm_publishing(),
-        NoTakeover
-        | TakeoverOfAnyHolder
-        | TakeoverOfRetry
-        | TakeoverSpendsTicket
-        | TakeoverResetsExpiries
-        | DisplacedTicketExpires
-        | TicketNeverGrows
-        | SendingPublisherRenews => Scenario::calm_publishing(),
-        OverdueTicketKept | StrandedTicketKept => Scenario::publishing_with_failed_node(),
+        NoTakeover | TakeoverResetsExpiries | DisplacedTicketExpires | TicketNeverGrows => {
+            Scenario::declined_backlog()
+        }
+        // A copy must arrive while the first job is running.
+        TakeoverOfAnyHolder => Scenario {
+            hold_ms: (300, 900),
+            unfenced: 1000,
+            ..Scenario::declined_backlog()
+        },
+        TakeoverOfRetry | TakeoverSpendsTicket | SendingPublisherRenews => Scenario::calm_backlog(),
+        OverdueTicketKept => Scenario::publishing_with_failed_node(),
+        StrandedTicketKept => Scenario::backlog_with_failed_node(),
         // The swap must reach one node long before the others.
         BreakLeavesNoTombstone => Scenario {
             nodes: (3, 3),

@@ -144,8 +144,12 @@ pub struct Plan {
     pub users: Vec<(usize, u64)>,
     /// The ttl of every lease.
     pub ttl: Duration,
-    /// The longest TTL of a ticket.
+    /// The longest TTL of a ticket that has not grown.
     pub ticket_ttl: Duration,
+    /// The option `ticket_ttl_max`, if it is set.
+    pub ticket_ttl_max: Option<Duration>,
+    /// How long each message waits in a long queue. Zero in other runs.
+    pub queue_wait: Duration,
     /// How long a node may take to answer.
     pub node_timeout: Duration,
     /// The clients set no node timeout, so `node_timeout` is the longest default.
@@ -245,6 +249,14 @@ impl Plan {
             _ => 2,
         };
         let ticket_ttls = scenario.long_tickets.unwrap_or(ticket_ttls);
+        let ticket_ttl = Duration::from_millis(ttl_ms * ticket_ttls);
+        let backlog = match scenario.workload {
+            Workload::Publishing(jobs) => jobs.backlog,
+            _ => None,
+        };
+        let queue = &mut Rng::stream(seed, 46);
+        let wait_percent = backlog.map_or(0, |backlog| queue.within(backlog.wait_percent));
+        let growth_max = backlog.map(|backlog| queue.within(backlog.growth_max));
         Plan {
             nodes,
             relists: size(&mut Rng::stream(seed, 14), scenario.relists),
@@ -254,7 +266,9 @@ impl Plan {
             limits,
             users,
             ttl: Duration::from_millis(ttl_ms),
-            ticket_ttl: Duration::from_millis(ttl_ms * ticket_ttls),
+            ticket_ttl,
+            ticket_ttl_max: growth_max.map(|factor| ticket_ttl * factor as u32),
+            queue_wait: ticket_ttl * wait_percent as u32 / 100,
             node_timeout: Duration::from_millis(node_timeout_ms),
             has_default_timeouts,
             calm,
@@ -328,6 +342,7 @@ impl Plan {
                 .filter(|_| client < self.clients)
                 .unwrap_or(Settings::default().waiters_max),
             fencing: self.fencing,
+            ticket_ttl_max: self.ticket_ttl_max,
             ..Settings::default()
         }
     }
@@ -395,7 +410,10 @@ impl Plan {
     /// The longest anything may stay on a server after its last renewal: a ticket's TTL or twice the
     /// ordinary TTL, and clocks drift.
     pub fn longest_life(&self) -> Duration {
-        let longest = self.ticket_ttl.max(self.ttl * 2);
+        let longest = self
+            .ticket_ttl_max
+            .unwrap_or(self.ticket_ttl)
+            .max(self.ttl * 2);
         longest + longest / 10 + Duration::from_millis(5)
     }
 }

@@ -43,7 +43,9 @@ fn no_oracle_objects_to_the_engine() {
     let mut counts = run_clean(Scenarios::Messages, "messages", seeds());
     // One seed of each preset is too few to reach a takeover, or a broken or restored ticket, reliably.
     for (name, scenario) in Scenario::all() {
-        if name == "calm-schedules" || name == "broken-tickets" || name.starts_with("restarting-") {
+        if ["calm-schedules", "broken-tickets", "calm-backlog"].contains(&name)
+            || name.starts_with("restarting-")
+        {
             counts.merge(&run_clean(
                 scenario.into(),
                 &format!("messages --scenario {name}"),

@@ -3,6 +3,8 @@
 //! A *payment* is the work that one lock protects. Each publication that reaches the broker creates a *job* for the
 //! payment. Each attempt of a job has one ticket, which the broker may store in several messages.
 
+mod backlog;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,6 +16,8 @@ use crate::judge::jobs::Job;
 use crate::judge::{Judge, Oracle};
 use crate::net::micros;
 use crate::plan::Plan;
+use backlog::Backlog;
+pub(crate) use backlog::Offer;
 
 /// A message in the broker.
 #[derive(Clone)]
@@ -24,6 +28,8 @@ pub(crate) struct Message {
     pub(crate) owner: String,
     /// The encoded ticket.
     pub(crate) ticket: String,
+    /// When the broker first delivers this message.
+    pub(crate) due: u64,
 }
 
 /// The history of one payment.
@@ -32,14 +38,18 @@ pub(crate) struct Payment {
     /// The indexes of its lock in `Judge::resources`.
     places: Vec<usize>,
     is_once: bool,
-    /// The number of callers that are trying to publish it.
-    publications: usize,
-    /// The number of its messages in the broker.
-    messages: usize,
+    /// The start times of the callers that are trying to publish it.
+    publications: Vec<u64>,
+    /// The [`Message::due`] of each of its messages in the broker.
+    messages: Vec<u64>,
     /// When the broker last removed one of its messages.
     removed_at: Option<u64>,
-    /// The latest time at which a job was running, being sent or delayed by the broker.
+    /// The latest time at which its work was running, a retry was waiting, or a send was failing or slow.
     active_until: u64,
+    /// The number of attempts that were retried or have failed.
+    failures: u32,
+    /// The number of attempts of retries, of redeliveries and of jobs whose send failed or was slow.
+    extra_attempts: usize,
     was_done: bool,
     /// The completion record that all its jobs share if the lock is a run-once lock.
     record: Job,
@@ -78,6 +88,7 @@ pub(crate) struct Publishing {
     jobs: Vec<PublishedJob>,
     /// Every ticket that has reached the broker, by [`Message::owner`].
     tickets: BTreeMap<String, SentTicket>,
+    backlog: Backlog,
 }
 
 impl Publishing {
@@ -87,6 +98,12 @@ impl Publishing {
             payment if payment.is_once => &mut payment.record,
             _ => &mut self.jobs[message.job].record,
         }
+    }
+}
+
+fn remove_one(times: &mut Vec<u64>, time: u64) {
+    if let Some(index) = times.iter().position(|other| *other == time) {
+        times.remove(index);
     }
 }
 
@@ -103,15 +120,25 @@ fn key_lifetime(plan: &Plan) -> u64 {
 
 impl Judge {
     pub(crate) fn publication_started(&mut self, now: u64, payment: usize) {
-        self.publishing.payments[payment].publications += 1;
-        self.expect_delay(payment, now);
+        self.publishing.payments[payment].publications.push(now);
     }
 
-    pub(crate) fn publication_ended(&mut self, payment: usize) {
-        self.publishing.payments[payment].publications -= 1;
+    pub(crate) fn publication_ended(&mut self, began: u64, payment: usize) {
+        remove_one(&mut self.publishing.payments[payment].publications, began);
     }
 
-    /// Records that the payment waits for the broker or for its work until `until`, and so is not stuck.
+    /// Returns true if an attempt has done the work of `payment`.
+    pub(crate) fn is_paid(&self, payment: usize) -> bool {
+        self.publishing.payments[payment].was_done
+    }
+
+    /// Counts a failed attempt of `payment`, and returns the number of its failed attempts.
+    pub(crate) fn count_failure(&mut self, payment: usize) -> u32 {
+        self.publishing.payments[payment].failures += 1;
+        self.publishing.payments[payment].failures
+    }
+
+    /// Records that the payment waits for a faulty broker or for its work until `until`, and so is not stuck.
     pub(crate) fn expect_delay(&mut self, payment: usize, until: u64) {
         let payment = &mut self.publishing.payments[payment];
         payment.active_until = payment.active_until.max(until);
@@ -124,14 +151,17 @@ impl Judge {
         self.publishing.jobs.len() - 1
     }
 
-    /// Records a message that the broker delivers after `delay` microseconds.
-    pub(crate) fn message_stored(&mut self, now: u64, message: &Message, delay: u64) {
+    /// Records a message in the broker.
+    pub(crate) fn message_stored(&mut self, now: u64, message: &Message, is_retry: bool) {
         self.note_message(now, "stored", message);
-        self.expect_delay(message.payment, now + delay);
+        // Older jobs wait for a retry, and for a new job of a lock that is not run-once, which may be other work.
+        if is_retry || !self.publishing.payments[message.payment].is_once {
+            self.expect_delay(message.payment, message.due);
+        }
         let log = &mut self.publishing;
         log.tickets.entry(message.owner.clone()).or_default();
         log.jobs[message.job].messages += 1;
-        log.payments[message.payment].messages += 1;
+        log.payments[message.payment].messages.push(message.due);
         for &place in &log.payments[message.payment].places {
             self.resources[place].had_ticket = true;
         }
@@ -141,10 +171,10 @@ impl Judge {
     /// no worker can use a majority any more.
     pub(crate) fn message_removed(&mut self, now: u64, message: &Message, is_acknowledged: bool) {
         self.note_message(now, "removed", message);
-        self.expect_delay(message.payment, now);
         let payment = &mut self.publishing.payments[message.payment];
         let job = &mut self.publishing.jobs[message.job];
-        (payment.messages, payment.removed_at) = (payment.messages - 1, Some(now));
+        remove_one(&mut payment.messages, message.due);
+        payment.removed_at = Some(now);
         if !is_acknowledged {
             return;
         }
@@ -168,7 +198,6 @@ impl Judge {
         last_fault: u64,
     ) {
         self.count(Count::Duplicate);
-        self.expect_delay(index, now);
         let (payment, plan) = (&self.publishing.payments[index], &self.causes.plan);
         // Older data can contain the ticket of a job that has finished since.
         let restored = micros(plan.longest_life()) * u64::from(self.has_restored_keys);
@@ -177,7 +206,7 @@ impl Judge {
             0 => removed_at + in_flight(plan),
             _ => removed_at.max(last_fault) + key_lifetime(plan) + restored,
         };
-        let has_job = payment.messages > 0
+        let has_job = !payment.messages.is_empty()
             || payment.removed_at.is_some_and(|at| began <= keys_end(at))
             || payment.is_once && payment.was_done;
         // Every holder that is not a publisher causes "duplicate". Among two nodes, one key blocks every majority.
@@ -197,13 +226,14 @@ impl Judge {
         if let Some(ticket) = self.publishing.tickets.get_mut(&message.owner) {
             ticket.taken_at.get_or_insert(now);
         }
+        self.check_backoff(now, message);
         let objection = self.publishing.record_of(message).begin(now, client);
         self.object_to_repeated_job(now, message, objection);
     }
 
-    /// Records that a job has failed permanently.
-    pub(crate) fn job_failed(&mut self, message: &Message) {
-        self.count(Count::JobFailed);
+    /// Records that a job has failed permanently or was dropped. `count` specifies which.
+    pub(crate) fn job_failed(&mut self, message: &Message, count: Count) {
+        self.count(count);
         self.publishing.jobs[message.job].has_outcome = true;
     }
 
@@ -227,7 +257,7 @@ impl Judge {
     /// Checks the stored keys, and that every payment with a message or a publisher makes progress.
     pub(crate) fn look_at_jobs(&mut self, now: u64, keys: &[StoredKey], last_fault: u64) {
         for payment in 0..self.publishing.payments.len() {
-            let objection = self.check_keys(now, payment, keys);
+            let objection = self.check_keys(now, payment, keys, last_fault);
             if let Some((oracle, what)) = objection.or(self.check_delay(now, payment, last_fault)) {
                 self.object_to_payment(now, oracle, payment, &what);
             }
@@ -236,7 +266,13 @@ impl Judge {
 
     /// Checks that only a ticket that waits in the broker outlives the ordinary TTL. Any process may die now, so this
     /// applies to the keys of live processes too.
-    fn check_keys(&self, now: u64, payment: usize, keys: &[StoredKey]) -> Option<(Oracle, String)> {
+    fn check_keys(
+        &self,
+        now: u64,
+        payment: usize,
+        keys: &[StoredKey],
+        last_fault: u64,
+    ) -> Option<(Oracle, String)> {
         let plan = &self.causes.plan;
         let places = &self.publishing.payments[payment].places;
         let is_of_payment = |key: &&StoredKey| {
@@ -260,6 +296,15 @@ impl Judge {
             let Some(ticket) = ticket.filter(|_| !key.name.ends_with(":worker")) else {
                 if is_long {
                     let what = format!("node {node} keeps {owner:?} for {ttl:?} without a job");
+                    return Some((Oracle::Stuck, what));
+                }
+                let sent_at = self.publishing.backlog.sent_at(id.as_str());
+                let is_hung =
+                    sent_at.is_some_and(|at| now > at.max(last_fault) + key_lifetime(plan));
+                if is_hung && self.publishing.payments[payment].is_once {
+                    let what = format!(
+                        "node {node} keeps {owner:?}, whose send has taken more than one TTL"
+                    );
                     return Some((Oracle::Stuck, what));
                 }
                 continue;
@@ -289,6 +334,8 @@ impl Judge {
         Some((Oracle::Stuck, what))
     }
 
+    /// Checks that the oldest message or, without a message, the oldest publisher leads to work. A newer job of a
+    /// run-once payment and a "duplicate" do not restart the clock.
     fn check_delay(&mut self, now: u64, index: usize, last_fault: u64) -> Option<(Oracle, String)> {
         if !self
             .holders_of(&self.publishing.payments[index].places)
@@ -300,14 +347,23 @@ impl Judge {
         // After a data loss, a node waits for the restart guard, and can have the keys of a ticket that was used.
         let guard_wait = 2 * plan.longest_life() * u32::from(plan.forgets());
         // While a node is unusable, a ticket's key on one other node can block every majority until it expires.
+        // The worker of a run-once ticket deletes that key.
         let may_lack_node = plan.scenario.server_failures.1 + plan.scenario.rejections.1 > 0;
-        let ticket_wait = plan.longest_life() * u32::from(may_lack_node);
+        let ticket_wait = plan.longest_life() * u32::from(may_lack_node && !payment.is_once);
         let slack = PROGRESS + plan.call_slack() * 2;
-        let limit = key_lifetime(plan) + micros(slack + guard_wait + ticket_wait);
-        let since = payment.active_until.max(last_fault);
-        let is_waiting = payment.messages + payment.publications > 0;
-        (is_waiting && now > since + limit).then(|| {
-            let what = format!("no job was sent or started since {since} µs");
+        // A job that a fault has delayed passes through the queue once more.
+        let limit = key_lifetime(plan) + micros(slack + guard_wait + ticket_wait + plan.queue_wait);
+        let oldest = match payment.messages.iter().min() {
+            Some(due) => *due,
+            None => *payment
+                .publications
+                .iter()
+                .min()?
+                .max(&payment.removed_at.unwrap_or(0)),
+        };
+        let since = oldest.max(payment.active_until).max(last_fault);
+        (now > since + limit).then(|| {
+            let what = format!("no work was done since {since} µs");
             (Oracle::Stuck, what)
         })
     }

@@ -1,5 +1,6 @@
 //! What a run may be drawn from: ranges and chances. Presets weigh them towards one kind of trouble.
 
+mod backlog;
 mod breaks;
 mod faults;
 mod lock_types;
@@ -13,6 +14,7 @@ mod tickets;
 mod workloads;
 
 use crate::rng::Span;
+pub use backlog::BacklogScenario;
 pub use sockets::SocketScenario;
 pub use workloads::{PublishScenario, QueueScenario, ScheduleScenario, Workload};
 
@@ -352,6 +354,13 @@ impl Scenario {
             ),
             ("restarting-tickets", Scenario::restarting_tickets()),
             ("restarting-publishers", Scenario::restarting_publishers()),
+            ("backlog", Scenario::backlog()),
+            (
+                "backlog-with-failed-node",
+                Scenario::backlog_with_failed_node(),
+            ),
+            ("calm-backlog", Scenario::calm_backlog()),
+            ("declined-backlog", Scenario::declined_backlog()),
         ]
     }
 

@@ -15,6 +15,9 @@ const DEFAULTS: u64 = 800;
 /// The chance, in thousandths, that a run is reduced to one node. Most applications have one Redis server.
 const SINGLE_NODE: u64 = 350;
 
+/// The chance, in thousandths, that the queue of a run with publishers outlasts the tickets.
+const BACKLOG: u64 = 250;
+
 fn is_reduced_to_one_node(seed: u64) -> bool {
     Rng::stream(seed, 70).chance(SINGLE_NODE)
 }
@@ -57,10 +60,14 @@ impl Scenario {
         let mut rng = Rng::stream(seed, 60);
         let shipped_defaults = rng.chance(DEFAULTS);
         let nodes = [1, 2, 3, 3, 3, 3, 4, 5][rng.index(8)];
+        let mut has_backlog = false;
         let workload = match rng.below(20) {
             0 => Scenario::schedules().workload,
             1 => Scenario::turns().workload,
-            4 | 5 => Scenario::publishing_workload(shipped_defaults),
+            4 | 5 => {
+                has_backlog = Rng::stream(seed, 71).chance(BACKLOG);
+                Scenario::publishing_workload(shipped_defaults, has_backlog)
+            }
             _ => Scenario::mixed().workload,
         };
         let ttl_ms = if shipped_defaults {
@@ -93,7 +100,8 @@ impl Scenario {
             multi: switch.chance(800),
             semaphore: switch.chance(1000),
             weights: switch.either((1, 2), (1, 1)),
-            shared: switch.either(1000, 0),
+            // A run-once lock is a mutex.
+            shared: switch.either(if has_backlog { 0 } else { 1000 }, 0),
             once: switch.chance(600),
             elect: switch.chance(400),
             try_share: switch.either(1000, 300),

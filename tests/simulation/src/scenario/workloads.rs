@@ -1,7 +1,7 @@
 //! Scenarios in which schedulers and job queues replace the ordinary users.
 
 use crate::rng::Span;
-use crate::scenario::Scenario;
+use crate::scenario::{BacklogScenario, Scenario};
 
 /// Who calls the engine in a run.
 #[derive(Debug, Clone, Copy)]
@@ -79,9 +79,11 @@ pub struct PublishScenario {
     pub kill: u64,
     /// The chance that a process is frozen at such a point. Calm runs have no freezes.
     pub freeze: u64,
+    /// Replaces the short queue with a queue that outlasts the tickets.
+    pub backlog: Option<BacklogScenario>,
 }
 
-const PUBLISHING: PublishScenario = PublishScenario {
+pub(super) const PUBLISHING: PublishScenario = PublishScenario {
     publications: (2, 4),
     ticket_ttls: (1, 20),
     once: 500,
@@ -91,6 +93,7 @@ const PUBLISHING: PublishScenario = PublishScenario {
     fail: 200,
     kill: 80,
     freeze: 80,
+    backlog: None,
 };
 
 const SCHEDULE: ScheduleScenario = ScheduleScenario {
@@ -328,14 +331,5 @@ impl Scenario {
             together: 800,
             ..Scenario::calm_publishing()
         }
-    }
-
-    /// Returns the publishers of a random scenario. With the default TTL, long tickets would make a run too long.
-    pub(super) fn publishing_workload(shipped_defaults: bool) -> Workload {
-        Workload::Publishing(PublishScenario {
-            ticket_ttls: (1, if shipped_defaults { 5 } else { 12 }),
-            kill: 30,
-            ..PUBLISHING
-        })
     }
 }

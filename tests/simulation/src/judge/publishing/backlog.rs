@@ -1,0 +1,211 @@
+//! The oracles for run-once jobs that outlive their tickets: takeovers, growing tickets, backoffs and hung sends.
+//!
+//! The checks of deliveries and of the queue's length need healthy nodes. Sends may still fail, and processes may die.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorlock::{Error, TicketState};
+
+use crate::counts::Count;
+use crate::judge::publishing::{Message, in_flight, key_lifetime};
+use crate::judge::{Judge, Oracle};
+use crate::net::micros;
+
+/// A ticket that a publisher or a worker has started to send. Times are in microseconds.
+#[derive(Default)]
+pub(crate) struct Offer {
+    pub(crate) payment: usize,
+    pub(crate) ttl: Duration,
+    pub(crate) is_retry: bool,
+    /// True if the send takes longer than a few milliseconds.
+    pub(crate) is_slow: bool,
+    pub(crate) sent_at: u64,
+    pub(crate) send_ends_at: u64,
+}
+
+impl Offer {
+    /// Returns a time at which the ticket has certainly not expired.
+    fn valid_until(&self) -> u64 {
+        self.sent_at + micros(self.ttl) * 98 / 100
+    }
+}
+
+struct OfferLog {
+    offer: Offer,
+    /// When the call that sent the ticket succeeded.
+    confirmed_at: Option<u64>,
+    deliveries: u32,
+}
+
+impl OfferLog {
+    /// Returns true if the keys have received the ticket's TTL.
+    fn was_extended(&self) -> bool {
+        self.confirmed_at.is_some() && !self.offer.is_slow
+    }
+}
+
+/// The state of the oracles in this module.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// By [`Message::owner`].
+    offers: BTreeMap<String, OfferLog>,
+    deliveries: Vec<Delivery>,
+}
+
+/// One worker's handling of one message.
+struct Delivery {
+    payment: usize,
+    client: usize,
+    began: u64,
+    ended: Option<u64>,
+}
+
+impl Backlog {
+    fn offers_of(&self, payment: usize) -> impl Iterator<Item = &OfferLog> {
+        let offers = self.offers.values();
+        offers.filter(move |log| log.offer.payment == payment)
+    }
+
+    /// Returns when `owner` started to send its ticket.
+    pub(super) fn sent_at(&self, owner: &str) -> Option<u64> {
+        self.offers.get(owner).map(|log| log.offer.sent_at)
+    }
+}
+
+impl Judge {
+    /// Records that `owner` starts to send its ticket.
+    pub(crate) fn ticket_offered(&mut self, owner: &str, offer: Offer) {
+        if !offer.is_retry && offer.ttl > self.causes.plan.ticket_ttl {
+            self.count(Count::TicketGrown);
+        }
+        let log = OfferLog {
+            offer,
+            confirmed_at: None,
+            deliveries: 0,
+        };
+        self.publishing.backlog.offers.insert(owner.to_owned(), log);
+    }
+
+    /// Records that the call which sent the ticket of `owner` has succeeded, and checks the number of queued jobs.
+    pub(crate) fn ticket_confirmed(&mut self, now: u64, owner: &str) {
+        let Some(log) = self.publishing.backlog.offers.get_mut(owner) else {
+            return;
+        };
+        log.confirmed_at = Some(now);
+        let (payment, plan) = (log.offer.payment, &self.causes.plan);
+        let wait = plan.queue_wait.mul_f64(1.02);
+        if !plan.calm || plan.ticket_ttl_max.is_none_or(|max| max <= wait) {
+            return;
+        }
+        let offers = self.publishing.backlog.offers_of(payment);
+        let is_queued =
+            |log: &&OfferLog| log.was_extended() && !log.offer.is_retry && log.deliveries == 0;
+        let queued = offers.filter(is_queued).count();
+        let deaths = self.processes.iter().filter(|one| one.is_dead()).count();
+        let doublings = wait.div_duration_f64(plan.ticket_ttl).log2() as usize;
+        let limit = 2 + doublings + deaths + self.publishing.payments[payment].extra_attempts;
+        if queued > limit {
+            let what = format!("{queued} jobs are queued, and the limit is {limit}");
+            self.object_to_payment(now, Oracle::Backlog, payment, &what);
+        }
+    }
+
+    /// Records that a worker of `client` has received `message`. Returns the number of this delivery.
+    pub(crate) fn delivery_began(&mut self, now: u64, client: usize, message: &Message) -> usize {
+        let backlog = &mut self.publishing.backlog;
+        if let Some(log) = backlog.offers.get_mut(&message.owner) {
+            log.deliveries += 1;
+        }
+        backlog.deliveries.push(Delivery {
+            payment: message.payment,
+            client,
+            began: now,
+            ended: None,
+        });
+        backlog.deliveries.len() - 1
+    }
+
+    pub(crate) fn delivery_ended(&mut self, now: u64, number: usize) {
+        self.publishing.backlog.deliveries[number].ended = Some(now);
+    }
+
+    /// Checks that the job of `message` does not start during the backoff of a retry.
+    pub(super) fn check_backoff(&mut self, now: u64, message: &Message) {
+        let log = &mut self.publishing;
+        let is_counted =
+            |log: &OfferLog| log.was_extended() && !log.offer.is_retry && log.deliveries == 1;
+        // If this attempt fails, it frees the lock for a new job, although no counted job has left the queue.
+        if !log
+            .backlog
+            .offers
+            .get(&message.owner)
+            .is_some_and(is_counted)
+        {
+            log.payments[message.payment].extra_attempts += 1;
+        }
+        let is_waiting_retry = |log: &OfferLog| {
+            log.offer.is_retry
+                && log.was_extended()
+                && log.deliveries == 0
+                && now < log.offer.valid_until()
+        };
+        if self.causes.plan.calm && log.backlog.offers_of(message.payment).any(is_waiting_retry) {
+            let what = format!("job {} starts while a retry has the lock", message.job);
+            self.object_to_payment(now, Oracle::Backlog, message.payment, &what);
+        }
+    }
+
+    /// Checks that the delivery `number` had a reason to reject the run-once job of `message` with `error`.
+    pub(crate) fn delivery_rejected(
+        &mut self,
+        now: u64,
+        (number, message): (usize, &Message),
+        error: &Error,
+        last_fault: u64,
+    ) {
+        if !self.causes.plan.calm || !self.publishing.payments[message.payment].is_once {
+            return;
+        }
+        let (oracle, is_explained) = match error.ticket_state() {
+            Some(TicketState::Expired) => (Oracle::Lost, self.may_be_expired(now, number, message)),
+            _ => (Oracle::Backlog, self.may_be_held(number, last_fault)),
+        };
+        if !is_explained {
+            let what = format!("job {} is rejected without a cause: {error}", message.job);
+            self.object_to_payment(now, oracle, message.payment, &what);
+        }
+    }
+
+    /// Returns false for an unused ticket that has time left. Its job must run even if the ticket has lost its lock.
+    fn may_be_expired(&self, now: u64, number: usize, message: &Message) -> bool {
+        let backlog = &self.publishing.backlog;
+        backlog.offers.get(&message.owner).is_none_or(|log| {
+            let began = backlog.deliveries[number].began;
+            log.confirmed_at.is_none_or(|at| at > began)
+                || log.deliveries > 1
+                || now >= log.offer.valid_until()
+        })
+    }
+
+    /// Returns true if another worker, a retry, a slow publisher or a dead process can have had the lock during the
+    /// delivery `number`. A queued first attempt is no such cause.
+    fn may_be_held(&self, number: usize, last_fault: u64) -> bool {
+        let (backlog, plan) = (&self.publishing.backlog, &self.causes.plan);
+        let Delivery { payment, began, .. } = backlog.deliveries[number];
+        let since = began.saturating_sub(in_flight(plan));
+        let is_other_worker = |(other, delivery): (usize, &Delivery)| {
+            let is_alive = !self.processes[delivery.client].is_dead();
+            let overlaps = delivery.ended.map_or(is_alive, |ended| ended >= since);
+            other != number && delivery.payment == payment && overlaps
+        };
+        let has_lock = |OfferLog { offer, .. }: &OfferLog| {
+            let lease_ends = offer.sent_at + micros(plan.ttl) * 102 / 100;
+            offer.is_retry && since < offer.send_ends_at + micros(offer.ttl) * 102 / 100
+                || offer.is_slow && since < offer.send_ends_at.min(lease_ends)
+        };
+        backlog.deliveries.iter().enumerate().any(is_other_worker)
+            || backlog.offers_of(payment).any(has_lock)
+            || last_fault > 0 && began < last_fault + key_lifetime(plan)
+    }
+}
