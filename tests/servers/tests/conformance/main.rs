@@ -6,6 +6,7 @@ mod marker;
 mod multi;
 mod newer;
 mod operator;
+mod queued;
 mod random;
 mod rig;
 mod runs;

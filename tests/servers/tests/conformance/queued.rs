@@ -1,0 +1,85 @@
+//! The expiry record of a run-once lock, and the mark of a displaced ticket.
+
+use quorlock::testing::protocol::{Command, ExpiryAction, Reply};
+
+use crate::rig::{ABLE, Rig};
+use crate::step::*;
+
+const RECORD: &str = "t:quorlock:{t:door}:expiries";
+const DISPLACED: &str = "t:quorlock:{t:door}:spent:090909090909090909090909:displaced";
+
+fn expiries(name: &str, action: ExpiryAction) -> Step {
+    let keys = keys(name);
+    Step::Run(Command::Expiries { keys, action })
+}
+
+fn store(name: &str, by: u64, count: Option<u32>) -> Step {
+    let (owner, ms) = (owner(by), LONG_MS);
+    expiries(name, ExpiryAction::Store { owner, count, ms })
+}
+
+/// Reads the record on every target, and returns its count.
+fn count(rig: &mut Rig, name: &str) -> Option<u32> {
+    match rig.step(&expiries(name, ExpiryAction::Read)) {
+        Some(Reply::Expiries(record)) => record.map(|(count, _)| count),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn only_the_locks_owner_stores_an_expiry_record() {
+    let rig = &mut Rig::new("expiry record", ABLE);
+    for name in ["door", "{user42}:cart"] {
+        rig.run([store(name, 1, Some(5))]);
+        rig.run([acquire(name, 1), store(name, 2, Some(5))]);
+        assert_eq!(count(rig, name), None);
+        for (given, stored) in [(None, 0), (Some(3), 3), (None, 3), (Some(0), 0)] {
+            assert_eq!(rig.step(&store(name, 1, given)), Some(Reply::Stored));
+            assert_eq!(count(rig, name), Some(stored));
+        }
+        for _ in 0..2 {
+            let reply = rig.step(&expiries(name, ExpiryAction::Clear));
+            assert_eq!((reply, count(rig, name)), (Some(Reply::Stored), None));
+        }
+    }
+}
+
+#[test]
+fn damaged_expiry_record_is_ignored_and_replaced() {
+    let rig = &mut Rig::new("damaged expiry record", ABLE);
+    rig.run([acquire("door", 1)]);
+    for (value, ttl_ms, expected) in [
+        ("7", Some(LONG_MS), Some(7)),
+        ("seven", Some(LONG_MS), None),
+        ("7", None, None),
+    ] {
+        rig.run([Step::Set(RECORD.into(), value, ttl_ms)]);
+        assert_eq!(count(rig, "door"), expected);
+    }
+    rig.run([Step::SetHash(RECORD.into())]);
+    assert_eq!(rig.step(&expiries("door", ExpiryAction::Read)), None);
+    rig.run([store("door", 1, None), store("door", 1, Some(2))]);
+    assert_eq!(count(rig, "door"), Some(2));
+}
+
+#[test]
+fn delete_mark_removes_only_the_given_mark() {
+    let rig = &mut Rig::new("delete mark", ABLE);
+    let mut check = |steps: Vec<Step>| {
+        rig.run(steps);
+        let reply = rig.step(&Step::Run(Command::CheckDone {
+            keys: keys("door"),
+            mark: ticket(9).displaced(),
+            owner: None,
+        }));
+        matches!(reply, Some(Reply::DoneFor(Some(_))))
+    };
+    let delete = |mark| {
+        let keys = keys("door");
+        Step::Run(Command::DeleteMark { keys, mark })
+    };
+    assert!(!check(vec![delete(ticket(9).displaced())]));
+    let mark = Step::Set(DISPLACED.into(), "spent", Some(LONG_MS));
+    assert!(check(vec![mark, delete(ticket(9))]));
+    assert!(!check(vec![delete(ticket(9).displaced())]));
+}
