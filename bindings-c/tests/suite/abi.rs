@@ -31,7 +31,7 @@ const SIZES: [(&str, usize); 23] = [
     ("health_info", 40),
     ("node_health", 112),
     ("warning", 24),
-    ("stats", 144),
+    ("stats", 136),
     ("completion", 104),
     ("event", 56),
 ];
