@@ -148,8 +148,8 @@ pub unsafe extern "C" fn quorlock_guard_fencing_token(
 }
 
 /// Gets whether the lock was adopted from a ticket, and so has been held continuously since the
-/// ticket's creator acquired it. The result is false if `relock` had to acquire the lock again. Does no
-/// I/O.
+/// ticket's creator acquired it. The result is false if `relock` had to acquire the lock again, or took
+/// it from another queued job. Does no I/O.
 ///
 /// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]

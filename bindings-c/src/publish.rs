@@ -100,7 +100,10 @@ pub unsafe extern "C" fn quorlock_mutex_publish(
 /// neither published nor run again for `retention_ms`, even if a ticket expired and a second job was
 /// published. If the worker abandons its guard, the job can be published again.
 ///
-/// For `ticket_ttl_ms`, `QUORLOCK_UNSET` selects 10 minutes.
+/// For `ticket_ttl_ms`, `QUORLOCK_UNSET` selects 10 minutes, and twice as long each time a ticket expires
+/// in the queue (see the client's `ticket_ttl_max_ms`). A worker that adopts an expired ticket with
+/// `relock` takes the lock from a queued job of the same name. The lock is not renewed during `send`, so
+/// a send that hangs blocks other publishers for only one TTL.
 ///
 /// Errors: the same as `quorlock_mutex_publish`.
 ///

@@ -154,7 +154,8 @@ export interface LockedProcessorOptions<Limit extends number | ((job: Job) => nu
      * What to do if the job's lock has expired, because the job waited longer than the publisher's `ttlMs` or its
      * previous worker crashed.
      *
-     * - `'acquire'` (default): acquire the lock again and run the job.
+     * - `'acquire'` (default): acquire the lock again and run the job. A run-once job takes the lock from a queued job
+     *   of the same name, unless that job is a retry.
      * - `'fail'`: fail the job without retries, with an `UnrecoverableError` whose `cause` is the `NotHeldError`.
      */
     readonly whenExpired?: 'acquire' | 'fail' | undefined;
@@ -283,11 +284,13 @@ import { type Locked } from './locked-data.js';
 export interface PublishOptions {
     /**
      * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
-     * total of 24 h. Default: ten minutes for a run-once lock. For a mutex, the default is the lock's TTL (10 s unless you
-     * set another TTL), or 10 s for a delayed job.
+     * total of 24 h. Default: ten minutes for a run-once lock, which {@link addLocked} doubles each time a ticket expires
+     * in the queue (see the client's `ticketTtlMaxMs`). For a mutex, the default is the lock's TTL (10 s unless you set
+     * another TTL), or 10 s for a delayed job.
      *
      * If the lock expires while the job is still queued, a duplicate job can be published. With a run-once lock, the
-     * duplicate is skipped. With a mutex, both jobs run, so set `ttlMs` higher than the longest wait in your queue.
+     * first job that reaches a worker does the work, and the other is skipped. With a mutex, both jobs run, so set `ttlMs`
+     * higher than the longest wait in your queue.
      */
     readonly ttlMs?: number | undefined;
     /** The job options to pass to BullMQ's `queue.add`. */
@@ -317,7 +320,7 @@ export interface LockedQueue<T> {
  *
  * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. For other ways of
  * removing jobs, see {@link giveBack}. If the publisher crashes during this call, the lock expires after its ordinary
- * TTL, and the job can be published again.
+ * TTL, and the job can be published again. A run-once lock also expires if `queue.add` hangs.
  *
  * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
  *
@@ -504,6 +507,9 @@ export declare class Client {
      *
      * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
      * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.
+     *
+     * With `relock`, an expired run-once ticket takes the lock from a queued job of the same name, unless that job is a
+     * retry. The queued job can still run if this one fails, even without `relock`.
      *
      * ```ts
      * await using guard = await client.adopt(job.ticket)
@@ -1968,6 +1974,9 @@ export declare class Once {
      * Publishes the job through `send`, unless it is queued, running or already done. Works like {@link Lock.publish}.
      * The worker that adopts the ticket records the job as done when it releases its guard.
      *
+     * If a ticket expires in the queue, the first job that a worker adopts with `relock` does the work, even if a newer
+     * job is queued. The lock is not renewed during `send`, so a send that hangs blocks other publishers for one TTL.
+     *
      * ```ts
      * await client.once('payment:42', 604_800_000).publish((ticket) => queue.send({ ticket: ticket.encode() }))
      * ```
@@ -2314,6 +2323,8 @@ export interface TicketOptions {
     /**
      * How long the job keeps its lock while it waits for a worker, in milliseconds, from 10 ms to 24 h. Default: the
      * lock's TTL, or ten minutes for a run-once lock. A value below the lock's TTL is raised to that TTL.
+     *
+     * In `Once.publish`, the default doubles each time a ticket expires in the queue. See the client's `ticketTtlMaxMs`.
      */
     readonly ttlMs?: number | undefined;
     /** How long the queue delays the job, in milliseconds. It is added to `ttlMs`, up to a total of 24 h. Default: 0. */

@@ -254,6 +254,9 @@ export class Client {
    * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
    * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.
    *
+   * With `relock`, an expired run-once ticket takes the lock from a queued job of the same name, unless that job is a
+   * retry. The queued job can still run if this one fails, even without `relock`.
+   *
    * ```ts
    * await using guard = await client.adopt(job.ticket)
    * await work(guard)

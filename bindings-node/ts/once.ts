@@ -98,6 +98,9 @@ export class Once {
    * Publishes the job through `send`, unless it is queued, running or already done. Works like {@link Lock.publish}.
    * The worker that adopts the ticket records the job as done when it releases its guard.
    *
+   * If a ticket expires in the queue, the first job that a worker adopts with `relock` does the work, even if a newer
+   * job is queued. The lock is not renewed during `send`, so a send that hangs blocks other publishers for one TTL.
+   *
    * ```ts
    * await client.once('payment:42', 604_800_000).publish((ticket) => queue.send({ ticket: ticket.encode() }))
    * ```

@@ -10,6 +10,8 @@ export interface TicketOptions {
   /**
    * How long the job keeps its lock while it waits for a worker, in milliseconds, from 10 ms to 24 h. Default: the
    * lock's TTL, or ten minutes for a run-once lock. A value below the lock's TTL is raised to that TTL.
+   *
+   * In `Once.publish`, the default doubles each time a ticket expires in the queue. See the client's `ticketTtlMaxMs`.
    */
   readonly ttlMs?: number | undefined
   /** How long the queue delays the job, in milliseconds. It is added to `ttlMs`, up to a total of 24 h. Default: 0. */

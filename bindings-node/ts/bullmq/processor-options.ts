@@ -26,7 +26,8 @@ export interface LockedProcessorOptions<
    * What to do if the job's lock has expired, because the job waited longer than the publisher's `ttlMs` or its
    * previous worker crashed.
    *
-   * - `'acquire'` (default): acquire the lock again and run the job.
+   * - `'acquire'` (default): acquire the lock again and run the job. A run-once job takes the lock from a queued job
+   *   of the same name, unless that job is a retry.
    * - `'fail'`: fail the job without retries, with an `UnrecoverableError` whose `cause` is the `NotHeldError`.
    */
   readonly whenExpired?: 'acquire' | 'fail' | undefined

@@ -29,11 +29,13 @@ import { recordOwner, markedOptions } from './ownership.js'
 export interface PublishOptions {
   /**
    * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
-   * total of 24 h. Default: ten minutes for a run-once lock. For a mutex, the default is the lock's TTL (10 s unless you
-   * set another TTL), or 10 s for a delayed job.
+   * total of 24 h. Default: ten minutes for a run-once lock, which {@link addLocked} doubles each time a ticket expires
+   * in the queue (see the client's `ticketTtlMaxMs`). For a mutex, the default is the lock's TTL (10 s unless you set
+   * another TTL), or 10 s for a delayed job.
    *
    * If the lock expires while the job is still queued, a duplicate job can be published. With a run-once lock, the
-   * duplicate is skipped. With a mutex, both jobs run, so set `ttlMs` higher than the longest wait in your queue.
+   * first job that reaches a worker does the work, and the other is skipped. With a mutex, both jobs run, so set `ttlMs`
+   * higher than the longest wait in your queue.
    */
   readonly ttlMs?: number | undefined
   /** The job options to pass to BullMQ's `queue.add`. */
@@ -65,7 +67,7 @@ export interface LockedQueue<T> {
  *
  * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. For other ways of
  * removing jobs, see {@link giveBack}. If the publisher crashes during this call, the lock expires after its ordinary
- * TTL, and the job can be published again.
+ * TTL, and the job can be published again. A run-once lock also expires if `queue.add` hangs.
  *
  * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
  *

@@ -86,7 +86,11 @@ class AsyncOnce:
         The worker's guard marks the job as done. After that, the job is neither published nor run
         again for `retention`, even if a ticket has expired. A job that failed can be published again.
 
-        `ticket_ttl` defaults to ten minutes. See `Lock.publish` for the arguments and errors.
+        `ticket_ttl` defaults to ten minutes, and the default doubles each time a ticket expires in the
+        queue (see the client's `ticket_ttl_max`). The first job that a worker adopts with `relock` does
+        the work, even if a newer job is queued. The lock is not renewed during `send`.
+
+        See `Lock.publish` for the arguments and errors.
 
         Returns:
             The result of `send`, or `None` if the job is done or its lock is held.

@@ -360,7 +360,9 @@ class Client(_Closable):
             renew: Whether the lease is renewed in the background.
             hold_max: The maximum total time for which the lock is held.
             relock: Whether to acquire the lock again if the ticket has expired. The job is still
-                recorded as done when it completes, so a redelivered job does not run twice.
+                recorded as done when it completes, so a redelivered job does not run twice. A run-once
+                job takes the lock from a queued job of the same name, unless that job is a retry. The
+                queued job can still run if this one fails, even without `relock`.
             redelivery: The time that the queue may take to redeliver the job, such as the visibility
                 timeout of SQS. The nodes remember that the job is done for this time plus the client's
                 `ticket_retention`. At most 366 days.

@@ -36,6 +36,9 @@ All queues behave in the same way:
 | A function with a `key` is called directly | It acquires or re-enters the lock. `"retry"` waits. |
 | A direct call has no `key`, or `lock_direct_calls=False` | It runs without a lock. |
 | The ticket has expired | The `expired` option decides: `"relock"`, `"fail"` or `"skip"`. |
+| A run-once ticket has expired | The next one lasts twice as long. See the client's `ticket_ttl_max`. |
+| A run-once job relocks, and a copy is queued | It takes the copy's lock, unless the copy is a retry. |
+| That copy is delivered | It is skipped if the work is done, and runs if the first job failed. |
 | There is no quorum, or credentials are rejected | The job is requeued, unless `when_held="fail"`. |
 | The client is closed | The job is requeued for another worker. |
 | The ticket is from a newer version | The job is requeued for an upgraded worker. |

@@ -130,8 +130,9 @@ async def enqueue_locked(
             until the ticket expires or the same work is enqueued again.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued, in seconds. Default: ten
-            minutes for a run-once lock, and the client's `ttl` for a mutex. The job's delay is added to
-            this time, up to 24 h in total. If the job's `_expires` is earlier, the lock expires then.
+            minutes for a run-once lock, doubled after each expiry, and the client's `ttl` for a mutex.
+            The job's delay is added to this time, up to 24 h in total. If the job's `_expires` is
+            earlier, the lock expires then.
         **options: Passed to `pool.enqueue_job`.
 
     Returns:

@@ -202,9 +202,9 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             args: The task's positional arguments.
             kwargs: The task's keyword arguments.
             ticket_ttl: How long the lock stays held while the task is queued, in seconds. Default: ten
-                minutes for a run-once lock, and the client's `ttl` for a mutex. The task's delay is
-                added to this time, up to 24 h in total. If the task's `expires` is earlier, the lock
-                expires then.
+                minutes for a run-once lock, doubled after each expiry, and the client's `ttl` for a
+                mutex. The task's delay is added to this time, up to 24 h in total. If the task's
+                `expires` is earlier, the lock expires then.
             **options: Passed to `apply_async`.
 
         Returns:

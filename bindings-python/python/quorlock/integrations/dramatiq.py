@@ -145,9 +145,9 @@ def send_locked(
             produces another lock, the message holds both while it runs.
         message: The result of `actor.message(...)`.
         ticket_ttl: How long the lock stays held while the message is queued, in seconds. Default: ten
-            minutes for a run-once lock, and the client's `ttl` for a mutex. `delay` is added to this
-            time, up to 24 h in total. If the message reaches its `max_age` earlier, the lock expires
-            then.
+            minutes for a run-once lock, doubled after each expiry, and the client's `ttl` for a mutex.
+            `delay` is added to this time, up to 24 h in total. If the message reaches its `max_age`
+            earlier, the lock expires then.
         delay: Milliseconds before the message may run, as for `broker.enqueue`.
         broker: The broker to send to. Default: the actor's broker, or else Dramatiq's global broker.
 

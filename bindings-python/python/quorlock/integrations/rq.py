@@ -152,8 +152,8 @@ def enqueue_locked(
         function: A function that is decorated with `locked_job`.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued or waits for its dependencies,
-            in seconds. Default: ten minutes for a run-once lock, and the client's `ttl` for a mutex.
-            If the job's RQ `ttl` is shorter, the lock expires after that `ttl`.
+            in seconds. Default: ten minutes for a run-once lock, doubled after each expiry, and the
+            client's `ttl` for a mutex. If the job's RQ `ttl` is shorter, the lock expires then.
         kwargs: Passed to the function.
         **options: Passed to `queue.enqueue`.
 
