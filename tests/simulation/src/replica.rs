@@ -269,9 +269,7 @@ impl User {
     async fn inspect_schedule(&self, timer: Timer, due: u64) {
         let (world, client) = (&self.stage.world, &self.stage.clients[self.client]);
         let inspection = client.inspect_all(&self.stage.names[0]);
-        if let Some(Ok(all)) = self.call("inspect_all", WAIT_MAX, None, inspection).await
-            && keeps_history(world)
-        {
+        if let Some(Ok(all)) = self.call("inspect_all", WAIT_MAX, None, inspection).await {
             let last_run = all.last_run.map(|run| unix_micros(run.due));
             let unfinished = all.unfinished.iter().map(|firing| unix_micros(firing.due));
             let unfinished = (!timer.skips).then(|| unfinished.collect());

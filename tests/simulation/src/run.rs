@@ -416,9 +416,8 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
             .clients
             .iter()
             .filter(|(_, client)| {
-                // The one that probes is still at work.
-                net.processes[**client].is_dead()
-                    || **client == world.plan.clients
+                // The client that probes is still running. A killed client is permanently cut off from every server.
+                **client == world.plan.clients
                     || (0..net.servers.len()).any(|node| {
                         net.disturbances.until(**client, node) == NEVER
                             && !net.failed.contains(&node)
