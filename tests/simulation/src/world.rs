@@ -138,6 +138,7 @@ impl World {
                         .map(|what| (Oracle::Break, what)))
                     .or(net.sockets.violation.take());
                 self.judge().observe_fencing(now, &net);
+                self.judge().lost_marks.append(&mut net.lost_marks);
                 let losses = [Count::Wiped, Count::Tailed, Count::Replaced];
                 let has_lost_data = losses.iter().any(|loss| net.counts.of(*loss) > 0);
                 let has_old_data =

@@ -7,7 +7,8 @@ use std::time::Duration;
 use quorlock::RunOutcome;
 
 use crate::counts::Count;
-use crate::judge::jobs::Job;
+use crate::judge::jobs::{Job, Repeat};
+use crate::judge::marks::Mark;
 use crate::judge::{Judge, Oracle};
 use crate::net::micros;
 
@@ -171,8 +172,9 @@ impl Judge {
             let what = || format!("client {client} starts it again after it reached hold_max");
             log.has_timed_out.then(what)
         });
-        if let Some(what) = again.or(log.job.begin(now, client)) {
-            self.object_to_repeat(now, Oracle::Schedule, format!("firing {due}: {what}"));
+        let again = again.map(|what| Repeat { what, since: 0 });
+        if let Some(repeat) = again.or(log.job.begin(now, client)) {
+            self.object_to_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
         }
     }
 
@@ -209,8 +211,8 @@ impl Judge {
         self.count(Count::FiringCompleted);
         let log = self.firing(due);
         log.is_completed = true;
-        if let Some(what) = log.job.finish(now, by) {
-            self.object_to_repeat(now, Oracle::Schedule, format!("firing {due}: {what}"));
+        if let Some(repeat) = log.job.finish(by) {
+            self.object_to_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
         }
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod firings;
 pub(crate) mod holders;
 pub(crate) mod jobs;
 pub(crate) mod limits;
+pub(crate) mod marks;
 pub(crate) mod order;
 pub(crate) mod publishing;
 pub(crate) mod returns;
@@ -27,8 +28,9 @@ use crate::judge::causes::Causes;
 use crate::judge::fencing::{FencingConditions, Issued};
 use crate::judge::firings::Firings;
 use crate::judge::holders::Holder;
-use crate::judge::jobs::Job;
+use crate::judge::jobs::{Job, Repeat};
 use crate::judge::limits::QueueLog;
+use crate::judge::marks::{LostMarks, Mark};
 use crate::judge::order::Arrivals;
 use crate::judge::publishing::Publishing;
 use crate::judge::returns::Return;
@@ -136,7 +138,8 @@ pub(crate) struct Judge {
     pub(crate) elections: Vec<(usize, usize, Weak<Election>)>,
     pub(crate) calls: BTreeMap<u64, Call>,
     pub(crate) causes: Causes,
-    /// True if a server has lost data, in a scenario that then allows a completed job to run again.
+    pub(crate) lost_marks: LostMarks,
+    /// True if a server has lost data, in a scenario with `may_lose_records`.
     pub(crate) has_lost_records: bool,
     /// True if a server came back with older data, which can contain the keys of a ticket that was used since.
     pub(crate) has_restored_keys: bool,
@@ -195,6 +198,7 @@ impl Judge {
             fenced: plan.fencing != quorlock::Fencing::Off,
             checks_deadlines: plan.scenario.lock_breaks.1 > 0,
             causes: Causes::new(plan),
+            lost_marks: LostMarks::default(),
             has_lost_records: false,
             has_restored_keys: false,
             numbered: 0,
@@ -209,10 +213,22 @@ impl Judge {
         self.violation.get_or_insert(Violation { oracle, at, what });
     }
 
-    /// Reports that a job has run twice, unless the record of its first run may have been lost.
-    pub(crate) fn object_to_repeat(&mut self, at: u64, oracle: Oracle, what: String) {
-        if !self.has_lost_records {
-            self.object(at, oracle, what);
+    /// Reports that a job has run twice, unless a data loss has removed its `mark` and the scenario allows that.
+    pub(crate) fn object_to_repeat(
+        &mut self,
+        at: u64,
+        oracle: Oracle,
+        mark: Mark<'_>,
+        repeat: &Repeat,
+    ) {
+        let since = match mark {
+            Mark::Once(_) | Mark::Ticket(_) => repeat.since,
+            // A firing without takeover has its mark before it runs. The adopter of a job's first ticket writes no job
+            // mark, and so relies on the ticket's earlier mark.
+            Mark::Firing(_) | Mark::Job(_) => 0,
+        };
+        if !(self.has_lost_records && self.lost_marks.contains(mark, since)) {
+            self.object(at, oracle, format!("{mark}: {}", repeat.what));
         }
     }
 

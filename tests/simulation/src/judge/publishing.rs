@@ -8,11 +8,13 @@ mod backlog;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorlock::Ticket;
 use quorlock::testing::types::{BreakNotice, TicketId, quorum};
 
 use crate::counts::Count;
 use crate::judge::causes::{PROGRESS, StoredKey};
-use crate::judge::jobs::Job;
+use crate::judge::jobs::{Job, Repeat};
+use crate::judge::marks::Mark;
 use crate::judge::{Judge, Oracle};
 use crate::net::micros;
 use crate::plan::Plan;
@@ -250,7 +252,7 @@ impl Judge {
         if let Some(ticket) = self.publishing.tickets.get_mut(&message.owner) {
             ticket.completed_at = Some(now);
         }
-        let objection = self.publishing.record_of(message).finish(now, by);
+        let objection = self.publishing.record_of(message).finish(by);
         self.object_to_repeated_job(now, message, objection);
     }
 
@@ -383,11 +385,15 @@ impl Judge {
         self.object(now, oracle, what);
     }
 
-    fn object_to_repeated_job(&mut self, now: u64, message: &Message, objection: Option<String>) {
-        if let Some(what) = objection {
-            let name = self.name_of_payment(message.payment);
-            let what = format!("{name}, job {}: {what}", message.job);
-            self.object_to_repeat(now, Oracle::Once, what);
+    fn object_to_repeated_job(&mut self, now: u64, message: &Message, objection: Option<Repeat>) {
+        if let Some(repeat) = objection {
+            let name = self.name_of_payment(message.payment).to_owned();
+            let ticket = Ticket::decode(&message.ticket).expect("the engine encoded it");
+            let mark = match self.publishing.payments[message.payment].is_once {
+                true => Mark::Once(&name),
+                false => Mark::Job(ticket.id()),
+            };
+            self.object_to_repeat(now, Oracle::Once, mark, &repeat);
         }
     }
 }

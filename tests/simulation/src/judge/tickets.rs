@@ -9,6 +9,7 @@ use quorlock::{Fault, Guard};
 
 use crate::counts::Count;
 use crate::judge::jobs::Job;
+use crate::judge::marks::Mark;
 use crate::judge::{Judge, Oracle};
 
 /// One ticket.
@@ -57,16 +58,12 @@ impl Judge {
         };
         log.adopters.push(client);
         log.is_relocked |= relocks;
-        let repeated = log.job.begin(now, client);
-        // A restored ticket can be adopted again. `ticket_work_begins` still checks that its workers never overlap.
-        if self.has_restored_keys && !relocks {
-            return;
+        if relocks && let Some(repeat) = log.job.begin(now, client) {
+            return self.object_to_repeat(now, Oracle::Adoption, Mark::Ticket(ticket), &repeat);
         }
-        if let Some(what) = repeated {
-            let what = format!("{}: {what}", self.resources[log.resource].name);
-            return self.object_to_repeat(now, Oracle::Adoption, what);
-        }
-        if log.adopters.len() > 1 && !relocks {
+        // A ticket whose mark was lost can be adopted again. `ticket_work_begins` checks that its workers never overlap.
+        if !relocks && log.adopters.len() > 1 && !self.lost_marks.contains(Mark::Ticket(ticket), 0)
+        {
             let what = format!(
                 "{}: one ticket was adopted by clients {:?}",
                 self.resources[log.resource].name, log.adopters
@@ -105,10 +102,11 @@ impl Judge {
         let Some(log) = self.tickets.get_mut(ticket) else {
             return;
         };
-        let is_restored = self.has_restored_keys && !log.is_relocked;
-        if let Some(what) = log.job.finish(now, by).filter(|_| !is_restored) {
-            let what = format!("{}: {what}", self.resources[log.resource].name);
-            self.object_to_repeat(now, Oracle::Adoption, what);
+        // Without `relock`, `adopted` has already checked that the ticket has only one worker.
+        if log.is_relocked
+            && let Some(repeat) = log.job.finish(by)
+        {
+            self.object_to_repeat(now, Oracle::Adoption, Mark::Ticket(ticket), &repeat);
         }
     }
 

@@ -263,8 +263,7 @@ impl Net {
                 if is_up && self.is_survived(at, node, Kept::Saved) {
                     self.counts.add(Count::Replaced);
                     self.disturbances.server(node, at);
-                    self.servers[node].restart(Kept::Saved);
-                    self.excuse_restored_keys(at, node);
+                    self.restart(at, node, Kept::Saved);
                     self.move_sessions(node);
                 }
             }
@@ -362,11 +361,17 @@ impl Net {
         others.any(|(other, server)| other != node && server.remembers(at, &terms.key))
     }
 
-    /// Excuses the keys of an older snapshot from the Leftover check. Their owners may have released them since.
-    fn excuse_restored_keys(&mut self, at: u64, node: usize) {
-        for lock in self.servers[node].locks(at) {
-            self.stale
-                .extend(OwnerToken::parse(&String::from_utf8_lossy(&lock.value)));
+    /// Starts another run of a server, and records for the oracles which marks it has lost and which keys are back.
+    fn restart(&mut self, at: u64, node: usize, kept: Kept) {
+        let before = self.servers[node].contents(at);
+        self.servers[node].restart(kept);
+        self.note_lost_marks(at, node, before);
+        if kept == Kept::Saved {
+            // The owners of the snapshot's keys may have released them since, so the Leftover check ignores them.
+            for lock in self.servers[node].locks(at) {
+                self.stale
+                    .extend(OwnerToken::parse(&String::from_utf8_lossy(&lock.value)));
+            }
         }
     }
 
@@ -375,13 +380,10 @@ impl Net {
         let server = &mut self.servers[node];
         server.health = Health::Down;
         server.inbox.clear();
-        server.restart(kept);
+        self.restart(at, node, kept);
         match kept {
             Kept::All => {}
-            Kept::Saved => {
-                self.counts.add(Count::Tailed);
-                self.excuse_restored_keys(at, node);
-            }
+            Kept::Saved => self.counts.add(Count::Tailed),
             Kept::Nothing => self.counts.add(Count::Wiped),
         }
         for wire in 0..self.wires.len() {
@@ -403,7 +405,9 @@ impl Net {
         if idle {
             self.counts.add(Count::Wiped);
             self.disturbances.server(node, at);
+            let before = self.servers[node].contents(at);
             self.servers[node].wipe();
+            self.note_lost_marks(at, node, before);
         } else {
             self.calendar
                 .enter(at + 1000, Event::Trouble(Trouble::WipeWhenIdle { node }));

@@ -26,6 +26,7 @@ use crate::clock::Pace;
 use crate::counts::{Count, Counts};
 use crate::judge::breaks::BrokenOwners;
 use crate::judge::causes::Displaced;
+use crate::judge::marks::LostMarks;
 use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
 use crate::net::disturbances::Disturbances;
@@ -58,6 +59,8 @@ pub(crate) struct Net {
     pub(crate) old_owners: OldOwners,
     pub(crate) broken_owners: BrokenOwners,
     pub(crate) displaced: Displaced,
+    /// The losses that the judge has not received yet.
+    pub(crate) lost_marks: LostMarks,
     /// Owners of whom something may be left for one ttl: their claim was run after their clean-up
     /// had ended with the ttl, because the server hung for longer; or the renewal of a detach was
     /// run after its connection and set the key again, which no tombstone stops.
@@ -113,6 +116,7 @@ impl Net {
             old_owners: OldOwners::new(plan.servers()),
             broken_owners: BrokenOwners::default(),
             displaced: Displaced::default(),
+            lost_marks: LostMarks::default(),
             stale: BTreeSet::new(),
             stale_after: micros(plan.ttl) * 9 / 10,
             trace: Arc::clone(trace),

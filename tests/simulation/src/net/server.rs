@@ -1,5 +1,6 @@
 //! One simulated server: the embedded server's data, and the scripts that run on it, behind a clock that drifts.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use quorlock::Fault;
@@ -224,6 +225,11 @@ impl Server {
             Ok(Reply::Marker(marker)) => Some(*marker),
             _ => None,
         }
+    }
+
+    /// Returns all keys with their values.
+    pub(crate) fn contents(&self, at: u64) -> BTreeMap<String, String> {
+        self.store.contents(self.pace.server_micros(at))
     }
 
     /// The lock keys that live.
