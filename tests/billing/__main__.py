@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 FULL = Size(payments=1000, job_seconds=0.05, concurrency=2)
-#: Long jobs need little CPU time. The workers' TTL lets a job keep its lock on a busy machine.
-SHORT = Size(payments=60, job_seconds=0.7, concurrency=2, worker_ttl=4.0)
+#: Long jobs need little CPU time. The long TTL lets a job keep its lock on a busy machine.
+SHORT = Size(payments=60, job_seconds=0.7, concurrency=2, lock_ttl=4.0)
 #: The number of concurrent runs in the short form. The two outages are idle for most of their time.
 SHORT_RUNS = 5
 PAYMENTS_MIN = 30
@@ -39,7 +39,8 @@ def main() -> int:
         default.job_seconds if arguments.job_ms is None else arguments.job_ms / 1000,
         arguments.concurrency or default.concurrency,
         arguments.lifetime,
-        default.worker_ttl,
+        default.lock_ttl,
+        arguments.keep_connections,
     )
     packages = Packages(arguments.python, arguments.node, not arguments.no_ticket_ttl_max)
     cases = [(queue, Load(name, size)) for name in arguments.load for queue in arguments.queue]
@@ -91,6 +92,7 @@ def _parse() -> argparse.Namespace:
     add(
         "--lifetime", type=float, help="the first ticket's TTL in seconds; default: a tenth of the work"
     )
+    add("--keep-connections", action="store_true", help="reuse database connections in Celery")
     add("--no-plain", action="store_true", help="do not run the plain recipe")
     add("--no-drain", action="store_true", help="do not deliver the jobs that remain at the end")
     add("--python", type=Path, help="a directory that contains the Python package quorlock")

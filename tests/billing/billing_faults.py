@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import signal
@@ -17,7 +18,7 @@ import psycopg
 from celery import current_app, signals
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
 
     from celery import Celery
 
@@ -26,7 +27,7 @@ _SETTINGS = json.loads(Path("settings.json").read_text())
 _EVENTS = os.open("events", os.O_WRONLY | os.O_APPEND)
 _DECLINED, _FAILING = set(_SETTINGS["declined"]), set(_SETTINGS["failing"])
 _CHARGE = "tasks.charge"
-#: The job that this process is running, or the time at which its publishing call began.
+#: The state of this process: its job or the start of its publishing call, and its connection.
 _current: dict[str, Any] = {}
 
 
@@ -68,6 +69,15 @@ def publish(call: Callable[..., object], *lock: object, args: tuple[int, int], *
     finally:
         if not is_duplicate:
             _record("returned", args[0], began)
+
+
+@contextlib.contextmanager
+def transaction(url: str) -> Generator[psycopg.Connection, None, None]:
+    """Runs a transaction on a connection that this process keeps open."""
+    if "connection" not in _current:
+        _current["connection"] = psycopg.connect(url)
+    with _current["connection"].transaction():
+        yield _current["connection"]
 
 
 def is_declined(payment: int) -> bool:

@@ -25,8 +25,10 @@ class Size:
     concurrency: int
     #: The TTL of a payment's first ticket. Default: a tenth of the work, and at least one second.
     lifetime: float | None = None
-    #: The TTL of a worker's lock. Default: a quarter of the lifetime, from 1 to 10 seconds.
-    worker_ttl: float | None = None
+    #: The TTL of the locks. Default: a quarter of the lifetime, and at most the page's 10 seconds.
+    lock_ttl: float | None = None
+    #: Whether each Celery process keeps a database connection, instead of one per transaction.
+    keeps_connections: bool = False
 
 
 class Load:
@@ -38,9 +40,10 @@ class Load:
         slots = WORKERS * size.concurrency
         work = self.payments * size.job_seconds / slots
         self.lifetime = round(size.lifetime or max(work / BACKLOG, 1.0), 2)
-        self.worker_ttl = size.worker_ttl or round(min(max(self.lifetime / 4, 1.0), 10.0), 1)
+        lock_ttl = size.lock_ttl or round(min(self.lifetime / 4, 10.0), 2)
+        self.worker_ttl = max(lock_ttl, 1.0)
         # A ticket is never shorter than its publisher's lock.
-        self.scheduler_ttl = min(self.worker_ttl, self.lifetime)
+        self.scheduler_ttl = min(lock_ttl, self.lifetime)
         self.poll_seconds = min(self.lifetime / 2, 5.0)
         others = math.ceil(STANDING_QUEUE * self.lifetime * slots / OTHER_SECONDS)
         self.others = others if name == "standing" else 0

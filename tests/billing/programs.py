@@ -72,7 +72,9 @@ def install(
 
 def _for_celery(load: Load) -> dict[str, str]:
     call = "call_provider(amount, idempotency_key=key)"
+    connect = {"psycopg.connect(DATABASE_URL)": "faults.transaction(DATABASE_URL)"}
     return {
+        **(connect if load.size.keeps_connections else {}),
         "app.conf.update(": "faults.observe(app)\napp.conf.update(",
         "time.sleep(3)": "faults.work()",
         "time.sleep(5)": f"time.sleep({load.poll_seconds})",
