@@ -559,7 +559,10 @@ impl Actor {
         if !guard.is_held() {
             return false;
         }
-        world.judge().attempt_started(world.now(), client, message);
+        let last_fault = stage.last_fault();
+        world
+            .judge()
+            .attempt_started(world.now(), client, message, last_fault);
         stage.check_jobs();
         sleep(self.user.some_ms(world.plan.scenario.hold_ms)).await;
         self.maybe_crash();

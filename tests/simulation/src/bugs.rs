@@ -26,7 +26,8 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | RenewFirstOfMulti
         | ClientClockForExpiry
         | SlowQueueNodeAlwaysLeft
-        | OverdueTicketKept => 2,
+        | OverdueTicketKept
+        | TakeoverOfAnyHolder => 2,
         GuardedNodeRenewsMissingKey
         | VotesByClientClock
         | BreakLeavesNoTombstone

@@ -221,14 +221,20 @@ impl Judge {
     }
 
     /// Checks that `client` does not start work whose completion was confirmed.
-    pub(crate) fn attempt_started(&mut self, now: u64, client: usize, message: &Message) {
+    pub(crate) fn attempt_started(
+        &mut self,
+        now: u64,
+        client: usize,
+        message: &Message,
+        last_fault: u64,
+    ) {
         self.count(Count::Adopted);
         self.note_message(now, "started", message);
         self.expect_delay(message.payment, now);
         if let Some(ticket) = self.publishing.tickets.get_mut(&message.owner) {
             ticket.taken_at.get_or_insert(now);
         }
-        self.check_backoff(now, message);
+        self.check_backoff(now, message, last_fault);
         let objection = self.publishing.record_of(message).begin(now, client);
         self.object_to_repeated_job(now, message, objection);
     }
@@ -347,7 +353,12 @@ impl Judge {
         }
         let (payment, plan) = (&self.publishing.payments[index], &self.causes.plan);
         // After a data loss, a node waits for the restart guard, and can have the keys of a ticket that was used.
-        let guard_wait = 2 * plan.longest_life() * u32::from(plan.forgets());
+        // Those keys block a run-once job only if older data has restored them.
+        let blocked_for = match payment.is_once && !self.has_restored_keys {
+            true => plan.ttl * 22 / 10,
+            false => plan.longest_life(),
+        };
+        let guard_wait = 2 * blocked_for * u32::from(plan.forgets());
         // While a node is unusable, a ticket's key on one other node can block every majority until it expires.
         // The worker of a run-once ticket deletes that key.
         let may_lack_node = plan.scenario.server_failures.1 + plan.scenario.rejections.1 > 0;

@@ -78,6 +78,19 @@ impl Scenario {
         }
     }
 
+    /// Nodes restart without their data, while the tickets last longer than the Stuck oracle lets a job wait.
+    pub fn restarting_backlog() -> Self {
+        Scenario {
+            nodes: (1, 5),
+            server_failures: (0, 0),
+            data_losses: (1, 4),
+            unguarded: 0,
+            calm: 0,
+            may_lose_records: true,
+            ..Scenario::backlog_with_failed_node()
+        }
+    }
+
     /// The nodes are healthy, but sends fail or hang, and processes are killed.
     pub fn calm_backlog() -> Self {
         Scenario {

@@ -359,6 +359,7 @@ impl Scenario {
                 "backlog-with-failed-node",
                 Scenario::backlog_with_failed_node(),
             ),
+            ("restarting-backlog", Scenario::restarting_backlog()),
             ("calm-backlog", Scenario::calm_backlog()),
             ("declined-backlog", Scenario::declined_backlog()),
         ]

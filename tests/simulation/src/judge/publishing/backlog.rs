@@ -1,11 +1,12 @@
 //! The oracles for run-once jobs that outlive their tickets: takeovers, growing tickets, backoffs and hung sends.
 //!
-//! The checks of deliveries and of the queue's length need healthy nodes. Sends may still fail, and processes may die.
+//! The check of the queue's length needs healthy nodes. The checks of deliveries also apply after temporary faults have
+//! ended, even if a node stays down. Sends may always fail, and processes may die.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorlock::{Error, TicketState};
+use quorlock::{Error, ErrorKind, TicketState};
 
 use crate::counts::Count;
 use crate::judge::publishing::{Message, in_flight, key_lifetime};
@@ -130,8 +131,16 @@ impl Judge {
         self.publishing.backlog.deliveries[number].ended = Some(now);
     }
 
+    /// Returns true if no fault can have affected a key that was written at `time` or later.
+    fn is_undisturbed_since(&self, time: u64, last_fault: u64) -> bool {
+        let plan = &self.causes.plan;
+        let has_other_causes =
+            plan.forgets() || plan.relists > 0 || plan.scenario.lock_breaks.1 > 0;
+        plan.calm || !has_other_causes && time > last_fault + key_lifetime(plan)
+    }
+
     /// Checks that the job of `message` does not start during the backoff of a retry.
-    pub(super) fn check_backoff(&mut self, now: u64, message: &Message) {
+    pub(super) fn check_backoff(&mut self, now: u64, message: &Message, last_fault: u64) {
         let log = &mut self.publishing;
         let is_counted =
             |log: &OfferLog| log.was_extended() && !log.offer.is_retry && log.deliveries == 1;
@@ -149,8 +158,14 @@ impl Judge {
                 && log.was_extended()
                 && log.deliveries == 0
                 && now < log.offer.valid_until()
+                && self.is_undisturbed_since(log.offer.sent_at, last_fault)
         };
-        if self.causes.plan.calm && log.backlog.offers_of(message.payment).any(is_waiting_retry) {
+        if self
+            .publishing
+            .backlog
+            .offers_of(message.payment)
+            .any(is_waiting_retry)
+        {
             let what = format!("job {} starts while a retry has the lock", message.job);
             self.object_to_payment(now, Oracle::Backlog, message.payment, &what);
         }
@@ -164,11 +179,22 @@ impl Judge {
         error: &Error,
         last_fault: u64,
     ) {
-        if !self.causes.plan.calm || !self.publishing.payments[message.payment].is_once {
+        let began = self.publishing.backlog.deliveries[number].began;
+        // While a node is down, a call without a wait can split the vote with a publisher. Stuck limits that delay.
+        let is_node_error = matches!(
+            error.kind(),
+            ErrorKind::QuorumUnavailable | ErrorKind::Closed
+        );
+        let is_checked = self.publishing.payments[message.payment].is_once
+            && (self.causes.plan.calm || !is_node_error);
+        if !is_checked || !self.is_undisturbed_since(began, last_fault) {
             return;
         }
         let (oracle, is_explained) = match error.ticket_state() {
-            Some(TicketState::Expired) => (Oracle::Lost, self.may_be_expired(now, number, message)),
+            Some(TicketState::Expired) => (
+                Oracle::Lost,
+                self.may_be_expired(now, began, message, last_fault),
+            ),
             _ => (Oracle::Backlog, self.may_be_held(number, last_fault)),
         };
         if !is_explained {
@@ -178,13 +204,13 @@ impl Judge {
     }
 
     /// Returns false for an unused ticket that has time left. Its job must run even if the ticket has lost its lock.
-    fn may_be_expired(&self, now: u64, number: usize, message: &Message) -> bool {
+    fn may_be_expired(&self, now: u64, began: u64, message: &Message, last_fault: u64) -> bool {
         let backlog = &self.publishing.backlog;
         backlog.offers.get(&message.owner).is_none_or(|log| {
-            let began = backlog.deliveries[number].began;
             log.confirmed_at.is_none_or(|at| at > began)
                 || log.deliveries > 1
                 || now >= log.offer.valid_until()
+                || !self.is_undisturbed_since(log.offer.sent_at, last_fault)
         })
     }
 
@@ -199,13 +225,21 @@ impl Judge {
             let overlaps = delivery.ended.map_or(is_alive, |ended| ended >= since);
             other != number && delivery.payment == payment && overlaps
         };
-        let has_lock = |OfferLog { offer, .. }: &OfferLog| {
+        let has_lock = |(owner, OfferLog { offer, .. }): (&String, &OfferLog)| {
+            let taken_at = self
+                .publishing
+                .tickets
+                .get(owner)
+                .and_then(|ticket| ticket.taken_at);
+            if offer.payment != payment || taken_at.is_some_and(|at| at < since) {
+                return false;
+            }
             let lease_ends = offer.sent_at + micros(plan.ttl) * 102 / 100;
             offer.is_retry && since < offer.send_ends_at + micros(offer.ttl) * 102 / 100
                 || offer.is_slow && since < offer.send_ends_at.min(lease_ends)
         };
         backlog.deliveries.iter().enumerate().any(is_other_worker)
-            || backlog.offers_of(payment).any(has_lock)
+            || backlog.offers.iter().any(has_lock)
             || last_fault > 0 && began < last_fault + key_lifetime(plan)
     }
 }
