@@ -111,9 +111,26 @@ impl Lease {
         let Some(spent) = spent.filter(|spent| !spent.ticket.is_once()) else {
             return;
         };
+        self.spend(&spent.ticket, spent.retention_ms);
+        let (reached, held) = self.snapshot();
+        release_worker_lock(&reached, &held);
+    }
+
+    /// Marks the ticket that this lease has taken over as spent. Call this only after the job is complete: the queued
+    /// job may reach a worker after the name's completion mark has expired.
+    pub(super) fn spend_displaced_ticket(&self) {
+        if let Some(spent) = self.held.adopted().filter(|_| self.options.is_takeover) {
+            let retention_ms = spent.retention_ms.saturating_add(self.held.ttl.as_millis());
+            self.spend(&TicketId::published_by(&spent.from), retention_ms);
+        }
+    }
+
+    /// Marks `ticket` as spent for `retention_ms`, and leaves this lease's keys unchanged.
+    fn spend(&self, ticket: &TicketId, retention_ms: u64) {
         // A release with an unused owner token deletes no key of this lease, but writes the mark.
         let token = self.context.nodes.env.fresh_token();
         let retired = SpentTicket {
+            ticket: ticket.clone(),
             // A release also deletes the publisher's key. After a relock that is this lease's own key, which now
             // belongs to the new ticket.
             from: self
@@ -121,17 +138,16 @@ impl Lease {
                 .adopted()
                 .map_or(&token, |spent| &spent.from)
                 .clone(),
+            retention_ms,
             job: None,
-            ..spent.clone()
         };
         let (reached, held) = self.snapshot();
         let placeholder = HeldLock {
             token,
             ticket: Some(retired),
-            ..held.clone().into_owned()
+            ..held.into_owned()
         };
         drop(start_release(&reached, &placeholder));
-        release_worker_lock(&reached, &held);
     }
 }
 

@@ -404,16 +404,19 @@ impl Lease {
         if let Some(run) = run {
             self.report_end(&nodes, &run, end == End::Released);
         }
-        // An adoption has already cleared the record.
         let completes_once_ticket = self.options.once_retention_ms.is_some()
             && held
                 .ticket
                 .as_ref()
                 .is_some_and(|spent| spent.written_job().is_some());
+        // An adoption has already cleared the record.
         if completes_once_ticket && !self.is_adopted() {
             clear_expiries(&nodes, &held.keys);
         }
         let cleanup = start_release(&nodes, &held);
+        if completes_once_ticket {
+            self.spend_displaced_ticket();
+        }
         if self.options.reports_job_time {
             let held_for = started.since(locked(&self.state).held_since);
             report_turn(&nodes, &held.keys, TurnAction::End(held_for));

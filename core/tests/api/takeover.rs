@@ -115,6 +115,26 @@ async fn first_job_takes_over_and_its_copy_is_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn displaced_job_is_skipped_even_after_a_short_retention() {
+    let client = Servers::start().healthy_client();
+    let payment = client.once("payment", SECOND);
+    let publish = async || {
+        payment
+            .publish((), keep)
+            .await
+            .expect("sent")
+            .expect("free")
+    };
+    let first = publish().await;
+    sleep(TICKET_TTL + SECOND).await;
+    let second = publish().await;
+    let guard = deliver(&client, &first).await.expect("takes over");
+    guard.complete().await.expect("no faults");
+    sleep(TICKET_TTL).await;
+    assert_state(deliver(&client, &second).await, TicketState::Spent);
+}
+
+#[tokio::test(start_paused = true)]
 async fn displaced_job_runs_without_relock_if_the_first_job_fails() {
     let client = Servers::start().healthy_client();
     let first = expired_ticket(&client).await;
