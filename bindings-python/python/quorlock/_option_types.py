@@ -138,7 +138,8 @@ class ClientOptions(TypedDict, total=False):
     """Maximum time for which a queued run-once job keeps its lock. If a job's ticket expires in the
     queue, the next ticket for that name lasts twice as long, up to this time. Without this option, the
     default TTL of a ticket grows from 10 minutes to 24 h, and a TTL that you pass when publishing does
-    not grow. This option never shortens a TTL that you pass. Range: 10 ms to 24 h."""
+    not grow. Set this option in the publisher. It never shortens a TTL that you pass. A value below 10
+    minutes shortens the default TTL, but not below the lock's ``ttl``. Range: 10 ms to 24 h."""
     timeout: Span | None
     """Deprecated alias of ``wait``. Setting both is an error."""
     owner: str | None

@@ -92,3 +92,10 @@ def test_a_limit_outside_locked_task_is_reported(caplog: pytest.LogCaptureFixtur
         base = celery.locked_task(client, key="a")
         app.task(work, name="misplaced", base=base, limit=2, shared=False, lazy=False)
     assert "task misplaced: limit has no effect in app.task()" in caplog.text
+
+
+def test_celery_rejects_the_clients_ticket_ttl_max() -> None:
+    with Client(["memory://"]) as client, Celery(broker="memory://", set_as_current=False) as app:
+        task = app.task(base=celery.locked_task(client), shared=False)(job)
+        with pytest.raises(InvalidArgumentError, match=r"ticket_ttl_max.*Client\(\)"):
+            task.lock_and_apply(client.once("a", 60), ticket_ttl_max=5)

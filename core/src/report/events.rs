@@ -445,9 +445,9 @@ impl EventEmitter {
         counter!("quorlock_tickets_expired_total").increment(1);
         if !self.has_ticket_warning.swap(true, Ordering::Relaxed) {
             let cause = format!(
-                "lock {:?}: a job's ticket expired in the queue, so the job was published again. The work still runs \
-                 once. Workers are behind or stopped, or the queue has lost jobs. Further expired tickets are only \
-                 counted",
+                "lock {:?}: a job's ticket expired in the queue, so the job was published again. Check whether \
+                 workers are behind or stopped, or the queue has lost jobs. After one of the jobs has completed, the \
+                 others are skipped for the lock's retention. The client's statistics count further expired tickets",
                 keys.name()
             );
             self.lock_warned(keys, TICKET_EXPIRED, cause);

@@ -10,8 +10,8 @@ use quorlock::Ticket;
 use quorlock::testing::config::NodeAddress;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
-    Capabilities, Claim, ClientId, Command, HistoryChange, JobMark, MarkerOp, MarkerUpdate,
-    QueuePosition, Release, Reply, SpentTicket, TurnAction, WaiterId, Wake,
+    Capabilities, Claim, ClientId, Command, ExpiryAction, HistoryChange, JobMark, MarkerOp,
+    MarkerUpdate, QueuePosition, Release, Reply, SpentTicket, TurnAction, WaiterId, Wake,
 };
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::{
@@ -253,6 +253,14 @@ fn stored(row: &Row) -> Value {
             server.acquire(&door, 1);
             let done = SpentTicket::once(owner(1), 10_000);
             server.release(&door, 1, 0, Some(done));
+        }
+        "an expiry record and a displaced ticket" => {
+            server.acquire(&door, 1);
+            let (owner, count, ms) = (owner(1), Some(3), 10_000);
+            let (keys, action) = (door.clone(), ExpiryAction::Store { owner, count, ms });
+            server.run(Command::Expiries { keys, action });
+            let (keys, mark) = (door, work.ticket.displaced());
+            server.run(Command::MarkDone { keys, mark, ms });
         }
         "a schedule's firing that has run" => {
             server.acquire(&door, 1);

@@ -214,6 +214,9 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             LockTimeoutError: Another publisher was still sending this task after the client's `wait`.
             QuorumUnavailableError: Too few nodes responded. The task was not sent.
         """
+        if "ticket_ttl_max" in options:
+            # Celery ignores unknown options.
+            raise invalid("options", "cannot contain ticket_ttl_max. Pass that option to Client()")
         if self.quorlock_key is not None:
             # Report arguments that produce no valid key here, and not in the worker.
             self._lock_for(args or (), kwargs or {})
