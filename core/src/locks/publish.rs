@@ -267,7 +267,7 @@ async fn acquire_and_offer(
         );
         let (record, is_done) = join(read_expiries(&nodes, &keys), checking).await;
         match is_done? {
-            Some(false) => expiries = Some(record),
+            Some(false) => expiries = record,
             Some(true) => return guard.start_abandon().await.map(|()| None),
             None => return Err(granted_too_late(&engine, &keys)),
         }

@@ -26,8 +26,9 @@ pub struct Expiries {
     pub includes_latest: bool,
 }
 
-/// Reads the expiry record of `keys`. The caller must hold the lock, so that the latest ticket is gone.
-pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> Expiries {
+/// Reads the expiry record of `keys`. The caller must hold the lock, so that the latest ticket is gone. Returns
+/// `None` if too few nodes respond.
+pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> Option<Expiries> {
     let settings = &nodes.env.settings;
     let command = expiry_command(keys, ExpiryAction::Read);
     let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
@@ -40,11 +41,11 @@ pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> Expiries {
         }
         // A record on the remaining nodes would have missed its deletion.
         if without_record >= nodes.quorum() {
-            return Expiries::default();
+            return Some(Expiries::default());
         }
     }
     let newest = records.into_iter().max();
-    newest.map_or_else(Expiries::default, |(left_ms, count)| {
+    newest.map(|(left_ms, count)| {
         let includes_latest = left_ms <= RECORD_MS;
         Expiries {
             count: count.saturating_add(includes_latest.into()),

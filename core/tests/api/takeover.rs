@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorlock::testing::config::Settings;
-use quorlock::testing::protocol::Command;
+use quorlock::testing::protocol::{Command, ExpiryAction};
 use quorlock::{
     AcquireOptions, Client, ErrorKind, Guard, Once, PublishOptions, Result, Ticket, TicketState,
 };
@@ -322,16 +322,22 @@ async fn completed_job_leaves_no_expiry_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn publishing_succeeds_if_the_expiry_record_is_unavailable() {
-    let is_denied = Arc::new(AtomicBool::new(false));
-    let denies = Arc::clone(&is_denied);
+async fn failed_read_of_the_expiry_record_costs_one_short_ticket() {
+    let is_failing = Arc::new(AtomicBool::new(false));
+    let fails = Arc::clone(&is_failing);
     let client = Servers::start().client(move |_, command| match command {
-        Command::Expiries { .. } if denies.load(Ordering::Relaxed) => Delivery::Stalled,
+        Command::Expiries {
+            action: ExpiryAction::Read,
+            ..
+        } if fails.load(Ordering::Relaxed) => Delivery::Stalled,
         _ => Delivery::Normal,
     });
-    expired_ticket(&client).await;
-    is_denied.store(true, Ordering::Relaxed);
-    assert_eq!(publish(&client).await.ttl(), TICKET_TTL);
+    let mut minutes = Vec::new();
+    for round in 0..4 {
+        is_failing.store(round == 2, Ordering::Relaxed);
+        minutes.push(expired_ticket(&client).await.ttl().as_secs() / 60);
+    }
+    assert_eq!(minutes, [10, 20, 10, 40]);
 }
 
 #[tokio::test(start_paused = true)]
