@@ -527,6 +527,7 @@ impl Actor {
 
     /// Handles a delivery whose adoption has failed with `error`.
     fn reject(&self, delivery: (usize, &Message), error: &Error, relock: bool) -> Option<Response> {
+        self.user.stage.check_jobs();
         let (world, last_fault) = (&self.user.stage.world, self.user.stage.last_fault());
         let mut judge = world.judge();
         judge.delivery_rejected(world.now(), delivery, error, last_fault);

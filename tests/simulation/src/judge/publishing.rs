@@ -48,6 +48,8 @@ pub(crate) struct Payment {
     removed_at: Option<u64>,
     /// The latest time at which its work was running, a retry was waiting, or a send was failing or slow.
     active_until: u64,
+    /// When a key that a process from before the run has left last blocked its run-once lock.
+    blocked_at: Option<u64>,
     /// The number of attempts that were retried or have failed.
     failures: u32,
     /// The number of attempts of retries, of redeliveries and of jobs whose send failed or was slow.
@@ -107,6 +109,11 @@ fn remove_one(times: &mut Vec<u64>, time: u64) {
     if let Some(index) = times.iter().position(|other| *other == time) {
         times.remove(index);
     }
+}
+
+/// Returns true if a client can lose a node permanently.
+fn may_lack_node(plan: &Plan) -> bool {
+    plan.scenario.server_failures.1 + plan.scenario.rejections.1 > 0
 }
 
 /// Returns how long the last commands of a call may need to reach a healthy server, in microseconds.
@@ -265,10 +272,27 @@ impl Judge {
     /// Checks the stored keys, and that every payment with a message or a publisher makes progress.
     pub(crate) fn look_at_jobs(&mut self, now: u64, keys: &[StoredKey], last_fault: u64) {
         for payment in 0..self.publishing.payments.len() {
+            self.note_dead_holder(now, payment, keys);
             let objection = self.check_keys(now, payment, keys, last_fault);
             if let Some((oracle, what)) = objection.or(self.check_delay(now, payment, last_fault)) {
                 self.object_to_payment(now, oracle, payment, &what);
             }
+        }
+    }
+
+    /// Records whether a process from before the run has the run-once lock of `payment` on enough nodes to block it.
+    /// Such a key lasts two TTLs, and can appear after the last fault.
+    fn note_dead_holder(&mut self, now: u64, payment: usize, keys: &[StoredKey]) {
+        let (plan, name) = (&self.causes.plan, self.name_of_payment(payment));
+        let needs_each_node = plan.nodes <= 2 || plan.relists > 0 || may_lack_node(plan);
+        let is_left = |key: &StoredKey| key.writer.is_none() && key.name.contains(name);
+        if plan.has_leftovers()
+            && needs_each_node
+            && keys.iter().any(is_left)
+            && self.publishing.payments[payment].is_once
+        {
+            self.publishing.payments[payment].blocked_at = Some(now);
+            self.expect_delay(payment, now);
         }
     }
 
@@ -361,8 +385,7 @@ impl Judge {
         let guard_wait = 2 * blocked_for * u32::from(plan.forgets());
         // While a node is unusable, a ticket's key on one other node can block every majority until it expires.
         // The worker of a run-once ticket deletes that key.
-        let may_lack_node = plan.scenario.server_failures.1 + plan.scenario.rejections.1 > 0;
-        let ticket_wait = plan.longest_life() * u32::from(may_lack_node && !payment.is_once);
+        let ticket_wait = plan.longest_life() * u32::from(may_lack_node(plan) && !payment.is_once);
         let slack = PROGRESS + plan.call_slack() * 2;
         // A job that a fault has delayed passes through the queue once more.
         let limit = key_lifetime(plan) + micros(slack + guard_wait + ticket_wait + plan.queue_wait);

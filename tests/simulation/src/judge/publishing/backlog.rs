@@ -240,6 +240,9 @@ impl Judge {
         };
         backlog.deliveries.iter().enumerate().any(is_other_worker)
             || backlog.offers.iter().any(has_lock)
+            || self.publishing.payments[payment]
+                .blocked_at
+                .is_some_and(|at| since <= at + micros(plan.tick()))
             || last_fault > 0 && began < last_fault + key_lifetime(plan)
     }
 }
