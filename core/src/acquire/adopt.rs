@@ -118,6 +118,9 @@ pub(crate) async fn adopt(
         }
         let mut retry_until = None;
         if is_gone && (relock || was_displaced) {
+            // A publisher that is acquiring the lock can be on a minority of the nodes at first.
+            let looked_free =
+                (failure.blockers.iter()).all(|one| one.nodes < list.blocking_count());
             let deadlines = (deadline, takeover_deadline);
             let relocking = lock_again(&engine, (&keys, options), &ticket, &failure, deadlines);
             match Box::pin(relocking).await {
@@ -128,11 +131,7 @@ pub(crate) async fn adopt(
                 },
                 Ok(None) => retry_until = Some(takeover_deadline),
                 Err(error) if error.kind() != ErrorKind::Contended => return Err(error),
-                Err(_)
-                    if ticket.is_once()
-                        && failure.blockers.is_empty()
-                        && lost_races < LOST_RACES_MAX =>
-                {
+                Err(_) if ticket.is_once() && looked_free && lost_races < LOST_RACES_MAX => {
                     lost_races += 1;
                     retry_until = Some(takeover_deadline);
                 }

@@ -227,6 +227,30 @@ async fn waiting_worker_takes_over_a_job_that_is_queued_during_its_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn worker_takes_over_a_job_that_is_queued_after_it_saw_a_key_on_a_minority() {
+    let servers = Servers::start();
+    let publisher = servers.healthy_client();
+    let first = expired_ticket(&publisher).await;
+    let other = servers.client(|node, command| match (node, command) {
+        (0, Command::Release(_)) => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    drop(other.mutex("payment").acquire(()).await.expect("free"));
+    sleep(SECOND).await;
+
+    let worker = servers.client(|_, command| match command {
+        Command::Adopt { .. } => Delivery::LateReply(SECOND / 5),
+        _ => Delivery::Normal,
+    });
+    let publishing = async {
+        sleep(SECOND / 100).await;
+        publish(&publisher).await
+    };
+    let (_, guard) = tokio::join!(publishing, deliver(&worker, &first));
+    guard.expect("takes over");
+}
+
+#[tokio::test(start_paused = true)]
 async fn job_runs_while_a_ticket_is_on_one_of_two_reachable_nodes() {
     for is_own_ticket in [true, false] {
         let servers = Servers::start();

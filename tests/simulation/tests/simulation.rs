@@ -218,6 +218,8 @@ fn seeds_that_longer_campaigns_found_pass() {
         (636, Scenario::publishing()),
         // Two tickets each have one of the two remaining nodes.
         (522, Scenario::publishing_with_failed_node()),
+        // A worker sees a new publisher on two of five nodes, and then loses the race for the lock.
+        (5149, Scenario::declined_backlog()),
     ];
     // A late acquire recreates a publisher's key, and three calls split the vote without a usable majority.
     let others = [12_021_639, 12_025_003].map(|seed| (seed, Scenario::of_seed(seed)));
