@@ -49,8 +49,9 @@ fn bugs_that_repeat_jobs_are_caught_after_a_data_loss() {
             outcome.counts.of(Count::Wiped) > 0
                 && outcome.violation.is_some_and(|one| one.oracle == oracle)
         };
-        let seed = (0..300).find(is_caught).expect(bug.name());
-        println!("{}: seed {seed}", bug.name());
+        let name = bug.name();
+        let seed = (0..300).find(is_caught).expect(name);
+        println!("{name}: seed {seed}");
         assert_eq!(run_seed(seed, &scenario, None).violation, None);
     }
 }
