@@ -113,5 +113,5 @@ test('expired run-once tickets grow up to ticketTtlMaxMs, and warn once', async 
   assert.deepEqual(ttls, [1_000, 2_000, 3_000])
   assert.equal(client.stats().ticketsExpired, 2)
   assert.equal(warnings().length, 1)
-  assert.match(warnings()[0] ?? '', /"a".*Workers are behind/)
+  assert.match(warnings()[0] ?? '', /"a".*workers are behind/)
 })

@@ -91,8 +91,8 @@ def test_expired_run_once_tickets_grow_up_to_the_maximum_and_warn_once(
             wait_until("the job is published", lambda: client.once("a", 60).publish(send, ticket_ttl=1))
         assert client.stats().tickets_expired == 2
     assert [ticket.ttl for ticket in tickets] == [1, 2, 3]
-    wait_until("the warning is logged", lambda: "Workers are behind" in caplog.text)
-    warnings = [record for record in caplog.records if "Workers are behind" in record.getMessage()]
+    wait_until("the warning is logged", lambda: "workers are behind" in caplog.text)
+    warnings = [record for record in caplog.records if "workers are behind" in record.getMessage()]
     assert [(record.name, record.levelname) for record in warnings] == [("quorlock", "WARNING")]
 
 

@@ -49,15 +49,15 @@ use crate::config::LeaseOptions;
 use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::lease::local_handover::LocalHandover;
 use crate::lease::migration::LeaseNodes;
-use crate::lease::offer::Offer;
 use crate::lease::release::{End, LossCallback};
 use crate::node::{Node, VoteStatus};
 use crate::protocol::HistoryChange;
 use crate::quorum::{
-    Acquired, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released, Sent,
+    Acquired, Expiries, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released,
+    Sent,
 };
 use crate::runtime::{locked, run_user_callback};
-use crate::types::{BootTime, BreakNotice, FencingToken, Mode, RwState, Ttl};
+use crate::types::{BootTime, BreakNotice, FencingToken, Mode, RwState, Ticket, Ttl};
 
 /// A held lock, shared by its guards and the renewal task.
 pub(crate) struct Lease {
@@ -150,6 +150,13 @@ struct State {
     shares: u32,
     /// The loss callbacks, each with the ID of the share that registered it.
     on_lost: Vec<(u32, LossCallback)>,
+}
+
+/// A job that the holder is sending to a broker.
+struct Offer {
+    ticket: Ticket,
+    /// The lock's expiry record, if the publisher has read it.
+    expiries: Option<Expiries>,
 }
 
 impl State {

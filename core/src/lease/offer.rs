@@ -16,7 +16,7 @@ use tracing::warn;
 use crate::config::PublishOptions;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::release::End;
-use crate::lease::{Lease, State};
+use crate::lease::{Lease, Offer, State};
 use crate::protocol::Renewal;
 use crate::quorum::{
     Expiries, LeaseStatus, LeaseVotes, Loss, RenewalRound, mark_displaced, no_quorum_message,
@@ -28,13 +28,6 @@ use crate::types::{BootTime, InjectedBug, Ticket, TicketId};
 /// The first sentence of most errors from a confirmation.
 const UNCONFIRMED: &str = "the job was sent, but its lock may expire while the job is queued, and a duplicate can then \
                            be published";
-
-/// A job that the holder is sending to a broker.
-pub(super) struct Offer {
-    ticket: Ticket,
-    /// The lock's expiry record, if the publisher has read it.
-    expiries: Option<Expiries>,
-}
 
 impl Lease {
     /// Returns true from the moment at which the holder has created a ticket to send.
