@@ -6,7 +6,7 @@ Each line has a monotonic time in seconds, a process ID, a step, a payment and t
 * `queued JOB BEGAN`: the broker has accepted a job from the publishing call that began at `BEGAN`.
 * `returned BEGAN`: a publishing call has sent a job or has failed.
 * `delivered JOB`: a worker has received a job.
-* `ran JOB`: the application's function has started the payment, or has found it recorded.
+* `ran JOB`: the application's function has started the payment, or has found it settled.
 * `completed JOB`, `failed JOB`, `requeued JOB`: the delivery has ended.
 * `killed POINT`: the process is about to kill itself.
 """
