@@ -290,8 +290,10 @@ async fn explicit_ticket_ttl_grows_only_up_to_the_maximum() {
         (None, Some(25), [10, 20, 25, 25]),
         (None, Some(5), [5, 5, 5, 5]),
     ] {
-        let mut settings = Settings::default();
-        settings.ticket_ttl_max = max.map(|max| MINUTE * max);
+        let settings = Settings {
+            ticket_ttl_max: max.map(|max| MINUTE * max),
+            ..Settings::default()
+        };
         let client = Servers::start().client_with(settings, |_, _| Delivery::Normal);
         let options = explicit.map_or_else(PublishOptions::new, |ttl| {
             PublishOptions::new().ticket_ttl(MINUTE * ttl)
