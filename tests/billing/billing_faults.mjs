@@ -36,9 +36,10 @@ export class Worker extends bullmq.Worker {
       if (!existsSync('draining')) await addOther()
     }
     // BullMQ's recovery of a killed worker's jobs is shortened like the lock's TTL.
-    const lockDuration = settings.worker_ttl * 1000
+    const lockDuration = Math.round(settings.worker_ttl * 1000)
+    const stalledInterval = Math.round(lockDuration / 4)
     const { concurrency } = settings
-    super(name, run, { connection, concurrency, lockDuration, stalledInterval: lockDuration / 4 })
+    super(name, run, { connection, concurrency, lockDuration, stalledInterval })
     const others = Array.from({ length: isFirst('others') ? settings.others : 0 }, addOther)
     Promise.all([this.waitUntilReady(), ...others]).then(() => record('ready', 0))
   }
