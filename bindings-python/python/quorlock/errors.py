@@ -158,6 +158,7 @@ class AlreadyDoneError(QuorlockError):
     """An earlier transaction has recorded the job as done, through `guard.fence(done=...)`."""
 
     code = "QUORLOCK_ALREADY_DONE"
+    _done_id: str | None = None
 
 
 class InvalidArgumentError(QuorlockError, ValueError):

@@ -68,30 +68,39 @@ def ledger(schema: str, client: Client) -> Iterator[Ledger]:
         yield Ledger(db)
 
 
-def celery_task(client: Client, body: Callable[[], Any], key: str | None) -> Any:
+def key_for(client: Client | AsyncClient, key: Any) -> Any:
+    """Converts `("once", name)` to a run-once lock of the worker's client."""
+    return client.once(key[1], 60) if isinstance(key, tuple) else key
+
+
+def celery_task(client: Client, body: Callable[[], Any], key: Any) -> Any:
     app = Celery(broker="memory://", set_as_current=False)
 
     def pay() -> Any:
         return body()
 
-    return app.task(pay, base=locked_task(client, key=key), autoretry_for=(Exception,), shared=False)
+    base = locked_task(client, key=key_for(client, key))
+    return app.task(pay, base=base, autoretry_for=(Exception,), shared=False)
 
 
-def in_celery(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, str]) -> None:
+def in_celery(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> None:
     result = celery_task(Client(nodes), ledger.pay, key).apply(headers=ticket)
     assert (result.state, result.result) == ("SUCCESS", None)
 
 
-def in_rq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, str]) -> None:
-    function = rq.locked_job(Client(nodes), key=key)(ledger.pay)
+def in_rq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> None:
+    client = Client(nodes)
+    function = rq.locked_job(client, key=key_for(client, key))(ledger.pay)
     queue = Queue(connection=fakeredis.FakeRedis(), is_async=False)
     with mock.patch("rq.job.import_attribute", return_value=function):
         job = queue.enqueue("jobs.pay", meta=ticket, retry=Retry(max=2))
     assert (job.get_status(), job.return_value()) == ("finished", None)
 
 
-def in_arq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, Any]) -> None:
-    @arq.locked_job(AsyncClient(nodes), key=key)
+def in_arq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, Any]) -> None:
+    client = AsyncClient(nodes)
+
+    @arq.locked_job(client, key=key_for(client, key))
     async def pay(ctx: Any) -> str:
         return await ledger.pay_async()
 
@@ -110,10 +119,11 @@ def in_arq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, 
         asyncio.run(main(broker.urls[0]))
 
 
-def in_dramatiq(nodes: list[str], ledger: Ledger, key: str | None, ticket: dict[str, str]) -> None:
+def in_dramatiq(nodes: list[str], ledger: Ledger, key: Any, ticket: dict[str, str]) -> None:
     retries = Retries(max_retries=2, min_backoff=1, max_backoff=1)
-    broker = StubBroker(middleware=[retries, QuorlockMiddleware(Client(nodes))])
-    actor = dramatiq.actor(broker=broker, lock_key=key)(ledger.pay)
+    client = Client(nodes)
+    broker = StubBroker(middleware=[retries, QuorlockMiddleware(client)])
+    actor = dramatiq.actor(broker=broker, lock_key=key_for(client, key))(ledger.pay)
     broker.enqueue(actor.message().copy(options=ticket))
     worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=10)
     worker.start()
@@ -146,6 +156,34 @@ def test_job_succeeds_without_a_retry(
         with pytest.raises(NotHeldError) as rejected:
             client.adopt(Ticket.decode(ticket[FIELD]))
         assert rejected.value.ticket_state == "spent"
+
+
+@pytest.mark.parametrize(
+    ("published", "key", "errors"),
+    [
+        ("payment", None, 0),
+        (None, ("once", "payment"), 0),
+        ("a", ("once", "payment"), 0),
+        ("a", "payment", 1),
+    ],
+)
+@pytest.mark.parametrize("run", [in_celery, in_rq, in_arq, in_dramatiq])
+def test_only_the_name_of_the_jobs_run_once_lock_is_not_logged(
+    run: Any,
+    published: str | None,
+    key: Any,
+    errors: int,
+    ledger: Ledger,
+    memory: list[str],
+    client: Client,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    ticket = {FIELD: client.once(published, 60).publish(Ticket.encode)} if published else {}
+    run(memory, ledger, key, ticket)
+
+    assert ledger.attempts == 1
+    assert caplog.text.count("its work is already done") == errors
+    assert client.once(published or "payment", 60).is_done()
 
 
 def test_celery_batch_continues_after_a_done_item(ledger: Ledger, client: Client) -> None:

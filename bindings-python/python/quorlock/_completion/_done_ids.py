@@ -25,14 +25,19 @@ def running(name: str) -> Generator[None]:
     try:
         yield
     except AlreadyDoneError as error:
-        logger.error(
-            "skipped job %r, because its work is already done. If the job has more work after that "
-            "transaction, that work was skipped and is not retried. Catch AlreadyDoneError around each "
-            "transaction: %s",
-            name,
-            error,
-        )
+        log_skipped(name, error)
         raise
+
+
+def log_skipped(name: str, error: AlreadyDoneError) -> None:
+    """Logs that `error` has ended the job `name`."""
+    logger.error(
+        "skipped job %r, because its work is already done. If the job has more work after that "
+        "transaction, that work was skipped and is not retried. Catch AlreadyDoneError around each "
+        "transaction: %s",
+        name,
+        error,
+    )
 
 
 def warn_if_shared(job_id: str) -> None:

@@ -115,6 +115,7 @@ class _Run:
             # The application must handle this failure as usual, as it would a deadlock.
             raise failure
         if isinstance(explained, AlreadyDoneError):
+            explained._done_id = self._job_id
             _done_ids.warn_if_shared(self._job_id)
         raise explained from self._cause
 

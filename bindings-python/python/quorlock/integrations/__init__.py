@@ -26,7 +26,8 @@ All queues behave in the same way:
 | A job with only a key will be retried | Celery keeps the key. Other queues release it in between. |
 | The job fails permanently | The lock is released. |
 | A completed job is redelivered | The job does nothing, and its result is kept. |
-| The job raises `AlreadyDoneError` | It succeeds, and an error is logged. |
+| The job raises `AlreadyDoneError` for the name of its run-once lock | It succeeds. |
+| The job raises `AlreadyDoneError` for another ID | It succeeds, and an error is logged. |
 | A direct call raises `AlreadyDoneError` | The caller receives the error. |
 | The lock is held at the start | `when_held` decides: `"retry"`, `"skip"`, `"wait"` or `"fail"`. |
 | The job is requeued for its key | It returns when its turn is due, unless `busy_delay` is set. |

@@ -37,6 +37,12 @@ def covers(guard: Holding, key: Key) -> bool:
     return any(each.covers(Extent.of_key(key)) for each in held)
 
 
+def once_names(guard: Holding) -> list[str]:
+    """Returns the names of the run-once locks that `guard` holds."""
+    both = _pair_of(guard)
+    return [each.resource for each in ([guard._native] if both is None else both.parts) if each.is_once]
+
+
 def is_pair(guard: Holding) -> bool:
     """Returns whether `guard` holds a job's key in addition to the lock of its ticket."""
     return _pair_of(guard) is not None
