@@ -4,8 +4,8 @@
 //! thread, because only that thread may create JavaScript values.
 
 use quorlock::{
-    BreakReport, Error, Event, Firing, Guard, Health, Inspection, Listing, Loss, Released,
-    ScheduleRun, Ticket,
+    BreakReport, Error, Event, Firing, Guard, Health, Inspection, Listing, Loss, Progress,
+    Released, ScheduleRun, Ticket,
 };
 
 use crate::credentials::NativeAsked;
@@ -25,6 +25,7 @@ pub(crate) enum Answer {
     Label(Option<String>),
     Firings(Vec<Firing>),
     Run(Option<ScheduleRun>),
+    Progress(Progress),
     Event(Event),
     Loss(Loss),
     Asked(NativeAsked),

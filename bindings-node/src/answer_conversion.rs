@@ -5,8 +5,8 @@
 
 use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
-use quorlock::Released;
 use quorlock::report_schema::Report;
+use quorlock::{Progress, Released, Step};
 
 use crate::answer::{Answer, Answers, Delivery};
 use crate::guard::NativeGuard;
@@ -36,6 +36,31 @@ impl ToNapiValue for Answers {
         }
         // SAFETY: `env` belongs to the current thread, and the values were created in the current handle scope.
         unsafe { ToNapiValue::to_napi_value(env, flat.into_iter().map(Raw).collect::<Vec<_>>()) }
+    }
+}
+
+/// Converts `progress` to a flat array: whether the engine wants jobs, and then (index, kind, value) triples.
+///
+/// # Safety
+/// `env` must belong to the current thread.
+unsafe fn progress_to_js(env: sys::napi_env, progress: Progress) -> Result<sys::napi_value> {
+    let mut flat = Vec::with_capacity(1 + progress.steps.len() * 3);
+    // SAFETY: the caller guarantees that `env` belongs to the current thread.
+    unsafe {
+        flat.push(Raw(ToNapiValue::to_napi_value(env, progress.wants_jobs)?));
+        for (index, step) in progress.steps {
+            let (kind, value) = match step {
+                Step::Send(guard) => (0_u32, Answer::Guard(guard)),
+                Step::Finished => (1, Answer::Nothing),
+                Step::Held => (2, Answer::Nothing),
+                Step::Done => (3, Answer::Nothing),
+                Step::Failed(error) => (4, Answer::failed(*error)),
+            };
+            flat.push(Raw(ToNapiValue::to_napi_value(env, index)?));
+            flat.push(Raw(ToNapiValue::to_napi_value(env, kind)?));
+            flat.push(Raw(ToNapiValue::to_napi_value(env, value)?));
+        }
+        ToNapiValue::to_napi_value(env, flat)
     }
 }
 
@@ -83,6 +108,7 @@ impl ToNapiValue for Answer {
                 }
                 Answer::Run(None) => ToNapiValue::to_napi_value(env, ()),
                 Answer::Run(Some(run)) => ToNapiValue::to_napi_value(env, RunReport::from(run)),
+                Answer::Progress(progress) => progress_to_js(env, progress),
                 Answer::Event(event) => ToNapiValue::to_napi_value(env, ReportObject::from(&event)),
                 Answer::Asked(asked) => ToNapiValue::to_napi_value(env, asked),
                 Answer::Loss(loss) => ToNapiValue::to_napi_value(env, loss.name()),

@@ -15,6 +15,7 @@ use quorlock::{
 
 use crate::answer::{Answer, Delivery};
 use crate::bridge::Bridge;
+use crate::bulk::NativeBulkPublisher;
 use crate::credentials::NativeAsked;
 use crate::election::NativeElection;
 use crate::failure::Failure;
@@ -232,6 +233,19 @@ impl NativeClient {
             Ok(self.client.once(name, retention).start_publish(options))
         };
         self.link.begin_checked(&env, id, begin(), Answer::maybe);
+    }
+
+    /// Starts a bulk call, whose jobs acquire their locks with `terms`.
+    #[napi]
+    pub fn bulk_publisher(
+        &self,
+        terms: Option<NativeTerms>,
+    ) -> Either<NativeBulkPublisher, Failure> {
+        let create = |acquire| NativeBulkPublisher::new(&self.client, &self.link, acquire);
+        match acquire_options(terms).and_then(create) {
+            Ok(publisher) => Either::A(publisher),
+            Err(error) => Either::B(Failure::from(&error)),
+        }
     }
 
     #[napi]

@@ -251,11 +251,15 @@ impl NativeGuard {
         }
     }
 
-    /// Records that the queue has the job with the offered ticket.
+    /// Records that the queue has the job with the offered ticket. Returns true if the call is already complete.
     #[napi]
-    pub fn confirm_sent(&self, env: Env, bridge: &Bridge, id: i64) {
+    pub fn confirm_sent(&self, env: Env, bridge: &Bridge, id: i64) -> bool {
         let pending = self.guard.start_confirm_sent();
-        bridge.link.begin(&env, id, pending, |()| Answer::Nothing);
+        let is_complete = cfg!(not(target_family = "wasm")) && pending.has_succeeded();
+        if !is_complete {
+            bridge.link.begin(&env, id, pending, |()| Answer::Nothing);
+        }
+        is_complete
     }
 }
 

@@ -16,6 +16,7 @@ mod answer;
 mod answer_conversion;
 #[cfg_attr(target_family = "wasm", path = "wasm/bridge.rs")]
 mod bridge;
+mod bulk;
 mod client;
 #[cfg(not(target_family = "wasm"))]
 mod command;

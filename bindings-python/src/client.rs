@@ -8,6 +8,7 @@ use quorlock::{BreakOptions, Client, ListOptions, Result};
 
 use crate::arguments::{self, acquire_options, client_options, count, nodes, span, text};
 use crate::bridge::NativeBridge;
+use crate::bulk::NativeBulkPublisher;
 use crate::call::NativeCall;
 use crate::credentials::Asked;
 use crate::election::NativeElection;
@@ -124,6 +125,13 @@ impl NativeClient {
         let retention = span("once.retention_ms", retention)?;
         let once = self.client.once(arguments::name("name", name)?, retention);
         Ok(NativeOnce { once })
+    }
+
+    /// Starts a bulk call, whose jobs acquire their locks with `options`.
+    #[pyo3(signature = (**options))]
+    fn bulk_publisher(&self, options: Option<&Bound<'_, PyDict>>) -> Raising<NativeBulkPublisher> {
+        let acquire = arguments::acquire_options(options)?;
+        Ok(NativeBulkPublisher::new(&self.client, acquire)?)
     }
 
     #[pyo3(signature = (name, window=None, takeover=None, retention=None, overlap=None))]

@@ -7,6 +7,7 @@
 
 mod arguments;
 mod bridge;
+mod bulk;
 mod call;
 mod client;
 mod command;
@@ -42,6 +43,7 @@ fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add("ERROR_TABLE", errors::table(module.py())?)?;
     module.add_class::<bridge::NativeBridge>()?;
+    module.add_class::<bulk::NativeBulkPublisher>()?;
     module.add_class::<call::NativeCall>()?;
     module.add_class::<client::NativeClient>()?;
     module.add_class::<credentials::NativeAsked>()?;

@@ -13,7 +13,7 @@ use crate::errors::Raising;
 /// A mutex, multi-resource lock, semaphore or one mode of a read/write lock. It has no mutable state.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeLock {
-    lock: Lock,
+    pub(crate) lock: Lock,
 }
 
 impl NativeLock {

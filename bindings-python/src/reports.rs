@@ -7,15 +7,16 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use pyo3::IntoPyObjectExt;
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::report_schema::{Fields, LogLevel, Report, Value};
 use quorlock::{
-    BreakReport, Event, Firing, Guard, Health, Inspection, Listing, Released, ScheduleRun, Ticket,
-    Turn,
+    BreakReport, Event, Firing, Guard, Health, Inspection, Listing, Progress, Released,
+    ScheduleRun, Step, Ticket, Turn,
 };
 
-use crate::errors::{fault, outcome};
+use crate::errors::{exception, fault, outcome};
 use crate::guard::NativeGuard;
 use crate::ticket::NativeTicket;
 
@@ -35,6 +36,7 @@ pub(crate) enum CallResult {
     Turn(Turn),
     Firings(Vec<Firing>),
     Run(Option<ScheduleRun>),
+    Progress(Progress),
 }
 
 /// Implements `From` for each result type and its variant.
@@ -62,6 +64,7 @@ call_results! {
     Turn => Turn,
     Vec<Firing> => Firings,
     Option<ScheduleRun> => Run,
+    Progress => Progress,
 }
 
 impl From<()> for CallResult {
@@ -94,6 +97,10 @@ impl CallResult {
                 let due_times = firings.iter().map(|firing| unix_seconds(firing.due()));
                 due_times.collect::<Vec<_>>().into_py_any(py)
             }
+            CallResult::Progress(Progress { wants_jobs, steps }) => {
+                let steps = steps.into_iter().map(|step| step_to_python(py, step));
+                (wants_jobs, steps.collect::<PyResult<Vec<_>>>()?).into_py_any(py)
+            }
             CallResult::Run(None) => Ok(py.None()),
             CallResult::Run(Some(run)) => {
                 let (due, started) = (unix_seconds(run.due), unix_seconds(run.started));
@@ -102,6 +109,21 @@ impl CallResult {
             }
         }
     }
+}
+
+/// Returns the tuple `(index, kind, value)` for a step of a bulk call.
+fn step_to_python(py: Python<'_>, (index, step): (u32, Step)) -> PyResult<Py<PyAny>> {
+    let (kind, value) = match step {
+        Step::Send(guard) => (
+            intern!(py, "send"),
+            CallResult::Guard(guard).into_python(py)?,
+        ),
+        Step::Finished => (intern!(py, "finished"), py.None()),
+        Step::Held => (intern!(py, "held"), py.None()),
+        Step::Done => (intern!(py, "done"), py.None()),
+        Step::Failed(error) => (intern!(py, "failed"), exception(py, &error)?.unbind()),
+    };
+    (index, kind, value).into_py_any(py)
 }
 
 pub(crate) fn unix_seconds(time: SystemTime) -> f64 {

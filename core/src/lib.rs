@@ -29,7 +29,8 @@
 //! * [`Mutex`], [`Multi`] (several names locked together), [`Semaphore`] and [`RwLock`] are the lock types. Acquiring
 //!   one returns a [`Guard`].
 //! * [`Election`] elects a leader, and [`Once`] runs a job once across all processes.
-//! * [`Guard::detach`] turns a held lock into a [`Ticket`], which another process passes to [`Client::adopt`].
+//! * [`Once::publish`] and [`Client::publish_many`] pass locks to queued jobs. Each job carries a [`Ticket`], which its
+//!   worker passes to [`Client::adopt`].
 //!
 //! The "Errors" sections name variants of [`ErrorKind`], which [`Error::kind`] returns.
 #![forbid(unsafe_code)]
@@ -65,8 +66,11 @@ pub use crate::config::{
 #[doc(hidden)]
 pub use crate::config::{CredentialsReply, due_from_ms};
 pub use crate::guard::Guard;
+#[doc(hidden)]
+pub use crate::locks::{BulkPublisher, Progress, Step};
 pub use crate::locks::{
-    Election, Firing, Lock, ModeLock, Multi, Mutex, Once, RwLock, Schedule, Semaphore, Turn, kind,
+    Election, Firing, JobLock, Lock, ModeLock, Multi, Mutex, Once, PublishResult, RwLock, Schedule,
+    Semaphore, Turn, kind,
 };
 pub use crate::report::{
     BreakOutcome, BreakReport, Event, EventKind, FullInspection, Health, HeldSlot, HolderState,

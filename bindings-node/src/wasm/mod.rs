@@ -21,6 +21,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use self::input::{text, with_input};
 use self::js_host::JsHost;
 use crate::bridge::Bridge;
+use crate::bulk::NativeBulkPublisher;
 use crate::client::NativeClient;
 use crate::credentials::NativeAsked;
 use crate::election::NativeElection;
@@ -142,6 +143,7 @@ pub extern "C" fn describe() {
         ("NativeClient", NativeClient::METHODS),
         ("NativeGuard", NativeGuard::METHODS),
         ("NativeFence", NativeFence::METHODS),
+        ("NativeBulkPublisher", NativeBulkPublisher::METHODS),
         ("NativeElection", NativeElection::METHODS),
         ("NativeSchedule", NativeSchedule::METHODS),
         ("NativeAsked", NativeAsked::METHODS),

@@ -17,7 +17,7 @@ use crate::error::{Fault, FaultClass, NodeStatus, Result};
 use crate::lease::{Lease, LocalWaiter, Pass, Share};
 use crate::protocol::SpentTicket;
 use crate::quorum::{
-    Acquired, ClaimFailure, ClaimTarget, FailReason, NodeSet, Refusals, Reservation, SlowNodeRetry,
+    Acquired, ClaimFailure, ClaimTarget, FailReason, JobState, NodeSet, Reservation, SlowNodeRetry,
     Strategy, TaskToken, VoteFailure, claim,
 };
 use crate::report::WaitingCall;
@@ -90,6 +90,8 @@ pub(super) struct Acquisition {
     pub(super) attempts: u32,
     /// The number of callers that had joined the local queue when the latest attempt of a waiter began.
     pub(super) arrivals_at_attempt: u64,
+    /// The state of the run-once job that a publisher's successful attempt has read.
+    pub(super) job: Option<JobState>,
     _waiting: Option<WaitingCall>,
 }
 
@@ -157,6 +159,7 @@ impl Acquisition {
             deadline,
             attempts: 0,
             arrivals_at_attempt: 0,
+            job: None,
         }
     }
 
@@ -387,11 +390,7 @@ impl Acquisition {
             biased;
             Ok(permit) = limit.acquire_many_owned(weight) => return Ok(permit),
             () = sleep(CAPACITY_WAIT_MAX) => {}
-            closed = self.engine.calls.closed() => return Err(ClaimFailure {
-                reason: FailReason::Misconfigured(closed),
-                refusals: Refusals::default(),
-                outcomes: Vec::new(),
-            }),
+            closed = self.engine.calls.closed() => return Err(ClaimFailure::unsent(FailReason::Misconfigured(closed))),
         }
         let fault = Fault::refused(
             FaultClass::Stalled,
@@ -402,9 +401,8 @@ impl Acquisition {
                 .outcome(node, NodeStatus::Faulted(fault.clone()), Duration::ZERO)
         };
         Err(ClaimFailure {
-            reason: FailReason::Vote(VoteFailure::Unavailable),
-            refusals: Refusals::default(),
             outcomes: (0..self.nodes.size()).map(outcome).collect(),
+            ..ClaimFailure::unsent(FailReason::Vote(VoteFailure::Unavailable))
         })
     }
 

@@ -15,19 +15,24 @@ use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lease::Share;
-use crate::quorum::{ClaimFailure, Holder, delete_holder, has_sent_job, is_used_ticket, read_lock};
+use crate::quorum::{
+    ClaimFailure, Holder, JobState, delete_holder, has_sent_job, is_duplicate_of, is_used_ticket,
+    read_lock,
+};
 use crate::types::{InjectedBug, OwnerToken};
 
 /// The bounds of the pause between two checks of another publisher. A send usually takes a few milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Acquires the lock, or returns `None` if the job would be a duplicate.
+/// Acquires the lock, or returns `None` if the job would be a duplicate. Also returns the state of a run-once job, if
+/// the attempt has read it. Calls `on_wait` before it waits for another publisher.
 pub(crate) async fn acquire_for_publishing(
     engine: Arc<Engine>,
     request: LockRequest,
     options: LeaseOptions,
-) -> Result<Option<Share>> {
+    on_wait: impl FnOnce(),
+) -> Result<Option<(Share, Option<JobState>)>> {
     let options = LeaseOptions {
         is_publisher: true,
         local_handover: false,
@@ -36,7 +41,8 @@ pub(crate) async fn acquire_for_publishing(
     let mut acquisition = Acquisition::new(engine, request, options, "try_acquire");
     let share = match acquisition.try_as_publisher().await? {
         Ok(share) => Some(share),
-        Err(failure) => boxed(|| acquisition.wait_for_publishers(failure)).await?,
+        Err(failure) if acquisition.is_known_duplicate(&failure).await => None,
+        Err(failure) => boxed(|| acquisition.wait_for_publishers(failure, on_wait)).await?,
     };
     if share.is_none() {
         acquisition
@@ -44,7 +50,7 @@ pub(crate) async fn acquire_for_publishing(
             .events
             .contended(&acquisition.request.keys);
     }
-    Ok(share)
+    Ok(share.map(|share| (share, acquisition.job)))
 }
 
 impl Acquisition {
@@ -57,8 +63,22 @@ impl Acquisition {
         }
     }
 
+    /// Returns true if the refusals name a holder that makes the job a duplicate. That saves reading the lock.
+    async fn is_known_duplicate(&self, failure: &ClaimFailure) -> bool {
+        let keys = &self.request.keys;
+        match &failure.holder {
+            Some(holder) if keys.is_mutex() => is_duplicate_of(&self.nodes, keys, holder).await,
+            _ => false,
+        }
+    }
+
     /// Retries until the lock is acquired, or is known to be held by more than an unsent job.
-    async fn wait_for_publishers(&mut self, mut failure: ClaimFailure) -> Result<Option<Share>> {
+    async fn wait_for_publishers(
+        &mut self,
+        mut failure: ClaimFailure,
+        on_wait: impl FnOnce(),
+    ) -> Result<Option<Share>> {
+        on_wait();
         // Even a call that does not wait may take one node timeout, and a live publisher needs much less.
         let node_timeout = self.engine.env.settings.node_timeout(self.options.ttl);
         let deadline = self.deadline.max(Instant::now() + node_timeout);

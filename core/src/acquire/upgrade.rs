@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, NodeStatus, Result};
 use crate::lease::{Due, Lease, extend};
 use crate::protocol::RenewStatus;
 use crate::quorum::{
-    Acquired, ClaimFailure, ClaimTarget, FailReason, NodeSet, Refusals, Strategy, claim,
+    Acquired, ClaimFailure, ClaimTarget, FailReason, NodeSet, Strategy, claim,
     downgrade as start_downgrade,
 };
 use crate::runtime::locked;
@@ -93,7 +93,7 @@ pub(crate) async fn try_upgrade(
         lease.check().map_err(fatal_failure)?;
         let lease_nodes = lease.nodes();
         if !matches!(strategy, Strategy::Newcomer) && !Arc::ptr_eq(&lease_nodes, nodes) {
-            return Err(early_failure(FailReason::QueueNodeFailed));
+            return Err(ClaimFailure::unsent(FailReason::QueueNodeFailed));
         }
         if let Some(begun) = lease.begin_upgrade(&lease_nodes) {
             break (lease_nodes, begun);
@@ -144,14 +144,5 @@ fn not_rwlock_error() -> Error {
 
 /// Wraps `error` in a failure that the acquisition does not retry.
 fn fatal_failure(error: Error) -> ClaimFailure {
-    early_failure(FailReason::Misconfigured(error))
-}
-
-/// Returns the failure of an attempt that contacted no node.
-fn early_failure(reason: FailReason) -> ClaimFailure {
-    ClaimFailure {
-        reason,
-        refusals: Refusals::default(),
-        outcomes: Vec::new(),
-    }
+    ClaimFailure::unsent(FailReason::Misconfigured(error))
 }

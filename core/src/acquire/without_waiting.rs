@@ -14,7 +14,7 @@ use crate::engine::Engine;
 use crate::error::{NodeStatus, Result};
 use crate::lease::{LocalWaiter, Share};
 use crate::quorum::{
-    Acquired, ClaimFailure, Evidence, FailReason, Refusals, Strategy, VoteFailure, has_waiters,
+    Acquired, ClaimFailure, Evidence, FailReason, Strategy, VoteFailure, has_waiters,
 };
 use crate::runtime::return_to_engine;
 use crate::types::Mode;
@@ -56,11 +56,7 @@ pub(crate) async fn try_acquire(
 
 /// Returns the failure of a call that yields to earlier callers without an attempt.
 fn yielded() -> ClaimFailure {
-    ClaimFailure {
-        reason: FailReason::Vote(VoteFailure::Contended),
-        refusals: Refusals::default(),
-        outcomes: Vec::new(),
-    }
+    ClaimFailure::unsent(FailReason::Vote(VoteFailure::Contended))
 }
 
 impl Acquisition {
@@ -78,7 +74,10 @@ impl Acquisition {
         self.connect().await?;
         let _voting = self.refresh_nodes();
         match self.try_until_decided().await {
-            Ok(acquired) => self.begin_lease(acquired, local_waiter).map(Ok),
+            Ok(acquired) => {
+                self.job = acquired.job;
+                self.begin_lease(acquired, local_waiter).map(Ok)
+            }
             Err(failure) => self.check_retryable(failure).map(Err),
         }
     }

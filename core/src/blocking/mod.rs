@@ -8,6 +8,7 @@
 
 mod guard;
 mod locks;
+mod publish_many;
 mod schedule;
 
 use std::fmt;

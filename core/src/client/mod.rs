@@ -445,6 +445,11 @@ impl Client {
         }
     }
 
+    /// Returns true if `other` is this client or a clone of it.
+    pub(crate) fn is(&self, other: &Client) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared)
+    }
+
     pub(crate) fn settings(&self) -> &Settings {
         &self.shared.settings
     }

@@ -44,7 +44,7 @@ use crate::report::{
     watch_nodes,
 };
 use crate::runtime::{Calls, Executor, Pulse, SystemClock, SystemEntropy, notify_on_runtime_lost};
-use crate::types::{Entropy, InjectedBugs, OwnerLabel, marker_key, random_hex};
+use crate::types::{Entropy, InjectedBugs, Keys, OwnerLabel, marker_key, random_hex};
 
 #[cfg(feature = "testing")]
 use crate::config::parse_nodes;
@@ -70,6 +70,8 @@ pub(crate) struct Engine {
     pub(crate) watched_schedules: std::sync::Mutex<BTreeSet<String>>,
     /// The number of the last run that was reported as hung, by schedule name.
     pub(crate) hung_runs: std::sync::Mutex<BTreeMap<String, u64>>,
+    /// The locks of the jobs that a bulk call has reported as timed out, and whose sends are still running.
+    pub(crate) overdue_sends: std::sync::Mutex<BTreeSet<Keys>>,
     pub(crate) in_flight: in_flight::InFlightLimits,
     pub(crate) wakeups: Arc<WakeUps>,
     /// The locks that this client recently acquired although their queue node had another owner's key.
@@ -141,6 +143,7 @@ impl Engine {
             firing_order: firing_order::FiringOrder::default(),
             watched_schedules: std::sync::Mutex::default(),
             hung_runs: std::sync::Mutex::default(),
+            overdue_sends: std::sync::Mutex::default(),
             in_flight: in_flight::InFlightLimits::new(),
             wakeups,
             bypassed_queue_nodes: ContentionCache::default(),

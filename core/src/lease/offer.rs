@@ -4,19 +4,24 @@
 //!    A run-once lease is no longer renewed, so it also expires if the send hangs. A worker may adopt the ticket at any
 //!    time, so the guard no longer holds the lock, and a loss is not reported.
 //! 2. *Confirming* follows the send. It ends the lease, stores the ticket note, gives the keys the ticket's TTL, and
-//!    retires the ticket from which the lease came.
+//!    retires the ticket from which the lease came. A publisher returns as soon as these commands are written.
 //!
 //! After a failed send, the publisher abandons the lease instead. See "Publishing" in `docs/internals/proofs.md`.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 
+use futures_util::FutureExt;
+use tokio::task::yield_now;
 use tracing::warn;
 
 use crate::config::PublishOptions;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::release::End;
 use crate::lease::{Lease, Offer, State};
+use crate::node::Batch;
 use crate::protocol::Renewal;
 use crate::quorum::{
     Expiries, LeaseStatus, LeaseVotes, Loss, RenewalRound, mark_displaced, no_quorum_message,
@@ -160,10 +165,42 @@ impl Lease {
             lease.context.events.failed(&lease.held.keys, &error);
             Err(error)
         };
-        let call = (CallStyle::Start, self.options.ttl);
-        self.context
-            .calls
-            .run_to_completion(call, Box::pin(confirming))
+        let (calls, call) = (&self.context.calls, (CallStyle::Start, self.options.ttl));
+        // A worker that has sent a retry acknowledges its message next, so it waits for the replies.
+        match self.options.is_publisher && is_open && status == LeaseStatus::Held {
+            true => {
+                let writing = Arc::clone(self).until_written(Box::pin(confirming));
+                calls.run_to_completion(call, writing)
+            }
+            false => calls.run_to_completion(call, Box::pin(confirming)),
+        }
+    }
+
+    /// Runs `confirming` until its commands are written to every node, and finishes it in the background. The nodes
+    /// then receive the confirmation even if the process exits. If a node is not ready, waits for the result.
+    async fn until_written(
+        self: Arc<Self>,
+        mut confirming: impl Future<Output = Result<()>> + Unpin + Send + 'static,
+    ) -> Result<()> {
+        let first = poll_fn(|cx| Poll::Ready(Batch::together(|| confirming.poll_unpin(cx))));
+        if let Poll::Ready(result) = first.await {
+            return result;
+        }
+        let is_written = || self.nodes().has_written_all(&self.held.keys);
+        if !is_written() {
+            // On a busy connection, the node's driver writes the commands.
+            yield_now().await;
+            if !is_written() {
+                return confirming.await;
+            }
+        }
+        let env = Arc::clone(&self.context.nodes.env);
+        env.spawn(async move {
+            if let Err(error) = confirming.await {
+                self.context.events.unconfirmed(&self.held.keys, &error);
+            }
+        });
+        Ok(())
     }
 
     /// Gives the keys the TTL of `ticket`, unless a worker has adopted it. `deadline` is the end of the lease.

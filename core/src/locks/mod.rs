@@ -3,6 +3,7 @@
 //! Except for [`Election`], these types only describe a lock: creating one does no I/O and registers nothing. Acquiring
 //! a lock returns a `Guard`, which has the state.
 
+mod bulk;
 mod election;
 mod firing;
 mod firing_plan;
@@ -10,14 +11,19 @@ mod firing_start;
 mod lock;
 mod once;
 mod publish;
+mod publish_many;
 mod schedule;
 mod schedule_alerts;
 mod turn;
 
+pub use bulk::{BulkPublisher, Progress, Step};
 pub use election::Election;
 pub use firing::Firing;
 pub use lock::{Lock, ModeLock, Multi, Mutex, RwLock, Semaphore, kind};
 pub use once::Once;
+pub use publish::JobLock;
+pub use publish_many::PublishResult;
+pub(crate) use publish_many::Results;
 pub use schedule::Schedule;
 pub use turn::Turn;
 

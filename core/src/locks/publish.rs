@@ -4,28 +4,28 @@
 //! leaves either a job, or a lock that expires soon and that other publishers wait for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join;
 use tokio::time::Instant;
 
 use crate::acquire::{LockRequest, acquire_for_publishing};
-use crate::client::Client;
-use crate::config::{LeaseOptions, PublishOptions};
+use crate::config::{LeaseOptions, PublishOptions, retention_ms};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::guard::Guard;
 use crate::locks::lock::Lock;
 use crate::locks::once::{Once, granted_too_late, is_done};
-use crate::quorum::{Expiries, read_expiries};
+use crate::quorum::{Duplicate, Expiries, JobState, read_expiries};
 use crate::runtime::{CallStyle, Pending, forked_error};
-use crate::types::{InjectedBug, Ticket};
+use crate::types::{InjectedBug, Ticket, TicketId};
 
 impl<K> Lock<K> {
     /// Acquires the lock, and passes it to a job that `send` delivers to a broker. Returns the result of `send`, or
     /// `None` without calling `send` if the lock is held, for example by a queued or running job.
     ///
     /// `send` must store the ticket in the job, and return only after the broker has the job. The worker passes the
-    /// ticket to [`Client::adopt`]. If `send` fails or the future is dropped, the lock is released.
+    /// ticket to [`Client::adopt`](crate::Client::adopt). If `send` fails or the future is dropped, the lock is released.
     ///
     /// If another publisher is still sending, this call waits for the outcome, and publishes if that send fails or its
     /// process dies. To also reject work that is already done, use [`Once::publish`].
@@ -55,7 +55,7 @@ impl<K> Lock<K> {
     /// * The errors of [`Lock::try_acquire`].
     ///
     /// After `send` has succeeded, the call does not fail. If too few nodes then extend the lock, the client emits a
-    /// `failed` event, and the worker may have to acquire the lock again with `relock`.
+    /// `failed` event, possibly after the call has returned, and the worker may have to acquire the lock again with `relock`.
     pub async fn publish<T, E: From<Error>>(
         &self,
         options: impl Into<PublishOptions>,
@@ -68,8 +68,7 @@ impl<K> Lock<K> {
     /// [`Guard::offered_ticket`], call [`Guard::start_confirm_sent`], or abandon the guard if the send failed.
     #[doc(hidden)]
     pub fn start_publish(&self, options: PublishOptions) -> Pending<Option<Guard>> {
-        let ready = self.request(options.acquire.clone());
-        start_publish(&self.client, self.name(), ready, options)
+        start_publish(self, None, options)
     }
 }
 
@@ -98,9 +97,7 @@ impl Once {
     /// Acquires the job's lock like [`Lock::start_publish`], unless the job is done.
     #[doc(hidden)]
     pub fn start_publish(&self, options: PublishOptions) -> Pending<Option<Guard>> {
-        let ready = self.request(options.acquire.clone());
-        let ready = ready.map(|(keys, lease_options)| (keys.into(), lease_options));
-        start_publish(&self.mutex.client, self.name(), ready, options)
+        start_publish(&self.mutex, Some(self.retention()), options)
     }
 }
 
@@ -224,58 +221,115 @@ async fn send_if_acquired<T, E: From<Error>>(
     }
 }
 
-fn start_publish(
-    client: &Client,
-    name: &str,
-    ready: Result<(LockRequest, LeaseOptions)>,
+/// A job whose lock and options are valid.
+pub(super) struct Publication {
+    pub(super) request: LockRequest,
+    pub(super) lease: LeaseOptions,
     options: PublishOptions,
-) -> Pending<Option<Guard>> {
-    let ready = ready.and_then(|(request, lease)| {
-        // Reject an invalid TTL before any I/O.
-        options.resolve_ticket_ttl(client.settings(), (&lease, lease.ttl), 0)?;
-        Ok((request, lease))
-    });
-    let call = ("try_acquire", Some(name));
-    client.start_call(call, ready, |engine, (request, lease)| {
-        let calls = Arc::clone(&engine.calls);
-        let offering = Box::pin(acquire_and_offer(engine, request, lease, options));
-        calls.run_eager((CallStyle::Start, lease.ttl), offering)
+}
+
+/// The lock of a job in [`Client::publish_many`](crate::Client::publish_many). Any [`Lock`] and [`Once`] converts into it.
+#[derive(Debug, Clone)]
+pub struct JobLock {
+    pub(super) lock: Lock,
+    retention: Option<Duration>,
+}
+
+impl<K> From<Lock<K>> for JobLock {
+    fn from(lock: Lock<K>) -> Self {
+        JobLock {
+            lock: lock.into_any(),
+            retention: None,
+        }
+    }
+}
+
+impl From<Once> for JobLock {
+    fn from(once: Once) -> Self {
+        JobLock {
+            retention: Some(once.retention()),
+            lock: once.mutex.into_any(),
+        }
+    }
+}
+
+impl JobLock {
+    pub(super) fn validate(&self, options: PublishOptions) -> Result<Publication> {
+        validate(&self.lock, self.retention, options)
+    }
+}
+
+/// Rejects an invalid name or option before any I/O. A run-once job has a `retention`.
+fn validate<K>(
+    lock: &Lock<K>,
+    retention: Option<Duration>,
+    options: PublishOptions,
+) -> Result<Publication> {
+    let (request, mut lease) = lock.request(options.acquire.clone())?;
+    lease.once_retention_ms = retention.map(retention_ms).transpose()?;
+    options.resolve_ticket_ttl(lock.client.settings(), (&lease, lease.ttl), 0)?;
+    Ok(Publication {
+        request,
+        lease,
+        options,
     })
 }
 
-async fn acquire_and_offer(
-    engine: Arc<Engine>,
-    request: LockRequest,
-    lease: LeaseOptions,
+fn start_publish<K>(
+    lock: &Lock<K>,
+    retention: Option<Duration>,
     options: PublishOptions,
-) -> Result<Option<Guard>> {
-    let keys = request.keys.clone();
-    let Some(share) = acquire_for_publishing(Arc::clone(&engine), request, lease).await? else {
-        return Ok(None);
+) -> Pending<Option<Guard>> {
+    let (call, job) = (
+        ("try_acquire", Some(lock.name())),
+        validate(lock, retention, options),
+    );
+    lock.client.start_call(call, job, |engine, job| {
+        let (calls, ttl) = (Arc::clone(&engine.calls), job.lease.ttl);
+        let offering = async move { Ok(acquire_and_offer(&engine, job, || ()).await?.ok()) };
+        calls.run_eager((CallStyle::Start, ttl), Box::pin(offering))
+    })
+}
+
+/// Returns a guard that has offered its ticket, unless the job is a duplicate. Calls `on_wait` before it waits for
+/// another publisher.
+pub(super) async fn acquire_and_offer(
+    engine: &Arc<Engine>,
+    job: Publication,
+    on_wait: impl FnOnce(),
+) -> Result<Result<Guard, Duplicate>> {
+    let keys = job.request.keys.clone();
+    let acquiring = acquire_for_publishing(Arc::clone(engine), job.request, job.lease, on_wait);
+    let Some((share, state)) = acquiring.await? else {
+        return Ok(Err(Duplicate::Held));
     };
     // From here on, dropping the guard releases the lock without recording the job.
-    let guard = Guard::new(&engine, share);
-    let mut expiries = None;
-    if lease.once_retention_ms.is_some() {
-        let (nodes, mark) = (engine.membership.current(), lease.done_mark());
-        let checking = is_done(
-            &engine,
-            &keys,
-            &mark,
-            Some(&guard),
-            ("publish", Instant::now()),
-        );
-        let (record, is_done) = join(read_expiries(&nodes, &keys), checking).await;
-        match is_done? {
-            Some(false) => expiries = record,
-            Some(true) => return guard.start_abandon().await.map(|()| None),
-            None => return Err(granted_too_late(&engine, &keys)),
-        }
-    }
+    let guard = Guard::new(engine, share);
+    let state = match state {
+        Some(state) => state,
+        None if job.lease.once_retention_ms.is_none() => JobState::Due(None),
+        None => Box::pin(read_job_state(engine, &guard)).await?,
+    };
+    let JobState::Due(expiries) = state else {
+        return guard.start_abandon().await.map(|()| Err(Duplicate::Done));
+    };
     if !guard.is_held() {
         engine.calls.check_open()?;
-        return Err(granted_too_late(&engine, &keys));
+        return Err(granted_too_late(engine, &keys));
     }
-    guard.offer_after(&options, expiries)?;
-    Ok(Some(guard))
+    guard.offer_after(&job.options, expiries)?;
+    Ok(Ok(guard))
+}
+
+/// Reads the state of the run-once job of `guard`, if too few nodes have reported it together with their grants.
+async fn read_job_state(engine: &Engine, guard: &Guard) -> Result<JobState> {
+    let (nodes, keys) = (engine.membership.current(), &guard.lease().held.keys);
+    let (mark, call) = (TicketId::once(), ("publish", Instant::now()));
+    let checking = is_done(engine, keys, &mark, Some(guard), call);
+    let (expiries, is_done) = join(read_expiries(&nodes, keys), checking).await;
+    match is_done? {
+        Some(false) => Ok(JobState::Due(expiries)),
+        Some(true) => Ok(JobState::Done),
+        None => Err(granted_too_late(engine, keys)),
+    }
 }

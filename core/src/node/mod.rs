@@ -89,6 +89,12 @@ pub trait Node: Send + Sync + 'static {
         None
     }
 
+    /// Returns true if every submitted command has reached the operating system, which delivers it even if this
+    /// process exits now. For a cluster, ask [`Node::shard_of`].
+    fn has_written_all(&self) -> bool {
+        false
+    }
+
     /// Returns the primaries of a cluster that is connected. Empty for any other node.
     fn shards(&self) -> Vec<Arc<dyn Node>> {
         Vec::new()

@@ -259,6 +259,8 @@ pub enum Command {
         /// The owner that may have created a ticket.
         owner: OwnerToken,
     },
+    /// Reads many string keys, each given with the lock that it belongs to. The reads are not atomic.
+    ReadMany(Vec<(Keys, String)>),
     /// Reads how long the first waiter of a lock has waited.
     LongestWait {
         /// The lock.
@@ -601,6 +603,10 @@ impl Command {
                 votes: true,
                 ..defaults(Some(keys))
             },
+            Command::ReadMany(_) => Properties {
+                votes: true,
+                ..defaults(None)
+            },
             Command::WriteIntent {
                 keys, heartbeat_ms, ..
             } => Properties {
@@ -643,7 +649,7 @@ impl Command {
         }
     }
 
-    /// Returns the lock that the command applies to. Returns `None` for renewals and for server-level commands.
+    /// Returns the lock that the command applies to. Returns `None` for commands on many locks or on the server.
     pub fn keys(&self) -> Option<&Keys> {
         self.properties().keys
     }

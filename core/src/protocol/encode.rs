@@ -23,7 +23,7 @@ use crate::protocol::command::{
 };
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::resp::Encoded;
-use crate::protocol::{plain, rwlock, scan, script, trial};
+use crate::protocol::{plain, read_many, rwlock, scan, script, trial};
 use crate::types::{Keys, RunState};
 
 /// A run history with this many entries accepts no more waiting firings.
@@ -242,6 +242,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.number(ttl.as_millis());
         }
         Command::ReadTicketNote { keys, owner } => out.command(&["GET", &keys.ticket_note(owner)]),
+        Command::ReadMany(keys) => read_many::encode(out, keys, caps),
         Command::LongestWait { keys } => {
             let queues = match keys.is_rwlock() {
                 true => vec![keys.reader_queue(), keys.writer_queue()],

@@ -11,6 +11,7 @@ mod error_reply;
 mod marker;
 mod parse;
 mod plain;
+mod read_many;
 pub(crate) mod release_batch;
 mod reply;
 mod resp;
@@ -36,7 +37,7 @@ pub(crate) use parse::{config_duration, config_value, parse_time};
 pub use parse::{parse, waiter_number};
 pub use reply::{
     FenceStatus, Grant, LockView, QueueStatus, Refusal, RefusalKind, ReleaseStatus, RenewStatus,
-    Reply, RwLockHolder, RwLockView, ServerInfo, TurnStatus,
+    Reply, RwLockHolder, RwLockView, ServerInfo, StoredValue, TurnStatus,
 };
 pub use resp::{Encoded, Frame, RespValue};
 pub use scan::{SCAN_DENIED, scan_count};

@@ -19,7 +19,7 @@ use crate::protocol::reply::{
     ServerInfo, SlotView, TurnStatus, granted, per_lease,
 };
 use crate::protocol::resp::RespValue;
-use crate::protocol::{plain, rwlock, scan, trial};
+use crate::protocol::{plain, read_many, rwlock, scan, trial};
 use crate::types::{FencingToken, Keys, OwnerToken, RunEntry, Ticket};
 
 /// Parses the responses to `command`. There is one response for each frame that was encoded with the same capabilities.
@@ -67,6 +67,7 @@ fn parse_main(
             action: ExpiryAction::Read,
             ..
         } => return parse_expiries(responses),
+        Command::ReadMany(keys) => return read_many::parse(keys.len(), caps, responses),
         Command::Scan(step) => return scan::parse(step, responses),
         Command::RefreshInfo => return parse_refresh(responses),
         _ => {}

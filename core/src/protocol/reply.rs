@@ -51,6 +51,8 @@ pub enum Reply {
     RwLockHolders(RwLockView),
     /// The ticket in a ticket note, or `None` if there is no readable note.
     TicketNote(Option<Box<Ticket>>),
+    /// The value of each key that was read, in request order.
+    Values(Vec<StoredValue>),
     /// How long the first waiter has waited, or `None` if there is no waiter.
     Waited(Option<std::time::Duration>),
     /// The result of one step of a scan.
@@ -68,6 +70,17 @@ pub enum Reply {
     Marker(Box<Marker>),
     /// Another server of the cluster is responsible for the keys.
     Redirected(Redirect),
+}
+
+/// The result of reading one string key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StoredValue {
+    /// The key has this value.
+    Present(Vec<u8>),
+    /// The key does not exist.
+    Missing,
+    /// The server returned an error for this key.
+    Unreadable,
 }
 
 /// The place of a job in the line of requeued jobs for a lock.

@@ -27,6 +27,7 @@ use crate::quorum::environment::TaskToken;
 use crate::quorum::fencing::{Agreement, agree};
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{NodeSet, PerNode};
+use crate::quorum::once::JobState;
 use crate::quorum::reservation::Reservation;
 use crate::quorum::round::Round;
 use crate::quorum::token_time::{correct_proposal, propose};
@@ -49,6 +50,8 @@ pub struct Acquired {
     pub reservations: Vec<Reservation>,
     /// The node list on which the lock was acquired.
     pub nodes: Arc<NodeSet>,
+    /// The state of the run-once job, if a publisher's attempt has read it.
+    pub job: Option<JobState>,
     /// A token that delays the completion of a node list change until the new lease is registered.
     pub voting: TaskToken,
 }
@@ -218,6 +221,7 @@ impl<'a> Ballot<'a> {
             bypassed_queue_node: false,
             reservations: Vec::new(),
             nodes: Arc::clone(self.nodes),
+            job: None,
             voting: self.nodes.voting.token(),
         })
     }

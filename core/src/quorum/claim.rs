@@ -17,15 +17,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::LeaseOptions;
-use crate::error::{Error, FaultClass, NodeOutcome, NodeStatus};
-use crate::node::Response;
+use crate::error::{Error, FaultClass};
+use crate::node::{Batch, Response};
 use crate::protocol::{
     Claim, ClientId, Command, Grant, QueuePosition, Refusal, RefusalKind, Reply, Request, WaiterId,
 };
 use crate::quorum::ballot::{
     Acquired, Ballot, FailReason, Verdict, Vote, VoteFailure, duplicate_node_error,
 };
+use crate::quorum::claim_failure::{ClaimFailure, Evidence, Refusals};
 use crate::quorum::node_set::{NodeMask, NodeSet};
+use crate::quorum::once::EarlyCheck;
 use crate::quorum::queue_node::{queue_node_reply, queue_nodes, witnesses};
 use crate::quorum::release::{downgrade, undo_claim};
 use crate::quorum::reservation::Reservation;
@@ -84,100 +86,6 @@ impl Strategy {
     }
 }
 
-/// A failed attempt. Its requests are being undone in the background.
-#[derive(Debug)]
-pub struct ClaimFailure {
-    /// The reason for the failure.
-    pub reason: FailReason,
-    /// The details that the refusing nodes reported.
-    pub refusals: Refusals,
-    /// The outcome on each node.
-    pub outcomes: Vec<NodeOutcome>,
-}
-
-impl ClaimFailure {
-    /// Returns true if the attempt failed because of other owners or waiters.
-    pub fn is_contended(&self) -> bool {
-        matches!(self.reason, FailReason::Vote(VoteFailure::Contended))
-    }
-
-    /// Returns true if some nodes refused, but the lock may be free.
-    pub fn is_undecided(&self) -> bool {
-        self.is_contended()
-            && matches!(
-                self.refusals.evidence,
-                Evidence::SplitVote | Evidence::Minority
-            )
-    }
-
-    /// If this attempt asked only the queue node, copies the other nodes' outcomes from the `earlier` attempt that
-    /// found no majority. An error can then name the fault of every node.
-    pub fn inherit_outcomes(&mut self, earlier: &ClaimFailure) {
-        let lacked_majority = matches!(
-            earlier.reason,
-            FailReason::Vote(VoteFailure::Unavailable) | FailReason::QueueNodeFailed
-        );
-        if !matches!(self.reason, FailReason::QueueNodeFailed) || !lacked_majority {
-            return;
-        }
-        for (outcome, earlier) in self.outcomes.iter_mut().zip(&earlier.outcomes) {
-            if outcome.status == NodeStatus::NotAsked && outcome.node == earlier.node {
-                outcome.clone_from(earlier);
-            }
-        }
-    }
-}
-
-/// A summary of the refusals in one attempt. The caller uses it to decide how to wait.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Refusals {
-    /// The longest remaining TTL of the holder's key on any node that reported one.
-    pub holder_ttl: Option<Duration>,
-    /// True if another library holds the lock. Its release will not notify waiters.
-    pub foreign: bool,
-    /// The number of waiters ahead of the caller, if the queue node reported it.
-    pub waiters_ahead: Option<u64>,
-    /// The caller's sort key in the queue, with which it can restore its position.
-    pub score: Option<u64>,
-    /// For a multi-resource lock, the index of the name that was refused, if a node reported it. For a semaphore, the
-    /// last slot that the queue node picked.
-    pub blocked_index: Option<usize>,
-    /// How well the refusals show that the lock is held.
-    pub evidence: Evidence,
-    /// A hash of the owners that caused the refusals, if those were [`Evidence::Minority`].
-    pub blocked_by: u64,
-}
-
-/// What the refusals of a contended attempt show.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Evidence {
-    /// One node reported waiters that are ahead, or only the queue node was asked.
-    #[default]
-    Queue,
-    /// A majority reported the same holder.
-    Holder,
-    /// Other owners block every majority, but none of them is known to have one. They may all fail.
-    SplitVote,
-    /// Only a minority refused. The lock may be free, because the deciding nodes did not vote.
-    Minority,
-}
-
-impl Refusals {
-    /// Adds the refusal of one node.
-    fn record(&mut self, refusal: &Refusal, is_queue_node: bool) {
-        self.foreign |= refusal.kind == RefusalKind::Foreign;
-        let left = refusal.ttl_ms.map(Duration::from_millis);
-        self.holder_ttl = self.holder_ttl.max(left);
-        if is_queue_node || self.blocked_index.is_none() || refusal.kind == RefusalKind::Queued {
-            self.blocked_index = refusal.key_index.or(self.blocked_index);
-        }
-        if is_queue_node {
-            self.waiters_ahead = refusal.waiters_ahead;
-            self.score = refusal.score.or(self.score);
-        }
-    }
-}
-
 /// How long a waiter keeps retrying on the other nodes after the queue node has granted the lock.
 const RETRY_WINDOW: Duration = Duration::from_millis(30);
 
@@ -220,6 +128,8 @@ struct Attempt<'a> {
     /// The nodes that reported another owner's key, each with that owner if it is known.
     holders: Vec<(usize, Option<Vec<u8>>)>,
     reservations: Vec<Reservation>,
+    /// Set if the caller publishes a run-once job.
+    job_check: Option<Box<EarlyCheck<'a>>>,
     won: bool,
 }
 
@@ -282,10 +192,22 @@ impl<'a> Attempt<'a> {
             refusals: Refusals::default(),
             holders: Vec::new(),
             reservations: Vec::new(),
+            job_check: None,
             won: false,
         };
-        attempt.send_first_requests(claim);
+        match options.is_publisher && options.once_retention_ms.is_some() {
+            true => Batch::together(|| attempt.send_with_job_check(claim)),
+            false => attempt.send_first_requests(claim),
+        }
         attempt
+    }
+
+    fn send_with_job_check(&mut self, claim: Claim) {
+        let check = |ballot: &Ballot<'a>| Box::new(EarlyCheck::start(ballot.nodes, &ballot.held));
+        let is_first = self.has_bug(InjectedBug::CheckBeforeClaim);
+        let too_early = is_first.then(|| check(&self.ballot));
+        self.send_first_requests(claim);
+        self.job_check = too_early.or_else(|| Some(check(&self.ballot)));
     }
 
     fn queue_node(&self) -> Option<usize> {
@@ -636,7 +558,10 @@ impl<'a> Attempt<'a> {
             return Err(self.failure(FailReason::Vote(VoteFailure::Contended)));
         }
         match self.ballot.finish().await {
-            Ok(won) => {
+            Ok(mut won) => {
+                if let Some(check) = self.job_check.take() {
+                    won.job = Box::pin(check.finish(self.ballot.nodes, &won.held)).await;
+                }
                 self.won = true;
                 let vote = self.queue_node().map(|node| self.ballot.tally.vote(node));
                 Ok(Acquired {
@@ -658,7 +583,18 @@ impl<'a> Attempt<'a> {
             reason,
             refusals: self.refusals,
             outcomes: self.ballot.round.outcomes(),
+            holder: self.majority_holder(),
         }
+    }
+
+    fn majority_holder(&self) -> Option<Vec<u8>> {
+        let holders = self.holders.iter().filter_map(|(_, owner)| owner.as_ref());
+        let count = |owner: &Vec<u8>| holders.clone().filter(|other| *other == owner).count();
+        let needed = self.ballot.nodes.quorum();
+        holders
+            .clone()
+            .find(|owner| count(owner) >= needed)
+            .cloned()
     }
 }
 

@@ -14,10 +14,11 @@
 //! |---|---|
 //! | `environment`, `node_set`, `aliases` | Client state, the node list, and addresses that reach the same server |
 //! | `round`, `ballot`, `fencing`, `failure` | Sending requests, counting votes, and handling a missing majority |
-//! | `claim`, `adopt`, `queue_node` | Acquiring a lock or adopting a ticket, in a fair order |
+//! | `claim`, `claim_failure`, `adopt`, `queue_node` | Acquiring a lock or adopting a ticket, in a fair order |
 //! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
 //! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt, and resending missed writes |
 //! | `once`, `queued` | Checking whether a run-once job is done, and hints about its queued tickets |
+//! | `duplicates` | Finding the jobs that a publisher can drop without acquiring their locks |
 //! | `holders`, `breaking` | Reading who holds a lock, and taking it from its holder |
 //! | `restart_guard` | Keeping a node that lost its data from voting |
 //!
@@ -31,7 +32,9 @@ mod backlog;
 mod ballot;
 mod breaking;
 mod claim;
+mod claim_failure;
 mod cleanup;
+mod duplicates;
 mod environment;
 mod failure;
 mod fencing;
@@ -62,8 +65,10 @@ pub use breaking::{
     delete_holder, find_break_notice, free_ticket, release_placeholders, store_ticket_note,
     swap_owner,
 };
-pub use claim::{ClaimFailure, ClaimTarget, Evidence, Refusals, Strategy, claim};
+pub use claim::{ClaimTarget, Strategy, claim};
+pub use claim_failure::{ClaimFailure, Evidence, Refusals};
 pub use cleanup::Cleanup;
+pub use duplicates::{Duplicate, find_duplicates, is_duplicate_of};
 pub use environment::{
     CallerPolled, ContentionCache, Environment, Spawn, Task, TaskToken, TaskTracker,
 };
@@ -77,7 +82,7 @@ pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcom
 #[cfg(feature = "testing")]
 pub use node_set::NodeRanking;
 pub use node_set::{Membership, NodeSet};
-pub use once::{DONE_POLL_INTERVAL, DoneCheckFailure, is_job_done, mark_job_done};
+pub use once::{DONE_POLL_INTERVAL, DoneCheckFailure, JobState, is_job_done, mark_job_done};
 pub use queue_node::{
     HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node, send_heartbeat,
 };

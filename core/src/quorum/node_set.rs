@@ -183,6 +183,12 @@ impl NodeSet {
         (0..self.size()).filter(move |&node| self.server(node, keys).votes())
     }
 
+    /// Returns true if every node can vote on `keys`, and has passed all its commands to the operating system.
+    pub fn has_written_all(&self, keys: &Keys) -> bool {
+        let mut servers = (0..self.size()).map(|node| self.server(node, keys));
+        servers.all(|server| server.votes() && server.has_written_all())
+    }
+
     /// Returns true if so many connections have failed that the other nodes cannot form a majority for `keys`.
     pub fn is_majority_down(&self, keys: &Keys) -> bool {
         let is_down = |node: &usize| {

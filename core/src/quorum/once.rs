@@ -14,9 +14,11 @@ use crate::config::RETENTION_MAX;
 use crate::error::NodeOutcome;
 use crate::protocol::{Command, Reply, Request};
 use crate::quorum::ballot::{Tally, Verdict, Vote, VoteFailure};
+use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::NodeSet;
+use crate::quorum::queued::{Expiries, ask_for_expiries, count_expiries};
 use crate::quorum::round::Round;
-use crate::types::{InjectedBug, Keys, OwnerToken, TicketId};
+use crate::types::{BootTime, InjectedBug, Keys, OwnerToken, TicketId};
 
 /// The pause between checks of a run-once job's completion record while too few nodes respond.
 pub const DONE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -42,9 +44,64 @@ pub async fn is_job_done(
     owner: Option<&OwnerToken>,
 ) -> Result<bool, DoneCheckFailure> {
     let _voting = nodes.voting.token();
-    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
     let asked_at = nodes.env.clock.now();
-    let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
+    let round = ask_whether_done(nodes, keys, mark, owner);
+    count_replies(nodes, (round, asked_at), keys, mark).await
+}
+
+/// What a publisher needs to know about a run-once job after it has acquired the job's lock.
+#[derive(Debug, Clone, Copy)]
+pub enum JobState {
+    /// The job is done.
+    Done,
+    /// The job is not done. It has this expiry record, unless too few nodes reported one.
+    Due(Option<Expiries>),
+}
+
+/// The reads of a [`JobState`] that directly follow a claim on each connection, and so cost no further round trip.
+///
+/// They are as reliable as a later check, because only a node that has the claim's key reports "not done".
+pub(super) struct EarlyCheck<'a> {
+    done: (Round<'a>, BootTime),
+    expiries: Round<'a>,
+}
+
+impl<'a> EarlyCheck<'a> {
+    /// Sends the reads. The claim of `held` must have been sent.
+    pub(super) fn start(nodes: &'a NodeSet, held: &HeldLock) -> Self {
+        let (keys, asked_at) = (&held.keys, nodes.env.clock.now());
+        let ignores_owner = nodes.env.bugs.has(InjectedBug::CheckBeforeClaim);
+        let owner = Some(&held.token).filter(|_| !ignores_owner);
+        EarlyCheck {
+            done: (
+                ask_whether_done(nodes, keys, &TicketId::once(), owner),
+                asked_at,
+            ),
+            expiries: ask_for_expiries(nodes, keys),
+        }
+    }
+
+    /// Returns the job's state, or `None` if a separate check is needed. A majority has granted the claim, and the lock
+    /// is not renewed yet, so this waits only briefly.
+    pub(super) async fn finish(mut self, nodes: &NodeSet, held: &HeldLock) -> Option<JobState> {
+        let limit = nodes.env.settings.minority_timeout(held.ttl);
+        self.done.0.shorten(limit);
+        self.expiries.shorten(limit);
+        let is_done = count_replies(nodes, self.done, &held.keys, &TicketId::once()).await;
+        Some(match is_done.ok()? {
+            true => JobState::Done,
+            false => JobState::Due(count_expiries(nodes, self.expiries).await),
+        })
+    }
+}
+
+fn ask_whether_done<'a>(
+    nodes: &'a NodeSet,
+    keys: &Keys,
+    mark: &TicketId,
+    owner: Option<&OwnerToken>,
+) -> Round<'a> {
+    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
     let mut round = Round::new(nodes, timeout);
     let asks_any_majority = nodes.env.bugs.has(InjectedBug::OnceAsksAnyMajority);
     let owner = owner.filter(|_| !asks_any_majority);
@@ -56,6 +113,19 @@ pub async fn is_job_done(
     for node in 0..nodes.size() {
         round.send(node, &command);
     }
+    round
+}
+
+/// Decides from the replies to [`ask_whether_done`], and copies a mark that it finds to the nodes that lack it.
+async fn count_replies(
+    nodes: &NodeSet,
+    (mut round, asked_at): (Round<'_>, BootTime),
+    keys: &Keys,
+    mark: &TicketId,
+) -> Result<bool, DoneCheckFailure> {
+    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
+    let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
+    let asks_any_majority = nodes.env.bugs.has(InjectedBug::OnceAsksAnyMajority);
     let mut replies = Tally::new(nodes.size(), nodes.quorum());
     let mut has_mark = Tally::new(nodes.size(), nodes.quorum());
     let mut left_ms = None;

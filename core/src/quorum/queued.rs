@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::protocol::{Command, ExpiryAction, Reply};
 use crate::quorum::holders::{ask_all, nodes_with_mark};
 use crate::quorum::node_set::NodeSet;
+use crate::quorum::round::Round;
 use crate::types::{InjectedBug, Keys, Ticket, Ttl};
 
 /// How long an expiry record outlives its ticket. A record with less time left shows that the ticket has expired.
@@ -29,9 +30,18 @@ pub struct Expiries {
 /// Reads the expiry record of `keys`. The caller must hold the lock, so that the latest ticket is gone. Returns
 /// `None` if too few nodes respond.
 pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> Option<Expiries> {
+    count_expiries(nodes, ask_for_expiries(nodes, keys)).await
+}
+
+/// Sends the requests of [`read_expiries`].
+pub(super) fn ask_for_expiries<'a>(nodes: &'a NodeSet, keys: &Keys) -> Round<'a> {
     let settings = &nodes.env.settings;
     let command = expiry_command(keys, ExpiryAction::Read);
-    let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    ask_all(nodes, command, settings.node_timeout(settings.ttl))
+}
+
+/// Combines the replies to [`ask_for_expiries`].
+pub(super) async fn count_expiries(nodes: &NodeSet, mut round: Round<'_>) -> Option<Expiries> {
     let (mut records, mut without_record) = (Vec::new(), 0);
     while let Some(response) = round.next().await {
         match response.result {

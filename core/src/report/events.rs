@@ -37,6 +37,9 @@ const LEFT_BEHIND: &str = "did not confirm every release before the client close
 /// The name of the warning about a run-once ticket that expired in the queue.
 const TICKET_EXPIRED: &str = "ticket_expired";
 
+/// The name of the warning about a published job whose lock did not get the ticket's TTL.
+const UNCONFIRMED: &str = "ticket_not_confirmed";
+
 /// The kind of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -211,6 +214,9 @@ impl Event {
         let (code, once_key) = match self.kind {
             EventKind::Warned if self.detail.starts_with("fence_") => ("QUORLOCK_FENCE", None),
             EventKind::Warned if self.detail == TICKET_EXPIRED => ("QUORLOCK_WORKERS_BEHIND", None),
+            EventKind::Warned if self.detail == UNCONFIRMED => {
+                ("QUORLOCK_TICKET_NOT_CONFIRMED", None)
+            }
             EventKind::Warned if !self.resource.is_empty() => ("QUORLOCK_SCHEDULE_HUNG", None),
             EventKind::Warned => ("QUORLOCK_WEAK_LOCKS", Some(&*self.detail)),
             EventKind::Unverified => ("QUORLOCK_UNVERIFIED", Some(self.kind.name())),
@@ -452,6 +458,15 @@ impl EventEmitter {
             );
             self.lock_warned(keys, TICKET_EXPIRED, cause);
         }
+    }
+
+    /// Warns that the confirmation of a job has failed after its publisher's call returned.
+    pub(crate) fn unconfirmed(&self, keys: &Keys, error: &Error) {
+        self.notify_observer(|| Event {
+            detail: Cow::Borrowed(UNCONFIRMED),
+            cause: error.to_string(),
+            ..Event::for_lock(EventKind::Warned, keys)
+        });
     }
 
     pub(crate) fn firing_skipped(&self) {

@@ -191,6 +191,13 @@ impl<T> Pending<T> {
         }
     }
 
+    /// Returns true if the call has already succeeded.
+    #[doc(hidden)]
+    pub fn has_succeeded(&self) -> bool {
+        let call = self.call.as_ref().filter(|call| !call.is_stale());
+        call.is_some_and(|call| matches!(*locked(&call.state), State::Done(Ok(_))))
+    }
+
     /// Blocks the current thread until the call completes, and returns its result.
     ///
     /// # Errors

@@ -134,6 +134,11 @@ impl Keys {
         self.0.is_rwlock
     }
 
+    /// Returns true for a mutex, which has one lock key.
+    pub fn is_mutex(&self) -> bool {
+        !self.0.is_rwlock && self.0.multi_keys.is_none()
+    }
+
     /// Returns the key from which the names of the companion keys are derived.
     pub fn base_key(&self) -> &str {
         &self.0.lock

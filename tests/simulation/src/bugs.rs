@@ -308,6 +308,9 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         },
         ConfirmBeforeSend
         | UnsentJobIsDuplicate
+        | DuplicateWithoutNote
+        | CheckBeforeClaim
+        | MinorityKeyIsDuplicate
         | RetireBeforeSend
         | MarkPerAttempt
         | OnceTicketNotRecorded

@@ -57,6 +57,8 @@ pub(super) struct Connection {
     on_message: OnMessage,
     /// The error of a failed write. Replies that have already arrived can still be read.
     write_error: Option<Fault>,
+    /// Whether the last flush left nothing in the stream's own buffer.
+    is_flushed: bool,
     pub(super) bugs: InjectedBugs,
 }
 
@@ -77,6 +79,7 @@ impl Connection {
             has_all_channels: false,
             on_message,
             write_error: None,
+            is_flushed: true,
             bugs: InjectedBugs::default(),
         }
     }
@@ -166,7 +169,13 @@ impl Connection {
         if let Poll::Ready(Err(_)) = sent {
             self.write_error = Some(disconnected());
         }
-        matches!(sent, Poll::Ready(Ok(())))
+        self.is_flushed = matches!(sent, Poll::Ready(Ok(())));
+        self.is_flushed
+    }
+
+    /// Returns true if all commands have been passed to the socket.
+    pub(super) fn is_written(&self) -> bool {
+        self.is_flushed && self.unsent_bytes() == 0
     }
 
     /// Writes buffered commands and reads from the stream. Returns `Ready(Ok)` when a reply or a message has arrived.

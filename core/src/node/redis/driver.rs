@@ -100,6 +100,11 @@ impl Node for RedisNode {
         self.clock.borrow().map(ClockReading::estimate)
     }
 
+    fn has_written_all(&self) -> bool {
+        // A WebAssembly host has its own write buffer.
+        cfg!(not(target_family = "wasm")) && self.send_queue.lock().is_written()
+    }
+
     fn shards(&self) -> Vec<Arc<dyn Node>> {
         self.send_queue
             .successor()

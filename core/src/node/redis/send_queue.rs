@@ -192,6 +192,16 @@ impl QueueState {
         is_sent && in_flight.is_timer_armed && self.queue.is_empty() && self.rejected.is_empty()
     }
 
+    /// Returns true if all commands have been passed to the socket of a responsive connection.
+    pub(super) fn is_written(&self) -> bool {
+        let is_written = |in_flight: &InFlight| {
+            in_flight.is_ready_to_write() && !in_flight.stalled && in_flight.connection.is_written()
+        };
+        self.queue.is_empty()
+            && self.rejected.is_empty()
+            && self.in_flight.as_ref().is_some_and(is_written)
+    }
+
     /// Closes the connection and fails its unanswered commands. `end` is the cause, or `None` if the node was closed.
     pub(super) fn end_connection(&mut self, end: &Option<Fault>, completions: &mut Completions) {
         let closed = || {
@@ -256,6 +266,15 @@ impl Batch {
         }));
         let done = work();
         (done, open(outer).unwrap_or_default())
+    }
+
+    /// Runs `work`, which must not panic. If this thread would write each of its commands separately, writes them
+    /// together instead.
+    pub(crate) fn together<T>(work: impl FnOnce() -> T) -> T {
+        match Batch::size_max() {
+            Some(1) => Batch::collect(usize::MAX, work).0,
+            _ => work(),
+        }
     }
 
     /// Returns true if the batch has nothing to flush.

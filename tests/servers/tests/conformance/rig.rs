@@ -261,6 +261,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         Command::Inspect { .. }
         | Command::InspectRwLock { .. }
         | Command::ReadTicketNote { .. }
+        | Command::ReadMany(_)
         | Command::LongestWait { .. }
         | Command::Scan(_)
         | Command::Info

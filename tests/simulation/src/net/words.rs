@@ -38,6 +38,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::Expiries { .. } => "expiries",
         Command::StoreTicketNote { .. } => "store-note",
         Command::ReadTicketNote { .. } => "read-note",
+        Command::ReadMany(_) => "read-many",
         Command::LongestWait { .. } => "longest-wait",
         Command::Scan(_) => "scan",
         Command::Info => "facts",

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::error::{Fault, FaultClass};
 use crate::node::{ConnectionState, Degradation, Listener, Responder, Response, VoteStatus};
 use crate::protocol::{
-    Capabilities, Marker, MarkerOp, MarkerState, RenewStatus, Reply, ServerInfo,
+    Capabilities, Marker, MarkerOp, MarkerState, RenewStatus, Reply, ServerInfo, StoredValue,
 };
 
 type Results = Vec<Result<Reply, Fault>>;
@@ -23,6 +23,8 @@ pub(super) struct FanIn(Mutex<FanInState>);
 
 struct FanInState {
     parts: Vec<Option<Result<Reply, Fault>>>,
+    /// The number of parts without a response.
+    missing: usize,
     end: Option<(Responder, Merge)>,
 }
 
@@ -37,6 +39,7 @@ impl FanIn {
         }
         Arc::new(FanIn(Mutex::new(FanInState {
             parts: vec![None; count],
+            missing: count,
             end,
         })))
     }
@@ -46,7 +49,8 @@ impl Listener for FanIn {
     fn on_response(&self, response: Response) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.parts[response.node] = Some(response.result);
-        if state.parts.iter().any(Option::is_none) {
+        state.missing -= 1;
+        if state.missing > 0 {
             return;
         }
         let results = state.parts.iter_mut().filter_map(Option::take).collect();
@@ -82,6 +86,20 @@ pub(super) fn merge_renewals(
         Some(fault) if statuses.iter().all(|op| *op == RenewStatus::Unconfirmed) => Err(fault),
         _ => Ok(Reply::Extended(statuses)),
     }
+}
+
+/// Merges the results of a read that was split into one command for each key. Fails only if all of them failed.
+pub(super) fn merge_values(results: Results) -> Result<Reply, Fault> {
+    if let Some(Err(fault)) = results.first()
+        && results.iter().all(Result::is_err)
+    {
+        return Err(fault.clone());
+    }
+    let values = results.into_iter().map(|result| match result {
+        Ok(Reply::Values(mut values)) => values.pop().unwrap_or(StoredValue::Unreadable),
+        _ => StoredValue::Unreadable,
+    });
+    Ok(Reply::Values(values.collect()))
 }
 
 /// Merges the restart markers of the shards that replied.

@@ -2,7 +2,7 @@
 //!
 //! All keys of a lock are in one hash slot, so each lock is on one shard. Each shard is a separate `RedisNode` with its
 //! own queue, connection and check for data loss (the *restart guard*). [`ClusterNode`] routes commands by slot, splits
-//! renewals that span slots, and broadcasts commands that concern the whole server. Its *driver* (background task)
+//! commands that span slots, and broadcasts commands that concern the whole server. Its *driver* (background task)
 //! keeps the slot map current.
 //!
 //! `slot_map` fetches the map, `shards` routes commands and follows redirects, and `merge` combines the results.
@@ -33,7 +33,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::cluster::merge::{
     FanIn, combine_states, marker_id, merge_info, merge_markers, merge_renewals, merge_trials,
-    op_for_shard,
+    merge_values, op_for_shard,
 };
 use crate::node::redis::cluster::shards::{DriverEvent, Shards, Task, TaskOutput};
 use crate::node::redis::dialer::Dialer;
@@ -151,6 +151,20 @@ impl ClusterNode {
         }
     }
 
+    /// Splits a read into one command for each key, because the keys of a migrating slot can be on two shards.
+    fn read_many(&self, submission: Submission, keys: &[(Keys, String)]) {
+        let parts = FanIn::new(keys.len(), submission.responder, Box::new(merge_values));
+        for (part, key) in keys.iter().enumerate() {
+            let submission = Submission {
+                command: Command::ReadMany(vec![key.clone()]).into(),
+                connect_by: submission.connect_by,
+                cancelled: submission.cancelled.clone(),
+                responder: Responder::new(part, Arc::clone(&parts) as _),
+            };
+            self.send(submission, key.0.cluster_slot());
+        }
+    }
+
     fn send(&self, submission: Submission, slot: Option<u16>) {
         match slot {
             Some(slot) => self.shards.send(submission, slot),
@@ -169,7 +183,8 @@ impl Node for ClusterNode {
             submission.responder.respond(Err(closed()));
             return;
         }
-        match &**submission.command {
+        match &**Arc::clone(&submission.command) {
+            Command::ReadMany(keys) => self.read_many(submission, keys),
             Command::Info
             | Command::RefreshInfo
             | Command::MemoryInfo

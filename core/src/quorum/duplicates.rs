@@ -1,0 +1,128 @@
+//! Finds the jobs that a publisher can drop without acquiring their locks, because they are queued, running or done.
+//!
+//! These reads write nothing, and never decide that a job is published. If the evidence is incomplete, the publisher
+//! acquires the lock as usual. See "Publishing" in `docs/internals/proofs.md`.
+
+use std::sync::Arc;
+
+use crate::protocol::{Command, Reply, StoredValue};
+use crate::quorum::holders::{ask_all, read_ticket_note};
+use crate::quorum::node_set::NodeSet;
+use crate::types::{InjectedBug, Keys, OwnerToken, Ticket, TicketId};
+
+/// The reason why a job is not published.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Duplicate {
+    /// The lock belongs to a queued job, a running job or an ordinary holder.
+    Held,
+    /// The run-once job is done.
+    Done,
+}
+
+/// Returns true if `holder`, the value of the mutex `keys` on a majority, makes another job a duplicate. A publisher
+/// does so only after it has sent its job.
+pub async fn is_duplicate_of(nodes: &NodeSet, keys: &Keys, holder: &[u8]) -> bool {
+    match publisher_of(nodes, holder) {
+        Some(publisher) => read_ticket_note(nodes, keys, &publisher).await.is_some(),
+        None => true,
+    }
+}
+
+/// Returns for each job whether it is known to be a duplicate, or `None` if no majority responds. Takes two round trips.
+///
+/// Each job is given as its mutex, and whether it runs once.
+pub async fn find_duplicates(
+    nodes: &Arc<NodeSet>,
+    jobs: &[(Keys, bool)],
+) -> Option<Vec<Option<Duplicate>>> {
+    let mark = TicketId::once();
+    let mut names = Vec::with_capacity(2 * jobs.len());
+    for (keys, is_once) in jobs {
+        names.push((keys.clone(), keys.lock().to_owned()));
+        names.extend(is_once.then(|| (keys.clone(), keys.ticket_mark(&mark))));
+    }
+    let replies = read(nodes, names).await;
+    if replies.len() < nodes.quorum() {
+        return None;
+    }
+    let mut found = vec![None; jobs.len()];
+    let (mut publishers, mut notes, mut at) = (Vec::new(), Vec::new(), 0);
+    for (job, (keys, is_once)) in jobs.iter().enumerate() {
+        let holder = of_majority(nodes, &replies, at);
+        let marks = if *is_once {
+            present(&replies, at + 1).count()
+        } else {
+            0
+        };
+        at += 1 + usize::from(*is_once);
+        // If only some nodes have the mark, the ordinary check must copy it to the others.
+        if marks == replies.len() {
+            found[job] = Some(Duplicate::Done);
+        } else if let Some(holder) = holder {
+            match publisher_of(nodes, holder) {
+                Some(publisher) => {
+                    notes.push((keys.clone(), keys.ticket_note(&publisher)));
+                    publishers.push((job, publisher));
+                }
+                None => found[job] = Some(Duplicate::Held),
+            }
+        }
+    }
+    let replies = read(nodes, notes).await;
+    for (at, (job, publisher)) in publishers.into_iter().enumerate() {
+        let is_note = |note: &[u8]| {
+            Ticket::decode(&String::from_utf8_lossy(note))
+                .is_ok_and(|ticket| ticket.token == publisher)
+        };
+        found[job] = present(&replies, at)
+            .any(is_note)
+            .then_some(Duplicate::Held);
+    }
+    Some(found)
+}
+
+/// Returns the token in a lock's value if it belongs to a publisher, whose job may never be sent.
+fn publisher_of(nodes: &NodeSet, value: &[u8]) -> Option<OwnerToken> {
+    let token = OwnerToken::parse(std::str::from_utf8(value).ok()?)?;
+    let ignores_notes = nodes.env.bugs.has(InjectedBug::DuplicateWithoutNote);
+    (token.is_publisher() && !ignores_notes).then_some(token)
+}
+
+/// Reads `names`, and returns the values of each node that has responded.
+async fn read(nodes: &NodeSet, names: Vec<(Keys, String)>) -> Vec<Vec<StoredValue>> {
+    let mut replies = Vec::new();
+    if names.is_empty() {
+        return replies;
+    }
+    let settings = &nodes.env.settings;
+    let timeout = settings.node_timeout(settings.ttl);
+    let mut round = ask_all(nodes, Command::ReadMany(names), timeout);
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::Values(values)) = response.result {
+            replies.push(values);
+        }
+    }
+    replies
+}
+
+/// Returns the values that the nodes have for the key at position `at`.
+fn present(replies: &[Vec<StoredValue>], at: usize) -> impl Iterator<Item = &[u8]> {
+    replies.iter().filter_map(move |values| match &values[at] {
+        StoredValue::Present(value) => Some(&**value),
+        StoredValue::Missing | StoredValue::Unreadable => None,
+    })
+}
+
+/// Returns the value that a majority has for the key at position `at`.
+fn of_majority<'a>(
+    nodes: &NodeSet,
+    replies: &'a [Vec<StoredValue>],
+    at: usize,
+) -> Option<&'a [u8]> {
+    let needed = match nodes.env.bugs.has(InjectedBug::MinorityKeyIsDuplicate) {
+        true => 1,
+        false => nodes.quorum(),
+    };
+    present(replies, at)
+        .find(|value| present(replies, at).filter(|other| other == value).count() >= needed)
+}
