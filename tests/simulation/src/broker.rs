@@ -13,7 +13,8 @@ use std::time::Duration;
 use quorlock::testing::owner_of;
 use quorlock::testing::types::{OwnerToken, TicketId};
 use quorlock::{
-    AcquireOptions, Error, ErrorKind, Guard, Lock, Once, PublishOptions, Ticket, TicketState,
+    AcquireOptions, BulkPublisher, Error, ErrorKind, Guard, Lock, Once, PublishOptions, Step,
+    Ticket, TicketState,
 };
 use tokio::time::sleep;
 
@@ -37,7 +38,10 @@ const BROKER_DELAY_MS: u64 = 4;
 const HUNG_TTLS: u32 = 5;
 
 /// The chance, in thousandths, that a publisher calls the separate steps that the language bindings use.
-const IN_STEPS: u64 = 300;
+const IN_STEPS: u64 = 500;
+
+/// The chance, in thousandths, that a publisher does so through a bulk call. It is part of [`IN_STEPS`].
+const IN_BULK: u64 = 300;
 
 /// The lock that the jobs of a payment take.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -316,12 +320,12 @@ impl Actor {
         let options = self.options().acquire(AcquireOptions::new().wait(wait));
         let patience = self.user.some_ms((0, 20));
         let patience = self.user.rng.chance(scenario.cancel).then_some(patience);
-        let (in_steps, broker) = (self.user.rng.chance(IN_STEPS), self.broker());
+        let (way, broker) = (self.user.rng.below(1000), self.broker());
         self.maybe_crash();
         let publishing = async {
             let send = move |ticket| broker.send(ticket, None);
             Published::from_result(match self.once() {
-                _ if in_steps => self.publish_in_steps(options, send).await,
+                _ if way < IN_STEPS => self.publish_in_steps(options, way < IN_BULK, send).await,
                 Some(once) => once.publish(options, send).await,
                 None => self.lock().publish(options, send).await,
             })
@@ -346,13 +350,15 @@ impl Actor {
     async fn publish_in_steps(
         &self,
         options: PublishOptions,
+        is_bulk: bool,
         send: impl FnOnce(Ticket) -> Sending,
     ) -> Result<Option<String>, PublishError> {
-        let acquiring = match self.once() {
-            Some(once) => once.start_publish(options),
-            None => self.lock().start_publish(options),
+        let acquired = match self.once() {
+            _ if is_bulk => self.acquire_in_bulk(options).await,
+            Some(once) => once.start_publish(options).await,
+            None => self.lock().start_publish(options).await,
         };
-        let Some(guard) = acquiring.await? else {
+        let Some(guard) = acquired? else {
             return Ok(None);
         };
         let ticket = guard.offered_ticket().expect("the guard has offered it");
@@ -373,6 +379,20 @@ impl Actor {
             self.object(Oracle::Honesty, &format!("has no fault, but {error}"));
         }
         sent.map(Some)
+    }
+
+    /// Acquires the payment's lock through a bulk call, which first reads whether the job is a duplicate.
+    async fn acquire_in_bulk(&self, options: PublishOptions) -> quorlock::Result<Option<Guard>> {
+        let publisher = BulkPublisher::new(&self.user.stage.clients[self.user.client])?;
+        let lock = self.once().map_or_else(|| self.lock().into(), Into::into);
+        publisher.add([(0, Ok((lock, options)))]);
+        publisher.add([]);
+        match publisher.start_next().await?.steps.into_iter().next() {
+            Some((_, Step::Send(guard))) => Ok(Some(guard)),
+            Some((_, Step::Held | Step::Done)) => Ok(None),
+            Some((_, Step::Failed(error))) => Err(*error),
+            step => panic!("the first step of a job is {step:?}"),
+        }
     }
 
     /// Checks that a guard whose ticket a worker may have adopted is neither held nor lost.
