@@ -64,7 +64,7 @@ PAIRS = [
     (LostEvent, AsyncLostEvent),
 ]
 # What only makes sense for one of them.
-OWN = {"allow_on_loop", "host_silence_max"}
+OWN = {"allow_on_loop", "host_silence_max", "threads"}
 
 
 def public(kind: type) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 from long_form import is_long
 from pauses import in_time, repeat_if_delayed
+from polling import wait_until
 from quorlock import Client
 from scripts import run
 
@@ -230,3 +231,28 @@ def test_work_that_fails_gives_its_lock_back_before_the_process_ends(
             code, _, err = run(script, ",".join(five.urls), key, ticket)
             assert (code, err) == (0, "")
             client.mutex(key).acquire(timeout=3).release()
+
+
+def test_a_publisher_that_exits_immediately_has_confirmed_its_jobs(five: Servers, name: str) -> None:
+    script = """
+from celery import Celery
+from quorlock.integrations.celery import locked_task
+@Celery(broker="memory://").task(base=locked_task(client))
+def task(): pass
+task.lock_and_apply(f"{name}:warm-up")
+if os.fork() == 0:
+    task.lock_and_apply_many([(client.once(f"{name}:bulk", 60), ())], ticket_ttl=600)
+    os._exit(0)
+os.wait()
+task.lock_and_apply(client.once(f"{name}:single", 60), ticket_ttl=600)
+os._exit(0)
+"""
+    code, _, err = run(BEFORE + script, ",".join(five.urls), name)
+    assert code == 0, err
+    with Client(five.urls, node_timeout=1) as client:
+
+        def is_confirmed(key: str) -> bool:
+            return sum((node.remaining or 0) > 500 for node in client.inspect(key).nodes) >= 3
+
+        wait_until("the single job is confirmed", lambda: is_confirmed(f"{name}:single"))
+        wait_until("the bulk job is confirmed", lambda: is_confirmed(f"{name}:bulk"))

@@ -62,6 +62,14 @@ except Timeout:
 assert guard.release().result == "released"
 mutex.acquire(timeout=0).release()
 
+# A hanging send of a bulk call does not stop the other rows.
+import quorlock._bulk._blocking
+quorlock._bulk._blocking._STALL_SECONDS = 0.01
+sent = []
+send = lambda _, name: until(lambda: sent) if name == "b" else sent.append(name)
+results = client.publish_many([(client.mutex(name), name) for name in "bc"], send)
+assert [result.status for result in results] == ["published"] * 2, results
+
 # A loss is told, and can be waited for.
 guard = mutex.acquire(ttl=2, hold_max=2, on_lost=lost.append)
 held = []

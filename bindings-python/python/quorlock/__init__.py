@@ -48,6 +48,7 @@ from quorlock.guard import Guard, LostEvent
 from quorlock.lock import Lock, Multi, Mutex
 from quorlock.once import Once
 from quorlock.options import ClientOptions
+from quorlock.publish_result import PublishResult
 from quorlock.reports import (
     BreakReport,
     Event,
@@ -121,6 +122,7 @@ __all__ = [
     "NotHeldError",
     "Once",
     "ProtocolError",
+    "PublishResult",
     "QuorlockError",
     "QuorumUnavailableError",
     "Released",

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from quorlock._arguments._mistakes import warn_of_milliseconds
 from quorlock._arguments._names import warn_of_none
+from quorlock._bulk._asyncio import send_rows
+from quorlock._bulk._rows import rows_of_pairs
 from quorlock._operations._breaking import report_break
 from quorlock._operations._simulated_loss import simulate_loss_async
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
@@ -29,7 +31,7 @@ from quorlock.options import callback_of, limit_of, ticket_of
 from quorlock.reports import BreakReport, Health, Inspection, Listing, Stats
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Iterable
+    from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable
     from types import TracebackType
 
     from typing_extensions import Self, Unpack
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
     from quorlock._quorlock import NativeBridge
     from quorlock.credentials import AsyncCredentialsProvider
     from quorlock.options import ClientOptions, Span, WhenHeld
+    from quorlock.publish_result import PublishResult
     from quorlock.reports import Event
     from quorlock.ticket import Ticket
 
@@ -283,6 +286,30 @@ class AsyncClient(_Closable):
         self._ready()
         warn_of_milliseconds(ttl)
         return AsyncElection(self, self._native.elect(name, ttl=ttl, hold_max=hold_max))
+
+    async def publish_many(
+        self,
+        jobs: Iterable[tuple[AsyncOnce | AsyncMutex, Any]]
+        | AsyncIterable[tuple[AsyncOnce | AsyncMutex, Any]],
+        send: Callable[[Ticket, Any], Awaitable[R]],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+        wait: Span | None = None,
+    ) -> list[PublishResult[R]]:
+        """Publishes many `(lock, data)` rows like `AsyncLock.publish`. Returns a result for each row.
+
+        Awaits `send(ticket, data)` for each job that is not queued, running or done, for up to 32
+        jobs concurrently. A row that fails does not stop the other rows. If a send has not finished
+        after the lock's TTL, its row fails with `LockTimeoutError`, and the send continues in the
+        background. Cancelling the call cancels its sends and releases their locks.
+
+        See `Client.publish_many` for the errors.
+        """
+        rows = rows_of_pairs(self, jobs, send, ticket_ttl, delay, expires)
+        await send_rows(self, rows, wait)
+        return rows.results()
 
     async def adopt(
         self,

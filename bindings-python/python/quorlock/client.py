@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from quorlock._arguments._mistakes import warn_of_milliseconds
 from quorlock._arguments._names import warn_of_none
+from quorlock._bulk._blocking import THREADS, send_rows
+from quorlock._bulk._rows import rows_of_pairs
 from quorlock._environment._greenlets import until_readable, wait_cooperatively, with_check
 from quorlock._environment._platform import can_run_threads
 from quorlock._operations._breaking import report_break
@@ -42,6 +44,7 @@ if TYPE_CHECKING:
     from quorlock._runtime._stopping import Stop
     from quorlock.credentials import CredentialsProvider
     from quorlock.options import ClientOptions, Span, WhenHeld
+    from quorlock.publish_result import PublishResult
     from quorlock.reports import Event
     from quorlock.ticket import Ticket
 
@@ -332,6 +335,32 @@ class Client(_Closable):
         self._ready()
         warn_of_milliseconds(ttl)
         return Election(self, self._native.elect(name, ttl=ttl, hold_max=hold_max))
+
+    def publish_many(
+        self,
+        jobs: Iterable[tuple[Once | Mutex, Any]],
+        send: Callable[[Ticket, Any], R],
+        *,
+        ticket_ttl: Span | None = None,
+        delay: Span | None = None,
+        expires: Span | None = None,
+        wait: Span | None = None,
+        threads: int = THREADS,
+    ) -> list[PublishResult[R]]:
+        """Publishes many `(lock, data)` rows like `Lock.publish`, and returns a result for each row.
+
+        Calls `send(ticket, data)` in this thread for each job that is not queued, running or done. A
+        row that fails does not stop the other rows. If a send takes more than a second, an extra
+        thread continues with the other rows, up to `threads` in total. Pass `threads=1` if `send` is
+        not thread-safe. Returns when all sends have returned. See docs/guides/tickets.md.
+
+        Raises:
+            InvalidArgumentError: An argument other than a row is invalid. Nothing was sent.
+            ClientClosedError: The client was closed.
+        """
+        rows = rows_of_pairs(self, jobs, send, ticket_ttl, delay, expires)
+        send_rows(self, rows, wait, threads)
+        return rows.results()
 
     def adopt(
         self,

@@ -253,6 +253,17 @@ def test_each_invoice_is_charged_once(guide: str, runner: Runner, tmp_path: Path
     assert output.count("is already queued, running or paid") == 4, output
 
 
+@pytest.mark.parametrize("guide", PAYMENTS)
+def test_each_invoice_is_charged_once_in_bulk(guide: str, runner: Runner, tmp_path: Path) -> None:
+    write_modules(guide, runner, tmp_path)
+    program = SCHEDULED.replace("scheduler.py", "bulk_scheduler.py").format(worker=PAYMENTS[guide])
+    output = runner.run(program, tmp_path)
+    assert sorted(re.findall(r"charging invoice (\d+)", output)) == ["42", "43"], output
+    assert re.findall(r"^invoice:42 (\w+)$", output, re.MULTILINE) == ["published", "held", "done"], (
+        output
+    )
+
+
 def test_django_view_commits_under_the_lock(runner: Runner, tmp_path: Path) -> None:
     write_modules("django.md", runner, tmp_path)
     runner.write(DJANGO_MODELS, tmp_path / "shop" / "models.py")

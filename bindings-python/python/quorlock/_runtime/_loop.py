@@ -6,7 +6,7 @@ import asyncio
 import sys
 import threading
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from weakref import ref
 
 from quorlock._environment._platform import after_fork, watch
@@ -14,6 +14,8 @@ from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
 from quorlock._runtime._events import dispatch
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from quorlock._runtime._stopping import Stop
     from quorlock._telemetry._spans import LockTracer
 
@@ -101,14 +103,18 @@ class LoopBridge:
             # never received, the lock must be released here.
             self.native.cancel(number)
             if future.done() and not future.cancelled() and future.exception() is None:
-                _abandon_guard(future.result())
+                _abandon_guards(future.result())
             raise
 
 
-def _abandon_guard(value: object) -> None:
+def _abandon_guards(value: object) -> None:
     if isinstance(value, NativeGuard):
         # No work ran under the guard, so do not complete a run-once job or consume a ticket.
         value.abandon()
+    elif isinstance(value, (tuple, list)):
+        # The progress of a bulk call contains guards.
+        for part in cast("Iterable[object]", value):
+            _abandon_guards(part)
 
 
 def running_loop() -> asyncio.AbstractEventLoop:

@@ -17,6 +17,7 @@ All queues behave in the same way:
 |---|---|
 | The lock is held or the run-once job is done | Publishing returns `None`. |
 | Another publisher is still sending the job | Publishing waits for the outcome of that send. |
+| A bulk call (`..._many`) publishes the job | Its `PublishResult` has the outcome or the error. |
 | Publishing fails | The lock is released immediately. |
 | The job has no ticket | The `unlocked` option decides: `"lock"`, `"fail"` or `"run"`. |
 | The job runs | `Guard.current()` returns its guard. |

@@ -7,9 +7,11 @@ between therefore never leaves a lock that claims a job which does not exist.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, TypeAlias, TypeVar, cast
 
+from quorlock._bulk._rows import NotSent
 from quorlock._operations._sending import naming, naming_ticket_ttl
 from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._quorlock import NativeLock, NativeOnce, seconds_of
@@ -24,7 +26,7 @@ from quorlock.once import Once
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable
 
     from quorlock.async_client import AsyncClient
     from quorlock.async_lock import AsyncMutex
@@ -34,9 +36,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-
-class NotSent(Exception):
-    """The queue has ignored the job, for example because its ID already exists."""
+Outgoing: TypeAlias = tuple[Callable[[str], T], float, float | None]
+"""A job that is about to be sent, as the arguments `send`, `delay` and `expires` of `publish`."""
 
 
 def publish(
@@ -53,14 +54,14 @@ def publish(
     """
     # `send` can run the job, whose errors must keep their argument names.
     with naming("name", "key"), naming_ticket_ttl():
-        lock = key if isinstance(key, Once) else client.mutex(_name_of(key))
+        lock = key if isinstance(key, Once) else client.mutex(mutex_name(key))
         if _is_mock(lock):
             guard = cast("Mutex", lock).try_acquire()
             return None if guard is None else send(guard.detach(ttl).encode())
-        native = lock._client._run(lock._native.publish, ttl, *_clamped(delay, expires), subject=lock)
+        native = lock._client._run(lock._native.publish, ttl, *clamped(delay, expires), subject=lock)
     if native is None:
         return None
-    return Guard(lock._client, native)._send(lambda ticket: _send_blocking(lock._client, ticket, send))
+    return Guard(lock._client, native)._send(lambda ticket: send_blocking(lock._client, ticket, send))
 
 
 async def publish_async(
@@ -73,21 +74,22 @@ async def publish_async(
 ) -> T | None:
     """The asyncio version of `publish`."""
     with naming("name", "key"), naming_ticket_ttl():
-        lock = key if isinstance(key, AsyncOnce) else client.mutex(_name_of(key))
+        lock = key if isinstance(key, AsyncOnce) else client.mutex(mutex_name(key))
         if _is_mock(lock):
             guard = await cast("AsyncMutex", lock).try_acquire()
             return None if guard is None else await send((await guard.detach(ttl)).encode())
         bridge = lock._client._ready()
-        call = lock._native.publish(ttl, *_clamped(delay, expires))
+        call = lock._native.publish(ttl, *clamped(delay, expires))
         native = await bridge.run(call, lock._client._tracer, lock)
     if native is None:
         return None
     return await AsyncGuard(lock._client, native)._send(
-        lambda ticket: _send_async(lock._client, ticket, send)
+        lambda ticket: send_async(lock._client, ticket, send)
     )
 
 
-def _send_blocking(client: Client, ticket: Ticket, send: Callable[[str], T]) -> T:
+def send_blocking(client: Client, ticket: Ticket, send: Callable[[str], T]) -> T:
+    """Calls `send` with the encoded ticket."""
     try:
         return send(ticket.encode())
     except BaseException:
@@ -97,7 +99,8 @@ def _send_blocking(client: Client, ticket: Ticket, send: Callable[[str], T]) -> 
         raise
 
 
-async def _send_async(client: AsyncClient, ticket: Ticket, send: Callable[[str], Awaitable[T]]) -> T:
+async def send_async(client: AsyncClient, ticket: Ticket, send: Callable[[str], Awaitable[T]]) -> T:
+    """The asyncio version of `send_blocking`."""
     try:
         return await send(ticket.encode())
     except NotSent:
@@ -107,7 +110,7 @@ async def _send_async(client: AsyncClient, ticket: Ticket, send: Callable[[str],
         raise
 
 
-def _name_of(key: str) -> str:
+def mutex_name(key: str) -> str:
     """Returns `key`. Rejects a lock object with advice, because a name alone does not stop a repeat."""
     if hasattr(key, "publish"):
         raise invalid(
@@ -123,7 +126,9 @@ def _is_mock(lock: object) -> bool:
     return not isinstance(getattr(lock, "_native", None), (NativeLock, NativeOnce))
 
 
-def _clamped(delay: float, expires: float | None) -> tuple[float, float | None]:
+def clamped(delay: float, expires: float | None) -> tuple[float, float | None]:
+    """Returns a job's delay and expiry in the range that the engine accepts."""
+
     def clamp(seconds: float) -> float:
         return min(max(seconds, 0.0), TTL_MAX_SECONDS)
 

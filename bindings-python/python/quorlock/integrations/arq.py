@@ -36,6 +36,7 @@ from arq.worker import Retry, RetryJob, Worker
 from redis.exceptions import RedisError
 
 from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._bulk._rows import NotSent
 from quorlock._quorlock import seconds_of
 from quorlock._runtime._events import logger
 from quorlock.async_client import AsyncClient
@@ -64,19 +65,23 @@ from quorlock.integrations._jobs import (
 from quorlock.integrations._keys import key_of, name_of
 from quorlock.integrations._publishing import (
     RETRY_TTL,
-    NotSent,
     RetryTtl,
     delayed_job_fields,
     first_ttl,
     offer_retry,
     publish_async,
 )
+from quorlock.integrations._publishing_many import (
+    publish_many_async,
+    reject_row_options,
+    with_arguments,
+)
 from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay, stored_turn
 from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable
     from datetime import datetime
 
     from arq.connections import ArqRedis
@@ -84,10 +89,13 @@ if TYPE_CHECKING:
     from quorlock.async_lock import AsyncLock
     from quorlock.async_once import AsyncOnce
     from quorlock.integrations._keys import Key
+    from quorlock.integrations._publishing import Outgoing
+    from quorlock.integrations._publishing_many import Row
     from quorlock.integrations._requeue import Turn
     from quorlock.options import Span
+    from quorlock.publish_result import PublishResult
 
-__all__ = ["enqueue_locked", "give_back", "locked_job"]
+__all__ = ["enqueue_locked", "enqueue_locked_many", "give_back", "locked_job"]
 
 warn_of_old_version("arq", "0.25")
 
@@ -143,6 +151,54 @@ async def enqueue_locked(
         LockTimeoutError: Another publisher was still sending this job after the client's `wait`.
         QuorumUnavailableError: Too few nodes responded. The job was not enqueued.
     """
+    outgoing = _outgoing(pool, function, args, ticket_ttl, options)
+    try:
+        job = await publish_async(client, key, ticket_ttl, *outgoing)
+        if job is None and await _release_orphan(pool, client, name_of(key)):
+            job = await publish_async(client, key, ticket_ttl, *outgoing)
+    except NotSent:
+        return None
+    return job
+
+
+async def enqueue_locked_many(
+    pool: ArqRedis,
+    client: AsyncClient,
+    jobs: Iterable[Row[AsyncOnce]] | AsyncIterable[Row[AsyncOnce]],
+    function: str,
+    *,
+    ticket_ttl: Span | None = None,
+    **options: Any,
+) -> list[PublishResult[Job]]:
+    """Enqueues many jobs like `enqueue_locked`, and returns a result for each row, in order.
+
+    Args:
+        pool: The arq connection.
+        client: Acquires the locks.
+        jobs: Rows of `(key, args)` or `(key, args, kwargs)`. A row's `kwargs` can contain arq's
+            options. If a job with a row's `_job_id` exists, that row is reported as held.
+        function: The name of a function that is decorated with `locked_job`.
+        ticket_ttl: See `enqueue_locked`.
+        **options: Passed to `pool.enqueue_job` for every job. `_job_id` is not allowed.
+    """
+    reject_row_options(options, "_job_id")
+    queue = options.get("_queue_name") or pool.default_queue_name
+    return await publish_many_async(
+        client,
+        jobs,
+        ticket_ttl,
+        with_arguments(
+            lambda _, args, kwargs: _outgoing(pool, function, args, ticket_ttl, options | kwargs)
+        ),
+        pool.connection_pool.max_connections,
+        functools.partial(_release_orphans, pool, client, queue),
+    )
+
+
+def _outgoing(
+    pool: ArqRedis, function: str, args: Any, ticket_ttl: Span | None, options: dict[str, Any]
+) -> Outgoing[Awaitable[Job]]:
+    """Prepares one job with these options."""
 
     async def send(ticket: str) -> Job:
         given: dict[str, Any] = {**options, FIELD: ticket}
@@ -160,14 +216,7 @@ async def enqueue_locked(
         return job
 
     delay, expires = _delay_of(**options), options.get("_expires")
-    seconds = None if expires is None else seconds_of("_expires", expires)
-    try:
-        job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
-        if job is None and await _release_orphan(pool, client, name_of(key)):
-            job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
-    except NotSent:
-        return None
-    return job
+    return send, delay, None if expires is None else seconds_of("_expires", expires)
 
 
 async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool:
@@ -218,6 +267,22 @@ def _holder_key(resource: str) -> str:
 
 def _text(value: bytes | str) -> str:
     return value.decode() if isinstance(value, bytes) else value
+
+
+async def _release_orphans(
+    pool: ArqRedis, client: AsyncClient, queue: str, keys: list[str]
+) -> list[str]:
+    """Returns the locks that `_release_orphan` has released. Reads all jobs in two round trips."""
+    holders = await pool.mget([_holder_key(key) for key in keys])
+    known = {key: _text(holder) for key, holder in zip(keys, holders, strict=True) if holder}
+    async with pool.pipeline(transaction=False) as pipe:
+        for job_id in known.values():
+            pipe.exists(job_key_prefix + job_id)
+            pipe.zscore(queue, job_id)
+        replies = await pipe.execute()
+    states = zip(known, replies[::2], replies[1::2], strict=True)
+    gone = [key for key, is_known, score in states if not is_known or score is None]
+    return [key for key in gone if await _release_orphan(pool, client, key)]
 
 
 async def _release_orphan(pool: ArqRedis, client: AsyncClient, key: str) -> bool:

@@ -46,6 +46,7 @@ from celery.result import EagerResult
 from celery.utils import uuid
 
 from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._bulk._blocking import THREADS
 from quorlock._runtime._events import logger
 from quorlock.client import Client
 from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
@@ -103,19 +104,23 @@ from quorlock.integrations._publishing import (
     offer_retry,
     publish,
 )
+from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
 from quorlock.integrations._requeue import BACKOFF, check_delay
 from quorlock.once import Once
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from celery import Celery
     from celery.result import AsyncResult
 
     from quorlock.guard import Guard
     from quorlock.integrations._keys import Key
+    from quorlock.integrations._publishing import Outgoing
+    from quorlock.integrations._publishing_many import OutgoingOf, Row
     from quorlock.lock import Lock
     from quorlock.options import Span
+    from quorlock.publish_result import PublishResult
 
 __all__ = ["LockedTask", "PersistentScheduler", "Scheduler", "locked_task", "purge_locked"]
 
@@ -214,22 +219,58 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             LockTimeoutError: Another publisher was still sending this task after the client's `wait`.
             QuorumUnavailableError: Too few nodes responded. The task was not sent.
         """
+        job = self._outgoing(ticket_ttl, options)(key, args, kwargs)
+        return publish(self.quorlock_client, key, ticket_ttl, *job)
+
+    def lock_and_apply_many(
+        self,
+        jobs: Iterable[Row[Once]],
+        *,
+        ticket_ttl: Span | None = None,
+        threads: int = THREADS,
+        **options: Any,
+    ) -> list[PublishResult[AsyncResult]]:
+        """Sends many tasks like `lock_and_apply`, and returns a result for each row, in order.
+
+        Args:
+            jobs: Rows of `(key, args)` or `(key, args, kwargs)`.
+            ticket_ttl: See `lock_and_apply`.
+            threads: See `Client.publish_many`. Eager mode, `producer` and `connection` use one thread.
+            **options: Passed to `apply_async` for every task. `task_id` is not allowed.
+        """
+        reject_row_options(options, "task_id", "args", "kwargs")
+        is_shared = options.get("producer") is not None or options.get("connection") is not None
+        return publish_many(
+            self.quorlock_client,
+            jobs,
+            ticket_ttl,
+            with_arguments(self._outgoing(ticket_ttl, options)),
+            1 if is_shared else threads,
+            is_inline=self.app.conf.task_always_eager,
+        )
+
+    def _outgoing(self, ticket_ttl: Span | None, options: dict[str, Any]) -> OutgoingOf[AsyncResult]:
+        """Returns a function that prepares one task with these options."""
         if "ticket_ttl_max" in options:
             # Celery ignores unknown options.
             raise invalid("options", "cannot contain ticket_ttl_max. Pass that option to Client()")
-        if self.quorlock_key is not None:
-            # Report arguments that produce no valid key here, and not in the worker.
-            self._lock_for(args or (), kwargs or {})
+        headers = options.pop("headers", None) or {}
 
-        def send(ticket: str) -> AsyncResult:
-            fields = {FIELD: ticket, **delayed_job_fields(ticket, ticket_ttl, delay)}
-            headers = {**(options.pop("headers", None) or {}), **fields}
-            sent: AsyncResult = self.apply_async(args, kwargs, headers=headers, **options)
-            self._store_ticket(sent, ticket)
-            return sent
+        def prepare(_: object, args: Any, kwargs: Any) -> Outgoing[AsyncResult]:
+            if self.quorlock_key is not None:
+                # Report arguments that produce no valid key here, and not in the worker.
+                self._lock_for(args or (), kwargs or {})
+            delay = delay_of(self.app, options)
 
-        delay, expires = delay_of(self.app, options), expires_after(self, options)
-        return publish(self.quorlock_client, key, ticket_ttl, send, delay, expires)
+            def send(ticket: str) -> AsyncResult:
+                fields = {**headers, FIELD: ticket, **delayed_job_fields(ticket, ticket_ttl, delay)}
+                sent: AsyncResult = self.apply_async(args, kwargs, headers=fields, **options)
+                self._store_ticket(sent, ticket)
+                return sent
+
+            return send, delay, expires_after(self, options)
+
+        return prepare
 
     def give_back(self, task: AsyncResult | str | Mapping[str, Any]) -> bool:
         """Releases the lock of a task that will not run, such as a purged task. Works in any process.

@@ -54,6 +54,7 @@ from dramatiq.middleware import (
 )
 
 from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._bulk._blocking import THREADS
 from quorlock._holding import _scopes
 from quorlock._runtime._events import logger
 from quorlock.client import Client
@@ -87,6 +88,7 @@ from quorlock.integrations._publishing import (
     offer_retry,
     publish,
 )
+from quorlock.integrations._publishing_many import publish_many
 from quorlock.integrations._requeue import (
     BACKOFF,
     check_delay,
@@ -96,16 +98,26 @@ from quorlock.integrations._requeue import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from contextvars import Token
 
     from dramatiq import Actor, Broker
     from dramatiq.broker import MessageProxy
 
+    from quorlock.integrations._publishing import Outgoing
     from quorlock.integrations._requeue import Turn
     from quorlock.once import Once
     from quorlock.options import Span
+    from quorlock.publish_result import PublishResult
 
-__all__ = ["NotLockedError", "QuorlockMiddleware", "flush_locked", "give_back", "send_locked"]
+__all__ = [
+    "NotLockedError",
+    "QuorlockMiddleware",
+    "flush_locked",
+    "give_back",
+    "send_locked",
+    "send_locked_many",
+]
 
 warn_of_old_version("dramatiq", "1.17")
 
@@ -160,6 +172,39 @@ def send_locked(
         LockTimeoutError: Another publisher was still sending this message after the client's `wait`.
         QuorumUnavailableError: Too few nodes responded. The message was not sent.
     """
+    return publish(client, key, ticket_ttl, *_outgoing(client, message, ticket_ttl, delay, broker))
+
+
+def send_locked_many(
+    client: Client,
+    jobs: Iterable[tuple[str | Once, Message[Any]]],
+    *,
+    ticket_ttl: Span | None = None,
+    delay: int | None = None,
+    broker: Broker | None = None,
+    threads: int = THREADS,
+) -> list[PublishResult[Message[Any]]]:
+    """Sends many `(key, message)` rows like `send_locked`, and returns a result for each row, in order.
+
+    See `Client.publish_many` for `threads`, and `send_locked` for the other arguments.
+    """
+
+    def prepare(row: Any) -> Outgoing[Message[Any]]:
+        if len(row) != 2 or not isinstance(row[1], Message):
+            raise invalid("jobs", "each row must be (key, message), such as (lock, actor.message(42))")
+        return _outgoing(client, row[1], ticket_ttl, delay, broker)
+
+    return publish_many(client, jobs, ticket_ttl, prepare, threads)
+
+
+def _outgoing(
+    client: Client,
+    message: Message[Any],
+    ticket_ttl: Span | None,
+    delay: int | None,
+    broker: Broker | None,
+) -> Outgoing[Message[Any]]:
+    """Prepares one message with these options."""
     target = broker or _broker_of(message)
     if not _has(target, QuorlockMiddleware):
         raise invalid(
@@ -176,7 +221,7 @@ def send_locked(
         fields = {FIELD: ticket, **delayed_job_fields(ticket, ticket_ttl, (delay or 0) / 1000)}
         return target.enqueue(message.copy(options=fields), delay=delay)
 
-    return publish(client, key, ticket_ttl, send, (delay or 0) / 1000, _expires_after(target, message))
+    return send, (delay or 0) / 1000, _expires_after(target, message)
 
 
 def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> bool:

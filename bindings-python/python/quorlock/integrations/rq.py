@@ -41,6 +41,7 @@ from rq.scheduler import RQScheduler
 from rq.utils import parse_timeout
 
 from quorlock._arguments._mistakes import warn_of_old_version
+from quorlock._bulk._blocking import THREADS
 from quorlock._runtime._events import logger
 from quorlock._runtime._process import flush_events
 from quorlock.client import Client
@@ -74,7 +75,14 @@ from quorlock.integrations._jobs import (
     job_scope,
 )
 from quorlock.integrations._keys import key_of, name_of
-from quorlock.integrations._publishing import RETRY_TTL, RetryTtl, first_ttl, offer_retry, publish
+from quorlock.integrations._publishing import (
+    RETRY_TTL,
+    RetryTtl,
+    first_ttl,
+    offer_retry,
+    publish,
+)
+from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
 from quorlock.integrations._requeue import (
     BACKOFF_WHOLE_SECONDS,
     check_delay,
@@ -92,11 +100,14 @@ if TYPE_CHECKING:
     from rq import Queue
 
     from quorlock.integrations._keys import Key, KeyOfCall
+    from quorlock.integrations._publishing import Outgoing
+    from quorlock.integrations._publishing_many import OutgoingOf, Row
     from quorlock.integrations._requeue import Turn
     from quorlock.lock import Lock
     from quorlock.options import Span
+    from quorlock.publish_result import PublishResult
 
-__all__ = ["enqueue_locked", "give_back", "locked_job"]
+__all__ = ["enqueue_locked", "enqueue_locked_many", "give_back", "locked_job"]
 
 warn_of_old_version("rq", "2.4")
 
@@ -165,33 +176,77 @@ def enqueue_locked(
         LockTimeoutError: Another publisher was still sending this job after the client's `wait`.
         QuorumUnavailableError: Too few nodes responded. The job was not enqueued.
     """
+    outgoing = _outgoing(queue, function, options)(key, args, kwargs)
+    job = publish(client, key, ticket_ttl, *outgoing)
+    if job is None and _release_orphan(queue, client, name_of(key)):
+        job = publish(client, key, ticket_ttl, *outgoing)
+    return job
+
+
+def enqueue_locked_many(
+    queue: Queue,
+    client: Client,
+    jobs: Iterable[Row[Once]],
+    function: Callable[..., object],
+    *,
+    ticket_ttl: Span | None = None,
+    threads: int = THREADS,
+    **options: Any,
+) -> list[PublishResult[Job]]:
+    """Enqueues many jobs like `enqueue_locked`, and returns a result for each row, in order.
+
+    Args:
+        queue: The queue for the jobs.
+        client: Acquires the locks.
+        jobs: Rows of `(key, args)` or `(key, args, kwargs)`.
+        function: A function that is decorated with `locked_job`.
+        ticket_ttl: See `enqueue_locked`.
+        threads: See `Client.publish_many`. A `pipeline` and `is_async=False` use one thread.
+        **options: Passed to `queue.enqueue` for every job. `job_id` is not allowed.
+    """
+    reject_row_options(options, "job_id", "args", "kwargs")
+    return publish_many(
+        client,
+        jobs,
+        ticket_ttl,
+        with_arguments(_outgoing(queue, function, options)),
+        threads if options.get("pipeline") is None else 1,
+        is_inline=not queue.is_async,
+        release_orphans=functools.partial(_release_orphans, queue, client),
+    )
+
+
+def _outgoing(
+    queue: Queue, function: Callable[..., object], options: dict[str, Any]
+) -> OutgoingOf[Job]:
+    """Returns a function that prepares one job with these options."""
     if callable(function) and not hasattr(function, _LOCKED):
         raise invalid("function", "is not decorated with locked_job, so no worker would adopt its lock")
-    if (declared_lock := getattr(function, _LOCK_FOR, None)) is not None:
-        owner = (function.__self__,) if inspect.ismethod(function) else ()
-        # Report arguments that produce no valid key here, and not in the worker.
-        declared_lock((*owner, *args), kwargs or {})
-    if isinstance(key, Once) and options.get("repeat") is not None:
-        raise invalid("repeat", "cannot be used with a run-once lock. Pass the name of a mutex instead")
+    declared_lock = getattr(function, _LOCK_FOR, None)
+    owner = (function.__self__,) if inspect.ismethod(function) else ()
     meta = options.pop("meta", None) or {}
     expires = parse_timeout(options.get("ttl"))
 
-    def send(ticket: str) -> Job:
-        job = queue.enqueue(
-            function, args=args, kwargs=kwargs or {}, meta={**meta, FIELD: ticket}, **options
-        )
-        # The job is enqueued, so an error here must not be reported as a failure to enqueue.
-        with contextlib.suppress(Exception):
-            _store_ticket(options.get("pipeline") or queue.connection, job.id, ticket)
-        return job
+    def prepare(key: object, args: Any, kwargs: Any) -> Outgoing[Job]:
+        if declared_lock is not None:
+            # Report arguments that produce no valid key here, and not in the worker.
+            declared_lock((*owner, *args), kwargs or {})
+        if isinstance(key, Once) and options.get("repeat") is not None:
+            text = "cannot be used with a run-once lock. Pass the name of a mutex instead"
+            raise invalid("repeat", text)
 
-    def enqueue() -> Job | None:
-        return publish(client, key, ticket_ttl, send, expires=expires)
+        def send(ticket: str) -> Job:
+            job = queue.enqueue(
+                function, args=args, kwargs=kwargs or {}, meta={**meta, FIELD: ticket}, **options
+            )
+            # The job is enqueued, so an error here must not be reported as a failure to enqueue.
+            with contextlib.suppress(Exception):
+                _store_ticket(options.get("pipeline") or queue.connection, job.id, ticket)
+            return job
 
-    job = enqueue()
-    if job is None and _release_orphan(queue, client, name_of(key)):
-        job = enqueue()
-    return job
+        return send, 0.0, expires
+
+    return prepare
 
 
 def give_back(queue: Queue, client: Client, job: Job | str) -> bool:
@@ -230,6 +285,18 @@ def _ticket_key(job_id: str) -> str:
 
 def _holder_key(resource: str) -> str:
     return f"rq:{FIELD}_holder:{resource}"
+
+
+def _release_orphans(queue: Queue, client: Client, keys: list[str]) -> list[str]:
+    """Returns the locks that `_release_orphan` has released. Reads all jobs in two round trips."""
+    holders: Any = queue.connection.mget([_holder_key(key) for key in keys])
+    known = {key: holder.decode() for key, holder in zip(keys, holders, strict=True) if holder}
+    with queue.connection.pipeline(transaction=False) as pipe:
+        for job_id in known.values():
+            pipe.hget(queue.job_class.key_for(job_id), "status")
+        statuses = zip(known, pipe.execute(), strict=True)
+    ended = [key for key, status in statuses if status is None or status.decode() in _ENDED]
+    return [key for key in ended if _release_orphan(queue, client, key)]
 
 
 def _release_orphan(queue: Queue, client: Client, key: str) -> bool:

@@ -1,0 +1,1 @@
+"""Publishes many jobs in one call. The engine acquires their locks, and this package sends them."""
