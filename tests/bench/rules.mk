@@ -14,7 +14,7 @@ export QUORLOCK_VALKEY_SERVER := $(QUORLOCK_SERVER_UNDER_TEST)
 $(info server: $(shell '$(QUORLOCK_SERVER_UNDER_TEST)' --version))
 endif
 
-BENCHMARKS := bench-engine bench-node bench-python bench-c bench-overhead-node bench-overhead-python bench-jobs-node bench-jobs-python bench-limits bench-fleet bench-billing
+BENCHMARKS := bench-engine bench-node bench-python bench-c bench-overhead-node bench-overhead-python bench-jobs bench-limits bench-fleet bench-billing
 $(BENCHMARKS): export QUORLOCK_LONG := 1
 
 # Benchmarks ignore installed servers, so that their results stay comparable. Only bench-engine also measures Redis.
@@ -77,17 +77,11 @@ bench-overhead-node: release-node | $(SERVERS)
 bench-overhead-python: bench-wheel
 	PYTHONPATH=target/bench/wheel/site .venv/bin/python3 tests/bench/python/overhead.py
 
-# ARGS is the number of jobs and of rounds, e.g. make bench-jobs ARGS="200 1".
-.PHONY: bench-jobs bench-jobs-node bench-jobs-python
-bench-jobs: bench-jobs-node bench-jobs-python ## Measure the cost of a lock from publishing a job to completing it, in BullMQ and Celery
-
-bench-jobs-node: release-node | $(SERVERS)
-	$(IN_NODE) node scripts/native.mjs release
-	node tests/bench/node/jobs.mjs $(ARGS)
-	$(IN_NODE) node scripts/native.mjs
-
-bench-jobs-python: bench-wheel | $(SERVERS)
-	PYTHONPATH="$(CURDIR)/target/bench/wheel/site" .venv/bin/python3 tests/bench/python/jobs.py $(ARGS)
+# Publishing and running jobs, e.g. make bench-jobs ARGS="--row 'pass, 3 servers'".
+.PHONY: bench-jobs
+bench-jobs: $(NODE_MODULES) $(PYTHON_TOOLS) $(call UNLESS_PACKAGES,package-node bench-wheel) | $(SERVERS) ## Compare publishing and running jobs in BullMQ and Celery with their targets (ARGS=--help)
+	.venv/bin/python3 tests/bench/compare/jobs.py --node '$(or $(BENCH_PACKAGES),target/npm)' \
+		--python '$(or $(BENCH_PACKAGES),target/bench/wheel)' $(ARGS)
 
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 

@@ -16,7 +16,7 @@ import sys
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/support/python"))
 
@@ -28,7 +28,10 @@ from rows import Row, rows_of
 from runner import Runner
 
 if TYPE_CHECKING:
+    from job_rows import JobRow
     from results import Result
+
+_Row = TypeVar("_Row", Row, "JobRow")
 
 #: The default duration of a run with all rows.
 SECONDS = {"node": 220, "python": 220, "c": 52}
@@ -67,7 +70,7 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def select_rows(rows: list[Row], patterns: list[str] | None) -> list[Row]:
+def select_rows(rows: list[_Row], patterns: list[str] | None) -> list[_Row]:
     """Returns the rows that match one of the patterns, or all rows if there are no patterns."""
     selected = set() if patterns else set(rows)
     for pattern in patterns or []:

@@ -39,10 +39,18 @@ class Network:
         self._relay = stack.enter_context(closing(Process("the relay", Program(command))))
         self._relay_ports = [int(port) for port in self._relay.receive()]
 
-    def prepare(self, servers: int, round_trip_ms: float) -> tuple[list[str], float]:
-        """Sets the latency, and returns the URLs and the measured time of a `PING` in milliseconds."""
-        if round_trip_ms:
+    def prepare(
+        self, servers: int, round_trip_ms: float, *, calibrates: bool = True
+    ) -> tuple[list[str], float]:
+        """Sets the latency, and returns the URLs and the measured time of a `PING` in milliseconds.
+
+        Without calibration, the relay adds `round_trip_ms` to the time that a request takes anyway.
+        """
+        if round_trip_ms and calibrates:
             ports, ping_us = self._relay_ports, self._calibrate(round_trip_ms * 1000)
+        elif round_trip_ms:
+            self.set_delay(round_trip_ms * 1000)
+            ports, ping_us = self._relay_ports, _ping_us(self._relay_ports[0])
         else:
             ports = [server.port for server in self.servers]
             ping_us = _ping_us(ports[0])
