@@ -624,6 +624,8 @@ const LOOPS: Record<
       .mutex('held')
       .tryAcquire()
       .then(() => later(100)),
+  'locks in bulk': (client, _, turn) =>
+    client.publishMany([{ lock: client.mutex(`bulk:${turn}`), data: 100 }], (_, ms) => later(ms)),
   'a lock with @Locked()': (_, service) => service.run(() => later(100)),
 }
 for (const [name, step] of Object.entries(LOOPS)) {

@@ -7,8 +7,16 @@
 
 import { AsyncResource } from 'node:async_hooks'
 
-import { connect, NativeAsked, type NativeClient, type NativeGuard } from '../native/index.js'
+import {
+  connect,
+  NativeAsked,
+  type NativeBulkPublisher,
+  type NativeClient,
+  type NativeGuard,
+  type NativeTerms,
+} from '../native/index.js'
 import { bridge, call, listen } from './bridge.js'
+import { Bulk, type Sender } from './bulk.js'
 import { provideCredentials, type CredentialsProvider } from './credentials.js'
 import { Election, type ElectOptions } from './election.js'
 import { errorOf, invalid } from './errors.js'
@@ -34,6 +42,13 @@ import {
   type AdoptOptions,
   type ClientOptions,
 } from './options.js'
+import {
+  ticketTerms,
+  type PublishingOptions,
+  type PublishJob,
+  type PublishResult,
+  type SendMany,
+} from './publishing.js'
 import type * as RedisClients from './redis-clients/client-options.js'
 import type { BreakReport, Health, Inspection, Listing, LockEvent, Stats } from './reports.js'
 import { RwLock } from './rwlock.js'
@@ -248,6 +263,53 @@ export class Client {
   }
 
   /**
+   * Publishes many jobs, each like {@link Once.publish} or {@link Lock.publish}. It skips the jobs that are queued,
+   * running or done with a few reads for every 2,000 jobs, and calls `send` concurrently for the other jobs, in any order.
+   *
+   * ```ts
+   * const jobs = orders.map((order) => ({ lock: client.once(`payment:${order.id}`, 604_800_000), data: order }))
+   * const results = await client.publishMany(jobs, (ticket, order) => queue.send({ order, ticket: ticket.encode() }))
+   * ```
+   *
+   * A job that is invalid, or whose `send` throws, fails without affecting the other jobs. If a `send` is still running
+   * after the lock's TTL, its job fails with `LockTimeoutError`, but can still reach the queue. If any job fails, the
+   * call emits the warning `QUORLOCK_PUBLISH_FAILED` once.
+   *
+   * @param jobs an iterable or async iterable, which is read in batches. If it throws, the jobs that were already read
+   *   are finished, and then the error is passed through. All locks must belong to this client.
+   * @returns one result for each job, in the order of `jobs`
+   * @throws {AbortError} if `acquire.signal` is aborted. Sends that have already started continue.
+   * @throws {InvalidArgumentError | ClientClosedError}
+   */
+  publishMany<D, T>(
+    jobs: Iterable<PublishJob<D>> | AsyncIterable<PublishJob<D>>,
+    send: SendMany<D, T>,
+  ): Promise<PublishResult<T>[]>
+  publishMany<D, T>(
+    jobs: Iterable<PublishJob<D>> | AsyncIterable<PublishJob<D>>,
+    options: PublishingOptions | undefined,
+    send: SendMany<D, T>,
+  ): Promise<PublishResult<T>[]>
+  async publishMany<D, T>(
+    jobs: Iterable<PublishJob<D>> | AsyncIterable<PublishJob<D>>,
+    first: PublishingOptions | SendMany<D, T> | undefined,
+    second?: SendMany<D, T>,
+  ): Promise<PublishResult<T>[]> {
+    const [options, send] = input.workOf<PublishingOptions, SendMany<D, T>>(
+      'publish.send',
+      first,
+      second,
+    )
+    const terms = ticketTerms(options, true)
+    const sender: Sender<PublishJob<D>, T> = {
+      keys: ['lock', 'data'],
+      prepare: () => terms,
+      send: ({ data }, guard) => guard.sendOffered((ticket) => send(ticket, data)),
+    }
+    return new Bulk(sender, options?.acquire, this).run(jobs)
+  }
+
+  /**
    * Takes over the lock of a ticket from {@link Lock.publish} or {@link Guard.detach}. If several callers adopt the same
    * ticket, only one succeeds.
    *
@@ -359,8 +421,7 @@ export class Client {
       },
       { signal, operation: 'break_lock', resource: checked },
     )
-    const code = 'QUORLOCK_BREAK_FORCED'
-    if (report.warning !== null) this.#warnings.warn(code, code, report.warning, 0)
+    if (report.warning !== null) this.warn('QUORLOCK_BREAK_FORCED', report.warning)
     return report
   }
 
@@ -492,6 +553,18 @@ export class Client {
   /** @internal Returns whether `owner` has an event listener. */
   isObservedBy(owner: object): boolean {
     return this.#observers?.has(owner) === true
+  }
+
+  /** @internal Starts the engine's side of a bulk call. */
+  bulkPublisher(terms: NativeTerms | undefined): NativeBulkPublisher {
+    const made = this.#native.bulkPublisher(terms)
+    if ('code' in made) throw errorOf(made)
+    return made
+  }
+
+  /** @internal Emits a warning of this client, even if it repeats an earlier one. */
+  warn(code: string, message: string): void {
+    this.#warnings.warn(code, code, message, 0)
   }
 
   /** @internal Warns that a job was sent, but the nodes did not give its lock the ticket's TTL. */

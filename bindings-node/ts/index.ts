@@ -30,7 +30,14 @@ export { Mutex } from './mutex.js'
 export { Once } from './once.js'
 export type { BreakLockOptions, LocksOptions } from './operator-options.js'
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js'
-export type { PublishingOptions, Send, TicketOptions } from './publishing.js'
+export type {
+  PublishingOptions,
+  PublishJob,
+  PublishResult,
+  Send,
+  SendMany,
+  TicketOptions,
+} from './publishing.js'
 export type {
   BreakReport,
   Fault,

@@ -182,6 +182,11 @@ export abstract class Lock<Options extends AcquireOptions> {
     return #native in this
   }
 
+  /** @internal The client that created this lock. */
+  get createdBy(): Client {
+    return this.#client
+  }
+
   /** @internal The first step of `publish`. Call {@link Guard.sendOffered} on the result. */
   async acquireToPublish(options: PublishingOptions<Options> | undefined): Promise<Guard | null> {
     const ticket = ticketTerms(options, true)

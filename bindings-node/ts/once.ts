@@ -119,6 +119,11 @@ export class Once {
     return guard === null ? null : guard.sendOffered(send)
   }
 
+  /** @internal The client that created this lock. */
+  get createdBy(): Client {
+    return this.#client
+  }
+
   /** @internal The first step of `publish`. Call {@link Guard.sendOffered} on the result. */
   async acquireToPublish(options: PublishingOptions | undefined): Promise<Guard | null> {
     const ticket = ticketTerms(options, true)

@@ -2,6 +2,8 @@
 
 import type { NativeTicketOptions } from '../native/index.js'
 import * as input from './input.js'
+import type { Mutex } from './mutex.js'
+import type { Once } from './once.js'
 import type { AcquireOptions } from './options.js'
 import type { Ticket } from './ticket.js'
 
@@ -26,6 +28,48 @@ export interface PublishingOptions<Options = AcquireOptions> extends TicketOptio
 
 /** A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job. */
 export type Send<T> = (ticket: Ticket) => T | PromiseLike<T>
+
+/** One job of {@link Client.publishMany}. */
+export interface PublishJob<D> {
+  /** The run-once lock or the mutex that the job carries to its worker. */
+  readonly lock: Mutex | Once
+  /** The value that is passed to `send`. */
+  readonly data: D
+}
+
+/** A {@link Send} function for {@link Client.publishMany}. It also receives the `data` of the job. */
+export type SendMany<D, T> = (ticket: Ticket, data: D) => T | PromiseLike<T>
+
+/**
+ * The outcome of one job of a bulk call. `name` is the name of the job's lock, or `null` if the job has no valid lock.
+ *
+ * - `published`: the job was sent. `value` is the result of sending it.
+ * - `held`: the job was not sent, because a job with this lock is queued or running.
+ * - `done`: the job was not sent, because its run-once lock is done.
+ * - `failed`: `error` has the reason. Publish the job again later.
+ */
+export type PublishResult<T> =
+  | {
+      readonly name: string
+      readonly status: 'published'
+      readonly value: T
+      readonly error: undefined
+    }
+  | {
+      readonly name: string
+      readonly status: 'held' | 'done'
+      readonly value: undefined
+      readonly error: undefined
+    }
+  | {
+      readonly name: string | null
+      readonly status: 'failed'
+      readonly value: undefined
+      readonly error: unknown
+    }
+
+/** @internal Thrown by a send whose queue ignored the job as a duplicate, so that the lock is released. */
+export class AlreadyQueuedError extends Error {}
 
 const TICKET_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'delayMs'])
 const ACQUIRING_OPTIONS: ReadonlySet<string> = new Set([...TICKET_OPTIONS, 'acquire'])

@@ -9,6 +9,7 @@ import { randomUUID } from 'node:crypto'
 
 import type { Job, JobsOptions } from 'bullmq'
 
+import { Bulk, type Sender } from '../bulk.js'
 import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
@@ -16,7 +17,7 @@ import { TTL_MAX_MS } from '../option-types.js'
 import type { AcquireOptions } from '../options.js'
 import type { Mutex } from '../mutex.js'
 import type { Once } from '../once.js'
-import type { TicketOptions } from '../publishing.js'
+import { AlreadyQueuedError, type PublishResult, type TicketOptions } from '../publishing.js'
 import type { Ticket } from '../ticket.js'
 import { checkMethods } from './arguments.js'
 import { isOnce } from './key.js'
@@ -25,7 +26,7 @@ import { trackPublished } from './removed-jobs.js'
 import { kindOf, DEFAULT_QUEUE_WAIT_MS, type Locked } from './locked-data.js'
 import { recordOwner, markedOptions } from './ownership.js'
 
-/** Options of {@link addLocked} and {@link addWithGuard}. */
+/** Options of {@link addLocked}, {@link addLockedBulk} and {@link addWithGuard}. */
 export interface PublishOptions {
   /**
    * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
@@ -86,7 +87,8 @@ export async function addLocked<T extends object>(
 ): Promise<Job<Locked<T>> | null> {
   const expected = 'a lock such as client.once(name, retentionMs) or client.mutex(name)'
   checkMethods('mutex', lock, [isOnce(lock) ? 'publish' : 'tryAcquire'], expected)
-  checkJob(queue, name, data)
+  checkQueue(queue)
+  checkJob(name, data)
   checkOptions(options)
   const { acquire } = options
   if ('tryAcquire' in lock && isOlderCopy(lock)) {
@@ -101,6 +103,66 @@ export async function addLocked<T extends object>(
   const send = (ticket: Ticket): Promise<Job<Locked<T>>> =>
     add(queue, guard, ticket, name, data, options)
   return guard.sendOffered(send).catch(nullIfIgnored)
+}
+
+/** One job of {@link addLockedBulk}. It has the properties of a job for BullMQ's `addBulk`, and a lock. */
+export interface BulkJob<T> {
+  /** The run-once lock or the mutex that the job carries to its worker. */
+  readonly lock: Mutex | Once
+  /** The job's name in BullMQ. */
+  readonly name: string
+  /** The job's data. The lock is added as `data.quorlock`. */
+  readonly data: T
+  /** The job's BullMQ options. They take precedence over the `job` option of the call. */
+  readonly opts?: JobsOptions | undefined
+}
+
+/**
+ * Publishes many jobs, each like {@link addLocked}. It skips the jobs that are queued, running or done with a few reads
+ * for every 2,000 jobs, and adds the other jobs concurrently, in any order.
+ *
+ * ```ts
+ * const jobs = orders.map((order) => ({ lock: client.once(`payment:${order.id}`, 604_800_000), name: 'charge', data: order }))
+ * for (const { name, status } of await addLockedBulk(queue, jobs)) console.log(name, status)
+ * ```
+ *
+ * A job that is invalid, or that BullMQ rejects, fails without affecting the other jobs. If `queue.add` is still running
+ * after the lock's TTL, its job fails with `LockTimeoutError`, but can still reach the queue. If any job fails, the call
+ * emits the warning `QUORLOCK_PUBLISH_FAILED` once.
+ *
+ * @param jobs an iterable or async iterable, which is read in batches. If it throws, the jobs that were already read are
+ *   finished, and then the error is passed through. All locks must belong to the same client.
+ * @returns one result for each job, in the order of `jobs`. The `value` of a published job is BullMQ's `Job`. A job that
+ *   BullMQ ignores because of its `jobId` or `deduplication` id is `held`.
+ * @throws {AbortError} if `acquire.signal` is aborted. Calls of `queue.add` that have already started continue.
+ * @throws {InvalidArgumentError | ClientClosedError}
+ */
+export async function addLockedBulk<T extends object>(
+  queue: LockedQueue<T>,
+  jobs: Iterable<BulkJob<T>> | AsyncIterable<BulkJob<T>>,
+  options: PublishOptions & { readonly acquire?: AcquireOptions | undefined } = {},
+): Promise<PublishResult<Job<Locked<T>>>[]> {
+  checkQueue(queue)
+  checkOptions(options)
+  // BullMQ's getter copies the options on every read.
+  const defaults = { defaultJobOptions: queue.defaultJobOptions }
+  const optionsOf = ({ opts }: BulkJob<T>): PublishOptions =>
+    opts === undefined ? options : { ttlMs: options.ttlMs, job: { ...options.job, ...opts } }
+  const sender: Sender<BulkJob<T>, Job<Locked<T>>> = {
+    keys: ['lock', 'name', 'data', 'opts'],
+    prepare(job) {
+      checkJob(job.name, job.data)
+      const opts: unknown = job.opts
+      if (opts !== undefined && typeof opts !== 'object')
+        throw invalid('opts', `must be an object, but is ${input.kind(opts)}`)
+      const own = optionsOf(job)
+      if (own !== options) checkOptions(own)
+      return ticketOptions(defaults, own, isOnce(job.lock))
+    },
+    send: (job, guard) =>
+      guard.sendOffered((ticket) => add(queue, guard, ticket, job.name, job.data, optionsOf(job))),
+  }
+  return new Bulk(sender, options.acquire).run(jobs)
 }
 
 /**
@@ -121,7 +183,8 @@ export async function addWithGuard<T extends object>(
 ): Promise<Job<Locked<T>> | null> {
   checkMethods('guard', guard, ['detach'], 'the Guard of a held lock')
   try {
-    checkJob(queue, name, data)
+    checkQueue(queue)
+    checkJob(name, data)
     checkOptions(options)
   } catch (error) {
     // The caller no longer owns the guard. Without a release, the lock would be renewed until `holdMaxMs`.
@@ -133,11 +196,8 @@ export async function addWithGuard<T extends object>(
   return publishGuard(guard, ticketOptions(queue, options, guard.isOnce), send).catch(nullIfIgnored)
 }
 
-/** Makes `publish` release the lock of a job that BullMQ ignored as a duplicate. */
-class IgnoredError extends Error {}
-
 function nullIfIgnored(error: unknown): null {
-  if (error instanceof IgnoredError) return null
+  if (error instanceof AlreadyQueuedError) return null
   throw error
 }
 
@@ -159,7 +219,7 @@ async function add<T extends object>(
     publication,
     ...queueField,
     ...ttlField,
-    ...kindOf(guard),
+    ...(ticket.isOnce ? undefined : kindOf(guard)),
   }
   const jobOptions =
     queueField === undefined ? options.job : markedOptions(options.job, publication)
@@ -168,7 +228,7 @@ async function add<T extends object>(
     // `add` also returns a job if it ignored a duplicate, so read the job back. A missing job has already finished.
     const stored = await queue.getJob(job.id ?? '')
     if (stored !== undefined && stored.data.quorlock?.publication !== publication)
-      throw new IgnoredError()
+      throw new AlreadyQueuedError()
   }
   trackPublished(queue, job.id ?? '', guard.client, ticket)
   if (queueField !== undefined) recordOwner(job)
@@ -189,8 +249,11 @@ function queueOf(queue: object): { readonly queue: string } | undefined {
   return typeof name === 'string' && qualifiedName !== undefined ? { queue: name } : undefined
 }
 
-function checkJob(queue: unknown, name: unknown, data: unknown): void {
+function checkQueue(queue: unknown): void {
   checkMethods('queue', queue, ['add', 'getJob'], 'a BullMQ Queue')
+}
+
+function checkJob(name: unknown, data: unknown): void {
   input.string('name', name)
   if (typeof data === 'object' && data !== null && !Array.isArray(data)) return
   throw invalid('data', 'must be an object, because the lock is stored in data.quorlock')

@@ -10,6 +10,7 @@ export function encodeCall(handle: number, method: string, args: unknown[]): str
 /** Converts `NaN` and the infinities to strings. JSON would turn them into `null`, which the engine treats as unset. */
 function encodeNonFinite(value: unknown): unknown {
   if (typeof value === 'number') return Number.isFinite(value) ? value : String(value)
+  if (Array.isArray(value)) return value.map(encodeNonFinite)
   if (
     typeof value !== 'object' ||
     value === null ||

@@ -20,6 +20,7 @@ import type * as Threadless from './threadless.js'
 
 export {
   NativeAsked,
+  NativeBulkPublisher,
   NativeClient,
   NativeElection,
   NativeFence,

@@ -31,6 +31,7 @@ export class NativeFence extends Remote {}
 export class NativeElection extends Remote {}
 export class NativeSchedule extends Remote {}
 export class NativeAsked extends Remote {}
+export class NativeBulkPublisher extends Remote {}
 
 export const CLASSES: Readonly<Record<string, typeof Remote>> = {
   NativeClient,
@@ -39,6 +40,7 @@ export const CLASSES: Readonly<Record<string, typeof Remote>> = {
   NativeElection,
   NativeSchedule,
   NativeAsked,
+  NativeBulkPublisher,
 }
 
 /** Defines the methods that the module describes on the proxy classes. */

@@ -158,8 +158,9 @@ export class Session implements CallTarget, EngineListener {
     return this.#toProxy(JSON.parse(result))
   }
 
-  /** Returns a proxy if `value` refers to an engine object, and `value` otherwise. Handle 0 means `undefined`. */
+  /** Returns a proxy if `value` refers to an engine object, and converts arrays too. Handle 0 means `undefined`. */
   #toProxy(value: unknown): unknown {
+    if (Array.isArray(value)) return value.map((item) => this.#toProxy(item))
     if (typeof value !== 'object' || value === null || !('$' in value)) return value
     const { $: handle, class: name } = value as { $: number; class: string }
     if (handle === 0) return undefined
