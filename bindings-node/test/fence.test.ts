@@ -8,9 +8,10 @@ import { setImmediate } from 'node:timers/promises'
 
 import { Database } from 'node-sqlite3-wasm'
 import { AlreadyDoneError, Client, LeaseLostError, type FenceOptions, type Guard } from 'quorlock'
-import { lockedProcessor } from 'quorlock/bullmq'
+import { addLocked, lockedProcessor } from 'quorlock/bullmq'
 
 import { memory } from './nodes.js'
+import { captureWarnings } from './process-warnings.js'
 
 const VECTORS = JSON.parse(
   readFileSync(resolve(__dirname, '../../../tests/vectors/sql.json'), 'utf8'),
@@ -64,6 +65,36 @@ for (const { id, row } of VECTORS.done) {
     assert.deepEqual(names('quorlock_fences'), VECTORS.fences[0]?.rows)
   })
 }
+
+test("a repeat of a job's own run-once name completes the job without a warning", async (t) => {
+  const warnings = captureWarnings(t, 'QUORLOCK_ALREADY_DONE')
+  const { client, execute } = setUp(t)
+  const queue = {
+    add: (_: string, data: object) => Promise.resolve({ data, opts: {} } as never),
+    getJob: () => Promise.resolve(undefined),
+  }
+  const once = (name: string) => client.once(name, 60_000)
+  const cases = [
+    { published: once('a'), fence: { done: 'a' }, warns: false },
+    { published: once('b'), fence: { unlessDone: 'b' }, warns: false },
+    { key: once('c'), fence: { done: 'c' }, warns: false },
+    { published: client.mutex('account'), key: once('d'), fence: { done: 'd' }, warns: false },
+    { published: once('e'), fence: { done: 'e:step' }, warns: true },
+    { published: client.mutex('f'), fence: { done: 'f' }, warns: true },
+  ]
+  for (const { published, key, fence, warns } of cases) {
+    const done = fence.done ?? fence.unlessDone
+    await client.mutex('earlier').using((guard) => guard.fence(execute, { dialect, done }))
+    const before = warnings().length
+    const job = published ? await addLocked(queue, published, 'pay', {}) : { data: {} }
+    const work = async (_: unknown, guard: Guard) => {
+      await guard.fence(execute, { dialect, ...fence })
+      return 'repeated'
+    }
+    assert.equal(await lockedProcessor(client, work, { key: () => key })(job as never), undefined)
+    assert.equal(warnings().length - before, Number(warns), done)
+  }
+})
 
 test('an invalid option or guard writes nothing', async (t) => {
   const { client, execute, names } = setUp(t)

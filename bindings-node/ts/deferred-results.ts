@@ -149,10 +149,13 @@ export async function runToCompletion<T>(
       )
     }
   }
-  const ownError = await new Promise<Error | undefined>((resolve) => {
-    onAllFinished(parts, resolve)
-  })
-  const keptError = await guard?.keptWork()
+  const ownError =
+    parts.length === 0
+      ? undefined
+      : await new Promise<Error | undefined>((resolve) => {
+          onAllFinished(parts, resolve)
+        })
+  const keptError = guard?.hasKeptWork === true ? await guard.keptWork() : undefined
   const error = ownError ?? keptError
   if (error !== undefined) throw error
   rejectUnawaitedFence(guard)

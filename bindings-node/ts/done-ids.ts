@@ -6,7 +6,16 @@
  */
 
 import type { AlreadyDoneError } from './errors.js'
+import type { Guard } from './guard.js'
 import { describeMistake } from './names.js'
+
+/** The ID that each error of a fence reports as done. */
+const repeatedIds = new WeakMap<AlreadyDoneError, string>()
+
+/** Returns true if `error` repeats the name of the run-once lock `guard`. That ID stands for the whole job. */
+export function repeatsNameOf(error: AlreadyDoneError, guard: Guard | null | undefined): boolean {
+  return guard?.isOnce === true && guard.resource === repeatedIds.get(error)
+}
 
 /** Returns the message to log if `error` has ended the job `name`. */
 export function describeSkippedJob(name: string, error: AlreadyDoneError): string {
@@ -16,8 +25,9 @@ export function describeSkippedJob(name: string, error: AlreadyDoneError): strin
   )
 }
 
-/** Warns if the repeated `id` has a missing value, so that different jobs may share it. */
-export function warnIfShared(id: string): void {
+/** Records the repeated `id` of `error`. Warns if the ID has a missing value, so that different jobs may share it. */
+export function recordRepeat(error: AlreadyDoneError, id: string): void {
+  repeatedIds.set(error, id)
   const mistake = describeMistake(id)
   if (mistake === undefined) return
   process.emitWarning(

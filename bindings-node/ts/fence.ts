@@ -1,7 +1,7 @@
 /** Runs the engine's fence statements with the application's SQL function. */
 
 import type { NativeGuard } from '../native/index.js'
-import { warnIfShared } from './done-ids.js'
+import { recordRepeat } from './done-ids.js'
 import { AlreadyDoneError, errorOf, invalid } from './errors.js'
 import * as input from './input.js'
 import { warnOnce } from './warnings.js'
@@ -178,7 +178,7 @@ function* statementsOf(
     if (typeof next === 'string') continue
     if (next.code === UNEXPLAINED) throw latest?.cause
     const error = errorOf(next, latest)
-    if (error instanceof AlreadyDoneError) warnIfShared(done ?? unlessDone ?? '')
+    if (error instanceof AlreadyDoneError) recordRepeat(error, done ?? unlessDone ?? '')
     throw error
   }
 }

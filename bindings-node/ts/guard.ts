@@ -5,7 +5,6 @@
  * `await using`, `keepUntil`, and the release of guards that are garbage-collected.
  */
 
-import { AsyncResource } from 'node:async_hooks'
 import { inspect } from 'node:util'
 
 import type { Failure, NativeGuard, TicketReport } from '../native/index.js'
@@ -30,7 +29,7 @@ import {
   type FenceOptions,
 } from './fence.js'
 import * as input from './input.js'
-import { EXPIRES_SOON_MS, keepAliveForListeners, waitUntilEnded } from './loss-signal.js'
+import { LossReporter, waitUntilEnded } from './loss-signal.js'
 import { ticketTerms, type Send, type TicketOptions } from './publishing.js'
 import type { LossReason, Mode, Released } from './reports.js'
 import { Ticket, ticketOf } from './ticket.js'
@@ -139,10 +138,7 @@ export class Guard {
   /** The election that holds this lock, if any. It would resign if it were garbage-collected. */
   readonly #owner: object | undefined
   readonly #shared: Shared
-  #controller: AbortController | undefined
-  /** The async context in which `signal` was first read. Abort listeners run in it, not in the dispatcher's context. */
-  #context: AsyncResource | undefined
-  #lossListeners: Set<() => void> | undefined
+  #reporter: LossReporter | undefined
   /** The pending promises of {@link Guard.keepUntil}. Each resolves with the error if its work failed. */
   #kept: Set<Promise<Error | undefined>> | undefined
   #isEnded = false
@@ -243,21 +239,7 @@ export class Guard {
    * {@link Guard.waitForLoss}.
    */
   get signal(): AbortSignal {
-    if (this.#controller === undefined) {
-      const controller = new AbortController()
-      this.#controller = controller
-      if (this.loss !== null) {
-        controller.abort(this.#error())
-      } else {
-        // `AsyncLocalStorage.snapshot()` is many times slower, and `using()` reads the signal on every call.
-        this.#context = new AsyncResource('QuorlockGuard')
-        // The work may hold only the signal, so prevent the guard from being garbage-collected.
-        if (this.#native.isHeld()) pin(this, this.#native)
-        this.#native.watch(bridge, listen(this))
-        if (this.remainingMs <= EXPIRES_SOON_MS) keepAliveForListeners(this, controller.signal)
-      }
-    }
-    return this.#controller.signal
+    return this.#watch().signal
   }
 
   /**
@@ -657,23 +639,22 @@ export class Guard {
   }
 
   /**
-   * @internal Calls `listener` after {@link Guard.signal}, which must have been read, is aborted. Returns a function
-   * that removes the listener. Unlike listeners of the signal, these have no limit and do not keep the process alive.
+   * @internal Calls `listener` after {@link Guard.signal} is aborted. Returns a function that removes the listener.
+   * Unlike listeners of the signal, these have no limit and do not keep the process alive.
    */
   onLoss(listener: () => void): () => void {
-    const listeners = (this.#lossListeners ??= new Set()).add(listener)
-    return () => listeners.delete(listener)
+    return this.#watch().listen(listener)
+  }
+
+  /** @internal Works like an `abort` listener, but creates no signal. Calls `listener` now if the lock is lost. */
+  watchLoss(listener: (reason: unknown) => void): void {
+    this.#watch().watch(listener)
   }
 
   /** @internal Handles the engine's notification that the lock was lost. */
   handleEvent(): void {
     unpin(this)
-    // After a simulated loss, the engine's notification is the second one.
-    if (this.#controller?.signal.aborted === true) return
-    this.#context?.runInAsyncScope(() => {
-      this.#controller?.abort(this.#error())
-      for (const listener of this.#lossListeners ?? []) listener()
-    })
+    this.#reporter?.report(() => this.#error())
   }
 
   [inspect.custom](): string {
@@ -695,13 +676,25 @@ export class Guard {
     this.#end('detached')
     try {
       await this.#call((id) => {
-        this.#native.confirmSent(bridge, id)
+        if (this.#native.confirmSent(bridge, id)) resolveNow(id)
       })
     } catch (error) {
       // The job exists. An error would make the caller publish it again.
       this.#client.warnOfUnconfirmedTicket(this.resource, error)
     }
     return result
+  }
+
+  /** Returns the reporter of this lock's loss. The first call subscribes to the engine's notification. */
+  #watch(): LossReporter {
+    if (this.#reporter !== undefined) return this.#reporter
+    const { remainingMs } = this
+    this.#reporter = new LossReporter(this, remainingMs)
+    // The work may hold only the signal, so prevent the guard from being garbage-collected.
+    if (remainingMs > 0) pin(this, this.#native)
+    if (remainingMs === 0 && this.loss !== null) this.handleEvent()
+    else this.#native.watch(bridge, listen(this))
+    return this.#reporter
   }
 
   #fencedLocks(): NativeGuard[] {
@@ -773,7 +766,7 @@ export function notifyLostGuardsOf(client: Client): void {
       guard.handleEvent()
 }
 
-/** Returns the held guards of `client` whose `signal` property has been read. */
+/** Returns the held guards of `client` that run a queue job, or whose `signal` property has been read. */
 export function guardsWithSignalOf(client: Client): Guard[] {
   return [...pinned.keys()]
     .filter((one) => one instanceof Guard)

@@ -1,4 +1,5 @@
-/** Keeps the event loop alive for code that waits for the loss of a lock. A held lock alone does not. */
+/** Reports the loss of a lock, and keeps the event loop alive for code that waits for it. A held lock alone does not. */
+import { AsyncResource } from 'node:async_hooks'
 import { getEventListeners } from 'node:events'
 import * as timers from 'node:timers'
 
@@ -6,7 +7,7 @@ import * as timers from 'node:timers'
 const { setInterval, clearInterval } = timers
 
 /** A listener keeps the process alive only for a lease that expires within this many milliseconds. */
-export const EXPIRES_SOON_MS = 5_000
+const EXPIRES_SOON_MS = 5_000
 const POLL_MS = 20
 
 /** The members of a guard that this module reads. */
@@ -18,29 +19,75 @@ interface Lease {
 
 /** Resolves when `signal` is aborted, or when the lease has ended without being lost. */
 export function waitUntilEnded(lease: Lease, signal: AbortSignal): Promise<void> {
-  return keepAliveWhile(() => isOpen(lease, signal))
+  return keepAliveWhile(() => !signal.aborted && isOpen(lease))
+}
+
+/** Reports the loss of one lock to listeners and to a signal. The signal is created only if it is read. */
+export class LossReporter {
+  /** The async context of the first use. Listeners run in it. `AsyncLocalStorage.snapshot()` is many times slower. */
+  readonly #context = new AsyncResource('QuorlockGuard')
+  readonly #lease: Lease
+  readonly #expiresSoon: boolean
+  #controller: AbortController | undefined
+  #listeners: Set<(reason: unknown) => void> | undefined
+  #lost: { readonly reason: unknown } | undefined
+
+  constructor(lease: Lease, remainingMs: number) {
+    this.#lease = lease
+    this.#expiresSoon = remainingMs <= EXPIRES_SOON_MS
+  }
+
+  get signal(): AbortSignal {
+    if (this.#controller === undefined) {
+      this.#controller = new AbortController()
+      if (this.#lost !== undefined) this.#controller.abort(this.#lost.reason)
+      else if (this.#expiresSoon) keepAliveForListeners(this.#lease, this.#controller.signal)
+    }
+    return this.#controller.signal
+  }
+
+  /** Calls `listener` after a later loss. Returns a function that removes the listener. */
+  listen(listener: (reason: unknown) => void): () => void {
+    const listeners = (this.#listeners ??= new Set()).add(listener)
+    return () => listeners.delete(listener)
+  }
+
+  /** Calls `listener` after the loss, or now if it was reported. Keeps the process alive like a signal's listener. */
+  watch(listener: (reason: unknown) => void): void {
+    if (this.#lost !== undefined) {
+      listener(this.#lost.reason)
+      return
+    }
+    this.listen(listener)
+    if (this.#expiresSoon)
+      void keepAliveUntilRenewed(this.#lease, () => this.#lost === undefined && isOpen(this.#lease))
+  }
+
+  /** Reports the loss. Only the first call counts: after a simulated loss, the engine's notification is the second. */
+  report(reasonOf: () => unknown): void {
+    if (this.#lost !== undefined) return
+    this.#context.runInAsyncScope(() => {
+      const { reason } = (this.#lost = { reason: reasonOf() })
+      this.#controller?.abort(reason)
+      for (const listener of this.#listeners ?? []) listener(reason)
+    })
+  }
 }
 
 /**
  * Makes `abort` listeners of `signal` keep the process alive until the lease expires or is renewed. A process that
  * exits while it holds a renewed lock is therefore delayed by at most a third of the TTL.
  */
-export function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
+function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
   let isPolling = false
   const addListener = signal.addEventListener.bind(signal)
+  const isWaiting = (): boolean =>
+    !signal.aborted && isOpen(lease) && getEventListeners(signal, 'abort').length > 0
   const addEventListener = (...args: Parameters<EventTarget['addEventListener']>): void => {
     addListener(...args)
     if (isPolling) return
     isPolling = true
-    let previousMs = lease.remainingMs
-    void keepAliveWhile(() => {
-      const { remainingMs } = lease
-      const isRenewed = remainingMs > previousMs
-      previousMs = remainingMs
-      isPolling =
-        !isRenewed && isOpen(lease, signal) && getEventListeners(signal, 'abort').length > 0
-      return isPolling
-    })
+    void keepAliveUntilRenewed(lease, isWaiting).then(() => (isPolling = false))
   }
   Object.defineProperty(signal, 'addEventListener', {
     value: addEventListener,
@@ -49,12 +96,19 @@ export function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
   })
 }
 
-/**
- * Returns true while `signal` may still be aborted. That happens shortly after `loss` is set, unless the guard is
- * released first.
- */
-function isOpen(lease: Lease, signal: AbortSignal): boolean {
-  return !signal.aborted && !lease.isEnded && (lease.remainingMs > 0 || lease.loss !== null)
+function keepAliveUntilRenewed(lease: Lease, isWaiting: () => boolean): Promise<void> {
+  let previousMs = lease.remainingMs
+  return keepAliveWhile(() => {
+    const { remainingMs } = lease
+    const isRenewed = remainingMs > previousMs
+    previousMs = remainingMs
+    return !isRenewed && isWaiting()
+  })
+}
+
+/** Returns false if no loss can be reported any more. The report follows shortly after `loss` is set. */
+function isOpen(lease: Lease): boolean {
+  return !lease.isEnded && (lease.remainingMs > 0 || lease.loss !== null)
 }
 
 /** Resolves once the lock of `guard` is released or has expired. Does not keep the process alive. */

@@ -10,29 +10,33 @@ import { getEventListeners } from 'node:events'
 /** The members through which code can notice an abort. */
 const SIGNAL_MEMBERS = ['aborted', 'reason', 'throwIfAborted', 'addEventListener', 'onabort']
 
-/** Quorlock's own abort listeners, each with the signal that it aborts in turn. */
-const forwarders = new WeakMap<object, AbortSignal>()
-
-/** Declares that `listener` only passes an abort on to `target`, so that only a use of `target` counts. */
-export function markAsForwarder(listener: object, target: AbortSignal): void {
-  forwarders.set(listener, target)
+/** The members of a guard that this module reads. */
+interface Signalled {
+  readonly signal: AbortSignal
 }
 
-/** Returns true if `signal` is forwarded to the signal of a queue job. */
-export function isForwarded(signal: AbortSignal): boolean {
-  return getEventListeners(signal, 'abort').some((listener) => forwarders.has(listener))
+/** The guards of queue jobs, each with the signal that its job's work receives. */
+const jobs = new WeakMap<Signalled, AbortSignal | undefined>()
+
+/** Declares that `guard` belongs to a queue job, whose `signal` is also aborted if the lock is lost. */
+export function markAsJob(guard: Signalled, signal: AbortSignal | undefined): void {
+  jobs.set(guard, signal)
 }
 
-/** Calls `callback` now if code is waiting for `signal`. Otherwise, calls it just before `signal` is next used. */
-export function onSignalUse(signal: AbortSignal, callback: () => void): void {
-  const listeners = getEventListeners(signal, 'abort')
-  const targets = listeners.flatMap((listener) => forwarders.get(listener) ?? [])
-  if (targets.length < listeners.length || mayHaveDependents(signal)) {
-    callback()
-    return
-  }
-  onNextRead(signal, SIGNAL_MEMBERS, callback)
-  for (const target of targets) onSignalUse(target, callback)
+/** Returns true if `guard` belongs to a queue job. */
+export function isJob(guard: Signalled): boolean {
+  return jobs.has(guard)
+}
+
+/** Calls `callback` now if code is waiting for the signal of `guard` or its job, or else just before their next use. */
+export function onSignalUse(guard: Signalled, callback: () => void): void {
+  const signals = [guard.signal, jobs.get(guard)].filter((signal) => signal !== undefined)
+  if (signals.some(isAwaited)) callback()
+  else for (const signal of signals) onNextRead(signal, SIGNAL_MEMBERS, callback)
+}
+
+function isAwaited(signal: AbortSignal): boolean {
+  return getEventListeners(signal, 'abort').length > 0 || mayHaveDependents(signal)
 }
 
 /** Calls `callback` once, just before one of the properties `names` of `object` is next accessed. */

@@ -12,7 +12,7 @@
 
 import { Client } from '../client.js'
 import { runToCompletion } from '../deferred-results.js'
-import { describeSkippedJob } from '../done-ids.js'
+import { describeSkippedJob, repeatsNameOf } from '../done-ids.js'
 import {
   AlreadyDoneError,
   ClientClosedError,
@@ -66,7 +66,7 @@ interface Held {
   readonly second?: Guard | undefined
 }
 
-type Work<R> = (guard: Guard | null, signal: AbortSignal) => Promise<R>
+type Work<R> = (guard: Guard | null, signal: AbortSignal | undefined) => Promise<R>
 
 /** Applies the rules to one delivery of a job. */
 export class JobRules<T, R> {
@@ -74,6 +74,8 @@ export class JobRules<T, R> {
     private readonly client: Client,
     private readonly queued: QueuedJob<T, R>,
     private readonly settings: Settings,
+    /** False if the work cannot receive a signal. */
+    private readonly needsSignal: boolean,
   ) {}
 
   /** Acquires the job's locks, runs `work`, and releases the locks or keeps the published lock for a retry. */
@@ -136,13 +138,12 @@ export class JobRules<T, R> {
   }
 
   /** Makes one attempt to acquire the published lock, and the lock from `key` if that is a different one. */
-  async #tryPublishedJob(): Promise<Attempt<Held>> {
+  #tryPublishedJob(): Promise<Attempt<Held>> {
     const { client, queued, settings } = this
     const { lock } = queued
     if (settings.limit !== undefined) {
       const key = keyOf(settings.key?.(queued.job))
-      await rejectPublishedPermit(client, queued.job, key.name)
-      return this.#tryBoth(key)
+      return rejectPublishedPermit(client, queued.job, key.name).then(() => this.#tryBoth(key))
     }
     if (this.#hasKeyChanged()) return this.#trySwitching(keyOf(settings.key?.(queued.job)))
     const key = this.#optionalKey()
@@ -377,8 +378,8 @@ export class JobRules<T, R> {
 
   async #runLocked(work: Work<R>, { guard, published, second }: Held): Promise<R | undefined> {
     const { queued } = this
-    const losses = second === undefined ? [guard.signal] : [guard.signal, second.signal]
-    const { signal, close } = jobSignal(losses, queued.signal, () => {
+    const guards = second === undefined ? [guard] : [guard, second]
+    const { signal, close } = jobSignal(guards, queued.signal, this.needsSignal, () => {
       const lost = guard.loss === null ? (second ?? guard) : guard
       // The guard may come from an older copy of this package.
       const advice = (lost as Partial<Guard>).lossAdvice ?? ''
@@ -388,7 +389,7 @@ export class JobRules<T, R> {
       try {
         // The second lock may have been lost while the worker waited for the published lock.
         if (second?.remainingMs === 0) second.check()
-        const result = await this.#call(work, guard, signal)
+        const result = await this.#call(work, guard, signal, second)
         if (guard.loss !== null && !guard.hasLateLoss) guard.check()
         if (second?.remainingMs === 0) second.check()
         // Record the key first. A redelivery that finds a spent ticket would not record it.
@@ -421,18 +422,25 @@ export class JobRules<T, R> {
   }
 
   /** Calls `work`, and waits for unfinished work that it returns. `AlreadyDoneError` completes the job. */
-  async #call(work: Work<R>, guard: Guard | null, signal: AbortSignal): Promise<R | undefined> {
+  async #call(
+    work: Work<R>,
+    guard: Guard | null,
+    signal: AbortSignal | undefined,
+    second?: Guard,
+  ): Promise<R | undefined> {
     const { queued } = this
     const unlessDone = async (): Promise<R | undefined> => {
       try {
         return await work(guard, signal)
       } catch (error) {
         if (!(error instanceof AlreadyDoneError)) throw error
-        // Each job needs its own warning, because it may have skipped work.
-        process.emitWarning(describeSkippedJob(queued.fullName, error), {
-          type: 'QuorlockWarning',
-          code: 'QUORLOCK_ALREADY_DONE',
-        })
+        if (!repeatsNameOf(error, guard) && !repeatsNameOf(error, second)) {
+          // Each job needs its own warning, because it may have skipped work.
+          process.emitWarning(describeSkippedJob(queued.fullName, error), {
+            type: 'QuorlockWarning',
+            code: 'QUORLOCK_ALREADY_DONE',
+          })
+        }
         return queued.skip(`the job's work is already done: ${error.message}`)
       }
     }

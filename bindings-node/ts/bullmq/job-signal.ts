@@ -1,38 +1,71 @@
-/** Combines the signals that can abort a job. */
+/** Combines the events that can abort a job. An `AbortSignal` is slow to create, so a job gets at most one. */
 
-import { markAsForwarder } from '../signal-use.js'
+import { Guard } from '../guard.js'
+import { markAsJob } from '../signal-use.js'
 
 /** The signal that a job's work receives. */
 export interface JobSignal {
-  readonly signal: AbortSignal
+  readonly signal: AbortSignal | undefined
   /** Stops calling `onLoss`, and removes the listener from BullMQ's signal, which may outlive the job. */
   readonly close: () => void
 }
 
+/** A name, or a flat object pattern. It has no default value, and is not a rest parameter. */
+const PARAMETER = String.raw`\s*(?:[\w$]+|\{[\w$\s,:]*\})\s*`
+const TWO_PARAMETERS = String.raw`\((?:${PARAMETER}(?:,${PARAMETER})?)?\)`
+const ARROW = new RegExp(String.raw`^(?:async\s*)?${TWO_PARAMETERS}\s*=>`)
+const ASYNC_FUNCTION = new RegExp(String.raw`^async function[\s\w$]*${TWO_PARAMETERS}`)
+
 /**
- * Returns a signal that is aborted when a lock is lost or the job is cancelled. `AbortSignal.any` is not used, because
- * Node.js 20 never garbage-collects such a signal if it has a listener.
+ * Returns false only if the source of `work` proves that it cannot read a third argument. `work.length` is no proof,
+ * because it ignores default values, rest parameters and `arguments`.
+ */
+export function mayReadSignal(work: (...args: never[]) => unknown): boolean {
+  const source = Function.prototype.toString.call(work)
+  return !ARROW.test(source) && (!ASYNC_FUNCTION.test(source) || /arguments|eval|\\u/.test(source))
+}
+
+/**
+ * Calls `onLoss` if one of `guards` loses its lock. If `isNeeded`, also returns a signal that is aborted when a lock is
+ * lost or the job is cancelled. `AbortSignal.any` is not used, because Node.js 20 never garbage-collects such a signal
+ * if it has a listener.
  */
 export function jobSignal(
-  losses: readonly AbortSignal[],
+  guards: readonly Guard[],
   cancelled: AbortSignal | undefined,
+  isNeeded: boolean,
   onLoss: () => void,
 ): JobSignal {
-  const controller = new AbortController()
-  const sources = cancelled === undefined ? losses : [...losses, cancelled]
-  let isOpen = true
-  const onAbort = ({ target }: Event): void => {
-    controller.abort((target as AbortSignal).reason)
-    if (isOpen && target !== cancelled) onLoss()
+  const controller = isNeeded ? new AbortController() : undefined
+  let isOpen = false
+  const lose = (reason: unknown): void => {
+    controller?.abort(reason)
+    if (isOpen) onLoss()
   }
-  markAsForwarder(onAbort, controller.signal)
-  for (const source of sources) {
-    if (source.aborted) controller.abort(source.reason)
-    else source.addEventListener('abort', onAbort)
+  for (const guard of guards) {
+    markAsJob(guard, controller?.signal)
+    if (guard instanceof Guard) guard.watchLoss(lose)
+    // The guard is from another copy of this package.
+    else onAbort((guard as Guard).signal, lose)
   }
+  isOpen = true
+  const stopForwarding =
+    controller && cancelled && onAbort(cancelled, controller.abort.bind(controller))
   const close = (): void => {
     isOpen = false
-    cancelled?.removeEventListener('abort', onAbort)
+    stopForwarding?.()
   }
-  return { signal: controller.signal, close }
+  return { signal: controller?.signal, close }
+}
+
+/** Calls `listener` when `signal` is aborted, or now if it already is. Returns a function that removes the listener. */
+function onAbort(signal: AbortSignal, listener: (reason: unknown) => void): () => void {
+  const forward = (): void => {
+    listener(signal.reason)
+  }
+  if (signal.aborted) forward()
+  else signal.addEventListener('abort', forward)
+  return () => {
+    signal.removeEventListener('abort', forward)
+  }
 }

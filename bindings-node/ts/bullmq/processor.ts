@@ -9,6 +9,7 @@ import * as input from '../input.js'
 import { checkPeer } from '../peers.js'
 import { checkClient } from './arguments.js'
 import { JobRules } from './job-rules.js'
+import { mayReadSignal } from './job-signal.js'
 import type { Locked } from './locked-data.js'
 import {
   checkOptions,
@@ -40,15 +41,12 @@ export type LockedProcessor<T, R> = (
  * and then releases it.
  *
  * ```ts
+ * // The job was published with client.once(`payment:${id}:${attempt}`, retentionMs).
  * const processor = lockedProcessor<Order, void>(client, async (job, guard) => {
- *   try {
- *     await db.transaction(async (tx) => {
- *       await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
- *       await debit(tx, job.data)
- *     })
- *   } catch (error) {
- *     if (!(error instanceof AlreadyDoneError)) throw error
- *   }
+ *   await db.transaction(async (tx) => {
+ *     await guard.fence((sql) => tx.query(sql), { done: guard.resource })
+ *     await debit(tx, job.data)
+ *   })
  * })
  * const worker = new Worker('payments', processor, { connection })
  * ```
@@ -70,7 +68,8 @@ export type LockedProcessor<T, R> = (
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried.
+ * - If `work` throws `AlreadyDoneError`, the job completes and is not retried. The process emits a warning, unless the
+ *   repeated ID is the name of the job's run-once lock.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
@@ -96,12 +95,17 @@ export function lockedProcessor<T extends object, R>(
   input.callable('work', work)
   rejectGeneratorFunction('work', work)
   checkOptions(options)
-  const anyWork = work as LockedWork<T, R, Guard | null>
+  const anyWork = work as (
+    job: Job<Locked<T>, R>,
+    guard: Guard | null,
+    signal?: AbortSignal,
+  ) => Promise<R>
+  const needsSignal = mayReadSignal(work)
   // BullMQ passes `signal` only to a processor that declares three parameters.
   return async (job, token, signal) => {
     // A wrapper or a subclass may pass on only the job.
     const queued = new QueuedJob(job, token ?? job.token, signal)
-    const rules = new JobRules(client, queued, options)
+    const rules = new JobRules(client, queued, options, needsSignal)
     const result = await rules.run((guard, aborted) => anyWork(job, guard, aborted))
     return queued.token === undefined ? result : storable(job, result)
   }

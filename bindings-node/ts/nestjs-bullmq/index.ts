@@ -42,16 +42,13 @@ const INJECTED = Symbol('quorlock.host')
  *   }
  *
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
- *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
- *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
- *     try {
- *       await this.db.transaction(async (manager) => {
- *         await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
- *         await manager.save(receipt)
- *       })
- *     } catch (error) {
- *       if (!(error instanceof AlreadyDoneError)) throw error
- *     }
+ *     // `guard.resource` is the name of the job's run-once lock. If the worker crashes here, the job is redelivered,
+ *     // and the idempotency key prevents a second charge.
+ *     const receipt = await this.bank.charge(job.data, { idempotencyKey: guard.resource, signal })
+ *     await this.db.transaction(async (manager) => {
+ *       await guard.fence((sql) => manager.query(sql), { done: guard.resource })
+ *       await manager.save(receipt)
+ *     })
  *     return receipt
  *   }
  * }

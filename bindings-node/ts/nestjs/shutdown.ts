@@ -23,7 +23,7 @@ import { electionsEnded, type Election } from '../election.js'
 import { ClientClosedError, LeaseLostError } from '../errors.js'
 import { guardsWithSignalOf, type Guard } from '../guard.js'
 import { waitUntilFreed } from '../loss-signal.js'
-import { isForwarded, onSignalUse } from '../signal-use.js'
+import { isJob, onSignalUse } from '../signal-use.js'
 import { Acquisitions } from './acquisitions.js'
 import type { Activity } from './activity.js'
 
@@ -165,11 +165,11 @@ export class Shutdown {
     if (limitMs === undefined) {
       await waitUntil(SHUTDOWN_MS)
       const { guard } = call
-      if (isRunning() && guard !== undefined) onSignalUse(guard.signal, guard.interrupt.bind(guard))
+      if (isRunning() && guard !== undefined) onSignalUse(guard, guard.interrupt.bind(guard))
       return waitUntil(delayMs)
     }
     const signal = { isUsed: false }
-    if (call.guard !== undefined) onSignalUse(call.guard.signal, () => (signal.isUsed = true))
+    if (call.guard !== undefined) onSignalUse(call.guard, () => (signal.isUsed = true))
     await waitUntil(delayMs)
     if (!signal.isUsed) return
     await waitUntil(limitMs)
@@ -246,7 +246,7 @@ export class Shutdown {
   /** Returns the application's activity, including the jobs of workers that NestJS does not manage. */
   #activity(): Activity {
     const activity = this.#applicationActivity()
-    const jobs = guardsWithSignalOf(this.#client).filter((guard) => isForwarded(guard.signal))
+    const jobs = guardsWithSignalOf(this.#client).filter(isJob)
     if (activity === 'finishing' || jobs.length === 0) return activity
     // A worker that still starts jobs this late has not been closed.
     const isLast = (job: Guard): boolean => firstMs(this.#seenMs, job) < this.#startedMs + LONG_MS
@@ -286,7 +286,7 @@ export class Shutdown {
    */
   #finishInBackground(guard: Guard): void {
     guard.spare()
-    onSignalUse(guard.signal, guard.interrupt.bind(guard))
+    onSignalUse(guard, guard.interrupt.bind(guard))
     this.#background.add(guard)
   }
 
@@ -301,17 +301,16 @@ export class Shutdown {
     }
     const guards = guardsWithSignalOf(this.#client).filter((guard) => !this.#due.has(guard))
     for (const guard of guards) {
-      if (!isDue(guard, isForwarded(guard.signal))) continue
+      if (!isDue(guard, isJob(guard))) continue
       this.#due.add(guard)
-      onSignalUse(guard.signal, guard.interrupt.bind(guard))
+      onSignalUse(guard, guard.interrupt.bind(guard))
     }
     for (const [id, wait] of waitsOf(this.#client)) {
       const { resource = null, isStandby } = wait
       if (!isDue(wait, isStandby !== true)) continue
       const limit = isStandby === true ? `within ${SHUTDOWN_MS} ms` : 'in time'
-      cancelWait(id, () =>
-        closedError(resource, `the lock ${inspect(resource)} was not acquired ${limit}`),
-      )
+      const lock = resource === null ? 'a lock' : `the lock ${inspect(resource)}`
+      cancelWait(id, () => closedError(resource, `${lock} was not acquired ${limit}`))
     }
     const interrupted = [...this.#calls].filter((call) => call.guard?.loss === 'closed')
     for (const call of interrupted) {

@@ -1,0 +1,155 @@
+// Counts what one job costs: round trips, abort controllers and calls of the engine.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { connect, createServer, type AddressInfo } from 'node:net'
+import { dirname, join } from 'node:path'
+import { after, before, test, type TestContext } from 'node:test'
+
+import { Queue } from 'bullmq'
+import { Client } from 'quorlock'
+import { addLocked, lockedProcessor, type Locked, type LockedWork } from 'quorlock/bullmq'
+import { startServers, type Server } from 'quorlock-test-servers'
+
+import { memory, PATIENT, waitUntil } from './nodes.js'
+import { captureWarnings } from './process-warnings.js'
+
+let server: Server
+
+before(async () => {
+  ;[server] = await startServers(1)
+})
+
+after(() => server.stop())
+
+/** Forwards to the server. Counts the writes that mention `name`, and holds all replies after more than `limit`. */
+class Proxy {
+  writes = 0
+  limit = Infinity
+  readonly #held: (() => void)[] = []
+
+  async listen(t: TestContext, name: string): Promise<number> {
+    const listener = createServer({ noDelay: true }, (near) => {
+      const far = connect({ port: server.port, host: '127.0.0.1', noDelay: true })
+      near.on('data', (chunk) => {
+        if (chunk.includes(name)) this.writes++
+        far.write(chunk)
+      })
+      far.on('data', (chunk) => {
+        if (this.writes > this.limit) this.#held.push(() => near.write(chunk))
+        else near.write(chunk)
+      })
+      near.on('error', () => undefined).on('close', () => far.destroy())
+      far.on('error', () => undefined).on('close', () => near.destroy())
+    })
+    await once(listener.listen(0, '127.0.0.1'), 'listening')
+    t.after(() => listener.close())
+    return (listener.address() as AddressInfo).port
+  }
+
+  /** Runs `action`, which gets the replies to its first `limit` writes and no others. */
+  async allow<T>(limit: number, action: () => Promise<T>): Promise<T> {
+    this.writes = 0
+    this.limit = limit
+    try {
+      return await action()
+    } finally {
+      this.limit = Infinity
+      for (const forward of this.#held.splice(0)) forward()
+    }
+  }
+}
+
+test('addLocked waits for two round trips, for a new job and for a duplicate', async (t) => {
+  const warnings = captureWarnings(t, 'QUORLOCK_TICKET_NOT_CONFIRMED')
+  const proxy = new Proxy()
+  const port = await proxy.listen(t, 'counted')
+  await using client = new Client(`redis://127.0.0.1:${port}`, PATIENT)
+  const queue = new Queue<Locked<object>>('trips', { connection: { host: '127.0.0.1', port } })
+  t.after(() => queue.close())
+  const publish = (name: string): Promise<unknown> =>
+    addLocked(queue, client.once(name, 60_000), 'pay', {})
+  // The first calls open the connections and load the scripts.
+  await publish('first')
+  await publish('first')
+
+  assert.ok(await proxy.allow(2, () => publish('counted')))
+  await waitUntil('the claim, the job and the confirmation are written', () => proxy.writes === 3)
+  assert.equal(await proxy.allow(2, () => publish('counted')), null)
+  assert.deepEqual(warnings(), [])
+})
+
+test("a process that ends right after addLocked leaves a lock with the ticket's TTL", async () => {
+  await using client = new Client(server.url, PATIENT)
+  const endings = { exit: 'process.exit()', kill: "process.kill(process.pid, 'SIGKILL')" }
+  const run = async ([name, ending]: [string, string]): Promise<void> => {
+    const script = `
+      const client = new (require('quorlock').Client)('${server.url}', ${JSON.stringify(PATIENT)})
+      const queue = new (require('bullmq').Queue)('ending', { connection: { host: '127.0.0.1', port: ${server.port} } })
+      require('quorlock/bullmq').addLocked(queue, client.once('${name}', 60000), 'pay', {}).then(() => ${ending})`
+    const child = spawn(process.execPath, ['-e', script], { cwd: __dirname, stdio: 'inherit' })
+    assert.deepEqual(await once(child, 'exit'), name === 'exit' ? [0, null] : [null, 'SIGKILL'])
+    await waitUntil(`the lock ${name} lasts ten minutes`, async () => {
+      const { locks } = await client.locks(name)
+      return (locks[0]?.holders[0]?.remainingMs ?? 0) > 500_000
+    })
+  }
+  await Promise.all(Object.entries(endings).map(run))
+})
+
+/** Records the methods that are called on the engine's clients and guards. */
+function recordEngineCalls(t: TestContext): string[] {
+  // eslint-disable-next-line @typescript-eslint/no-require-imports -- The package does not export this module.
+  const native = require(
+    join(dirname(require.resolve('quorlock')), '../native/index.js'),
+  ) as Record<'NativeClient' | 'NativeGuard', { prototype: object }>
+  const calls: string[] = []
+  for (const { prototype } of [native.NativeClient, native.NativeGuard]) {
+    for (const [name, saved] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
+      if (name === 'constructor') continue
+      const value = function (this: object, ...args: unknown[]): unknown {
+        calls.push(name)
+        return Reflect.apply(saved.value as () => unknown, this, args)
+      }
+      Object.defineProperty(prototype, name, { value })
+      t.after(() => Object.defineProperty(prototype, name, saved))
+    }
+  }
+  return calls
+}
+
+test('a job makes few engine calls, and has an abort controller only if its work can read it', async (t) => {
+  await using client = new Client(memory())
+  const queue = {
+    add: (_: string, data: object) =>
+      Promise.resolve({
+        data,
+        opts: {},
+        timestamp: Date.now(),
+        attemptsStarted: 1,
+        attemptsMade: 0,
+      } as never),
+    getJob: () => Promise.resolve(undefined),
+  }
+  const cancelled = new AbortController().signal
+  const controllers = t.mock.method(globalThis, 'AbortController').mock
+  const calls = recordEngineCalls(t)
+  const works: [LockedWork<object, unknown>, number][] = [
+    [(job, guard) => Promise.resolve([job.id, guard.resource]), 0],
+    [
+      async function charge({ id }) {
+        return Promise.resolve(id)
+      },
+      0,
+    ],
+    [(_, __, signal) => Promise.resolve(signal.aborted), 1],
+  ]
+  for (const [index, [work, expected]] of works.entries()) {
+    const job = await addLocked(queue, client.once(`job:${index}`, 60_000), 'pay', {})
+    assert.deepEqual(calls.splice(0), ['publishOnce', 'offeredTicket', 'loss', 'confirmSent'])
+    controllers.resetCalls()
+    await lockedProcessor(client, work)(job as never, undefined, cancelled)
+    assert.equal(controllers.callCount(), expected)
+    assert.equal(calls.splice(0).length, 8)
+  }
+})
