@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -109,6 +110,7 @@ def test_an_invalid_row_fails_alone(publisher: Any, memory: list[str]) -> None:
         {"delay": -1},
         {"expires": "1"},
         {"wait": "1"},
+        {"wait": 1e12},
     ],
     ids=str,
 )
@@ -123,6 +125,12 @@ def test_a_closed_client_raises(publisher: Any) -> None:
     run(publisher.close())
     with pytest.raises(ClientClosedError):
         run(publisher.publish_many(rows(publisher, [1]), echo))
+
+
+def test_a_failed_confirmation_is_logged(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    with contextlib.suppress(ClientClosedError):
+        client.publish_many(rows(client, [1]), lambda *_: client.close())
+    assert "the job was sent" in caplog.text
 
 
 def test_an_iterator_is_read_lazily_and_its_error_is_raised_last(
@@ -177,7 +185,9 @@ def test_schedulers_with_opposite_orders_send_each_job_once(memory: list[str]) -
 
 
 @pytest.mark.usefixtures("quick_stall")
-def test_extra_threads_continue_while_sends_hang(client: Client) -> None:
+def test_extra_threads_continue_while_sends_hang(memory: list[str]) -> None:
+    # The call must not rely on the TTL to notice that a send has finished.
+    client = Client(memory, ttl=3000)
     tenant, last_sent = contextvars.ContextVar[str]("tenant"), threading.Event()
     tenant.set("acme")
 

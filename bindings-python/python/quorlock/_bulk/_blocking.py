@@ -16,12 +16,13 @@ from typing import TYPE_CHECKING
 
 from quorlock._environment._greenlets import park_if_forked
 from quorlock._environment._platform import can_run_threads
+from quorlock._operations._sending import warn_of_short_ticket
 from quorlock.errors import ForkedProcessError, QuorlockError, invalid
 from quorlock.guard import Guard
 
 if TYPE_CHECKING:
     from quorlock._bulk._rows import Job, Rows
-    from quorlock._quorlock import NativeGuard
+    from quorlock._quorlock import NativeCall, NativeGuard
     from quorlock.client import Client
     from quorlock.options import Span
 
@@ -46,6 +47,23 @@ def send_rows(
     _Call(client, rows, wait, threads if can_run_threads() else 1, window_max).run()
 
 
+class _RowGuard(Guard):
+    """A guard whose confirmation runs while the thread sends the next rows."""
+
+    _confirmation: NativeCall | None = None
+
+    def _confirm_sent(self) -> None:
+        self._confirmation = self._native.confirm_sent()
+        self._mark_detached()
+
+    def wait_for_confirmation(self) -> None:
+        if (call := self._confirmation) is not None:
+            try:
+                self._run(lambda: call)
+            except QuorlockError as error:
+                warn_of_short_ticket(error)
+
+
 class _Call:
     """The state that the threads of one call share. The caller's thread has rank 0."""
 
@@ -59,6 +77,8 @@ class _Call:
         # Held while a thread reads rows or waits for the engine, and never during a send.
         self._polling = threading.Lock()
         self._ready: deque[tuple[int, NativeGuard, Job]] = deque()
+        # The engine learns of finished sends in groups, so that their successors' claims share writes.
+        self._finished: deque[tuple[int, _RowGuard]] = deque()
         self._wants_rows = True
         self._is_over = threading.Event()
         self._send_seconds = _WINDOW_SECONDS
@@ -90,6 +110,15 @@ class _Call:
                 self._client._run(release)
         for thread in self._threads:
             thread.join()
+        self._report_finished()
+
+    def _report_finished(self) -> None:
+        # Another thread can empty the queue at any time.
+        with contextlib.suppress(IndexError):
+            while True:
+                index, guard = self._finished.popleft()
+                self._native.finish(index)
+                guard.wait_for_confirmation()
 
     def _step(self, rank: int) -> bool:
         """Sends one row, or waits for the engine. Returns `False` if the thread has nothing to do."""
@@ -102,23 +131,28 @@ class _Call:
                 self._start_thread(rank + 1)
             self._sending[rank] = started = time.monotonic()
             index, native, job = self._ready.popleft()
+        guard = _RowGuard(self._client, native)
         try:
-            self._rows.succeed(index, Guard(self._client, native)._send(job.send))
+            self._rows.succeed(index, guard._send(job.send))
         except Exception as error:
             self._rows.fail(index, error)
         finally:
             del self._sending[rank]
-            self._native.finish(index)
+            self._finished.append((index, guard))
         if self._pid != os.getpid():
             raise ForkedProcessError(
                 "this call started before a fork, and continues only in the parent process"
             )
+        if self._polling.locked():
+            # Another thread may be waiting for this row.
+            self._report_finished()
         seconds = min(time.monotonic() - started, _WINDOW_SECONDS)
         self._send_seconds += (seconds - self._send_seconds) * _SMOOTHING
         return True
 
     def _poll(self, rank: int) -> bool:
         """Waits for the engine. Returns `False` if it needs rows that this thread may not read."""
+        self._report_finished()
         window = _WINDOW_SECONDS / max(self._send_seconds, _WINDOW_SECONDS / self._window_max)
         self._native.set_window(round(window) + len(self._sending))
         may_read = rank == 0 or self._rows.is_in_memory

@@ -6,8 +6,7 @@ import time
 from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
-from quorlock._operations._sending import check_send
-from quorlock._option_types import TTL_MAX_SECONDS
+from quorlock._operations._sending import check_send, naming_ticket_ttl
 from quorlock._quorlock import seconds_of
 from quorlock._runtime._events import logger
 from quorlock.async_lock import AsyncMutex
@@ -30,6 +29,9 @@ BATCH_ROWS = 2000
 
 # A slow iterator fills a batch only partly, because acquired locks wait while rows are read.
 _READ_SECONDS = 0.25
+
+# The engine checks these options for each row before any I/O, but they are the same for all rows.
+_CALL_FIELDS = frozenset(["detach.ttl_ms", "acquire.wait_ms"])
 
 # The errors with which Celery and RQ interrupt a job that has reached its time limit.
 _TIME_LIMITS = frozenset(["SoftTimeLimitExceeded", "BaseTimeoutException"])
@@ -60,12 +62,10 @@ class Rows:
         *,
         keeps_held: bool = False,
     ) -> None:
-        """Checks the call-wide arguments. If `lock_of` or `job_of` raises, only that row fails."""
+        """Checks that `rows` is iterable. If `lock_of` or `job_of` raises, only that row fails."""
         kind = type(rows)
         if issubclass(kind, (str, bytes, Mapping)) or not issubclass(kind, (Iterable, AsyncIterable)):
             raise invalid("jobs", f"must be an iterable of rows, but is a {kind.__name__}")
-        if ticket_ttl is not None and not 0 < seconds_of("ticket_ttl", ticket_ttl) <= TTL_MAX_SECONDS:
-            raise invalid("ticket_ttl", f"must be more than 0 s and at most 24 h, but is {ticket_ttl}")
         self._client, self._lock_of, self._job_of = client, lock_of, job_of
         self._ticket_ttl, self._keeps_held = ticket_ttl, keeps_held
         self._input: Any = rows
@@ -154,6 +154,9 @@ class Rows:
             if kind == "send":
                 assert row is not None
                 ready.append((index, value, row[1]))
+            elif kind == "failed" and getattr(value, "field", None) in _CALL_FIELDS:
+                with naming_ticket_ttl():
+                    raise value
             elif kind != "finished" and self._results[index] is None:
                 error = value if kind == "failed" else None
                 self._results[index] = PublishResult(self._names[index], kind, None, error)

@@ -115,7 +115,7 @@ if TYPE_CHECKING:
     from celery.result import AsyncResult
 
     from quorlock.guard import Guard
-    from quorlock.integrations._keys import Key
+    from quorlock.integrations._keys import Key, KeyOfCall
     from quorlock.integrations._publishing import Outgoing
     from quorlock.integrations._publishing_many import OutgoingOf, Row
     from quorlock.lock import Lock
@@ -187,8 +187,11 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
 
     def _lock_for(self, args: Any, kwargs: Any) -> Key:
         """Returns the lock that the task's key produces for these arguments."""
+        return self._key_of_call()(args, kwargs)
+
+    def _key_of_call(self) -> KeyOfCall:
         run, limit = without_wrappers(self.run), self.quorlock_policy.limit
-        return key_of(self.quorlock_client, self.quorlock_key, run, limit)(args, kwargs)
+        return key_of(self.quorlock_client, self.quorlock_key, run, limit)
 
     def lock_and_apply(
         self,
@@ -255,11 +258,12 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             # Celery ignores unknown options.
             raise invalid("options", "cannot contain ticket_ttl_max. Pass that option to Client()")
         headers = options.pop("headers", None) or {}
+        lock_for = None if self.quorlock_key is None else self._key_of_call()
 
         def prepare(_: object, args: Any, kwargs: Any) -> Outgoing[AsyncResult]:
-            if self.quorlock_key is not None:
+            if lock_for is not None:
                 # Report arguments that produce no valid key here, and not in the worker.
-                self._lock_for(args or (), kwargs or {})
+                lock_for(args or (), kwargs or {})
             delay = delay_of(self.app, options)
 
             def send(ticket: str) -> AsyncResult:
