@@ -171,6 +171,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
         } => {
             let mut key_names = keys.late_command_markers(ticket, adopter).to_vec();
             key_names.extend(keys.worker_keys(ticket));
+            key_names.push(keys.queue_at(0).ticket_note(from));
             key_names.extend(lock_keys(keys));
             out.call_script(&script::UNADOPT, key_names.iter());
             out.arg(from.as_bytes());

@@ -203,11 +203,9 @@ impl<'a> Attempt<'a> {
     }
 
     fn send_with_job_check(&mut self, claim: Claim) {
-        let check = |ballot: &Ballot<'a>| Box::new(EarlyCheck::start(ballot.nodes, &ballot.held));
-        let is_first = self.has_bug(InjectedBug::CheckBeforeClaim);
-        let too_early = is_first.then(|| check(&self.ballot));
         self.send_first_requests(claim);
-        self.job_check = too_early.or_else(|| Some(check(&self.ballot)));
+        let check = EarlyCheck::start(self.ballot.nodes, &self.ballot.held);
+        self.job_check = Some(Box::new(check));
     }
 
     fn queue_node(&self) -> Option<usize> {

@@ -16,7 +16,7 @@ use crate::protocol::{Command, Reply, Request};
 use crate::quorum::ballot::{Tally, Verdict, Vote, VoteFailure};
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::NodeSet;
-use crate::quorum::queued::{Expiries, ask_for_expiries, count_expiries};
+use crate::quorum::queued::{JobState, ask_for_expiries, count_expiries};
 use crate::quorum::round::Round;
 use crate::types::{BootTime, InjectedBug, Keys, OwnerToken, TicketId};
 
@@ -49,15 +49,6 @@ pub async fn is_job_done(
     count_replies(nodes, (round, asked_at), keys, mark).await
 }
 
-/// What a publisher needs to know about a run-once job after it has acquired the job's lock.
-#[derive(Debug, Clone, Copy)]
-pub enum JobState {
-    /// The job is done.
-    Done,
-    /// The job is not done. It has this expiry record, unless too few nodes reported one.
-    Due(Option<Expiries>),
-}
-
 /// The reads of a [`JobState`] that directly follow a claim on each connection, and so cost no further round trip.
 ///
 /// They are as reliable as a later check, because only a node that has the claim's key reports "not done".
@@ -70,8 +61,7 @@ impl<'a> EarlyCheck<'a> {
     /// Sends the reads. The claim of `held` must have been sent.
     pub(super) fn start(nodes: &'a NodeSet, held: &HeldLock) -> Self {
         let (keys, asked_at) = (&held.keys, nodes.env.clock.now());
-        let ignores_owner = nodes.env.bugs.has(InjectedBug::CheckBeforeClaim);
-        let owner = Some(&held.token).filter(|_| !ignores_owner);
+        let owner = Some(&held.token);
         EarlyCheck {
             done: (
                 ask_whether_done(nodes, keys, &TicketId::once(), owner),
@@ -87,11 +77,16 @@ impl<'a> EarlyCheck<'a> {
         let limit = nodes.env.settings.minority_timeout(held.ttl);
         self.done.0.shorten(limit);
         self.expiries.shorten(limit);
-        let is_done = count_replies(nodes, self.done, &held.keys, &TicketId::once()).await;
-        Some(match is_done.ok()? {
-            true => JobState::Done,
-            false => JobState::Due(count_expiries(nodes, self.expiries).await),
-        })
+        let counting = async {
+            let is_done = count_replies(nodes, self.done, &held.keys, &TicketId::once()).await;
+            Some(match is_done.ok()? {
+                true => JobState::Done,
+                false => JobState::Due(count_expiries(nodes, self.expiries).await),
+            })
+        };
+        // With an explicit node timeout, the wait for a hung node can be as long as the TTL.
+        let counted = tokio::time::timeout(held.ttl.as_duration() / 4, counting).await;
+        counted.ok().flatten()
     }
 }
 

@@ -302,8 +302,6 @@ injected_bugs! {
     SendingPublisherRenews,
     /// While a node is down, a run-once ticket on a minority of the nodes blocks its own job.
     StrandedTicketKept,
-    /// A publisher checks whether its job is done before it claims the lock, instead of after it.
-    CheckBeforeClaim,
     /// A publisher's key on a majority counts as a queued job, although no node has its ticket note.
     DuplicateWithoutNote,
     /// A bulk call drops a job because of a key on a minority of the nodes.

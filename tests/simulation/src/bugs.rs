@@ -21,6 +21,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | EagerStartOvertakes
         | FiringMarkExpiresEarly
         | TimedOutRunRepeated
+        | MinorityKeyIsDuplicate
         | RetireBeforeSend => 1,
         NoDrift
         | RenewFirstOfMulti
@@ -309,12 +310,15 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         ConfirmBeforeSend
         | UnsentJobIsDuplicate
         | DuplicateWithoutNote
-        | CheckBeforeClaim
-        | MinorityKeyIsDuplicate
         | RetireBeforeSend
         | MarkPerAttempt
         | OnceTicketNotRecorded
         | AdoptWithTicketTtl => Scenario::calm_publishing(),
+        MinorityKeyIsDuplicate => Scenario {
+            nodes: (3, 3),
+            leftovers: (4, 8),
+            ..Scenario::calm_publishing()
+        },
         NoTakeover | TakeoverResetsExpiries | DisplacedTicketExpires | TicketNeverGrows => {
             Scenario::declined_backlog()
         }

@@ -57,6 +57,24 @@ fn an_adoption_swaps_the_owner_renews_and_counts_on() {
 }
 
 #[test]
+fn rollback_keeps_the_ticket_note_for_as_long_as_the_restored_key() {
+    let mut rig = Rig::new();
+    rig.acquire(1);
+    rig.run(&Command::StoreTicketNote {
+        keys: keys(),
+        owner: token(1),
+        ticket: "note".into(),
+        ttl: claim(1).ttl,
+    });
+    rig.run(&adopt(1, 2));
+    rig.run(&unadopt(1, 2, 0));
+    rig.pass_ms(59_000);
+    let read = Command::ReadMany(vec![(keys(), keys().ticket_note(&token(1)))]);
+    let note = crate::protocol::StoredValue::Present(b"note".to_vec());
+    assert_eq!(rig.run(&read), Reply::Values(vec![note]));
+}
+
+#[test]
 fn rollback_restores_the_publisher_with_the_ticket_ttl() {
     let mut rig = Rig::new();
     rig.acquire(1);
