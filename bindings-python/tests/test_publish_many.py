@@ -263,7 +263,7 @@ def test_an_interruption_releases_the_unsent_locks(
 
 def test_a_hanging_asynchronous_send_fails_its_row_and_continues(memory: list[str]) -> None:
     async def main() -> None:
-        client, reconnected, sent = AsyncClient(memory, ttl=0.5), asyncio.Event(), asyncio.Event()
+        client, reconnected, sent = AsyncClient(memory, ttl=1), asyncio.Event(), asyncio.Event()
 
         async def send(_: Ticket, number: int) -> None:
             if number == 0:
