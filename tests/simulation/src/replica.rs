@@ -201,12 +201,10 @@ impl User {
         let (world, client) = (Arc::clone(&self.stage.world), self.client);
         // All firings count as holders of one resource, so the Exclusion oracle reports runs that overlap.
         let number = self.watch(&[0], &guard);
-        // A retry does not wait for earlier firings, and a resumed firing pauses before it waits for the lock.
-        if world.plan.calm && !timer.retry_failed && !timer.has_new_replica {
-            world.judge().check_firing_order(world.now(), client, due);
-        }
         if timer.skips {
             world.judge().check_not_replayed(world.now(), client, due);
+        } else if world.plan.calm {
+            world.judge().check_firing_order(world.now(), client, due);
         }
         world
             .judge()

@@ -9,7 +9,7 @@ use quorlock::testing::node::Node;
 use quorlock::testing::protocol::Capabilities;
 use quorlock::testing::quorum::Spawn;
 use quorlock::testing::types::{BreakNotice, InjectedBugs, OwnerLabel, OwnerToken};
-use quorlock::{AcquireOptions, Client};
+use quorlock::{AcquireOptions, Client, Mode};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -285,7 +285,6 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     if world.plan.hostile || stage.is_stranded(world.plan.clients) {
         return;
     }
-    world.judge().causes.has_probes = true;
     let probes = async {
         let (client, scenario) = (&stage.clients[world.plan.clients], &world.plan.scenario);
         for name in &stage.names {
@@ -323,13 +322,11 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
 }
 
 /// Checks that an unused lock can be acquired about one holder's TTL after the last fault, whatever is queued.
+/// The scenarios with long tickets have no hostile network and no permanent faults.
 async fn resumes_despite_tickets(stage: &Arc<Stage>) {
     let (world, plan) = (&stage.world, &stage.world.plan);
     while !world.with_net(|net, _| net.is_quiet) {
         sleep(plan.tick()).await;
-    }
-    if plan.hostile || stage.is_stranded(plan.clients) {
-        return;
     }
     let bound = plan.ttl * 11 / 10 + plan.recovery() + plan.call_slack() + RETRY_SLACK;
     let lock = stage.clients[plan.clients].mutex("unused");
@@ -373,7 +370,8 @@ async fn forgotten(stage: &Arc<Stage>) {
     }
 }
 
-/// After the faults the lock can be had within a ttl and two rounds.
+/// Checks that the lock can be acquired within a TTL and two rounds after the faults. The other oracles see the probe
+/// as an ordinary call, because a client without a majority may still compete with it.
 async fn probe(stage: &Arc<Stage>, name: &str, wanted: &Wanted) {
     let world = &stage.world;
     // If a proxy replaces a server that does not vote, clients notice that only when its first wait has ended.
@@ -383,13 +381,20 @@ async fn probe(stage: &Arc<Stage>, name: &str, wanted: &Wanted) {
         + RETRY_SLACK
         + world.plan.reconnect_slack();
     let options = AcquireOptions::new().wait(bound);
-    let acquired = if world.plan.shared {
-        let lock = stage.clients[world.plan.clients].rwlock(name);
-        lock.write().acquire(options).await
-    } else {
-        wanted.acquire(options).await
+    let user = User::new(stage, world.plan.clients, 0);
+    let writes = world.plan.shared && matches!(wanted, Wanted::One(_));
+    let mut demand = wanted.demand(&stage.names, bound);
+    demand.mode = writes.then_some(Mode::Write);
+    let acquiring = async {
+        Some(if writes {
+            let lock = stage.clients[user.client].rwlock(name);
+            lock.write().acquire(options).await
+        } else {
+            wanted.acquire(options).await
+        })
     };
-    match acquired {
+    let acquired = user.demand(demand, |_| false, acquiring).await;
+    match acquired.expect("the probe is never cancelled") {
         Ok(guard) => {
             world.judge().count(Count::Probed);
             let _ = guard.release().await;

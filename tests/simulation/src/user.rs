@@ -436,8 +436,8 @@ impl User {
                 .call("release", Duration::ZERO, None, guard.release())
                 .await;
             let scenario = &world.plan.scenario;
-            let deletions = scenario.idle_wipes.1 + scenario.lock_breaks.1 + scenario.clock_jumps.1;
-            let keeps_keys = deletions == 0 && !world.plan.forgets() && !world.plan.hostile;
+            let deletions = scenario.lock_breaks.1 + scenario.clock_jumps.1;
+            let keeps_keys = deletions == 0 && !world.plan.forgets();
             if keeps_keys && was_held && guard.loss() == Some(quorlock::Loss::Majority) {
                 let what = format!(
                     "the release of client {} reported a false loss",

@@ -62,7 +62,7 @@ pub(crate) struct StoredKey {
     pub(crate) owner: Option<OwnerToken>,
     /// The remaining TTL.
     pub(crate) ttl: Duration,
-    /// The client that created the owner token.
+    /// The client that created the owner token. `None` for a placeholder and for a key from before the run.
     pub(crate) writer: Option<usize>,
     /// The same, unless the write arrived too late for any cleanup.
     pub(crate) client: Option<usize>,
@@ -169,8 +169,6 @@ pub(crate) struct Causes {
     renewing: BTreeMap<u64, u64>,
     /// The losses that the next sample checks.
     losses: Vec<LostLease>,
-    /// True once the run's final probes compete for the locks. A client without a majority may still be calling.
-    pub(crate) has_probes: bool,
 }
 
 struct LostLease {
@@ -189,7 +187,6 @@ impl Causes {
             granted: BTreeSet::new(),
             renewing: BTreeMap::new(),
             losses: Vec::new(),
-            has_probes: false,
         }
     }
 
@@ -299,7 +296,7 @@ impl Judge {
         self.causes.open.remove(&number);
         self.causes.requests[number].ended = Some((now, answer));
         let (request, plan) = (&self.causes.requests[number], &self.causes.plan);
-        let is_alone = !request.was_held && request.rivals.is_empty() && !self.causes.has_probes;
+        let is_alone = !request.was_held && request.rivals.is_empty();
         let ticket = request.demand.ticket.as_deref();
         // `break_lock` adopts a ticket too.
         let has_other_worker = || {

@@ -97,7 +97,7 @@ impl Judge {
     }
 
     /// Checks that `due` does not start while a live replica waits to start an earlier firing. A firing has no claim
-    /// to its position if it was called after a newer firing had started.
+    /// to its position if it was called after a newer firing had started. A retry therefore never overtakes a firing.
     pub(crate) fn check_firing_order(&mut self, now: u64, client: usize, due: u64) {
         let newest_first = self.firings.by_due.iter().rev();
         let not_started = newest_first.take_while(|(_, log)| log.starts == 0);
@@ -145,7 +145,7 @@ impl Judge {
 
     /// Checks the outcome that a runner has read after `complete` confirmed its success.
     pub(crate) fn success_read(&mut self, now: u64, due: u64, outcome: Option<RunOutcome>) {
-        if self.firing(due).starts == 1 && outcome != Some(RunOutcome::Succeeded) {
+        if outcome != Some(RunOutcome::Succeeded) {
             self.object_to_firing(now, due, &format!("it succeeded, but reads as {outcome:?}"));
         }
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorlock::Ticket;
-use quorlock::testing::types::{BreakNotice, TicketId, quorum};
+use quorlock::testing::types::{TicketId, quorum};
 
 use crate::counts::Count;
 use crate::judge::causes::{PROGRESS, StoredKey};
@@ -48,7 +48,7 @@ pub(crate) struct Payment {
     removed_at: Option<u64>,
     /// The latest time at which its work was running, a retry was waiting, or a send was failing or slow.
     active_until: u64,
-    /// When a key that a process from before the run has left last blocked its run-once lock.
+    /// When a key that a process from before the run has left last blocked its lock.
     blocked_at: Option<u64>,
     /// The number of attempts that were retried or have failed.
     failures: u32,
@@ -280,19 +280,14 @@ impl Judge {
         }
     }
 
-    /// Records whether a process from before the run has the run-once lock of `payment` on enough nodes to block it.
-    /// Such a key lasts two TTLs, and can appear after the last fault.
+    /// Records whether a process from before the run has the lock of `payment` on enough nodes to block it.
+    /// Such a key can outlive the last fault by two TTLs, and is a cause for a rejection until then.
     fn note_dead_holder(&mut self, now: u64, payment: usize, keys: &[StoredKey]) {
         let (plan, name) = (&self.causes.plan, self.name_of_payment(payment));
         let needs_each_node = plan.nodes <= 2 || plan.relists > 0 || may_lack_node(plan);
         let is_left = |key: &StoredKey| key.writer.is_none() && key.name.contains(name);
-        if plan.has_leftovers()
-            && needs_each_node
-            && keys.iter().any(is_left)
-            && self.publishing.payments[payment].is_once
-        {
+        if plan.has_leftovers() && needs_each_node && keys.iter().any(is_left) {
             self.publishing.payments[payment].blocked_at = Some(now);
-            self.expect_delay(payment, now);
         }
     }
 
@@ -313,11 +308,7 @@ impl Judge {
         };
         let mut nodes_of_taken: BTreeMap<_, BTreeSet<usize>> = BTreeMap::new();
         for key in keys.iter().filter(is_of_payment) {
-            let Some(owner) = key
-                .owner
-                .as_ref()
-                .filter(|one| BreakNotice::of(one).is_none())
-            else {
+            let Some(owner) = &key.owner else {
                 continue;
             };
             let (node, ttl) = (key.node, key.ttl);

@@ -181,10 +181,7 @@ impl Judge {
     ) {
         let began = self.publishing.backlog.deliveries[number].began;
         // While a node is down, a call without a wait can split the vote with a publisher. Stuck limits that delay.
-        let is_node_error = matches!(
-            error.kind(),
-            ErrorKind::QuorumUnavailable | ErrorKind::Closed
-        );
+        let is_node_error = error.kind() == ErrorKind::QuorumUnavailable;
         let is_checked = self.publishing.payments[message.payment].is_once
             && (self.causes.plan.calm || !is_node_error);
         if !is_checked || !self.is_undisturbed_since(began, last_fault) {
