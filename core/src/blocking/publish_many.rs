@@ -28,7 +28,8 @@ impl From<Once> for JobLock {
 impl Client {
     /// Publishes many jobs, and returns one result for each. See [`crate::Client::publish_many`].
     ///
-    /// `send` runs on up to 16 threads. A thread cannot be cancelled, so the call returns only after every send has.
+    /// Each send runs on a separate thread, 16 at a time. Overdue sends, and jobs that have waited for another publisher,
+    /// do not count toward that limit. A thread cannot be cancelled, so the call returns only after every send has.
     ///
     /// # Errors
     /// Same as [`crate::Client::publish_many`]. Also returns `InvalidArgument` if you call this blocking method from an

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::client::Client;
 use crate::config::PublishOptions;
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::guard::Guard;
 use crate::locks::once::connect;
 use crate::locks::publish::{JobLock, Publication, acquire_and_offer};
@@ -395,17 +395,29 @@ impl Shared {
             Ok(Ok(guard)) => return self.hand_over(number, guard, slot.is_some()).await,
             Ok(Err(duplicate)) => duplicate.into(),
             Err(error) => {
-                // Stale keys can leave a single lock without a quorum. That must not stop the other jobs.
-                if error.kind() == ErrorKind::QuorumUnavailable
-                    && keys.is_mutex()
-                    && self.read(&[(keys, false)]).await.is_none()
-                {
+                if self.is_outage(&error, keys).await {
                     outage.get_or_init(|| error.clone());
                 }
                 Step::Failed(error.into())
             }
         };
         self.report(number, step, slot.is_some());
+    }
+
+    /// Returns true if the `error` of the lock `keys` also applies to the other jobs. Stale keys, or an ACL that denies
+    /// one name, leave only a single lock without a quorum.
+    async fn is_outage(&self, error: &Error, keys: Keys) -> bool {
+        let nodes = self.engine.membership.current();
+        let is_denial = |outcome: &&NodeOutcome| match &outcome.status {
+            NodeStatus::Faulted(fault) => fault.class.is_permanent(),
+            _ => false,
+        };
+        let denials = error.outcomes().iter().filter(is_denial).count();
+        let is_denied = denials >= nodes.blocking_count() && nodes.can_vote_on(&keys);
+        error.kind() == ErrorKind::QuorumUnavailable
+            && keys.is_mutex()
+            && !is_denied
+            && self.read(&[(keys, false)]).await.is_none()
     }
 
     /// Passes `guard` to the caller, and waits for the send for up to the lock's TTL.

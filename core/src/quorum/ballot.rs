@@ -27,7 +27,7 @@ use crate::quorum::environment::TaskToken;
 use crate::quorum::fencing::{Agreement, agree};
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{NodeSet, PerNode};
-use crate::quorum::once::JobState;
+use crate::quorum::queued::JobState;
 use crate::quorum::reservation::Reservation;
 use crate::quorum::round::Round;
 use crate::quorum::token_time::{correct_proposal, propose};

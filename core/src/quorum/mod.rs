@@ -82,13 +82,13 @@ pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcom
 #[cfg(feature = "testing")]
 pub use node_set::NodeRanking;
 pub use node_set::{Membership, NodeSet};
-pub use once::{DONE_POLL_INTERVAL, DoneCheckFailure, JobState, is_job_done, mark_job_done};
+pub use once::{DONE_POLL_INTERVAL, DoneCheckFailure, is_job_done, mark_job_done};
 pub use queue_node::{
     HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node, send_heartbeat,
 };
 pub use queued::{
-    Expiries, clear_displaced, clear_expiries, is_displaced, mark_displaced, read_expiries,
-    store_expiries,
+    Expiries, JobState, clear_displaced, clear_expiries, is_displaced, mark_displaced,
+    read_expiries, store_expiries,
 };
 pub use release::{Released, downgrade, release_outcome, start_release, undo_claim};
 pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_keys};

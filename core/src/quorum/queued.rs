@@ -27,6 +27,15 @@ pub struct Expiries {
     pub includes_latest: bool,
 }
 
+/// What a publisher needs to know about a run-once job after it has acquired the job's lock.
+#[derive(Debug, Clone, Copy)]
+pub enum JobState {
+    /// The job is done.
+    Done,
+    /// The job is not done. It has this expiry record, unless too few nodes reported one.
+    Due(Option<Expiries>),
+}
+
 /// Reads the expiry record of `keys`. The caller must hold the lock, so that the latest ticket is gone. Returns
 /// `None` if too few nodes respond.
 pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> Option<Expiries> {
