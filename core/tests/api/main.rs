@@ -24,6 +24,10 @@ mod once;
 mod positions;
 #[cfg(feature = "testing")]
 mod publishing;
+#[cfg(feature = "testing")]
+mod publishing_many;
+#[cfg(feature = "testing")]
+mod publishing_round_trips;
 mod reenter;
 mod refusals;
 mod relisting;

@@ -73,6 +73,7 @@ struct FaultyNode {
     network: Arc<Network>,
     denies_fencing: bool,
     is_guarded: bool,
+    reports_writes: bool,
 }
 
 impl Node for FaultyNode {
@@ -147,6 +148,10 @@ impl Node for FaultyNode {
         })))
     }
 
+    fn has_written_all(&self) -> bool {
+        self.reports_writes
+    }
+
     fn close(&self) {
         self.node.close();
     }
@@ -161,6 +166,10 @@ pub(crate) struct Servers {
     denying_fencing: &'static [usize],
     /// The nodes that the restart guard holds back for clients created from now on.
     guarded: &'static [usize],
+    /// The number of nodes that clients created from now on use.
+    pub(crate) size: usize,
+    /// Whether the nodes of clients created from now on report their commands as written, like idle sockets.
+    pub(crate) reports_writes: bool,
 }
 
 impl Servers {
@@ -176,6 +185,8 @@ impl Servers {
             entropy: Arc::default(),
             denying_fencing: &[],
             guarded: &[],
+            size: NODES.len(),
+            reports_writes: false,
         }
     }
 
@@ -208,6 +219,7 @@ impl Servers {
     ) -> Client {
         let (servers, network) = (self.all.clone(), Arc::new(network));
         let (denying_fencing, guarded) = (self.denying_fencing, self.guarded);
+        let (size, reports_writes) = (self.size, self.reports_writes);
         Client::from_parts(Parts {
             settings,
             nodes: Box::new(move |id, wake| {
@@ -218,9 +230,10 @@ impl Servers {
                         network: network.clone(),
                         denies_fencing: denying_fencing.contains(&index),
                         is_guarded: guarded.contains(&index),
+                        reports_writes,
                     })
                 };
-                servers.iter().enumerate().map(connect).collect()
+                servers.iter().enumerate().take(size).map(connect).collect()
             }),
             more: None,
             clock: self.clock.clone(),

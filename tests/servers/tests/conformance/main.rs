@@ -8,6 +8,7 @@ mod newer;
 mod operator;
 mod queued;
 mod random;
+mod read_many;
 mod rig;
 mod runs;
 mod shared;

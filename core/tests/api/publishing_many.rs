@@ -1,0 +1,368 @@
+//! Publishing many jobs in one call: results, failing rows, other publishers, batches and node faults. Time is virtual.
+
+use std::cell::{Cell, RefCell};
+use std::future::{pending, ready};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier};
+use std::time::Duration;
+
+use quorlock::testing::protocol::Command;
+use quorlock::{
+    AcquireOptions, BulkPublisher, Client, Error, ErrorKind, JobLock, Once, PublishOptions,
+    PublishResult, Result, Step, Ticket, blocking,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::slow_nodes::{Delivery, Servers};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The default TTL.
+const TTL: Duration = Duration::from_secs(10);
+const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const BATCH: usize = BulkPublisher::BATCH;
+/// The number of locks that a call holds for unsent jobs.
+const WINDOW: usize = 256;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Status {
+    Published,
+    Held,
+    Done,
+    Failed(ErrorKind),
+}
+use Status::{Done, Failed, Held, Published};
+
+fn statuses<T>(results: Result<Vec<PublishResult<T, Error>>>) -> Vec<Status> {
+    let status = |result| match result {
+        PublishResult::Published(_) => Published,
+        PublishResult::Held => Held,
+        PublishResult::Done => Done,
+        PublishResult::Failed(error) => Failed(Error::kind(&error)),
+    };
+    results.expect("open").into_iter().map(status).collect()
+}
+
+fn payment(client: &Client, row: usize) -> Once {
+    client.once(format!("payment:{row}"), WEEK)
+}
+
+fn payments(
+    client: &Client,
+    rows: impl IntoIterator<Item = usize>,
+) -> impl Iterator<Item = (Once, usize)> {
+    rows.into_iter().map(|row| (payment(client, row), row))
+}
+
+async fn accept<D>(_: Ticket, data: D) -> Result<D> {
+    Ok(data)
+}
+
+async fn publish(client: &Client, rows: impl IntoIterator<Item = usize>) -> Vec<Status> {
+    let jobs = payments(client, rows);
+    statuses(client.publish_many(jobs, (), accept).await)
+}
+
+async fn complete(client: &Client, row: usize) {
+    let guard = payment(client, row).begin(()).await.expect("free");
+    guard.expect("not done").complete().await.expect("held");
+}
+
+fn client_without(servers: &Servers, lost: &'static [usize]) -> Client {
+    servers.client(|node, _| match lost.contains(&node) {
+        true => Delivery::Lost,
+        false => Delivery::Normal,
+    })
+}
+
+fn lock_counts(servers: &Servers) -> [usize; 3] {
+    servers.each_store(|store, now| store.dump(now).len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_row_has_its_result_in_input_order() {
+    let servers = Servers::start();
+    let (client, other) = (servers.healthy_client(), servers.healthy_client());
+    publish(&other, [1]).await;
+    complete(&other, 2).await;
+    let _running = payment(&other, 3).begin(()).await.expect("free");
+    let publishing = tokio::spawn(async move {
+        // Later rows finish first.
+        let send = |_, row: usize| async move {
+            sleep(SECOND / (1 + row as u32)).await;
+            Ok::<_, Error>(row)
+        };
+        let jobs: Vec<_> = payments(&client, 0..5).collect();
+        client.publish_many(jobs, (), send).await
+    });
+    let results = publishing.await.expect("no panic").expect("open");
+    use PublishResult::{Done, Held, Published};
+    assert!(
+        matches!(results[..], [Published(0), Held, Done, Held, Published(4)]),
+        "{results:?}"
+    );
+    assert_eq!(publish(&other, []).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_lock_is_published_once() {
+    let client = Servers::start().healthy_client();
+    for expected in [Published, Held] {
+        let locks: [JobLock; 4] = [
+            client.multi(["a", "b"]).into(),
+            client.mutex("c").into(),
+            client.semaphore("d", 1).into(),
+            client.rwlock("e").write().into(),
+        ];
+        let results = client.publish_many(locks.map(|lock| (lock, ())), (), accept);
+        assert_eq!(statuses(results.await), [expected; 4]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_row_fails_alone() {
+    let servers = Servers::start();
+    let (client, other) = (servers.healthy_client(), servers.healthy_client());
+    let invalid = Failed(ErrorKind::InvalidArgument);
+    let locks = [
+        client.once("", WEEK),
+        client.once("no retention", Duration::ZERO),
+        payment(&other, 0),
+        payment(&client, 1),
+    ];
+    let results = client.publish_many(locks.map(|lock| (lock, ())), (), accept);
+    assert_eq!(
+        statuses(results.await),
+        [invalid, invalid, invalid, Published]
+    );
+
+    // A batch without a valid row is not the end of the rows.
+    let locks = std::iter::repeat_n(client.once("", WEEK), BATCH).chain([payment(&client, 2)]);
+    let results = client.publish_many(locks.map(|lock| (lock, ())), (), accept);
+    assert_eq!(statuses(results.await)[BATCH - 1..], [invalid, Published]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_and_hanging_sends_fail_only_their_rows() {
+    let client = Servers::start().healthy_client();
+    let start = Instant::now();
+    let send = |_, row| async move {
+        match row {
+            0 => pending().await,
+            1 => Err(Error::invalid("broker", "is down")),
+            _ => Ok(start.elapsed()),
+        }
+    };
+    let rows = 0..2 * WINDOW;
+    let results = client.publish_many(payments(&client, rows), (), send).await;
+    assert_eq!(start.elapsed().as_secs(), TTL.as_secs());
+    let is_prompt = |result: &_| matches!(result, PublishResult::Published(Duration::ZERO));
+    assert!(results.as_ref().expect("open")[2..].iter().all(is_prompt));
+    assert_eq!(
+        statuses(results)[..2],
+        [ErrorKind::Timeout, ErrorKind::InvalidArgument].map(Failed)
+    );
+    assert_eq!(publish(&client, 0..3).await, [Published, Published, Held]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn row_is_not_sent_again_while_its_send_is_overdue() {
+    let client = Servers::start().healthy_client();
+    let first = BulkPublisher::new(&client).expect("open");
+    first.add([(0, Ok((payment(&client, 0).into(), PublishOptions::new())))]);
+    first.add([]);
+    let sending = first.start_next().await.expect("open").steps;
+    assert!(matches!(sending[..], [(0, Step::Send(_))]));
+    let overdue = first.start_next().await.expect("open").steps;
+    assert!(matches!(overdue[..], [(0, Step::Failed(_))]));
+    first.close();
+    sleep(SECOND).await;
+
+    let timed_out = Failed(ErrorKind::Timeout);
+    assert_eq!(publish(&client, 0..2).await, [timed_out, Published]);
+    drop(sending);
+    first.finish(0);
+    assert_eq!(publish(&client, 0..2).await, [Published, Held]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsent_jobs_of_a_dead_publisher_are_published_and_delay_no_other_row() {
+    let servers = Servers::start();
+    let (dead, client) = (servers.healthy_client(), servers.healthy_client());
+    let mut unsent = Vec::new();
+    let short = PublishOptions::new().acquire(AcquireOptions::new().ttl(SECOND));
+    for row in 0..WINDOW {
+        let offering = payment(&dead, row).start_publish(short.clone());
+        unsent.push(offering.await.expect("free"));
+    }
+    let start = Instant::now();
+    let send = |_, _| ready(Ok::<_, Error>(start.elapsed().as_secs()));
+    let results = client.publish_many(payments(&client, 0..=WINDOW), (), send);
+    let sent_at = |result| match result {
+        PublishResult::Published(seconds) => seconds,
+        other => panic!("{other:?}"),
+    };
+    let results = results.await.expect("open");
+    let seconds: Vec<_> = results.into_iter().map(sent_at).collect();
+    assert_eq!(seconds[..WINDOW], [1; WINDOW]);
+    assert_eq!(seconds[WINDOW], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn schedulers_in_opposite_order_send_each_job_once() {
+    let servers = Servers::start();
+    let (rows, sent) = (2 * WINDOW + 50, RefCell::new(Vec::new()));
+    let run = async |order: Vec<usize>| {
+        let client = servers.client(|_, _| Delivery::LateReply(SECOND / 1000));
+        let send = |_, row| {
+            sent.borrow_mut().push(row);
+            async {
+                sleep(SECOND / 100).await;
+                Ok(())
+            }
+        };
+        statuses(
+            client
+                .publish_many(payments(&client, order), (), send)
+                .await,
+        )
+    };
+    let start = Instant::now();
+    let (first, second) = tokio::join!(run((0..rows).collect()), run((0..rows).rev().collect()));
+    assert!(start.elapsed() < SECOND);
+    for pair in first.into_iter().zip(second.into_iter().rev()) {
+        assert!(matches!(pair, (Published, Held) | (Held, Published)));
+    }
+    assert_eq!(sent.borrow().len(), rows);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_name_is_sent_again_only_if_the_first_send_fails() {
+    let client = Servers::start().healthy_client();
+    let mut sends = 0;
+    let send = |_, _| {
+        sends += 1;
+        ready(match sends {
+            1 => Err(Error::invalid("broker", "is down")),
+            _ => Ok(()),
+        })
+    };
+    let results = client.publish_many(payments(&client, [7; 3]), (), send);
+    let results = statuses(results.await);
+    for status in [Failed(ErrorKind::InvalidArgument), Published, Held] {
+        assert!(results.contains(&status), "{results:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_iterator_is_read_lazily_while_a_held_lock_is_renewed() {
+    let mut servers = Servers::start();
+    servers.size = 1;
+    let client = servers.healthy_client();
+    let short = AcquireOptions::new().ttl(SECOND / 2);
+    let guard = client.mutex("held").acquire(short).await.expect("free");
+    let (read, started, finished) = (Cell::new(0), Cell::new(0), &Cell::new(0));
+    let rows = (0..2 * BATCH + 1).inspect(|_| read.set(read.get() + 1));
+    let send = |_, _| {
+        started.set(started.get() + 1);
+        assert!(read.get() - finished.get() <= BATCH + WINDOW);
+        assert!(started.get() - finished.get() <= WINDOW);
+        async move {
+            sleep(SECOND / 4).await;
+            finished.set(finished.get() + 1);
+            Ok(())
+        }
+    };
+    let results = client.publish_many(payments(&client, rows), (), send).await;
+    assert_eq!(statuses(results), [Published; 2 * BATCH + 1]);
+    guard.check().expect("renewed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_call_and_closed_client_leave_no_lock_and_no_completion() {
+    for closes in [false, true] {
+        let servers = Servers::start();
+        let client = servers.healthy_client();
+        let send = |_, _| pending::<Result<()>>();
+        let jobs = payments(&client, 0..WINDOW + 10);
+        let mut call = Box::pin(client.publish_many(jobs, (), send));
+        timeout(SECOND, &mut call).await.expect_err("sends hang");
+        assert_eq!(lock_counts(&servers), [WINDOW; 3]);
+        if closes {
+            assert!(client.close(SECOND).await.expect("open"));
+            assert_eq!(call.await.expect_err("closed").kind(), ErrorKind::Closed);
+        } else {
+            drop(call);
+        }
+        sleep(SECOND).await;
+        assert_eq!(lock_counts(&servers), [0; 3]);
+        let next = servers.healthy_client();
+        assert_eq!(publish(&next, [0, WINDOW]).await, [Published; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn mark_on_a_minority_is_copied_while_a_node_is_down() {
+    let servers = Servers::start();
+    complete(&client_without(&servers, &[2]), 0).await;
+    publish(&servers.healthy_client(), [1]).await;
+    let copies = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&copies);
+    let client = servers.client(move |node, command| {
+        if node == 2 && matches!(command, Command::MarkDone { .. }) {
+            counter.fetch_add(1, Ordering::SeqCst);
+        }
+        match node {
+            0 => Delivery::Lost,
+            _ => Delivery::Normal,
+        }
+    });
+    assert_eq!(publish(&client, 0..3).await, [Done, Held, Published]);
+    assert_eq!(publish(&client, 0..3).await, [Done, Held, Held]);
+    assert_eq!(copies.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_on_a_minority_is_not_a_duplicate() {
+    let servers = Servers::start();
+    let holder = servers.client(|node, command| match (node, command) {
+        (0, Command::Release(_)) => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    let guard = holder.mutex("payment:0").acquire(()).await.expect("free");
+    guard.release().await.expect("held");
+    assert_eq!(lock_counts(&servers), [1, 0, 0]);
+    assert_eq!(publish(&servers.healthy_client(), [0]).await, [Published]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn duration_of_an_outage_does_not_depend_on_the_rows_in_a_batch() {
+    let servers = Servers::start();
+    let mut seconds = Vec::new();
+    for rows in [1, 4 * WINDOW] {
+        let (client, start) = (client_without(&servers, &[0, 1]), Instant::now());
+        let unavailable = vec![Failed(ErrorKind::QuorumUnavailable); rows];
+        assert_eq!(publish(&client, 0..rows).await, unavailable);
+        seconds.push(start.elapsed().as_secs());
+    }
+    assert_eq!(seconds[0], seconds[1]);
+}
+
+#[test]
+fn blocking_call_sends_concurrently_and_returns_each_result() {
+    let client = blocking::Client::connect(["memory://publishing-many"]).expect("valid");
+    let done = client.once("done", WEEK).begin(()).expect("free");
+    done.expect("not done").complete().expect("held");
+    let jobs = || ["first", "", "done", "rejected"].map(|name| (client.once(name, WEEK), name));
+    let both = Barrier::new(2);
+    let results = client.publish_many(jobs(), (), |_, name| {
+        both.wait();
+        match name {
+            "first" => Ok(()),
+            _ => Err(Error::invalid("broker", "is down")),
+        }
+    });
+    let invalid = Failed(ErrorKind::InvalidArgument);
+    assert_eq!(statuses(results), [Published, invalid, Done, invalid]);
+    let results = client.publish_many(jobs(), (), |_, _| Ok(()));
+    assert_eq!(statuses(results), [Held, invalid, Done, Published]);
+}
