@@ -51,7 +51,7 @@ export declare function errorFor(failure: Failure, holder: Holder | undefined): 
  * Locks for BullMQ jobs. The publisher acquires the lock, the job carries it, and the worker releases it after the
  * work.
  *
- * Publish with {@link addLocked} and process with {@link lockedProcessor}.
+ * Publish with {@link addLocked} or {@link addLockedBulk}, and process with {@link lockedProcessor}.
  *
  * @packageDocumentation
  */
@@ -59,7 +59,7 @@ export { giveBack, giveBackRemoved } from './removed-jobs.js';
 export type { JobLock, Locked } from './locked-data.js';
 export type { LockedProcessorOptions, UnlockedProcessorOptions } from './processor-options.js';
 export { lockedProcessor, type LockedProcessor, type LockedWork } from './processor.js';
-export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from './publish.js';
+export { addLocked, addLockedBulk, addWithGuard, type BulkJob, type LockedQueue, type PublishOptions, } from './publish.js';
 
 // bullmq/locked-data.d.ts
 /**
@@ -227,15 +227,12 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * and then releases it.
  *
  * ```ts
+ * // The job was published with client.once(`payment:${id}:${attempt}`, retentionMs).
  * const processor = lockedProcessor<Order, void>(client, async (job, guard) => {
- *   try {
- *     await db.transaction(async (tx) => {
- *       await guard.fence((sql) => tx.query(sql), { done: `charge:${job.data.id}` })
- *       await debit(tx, job.data)
- *     })
- *   } catch (error) {
- *     if (!(error instanceof AlreadyDoneError)) throw error
- *   }
+ *   await db.transaction(async (tx) => {
+ *     await guard.fence((sql) => tx.query(sql), { done: guard.resource })
+ *     await debit(tx, job.data)
+ *   })
  * })
  * const worker = new Worker('payments', processor, { connection })
  * ```
@@ -257,7 +254,8 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
  *   even if `work` returns normally.
  * - If the client is closed, as during a shutdown, the job is requeued for another worker.
- * - If `work` throws `AlreadyDoneError`, the job completes with a warning, and is not retried.
+ * - If `work` throws `AlreadyDoneError`, the job completes and is not retried. The process emits a warning, unless the
+ *   repeated ID is the name of the job's run-once lock.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
@@ -279,8 +277,9 @@ import type { Guard } from '../guard.js';
 import type { AcquireOptions } from '../options.js';
 import type { Mutex } from '../mutex.js';
 import type { Once } from '../once.js';
+import { type PublishResult } from '../publishing.js';
 import { type Locked } from './locked-data.js';
-/** Options of {@link addLocked} and {@link addWithGuard}. */
+/** Options of {@link addLocked}, {@link addLockedBulk} and {@link addWithGuard}. */
 export interface PublishOptions {
     /**
      * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
@@ -333,6 +332,40 @@ export interface LockedQueue<T> {
 export declare function addLocked<T extends object>(queue: LockedQueue<T>, lock: Mutex | Once, name: string, data: T, options?: PublishOptions & {
     readonly acquire?: AcquireOptions | undefined;
 }): Promise<Job<Locked<T>> | null>;
+/** One job of {@link addLockedBulk}. It has the properties of a job for BullMQ's `addBulk`, and a lock. */
+export interface BulkJob<T> {
+    /** The run-once lock or the mutex that the job carries to its worker. */
+    readonly lock: Mutex | Once;
+    /** The job's name in BullMQ. */
+    readonly name: string;
+    /** The job's data. The lock is added as `data.quorlock`. */
+    readonly data: T;
+    /** The job's BullMQ options. They take precedence over the `job` option of the call. */
+    readonly opts?: JobsOptions | undefined;
+}
+/**
+ * Publishes many jobs, each like {@link addLocked}. It skips the jobs that are queued, running or done with a few reads
+ * for every 2,000 jobs, and adds the other jobs concurrently, in any order.
+ *
+ * ```ts
+ * const jobs = orders.map((order) => ({ lock: client.once(`payment:${order.id}`, 604_800_000), name: 'charge', data: order }))
+ * for (const { name, status } of await addLockedBulk(queue, jobs)) console.log(name, status)
+ * ```
+ *
+ * A job that is invalid, or that BullMQ rejects, fails without affecting the other jobs. If `queue.add` is still running
+ * after the lock's TTL, its job fails with `LockTimeoutError`, but can still reach the queue. If any job fails, the call
+ * emits the warning `QUORLOCK_PUBLISH_FAILED` once.
+ *
+ * @param jobs an iterable or async iterable, which is read in batches. If it throws, the jobs that were already read are
+ *   finished, and then the error is passed through. All locks must belong to the same client.
+ * @returns one result for each job, in the order of `jobs`. The `value` of a published job is BullMQ's `Job`. A job that
+ *   BullMQ ignores because of its `jobId` or `deduplication` id is `held`.
+ * @throws {AbortError} if `acquire.signal` is aborted. Calls of `queue.add` that have already started continue.
+ * @throws {InvalidArgumentError | ClientClosedError}
+ */
+export declare function addLockedBulk<T extends object>(queue: LockedQueue<T>, jobs: Iterable<BulkJob<T>> | AsyncIterable<BulkJob<T>>, options?: PublishOptions & {
+    readonly acquire?: AcquireOptions | undefined;
+}): Promise<PublishResult<Job<Locked<T>>>[]>;
 /**
  * Publishes a job that carries a lock that you already hold. Do not use `guard` afterwards: the lock passes to the job,
  * or is released if publishing fails.
@@ -406,6 +439,7 @@ import { Mutex } from './mutex.js';
 import { Once } from './once.js';
 import { type BreakLockOptions, type LocksOptions } from './operator-options.js';
 import { type AdoptOptions, type ClientOptions } from './options.js';
+import { type PublishingOptions, type PublishJob, type PublishResult, type SendMany } from './publishing.js';
 import type { BreakReport, Health, Inspection, Listing, Stats } from './reports.js';
 import { RwLock } from './rwlock.js';
 import { Schedule, type ScheduleOptions } from './schedule.js';
@@ -501,6 +535,27 @@ export declare class Client {
      * @throws {InvalidArgumentError | ClientClosedError}
      */
     elect(name: string, options?: ElectOptions): Election;
+    /**
+     * Publishes many jobs, each like {@link Once.publish} or {@link Lock.publish}. It skips the jobs that are queued,
+     * running or done with a few reads for every 2,000 jobs, and calls `send` concurrently for the other jobs, in any order.
+     *
+     * ```ts
+     * const jobs = orders.map((order) => ({ lock: client.once(`payment:${order.id}`, 604_800_000), data: order }))
+     * const results = await client.publishMany(jobs, (ticket, order) => queue.send({ order, ticket: ticket.encode() }))
+     * ```
+     *
+     * A job that is invalid, or whose `send` throws, fails without affecting the other jobs. If a `send` is still running
+     * after the lock's TTL, its job fails with `LockTimeoutError`, but can still reach the queue. If any job fails, the
+     * call emits the warning `QUORLOCK_PUBLISH_FAILED` once.
+     *
+     * @param jobs an iterable or async iterable, which is read in batches. If it throws, the jobs that were already read
+     *   are finished, and then the error is passed through. All locks must belong to this client.
+     * @returns one result for each job, in the order of `jobs`
+     * @throws {AbortError} if `acquire.signal` is aborted. Sends that have already started continue.
+     * @throws {InvalidArgumentError | ClientClosedError}
+     */
+    publishMany<D, T>(jobs: Iterable<PublishJob<D>> | AsyncIterable<PublishJob<D>>, send: SendMany<D, T>): Promise<PublishResult<T>[]>;
+    publishMany<D, T>(jobs: Iterable<PublishJob<D>> | AsyncIterable<PublishJob<D>>, options: PublishingOptions | undefined, send: SendMany<D, T>): Promise<PublishResult<T>[]>;
     /**
      * Takes over the lock of a ticket from {@link Lock.publish} or {@link Guard.detach}. If several callers adopt the same
      * ticket, only one succeeds.
@@ -1189,7 +1244,7 @@ export declare class Guard {
 export declare function guardOf(native: NativeGuard, client: Client, resource: string, owner?: object): Guard;
 /** Aborts the signals of the lost guards of `client` now, without waiting for the engine's notifications. */
 export declare function notifyLostGuardsOf(client: Client): void;
-/** Returns the held guards of `client` whose `signal` property has been read. */
+/** Returns the held guards of `client` that run a queue job, or whose `signal` property has been read. */
 export declare function guardsWithSignalOf(client: Client): Guard[];
 /** Allows the guards of a closing client to be garbage-collected. */
 export declare function unpinGuardsOf(client: Client): void;
@@ -1212,7 +1267,7 @@ export { Mutex } from './mutex.js';
 export { Once } from './once.js';
 export type { BreakLockOptions, LocksOptions } from './operator-options.js';
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js';
-export type { PublishingOptions, Send, TicketOptions } from './publishing.js';
+export type { PublishingOptions, PublishJob, PublishResult, Send, SendMany, TicketOptions, } from './publishing.js';
 export type { BreakReport, Fault, FaultClass, Health, HealthWarning, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockEvent, LossReason, Mode, NodeHealth, NodeOutcome, NodeStatus, NodeView, Released, Sharer, Stats, } from './reports.js';
 export { ModeLock, RwLock } from './rwlock.js';
 export { Schedule, type FiringOptions, type ScheduledWork, type ScheduleOptions, type ScheduleRun, } from './schedule.js';
@@ -1425,16 +1480,13 @@ import type { Guard } from '../guard.js';
  *   }
  *
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
- *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
- *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
- *     try {
- *       await this.db.transaction(async (manager) => {
- *         await guard.fence((sql) => manager.query(sql), { done: `charge:${job.data.id}` })
- *         await manager.save(receipt)
- *       })
- *     } catch (error) {
- *       if (!(error instanceof AlreadyDoneError)) throw error
- *     }
+ *     // `guard.resource` is the name of the job's run-once lock. If the worker crashes here, the job is redelivered,
+ *     // and the idempotency key prevents a second charge.
+ *     const receipt = await this.bank.charge(job.data, { idempotencyKey: guard.resource, signal })
+ *     await this.db.transaction(async (manager) => {
+ *       await guard.fence((sql) => manager.query(sql), { done: guard.resource })
+ *       await manager.save(receipt)
+ *     })
  *     return receipt
  *   }
  * }
@@ -2317,6 +2369,8 @@ export declare function instrument(client: Client, options?: PrometheusOptions):
 
 // publishing.d.ts
 /** Defines the options of the `publish` methods, and prepares them for the engine. */
+import type { Mutex } from './mutex.js';
+import type { Once } from './once.js';
 import type { AcquireOptions } from './options.js';
 import type { Ticket } from './ticket.js';
 /** Options of the ticket that `publish` creates. */
@@ -2338,6 +2392,39 @@ export interface PublishingOptions<Options = AcquireOptions> extends TicketOptio
 }
 /** A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job. */
 export type Send<T> = (ticket: Ticket) => T | PromiseLike<T>;
+/** One job of {@link Client.publishMany}. */
+export interface PublishJob<D> {
+    /** The run-once lock or the mutex that the job carries to its worker. */
+    readonly lock: Mutex | Once;
+    /** The value that is passed to `send`. */
+    readonly data: D;
+}
+/** A {@link Send} function for {@link Client.publishMany}. It also receives the `data` of the job. */
+export type SendMany<D, T> = (ticket: Ticket, data: D) => T | PromiseLike<T>;
+/**
+ * The outcome of one job of a bulk call. `name` is the name of the job's lock, or `null` if the job has no valid lock.
+ *
+ * - `published`: the job was sent. `value` is the result of sending it.
+ * - `held`: the job was not sent, because a job with this lock is queued or running.
+ * - `done`: the job was not sent, because its run-once lock is done.
+ * - `failed`: `error` has the reason. Publish the job again later.
+ */
+export type PublishResult<T> = {
+    readonly name: string;
+    readonly status: 'published';
+    readonly value: T;
+    readonly error: undefined;
+} | {
+    readonly name: string;
+    readonly status: 'held' | 'done';
+    readonly value: undefined;
+    readonly error: undefined;
+} | {
+    readonly name: string | null;
+    readonly status: 'failed';
+    readonly value: undefined;
+    readonly error: unknown;
+};
 
 // redlock/arguments.d.ts
 /** Settings of a `Redlock`, or of one call. */
