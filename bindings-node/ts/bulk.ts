@@ -253,9 +253,9 @@ export class Bulk<J extends Job, T> {
     const failed = this.#results.filter((result) => result?.status === 'failed')
     if (failed[0] === undefined) return
     const { name, error } = failed[0]
-    const message =
-      `${failed.length} of ${this.#results.length} jobs could not be published. The first error` +
-      `${name === null ? '' : `, for ${JSON.stringify(name)},`} is: ${describe(error)}`
+    const first =
+      name === null ? 'The first error' : `The first error, for ${JSON.stringify(name)},`
+    const message = `${failed.length} of ${this.#results.length} jobs could not be published. ${first} is: ${describe(error)}`
     const code = 'QUORLOCK_PUBLISH_FAILED'
     if (this.#client === undefined) process.emitWarning(message, { type: 'QuorlockWarning', code })
     else this.#client.warn(code, message)

@@ -14,7 +14,7 @@ export interface JobSignal {
 const PARAMETER = String.raw`\s*(?:[\w$]+|\{[\w$\s,:]*\})\s*`
 const TWO_PARAMETERS = String.raw`\((?:${PARAMETER}(?:,${PARAMETER})?)?\)`
 const ARROW = new RegExp(String.raw`^(?:async\s*)?${TWO_PARAMETERS}\s*=>`)
-const ASYNC_FUNCTION = new RegExp(String.raw`^async function[\s\w$]*${TWO_PARAMETERS}`)
+const ASYNC_FUNCTION = new RegExp(String.raw`^async\sfunction[\s\w$]*${TWO_PARAMETERS}`)
 
 /**
  * Returns false only if the source of `work` proves that it cannot read a third argument. `work.length` is no proof,
