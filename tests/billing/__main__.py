@@ -42,7 +42,7 @@ def main() -> int:
         default.lock_ttl,
         arguments.keep_connections,
     )
-    packages = Packages(arguments.python, arguments.node, not arguments.no_ticket_ttl_max)
+    packages = Packages(arguments.python, arguments.node)
     cases = [(queue, Load(name, size)) for name in arguments.load for queue in arguments.queue]
     violations: list[str] = []
 
@@ -97,7 +97,6 @@ def _parse() -> argparse.Namespace:
     add("--no-drain", action="store_true", help="do not deliver the jobs that remain at the end")
     add("--python", type=Path, help="a directory that contains the Python package quorlock")
     add("--node", type=Path, help="the directory of the npm package quorlock")
-    add("--no-ticket-ttl-max", action="store_true", help="omit ticket_ttl_max, for an earlier release")
     arguments = parser.parse_args()
     if arguments.payments is not None and arguments.payments < PAYMENTS_MIN:
         parser.error(f"--payments must be at least {PAYMENTS_MIN}")

@@ -8,21 +8,44 @@ export const IS_SCHEDULER = process.argv[1].endsWith('scheduler.mjs')
 const settings = JSON.parse(readFileSync('settings.json', 'utf8'))
 const events = openSync('events', 'a')
 const [declined, failing] = [new Set(settings.declined), new Set(settings.failing)]
-/** The time at which the scheduler's current publishing call began. */
-let began
+/** The start time of the scheduler's current bulk call, and the first send of that call. */
+let batch
 
 export class Queue extends bullmq.Queue {
   #latestJobs = new Map()
 
+  /** Sends one job of `addLockedBulk`. A scheduler dies only after the call has sent another job. */
   async add(name, data, options) {
-    const since = began ?? now()
-    dieOnce('before-send', data.id)
-    const job = await super.add(name, data, options)
-    // BullMQ returns the existing job's ID for a duplicate.
-    if (this.#latestJobs.get(data.id) !== job.id) record('queued', data.id, job.id, since)
-    this.#latestJobs.set(data.id, job.id)
-    dieOnce('after-send', data.id)
-    return job
+    const { began, firstSend } = batch
+    const killAt = async (point) => {
+      if (firstSend === undefined || data.id < settings.kills[point] || existsSync(point)) return
+      await firstSend
+      if (isFirst(point)) die(data.id, began)
+    }
+    const send = async () => {
+      await killAt('before-send')
+      const job = await super.add(name, data, options)
+      record('queued', data.id, job.id, began)
+      await killAt('after-send')
+      return job
+    }
+    const sending = send()
+    batch.firstSend ??= sending
+    return sending
+  }
+
+  /** Sends the plain recipe's batch, which is a single request. */
+  async addBulk(rows) {
+    const began = now()
+    if (isFirst('before-send')) die(rows[0].data.id, began)
+    const jobs = await super.addBulk(rows)
+    for (const { id, data } of jobs) {
+      // BullMQ returns the existing job's ID for a duplicate.
+      if (this.#latestJobs.get(data.id) !== id) record('queued', data.id, id, began)
+      this.#latestJobs.set(data.id, id)
+    }
+    if (isFirst('after-send')) die(rows[0].data.id, began)
+    return jobs
   }
 }
 
@@ -45,36 +68,42 @@ export class Worker extends bullmq.Worker {
   }
 }
 
-/** Makes the scheduler's call of `addLocked`. */
-export async function publish(addLocked, queue, lock, name, payment) {
-  began = now()
-  let job
-  try {
-    job = await addLocked(queue, lock, name, payment, { ttlMs: settings.lifetime_ms })
-  } finally {
-    if (job !== null) record('returned', payment.id, began)
+/** Makes the scheduler's bulk call. */
+export async function publish(addLockedBulk, queue, jobs) {
+  batch = { began: now() }
+  const results = await addLockedBulk(queue, jobs, { ttlMs: Math.round(settings.lifetime * 1000) })
+  for (const { name, status } of results) {
+    if (status === 'published' || status === 'failed')
+      record('returned', paymentOf(name), batch.began)
+  }
+  return results
+}
+
+/** Wraps the worker's function. */
+export function observed(charge) {
+  return async (job, guard) => {
+    record('ran', job.data.id, job.id)
+    await charge(job, guard)
+    killWorker('after-commit', job.data.id)
   }
 }
 
-/** Gives a declined payment another status, as the page advises. Throws for a failing payment. */
-export async function isDeclined(pool, id) {
+/** Returns whether the provider declines a payment. Throws for a failing payment. */
+export async function isDeclined(name) {
+  const id = paymentOf(name)
   if (failing.has(id) || declined.has(id)) await sleep(settings.job_seconds * 1000)
   if (failing.has(id)) throw new Error('the provider always fails for this payment')
-  if (declined.has(id))
-    await pool.query("UPDATE payments SET status = 'declined' WHERE id = $1", [id])
   return declined.has(id)
 }
 
 /** Replaces the provider's delay. */
-export async function work(idempotencyKey) {
+export async function work(name) {
   await sleep(settings.job_seconds * 1000)
-  dieOnce('after-charge', Number(idempotencyKey.split(':')[1]))
+  killWorker('after-charge', paymentOf(name))
 }
 
-/** Replaces `console.log`. */
-export function report(job, step) {
-  if (step.startsWith('finished')) dieOnce('after-commit', job.data.id)
-  else record('ran', job.data.id, job.id)
+function paymentOf(name) {
+  return Number(name.split(':')[1])
 }
 
 async function deliver(job, run) {
@@ -82,7 +111,8 @@ async function deliver(job, run) {
   try {
     await run()
   } catch (error) {
-    record(error.name === 'DelayedError' ? 'requeued' : 'failed', job.data.id, job.id)
+    const failure = job.attemptsMade + 1 < job.opts.attempts ? 'retried' : 'failed'
+    record(error.name === 'DelayedError' ? 'requeued' : failure, job.data.id, job.id)
     throw error
   }
   record('completed', job.data.id, job.id)
@@ -107,8 +137,11 @@ function isFirst(name) {
   return true
 }
 
-function dieOnce(point, payment) {
-  if (settings.kills[point] !== payment || !isFirst(point)) return
-  record('killed', payment, point)
+function killWorker(point, payment) {
+  if (payment === settings.kills[point] && isFirst(point)) die(payment)
+}
+
+function die(payment, ...began) {
+  record('killed', payment, ...began)
   process.kill(process.pid, 'SIGKILL')
 }

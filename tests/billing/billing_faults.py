@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import signal
@@ -18,16 +19,17 @@ import psycopg
 from celery import current_app, signals
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Generator, Iterable
 
     from celery import Celery
+    from quorlock import PublishResult
 
 IS_SCHEDULER = sys.argv[0] == "scheduler.py"
 _SETTINGS = json.loads(Path("settings.json").read_text())
 _EVENTS = os.open("events", os.O_WRONLY | os.O_APPEND)
 _DECLINED, _FAILING = set(_SETTINGS["declined"]), set(_SETTINGS["failing"])
 _CHARGE = "tasks.charge"
-#: The state of this process: its job or the start of its publishing call, and its connection.
+#: The state of this process: its job or its batch, and its connection.
 _current: dict[str, Any] = {}
 
 
@@ -57,64 +59,71 @@ def observe(app: Celery) -> None:
     signals.task_postrun.connect(_ended)
 
 
-def publish(call: Callable[..., object], *lock: object, args: tuple[int, int], **options: Any) -> None:
-    """Makes the scheduler's publishing call."""
+def batch(jobs: Iterable[object]) -> Iterable[object]:
+    """Marks the start of a scheduler's batch, and returns `jobs`."""
     if "began" not in _current:
         # Celery imports its transport during the first send, which can outlast the shortened TTL.
         current_app.send_task("nothing")
-    _current["began"] = began = time.monotonic()
-    is_duplicate = False
-    try:
-        is_duplicate = call(*lock, args=args, **options) is None
-    finally:
-        if not is_duplicate:
-            _record("returned", args[0], began)
+    _current.update(began=time.monotonic(), sent=0)
+    return jobs
+
+
+def publish(call: Callable[..., list[PublishResult[Any]]], jobs: Iterable[object]) -> object:
+    """Makes the scheduler's bulk call."""
+    results = call(batch(jobs), ticket_ttl=_SETTINGS["lifetime"])
+    for result in results:
+        if result.status in ("published", "failed"):
+            _record("returned", int(str(result.name).split(":")[1]), _current["began"])
+    return results
 
 
 @contextlib.contextmanager
-def transaction(url: str) -> Generator[psycopg.Connection, None, None]:
-    """Runs a transaction on a connection that this process keeps open."""
+def connect(url: str, *, autocommit: bool = False) -> Generator[psycopg.Connection, None, None]:
+    """Replaces `psycopg.connect`, with a connection that this process keeps open."""
     if "connection" not in _current:
-        _current["connection"] = psycopg.connect(url)
-    with _current["connection"].transaction():
+        _current["connection"] = psycopg.connect(url, autocommit=True)
+    with contextlib.nullcontext() if autocommit else _current["connection"].transaction():
         yield _current["connection"]
 
 
-def is_declined(payment: int) -> bool:
-    """Gives a declined payment another status, as the page advises. Raises for a failing payment."""
+def observed(charge: Callable[[int, int], None]) -> Callable[[int, int], None]:
+    """Wraps the worker's function."""
+
+    @functools.wraps(charge)
+    def run(payment: int, attempt: int) -> None:
+        _record("ran", payment, _current["job"])
+        charge(payment, attempt)
+        _kill_worker("after-commit")
+
+    return run
+
+
+def is_declined() -> bool:
+    """Returns whether the provider declines the current payment. Raises for a failing payment."""
+    payment = _current["payment"]
     if payment in _FAILING or payment in _DECLINED:
         time.sleep(_SETTINGS["job_seconds"])
     if payment in _FAILING:
         raise RuntimeError("the provider always fails for this payment")
-    if payment in _DECLINED:
-        with psycopg.connect(os.environ["DATABASE_URL"]) as db:
-            db.execute("UPDATE payments SET status = 'declined' WHERE id = %s", (payment,))
     return payment in _DECLINED
 
 
 def work() -> None:
     """Replaces the provider's delay."""
     time.sleep(_SETTINGS["job_seconds"])
-    _die_once("after-charge", _current["payment"])
-
-
-def report(line: str) -> None:
-    """Replaces `print`."""
-    if line.startswith("finished"):
-        _die_once("after-commit", _current["payment"])
-    else:
-        _record("ran", _current["payment"], _current["job"])
+    _kill_worker("after-charge")
 
 
 def _before_send(sender: str, body: Any, **_: object) -> None:
-    if sender == _CHARGE and "began" in _current:
-        _die_once("before-send", body[0][0])
+    if sender == _CHARGE and IS_SCHEDULER:
+        _kill_scheduler("before-send", body[0][0])
 
 
 def _after_send(sender: str, body: Any, headers: dict[str, Any], **_: object) -> None:
-    if sender == _CHARGE and "began" in _current:
+    if sender == _CHARGE and IS_SCHEDULER:
         _record("queued", body[0][0], headers["id"], _current["began"])
-        _die_once("after-send", body[0][0])
+        _kill_scheduler("after-send", body[0][0])
+        _current["sent"] += 1
     elif sender == _CHARGE:
         _current["outcome"] = "requeued"
 
@@ -127,7 +136,8 @@ def _delivered(task: Any, task_id: str, args: list[int], **_: object) -> None:
 
 def _ended(task: Any, task_id: str, state: str, **_: object) -> None:
     if task.name == _CHARGE:
-        _record("failed" if state == "FAILURE" else _current["outcome"], _current["payment"], task_id)
+        outcome = {"FAILURE": "failed", "RETRY": "retried"}.get(state, _current["outcome"])
+        _record(outcome, _current["payment"], task_id)
 
 
 def _record(step: str, payment: int = 0, *details: object) -> None:
@@ -143,7 +153,17 @@ def _is_first(name: str) -> bool:
     return True
 
 
-def _die_once(point: str, payment: int) -> None:
-    if _SETTINGS["kills"][point] == payment and _is_first(point):
-        _record("killed", payment, point)
-        os.kill(os.getpid(), signal.SIGKILL)
+def _kill_scheduler(point: str, payment: int) -> None:
+    """Kills a scheduler only in the middle of a batch, which has already sent another job."""
+    if _current["sent"] and payment >= _SETTINGS["kills"][point] and _is_first(point):
+        _die(payment, _current["began"])
+
+
+def _kill_worker(point: str) -> None:
+    if _current["payment"] == _SETTINGS["kills"][point] and _is_first(point):
+        _die(_current["payment"])
+
+
+def _die(payment: int, *began: float) -> None:
+    _record("killed", payment, *began)
+    os.kill(os.getpid(), signal.SIGKILL)

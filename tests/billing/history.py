@@ -3,12 +3,12 @@
 Each line has a monotonic time in seconds, a process ID, a step, a payment and the step's details:
 
 * `ready`: a worker has started.
-* `queued JOB BEGAN`: the broker has accepted a job from the publishing call that began at `BEGAN`.
-* `returned BEGAN`: a publishing call has sent a job or has failed.
+* `queued JOB BEGAN`: the broker has accepted a job from the batch that began at `BEGAN`.
+* `returned BEGAN`: a bulk call has reported the payment as `published` or `failed`.
 * `delivered JOB`: a worker has received a job.
-* `ran JOB`: the application's function has started the payment, or has found it settled.
-* `completed JOB`, `failed JOB`, `requeued JOB`: the delivery has ended.
-* `killed POINT`: the process is about to kill itself.
+* `ran JOB`: the application's function has started.
+* `completed JOB`, `retried JOB`, `failed JOB`, `requeued JOB`: the delivery has ended.
+* `killed`, `killed BEGAN`: a worker, or a scheduler in a batch, is about to kill itself.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ class Delivery:
 class Job:
     """One job in the broker."""
 
+    scheduler: str
     call_began: float
     queued_at: float
 
@@ -48,10 +49,8 @@ class Payment:
 
     jobs: dict[str, Job] = field(default_factory=dict)
     deliveries: list[Delivery] = field(default_factory=list)
-    #: The start and end of each publishing call that may have held the lock.
+    #: The start and end of each bulk call that may have held the lock.
     calls: list[tuple[float, float]] = field(default_factory=list)
-    #: The times at which a scheduler was killed while it published this payment.
-    killed_calls: list[float] = field(default_factory=list)
 
 
 class History:
@@ -63,6 +62,8 @@ class History:
         self.ready_workers = 0
         #: The time at which each killed process died.
         self.kills: dict[str, float] = {}
+        #: The start and end of each batch whose scheduler was killed.
+        self.killed_batches: list[tuple[float, float]] = []
         self.lost_at: float | None = None
         self.ended_at = math.inf
 
@@ -87,7 +88,7 @@ class History:
         last = {delivery.job: delivery for delivery in payment.deliveries}
 
         def left_at(name: str, job: Job) -> float:
-            if name in last and last[name].outcome != "requeued":
+            if name in last and last[name].outcome not in ("requeued", "retried"):
                 return last[name].began
             if self.lost_at is not None and job.call_began < self.lost_at:
                 return self.lost_at
@@ -110,13 +111,13 @@ class History:
             return
         payment = self.payments[number]
         if step == "queued":
-            payment.jobs.setdefault(details[0], Job(float(details[1]), at))
+            payment.jobs.setdefault(details[0], Job(process, float(details[1]), at))
         elif step == "returned":
             payment.calls.append((float(details[0]), at))
         elif step == "killed":
             self.kills[process] = at
-            if details[0].endswith("send"):
-                payment.killed_calls.append(at)
+            if details:
+                self.killed_batches.append((float(details[0]), at))
         elif step == "delivered":
             payment.deliveries.append(Delivery(details[0], process, at))
         else:

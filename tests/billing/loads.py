@@ -11,6 +11,8 @@ WORKERS = 2
 KILL_POINTS = ("before-send", "after-send", "after-charge", "after-commit")
 #: Durations in ticket lifetimes.
 BACKLOG, STANDING_QUEUE, OUTAGE = 10, 5, 50
+#: The number of times that the queue runs a failing job.
+JOB_ATTEMPTS = 2
 #: The duration in seconds of each job in the standing queue.
 OTHER_SECONDS = 0.25
 
@@ -25,7 +27,7 @@ class Size:
     concurrency: int
     #: The TTL of a payment's first ticket. Default: a tenth of the work, and at least one second.
     lifetime: float | None = None
-    #: The TTL of the locks. Default: a quarter of the lifetime, and at most the page's 10 seconds.
+    #: The TTL of the locks. Default: a quarter of the lifetime, from 1 to 10 seconds.
     lock_ttl: float | None = None
     #: Whether each Celery process keeps a database connection, instead of one per transaction.
     keeps_connections: bool = False
@@ -43,7 +45,7 @@ class Load:
         lock_ttl = size.lock_ttl or round(min(self.lifetime / 4, 10.0), 2)
         self.worker_ttl = max(lock_ttl, 1.0)
         # A ticket is never shorter than its publisher's lock.
-        self.scheduler_ttl = min(lock_ttl, self.lifetime)
+        self.scheduler_ttl = min(self.worker_ttl, self.lifetime)
         self.poll_seconds = min(self.lifetime / 2, 5.0)
         others = math.ceil(STANDING_QUEUE * self.lifetime * slots / OTHER_SECONDS)
         self.others = others if name == "standing" else 0
@@ -51,7 +53,7 @@ class Load:
         self.declined = set(everything[2::10] if name == "failing" else ())
         self.failing = set(everything[6::20] if name == "failing" else ())
         self.payable = sorted(set(everything) - self.declined - self.failing)
-        #: The payment at which a process is killed, for each point.
+        #: The payment at which a process is killed, for each point. A scheduler can die later.
         self.kills = {
             point: self.payable[len(self.payable) * index // 6]
             for index, point in enumerate(KILL_POINTS, 1)

@@ -23,7 +23,8 @@ SENDER_WAIT_SECONDS = 0.4
 def recorded_once(load: Load, database: Database) -> Iterator[str]:
     """Checks that each payable row is charged and recorded once, and that no other row is."""
     expected = {
-        "SELECT payment FROM ledger": load.payable,
+        "SELECT payment FROM ledger WHERE status = 'paid'": load.payable,
+        "SELECT payment FROM ledger WHERE status <> 'paid'": sorted(load.declined),
         "SELECT split_part(idempotency_key, ':', 2)::int FROM provider_charges": load.payable,
         "SELECT id FROM payments WHERE status = 'paid'": load.payable,
         "SELECT id FROM payments WHERE status = 'declined'": sorted(load.declined),
@@ -34,12 +35,12 @@ def recorded_once(load: Load, database: Database) -> Iterator[str]:
             yield f"{sql} returns {len(found)} rows of {len(set(found))} payments, not {len(payments)}"
 
 
-def runs_on_arrival(history: History) -> Iterator[str]:
+def runs_on_arrival(load: Load, history: History) -> Iterator[str]:
     """Checks that each job runs its payment when it reaches a worker, unless the job has a reason."""
     for number, payment in history.payments.items():
         for delivery in payment.deliveries:
             has_not_run = delivery.outcome is not None and delivery.ran_at is None
-            if has_not_run and not _has_reason(history, payment, delivery):
+            if has_not_run and not _has_reason(load, history, payment, delivery):
                 yield f"job {delivery.job} was {delivery.outcome} without running payment {number}"
                 break
 
@@ -49,10 +50,19 @@ def few_copies(load: Load, history: History) -> Iterator[str]:
     for number, payment in history.payments.items():
         wait = max((left_at - job.call_began for job, left_at in history.stays(payment)), default=0)
         lifetimes, count = max(wait / load.lifetime, 1), history.most_queued(payment)
-        # A publisher that outlasts its lock counts as hung, and another job must be allowed to follow.
-        hung = sum(ended - began >= load.scheduler_ttl for began, ended in payment.calls)
-        if count - hung > 2 + math.log2(lifetimes):
+        # Another job must follow if a call outlasts its lock, or if a killed worker's lock expires.
+        extra = sum(ended - began >= load.scheduler_ttl for began, ended in payment.calls)
+        extra += sum(each.outcome is None for each in payment.deliveries)
+        # A killed scheduler can leave a job without a ticket. The limit has room for one such job.
+        batches = {began for began, _ in history.killed_batches}
+        extra += max(sum(job.call_began in batches for job in payment.jobs.values()) - 1, 0)
+        if count - extra > 2 + math.log2(lifetimes):
             yield f"payment {number} had {count} queued jobs, with a wait of {lifetimes:.1f} lifetimes"
+
+
+def no_false_alarm(output: str) -> Iterator[str]:
+    """Checks that no scheduler has logged a payment as done but unpaid."""
+    return (line for line in output.splitlines() if "is done, but still unpaid" in line)
 
 
 def in_time(load: Load, seconds: float, plain_seconds: float, ticket_wait: float) -> Iterator[str]:
@@ -65,23 +75,26 @@ def in_time(load: Load, seconds: float, plain_seconds: float, ticket_wait: float
 def tickets_expired(history: History) -> Iterator[str]:
     """Checks the run itself: a ticket expired although no process was killed while it held the lock."""
     for payment in history.payments.values():
-        was_hit = payment.killed_calls or any(each.outcome is None for each in payment.deliveries)
-        if len(payment.jobs) > 1 and not was_hit:
+        jobs = [job for job in payment.jobs.values() if job.scheduler not in history.kills]
+        if len(jobs) > 1 and all(each.outcome is not None for each in payment.deliveries):
             return
     yield "no ticket expired, so the load was too light"
 
 
-def _has_reason(history: History, payment: Payment, delivery: Delivery) -> bool:
-    """Returns whether the payment was done, or a process held its lock. A queued job is no reason."""
+def _has_reason(load: Load, history: History, payment: Payment, delivery: Delivery) -> bool:
+    """Returns whether the payment was done, or a process or a retry held its lock."""
     held: list[tuple[float, float]] = []
     for other in payment.deliveries:
         if other.outcome is None:
             held.append(
                 (other.began, _next_holder(payment, history.kills.get(other.process, math.inf)))
             )
+        elif other.outcome == "retried":
+            held.append((other.began, _next_run(payment, other.ended)))
         elif other.ran_at is not None:
             held.append((other.began, math.inf if other.outcome == "completed" else other.ended))
-    held += [(at, _next_holder(payment, at)) for at in payment.killed_calls]
+    # A killed scheduler can hold any lock of its batch for one TTL, and a late request can renew it.
+    held += [(began, at + 2 * load.scheduler_ttl) for began, at in history.killed_batches]
     if delivery.ended - delivery.began >= SENDER_WAIT_SECONDS:
         held += payment.calls
     return any(began < delivery.ended and delivery.began < ended for began, ended in held)
@@ -90,5 +103,10 @@ def _has_reason(history: History, payment: Payment, delivery: Delivery) -> bool:
 def _next_holder(payment: Payment, killed_at: float) -> float:
     """Returns the time of the first event that shows that a killed process no longer has the lock."""
     times = [job.queued_at for job in payment.jobs.values() if job.call_began > killed_at]
-    times += [each.ran_at for each in payment.deliveries if each.ran_at and each.began > killed_at]
+    return min([*times, _next_run(payment, killed_at)])
+
+
+def _next_run(payment: Payment, after: float) -> float:
+    """Returns the time at which a delivery that began after `after` started the payment."""
+    times = (each.ran_at for each in payment.deliveries if each.ran_at and each.began > after)
     return min(times, default=math.inf)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from loads import OTHER_SECONDS
+from loads import JOB_ATTEMPTS, OTHER_SECONDS
 from task_pages import SUFFIXES, PageApplication, files_of
 
 if TYPE_CHECKING:
@@ -26,8 +26,6 @@ class Packages:
 
     python: Path | None = None
     node: Path | None = None
-    #: False for a release without the option `ticket_ttl_max`.
-    has_ticket_ttl_max: bool = True
 
 
 def install(
@@ -40,12 +38,12 @@ def install(
         paths = (HERE / "plain").glob(f"*{SUFFIXES[app.language]}")
         files = {path.name: path.read_text() for path in paths}
         if is_python:
-            replacements["charge.apply_async("] = "faults.publish(charge.apply_async, "
+            replacements["for job in due:"] = "for job in faults.batch(due):"
             replacements["REPUBLISH_SECONDS = 600"] = f"REPUBLISH_SECONDS = {load.lifetime}"
     else:
         files = files_of(PAGE, app.language)
         for_page = _for_celery_page if is_python else _for_bullmq_page
-        replacements |= for_page(load, f"redis://127.0.0.1:{lock_port}", packages.has_ticket_ttl_max)
+        replacements |= for_page(load, f"redis://127.0.0.1:{lock_port}")
     replacements["6379"] = str(broker_port)
     for old in replacements:
         assert any(old in code for code in files.values()), f"{list(files)} do not contain {old!r}"
@@ -59,7 +57,7 @@ def install(
     settings = {
         "job_seconds": load.size.job_seconds,
         "concurrency": load.size.concurrency,
-        "lifetime_ms": _ms(load.lifetime),
+        "lifetime": load.lifetime,
         "worker_ttl": load.worker_ttl,
         "others": load.others,
         "other_seconds": OTHER_SECONDS,
@@ -71,50 +69,49 @@ def install(
 
 
 def _for_celery(load: Load) -> dict[str, str]:
-    call = "call_provider(amount, idempotency_key=key)"
-    connect = {"psycopg.connect(DATABASE_URL)": "faults.transaction(DATABASE_URL)"}
+    connect = {"psycopg.connect(DATABASE_URL": "faults.connect(DATABASE_URL"}
     return {
         **(connect if load.size.keeps_connections else {}),
         "app.conf.update(": "faults.observe(app)\napp.conf.update(",
+        "def charge(": "@faults.observed\ndef charge(",
+        'print("charging", key)': "",
+        'key == "payment:3:1"': "faults.is_declined()",
         "time.sleep(3)": "faults.work()",
         "time.sleep(5)": f"time.sleep({load.poll_seconds})",
-        "print(": "faults.report(",
-        call: f"if faults.is_declined(payment):\n            return\n        {call}",
     }
 
 
-def _for_celery_page(load: Load, url: str, has_ticket_ttl_max: bool) -> dict[str, str]:
+def _for_celery_page(load: Load, url: str) -> dict[str, str]:
     ttl = f"{load.scheduler_ttl} if faults.IS_SCHEDULER else {load.worker_ttl}"
-    options = f"ttl={ttl}, node_timeout={ttl}"
-    if has_ticket_ttl_max:
-        options += f", ticket_ttl_max={_ticket_ttl_max(load)}"
+    options = f"ttl={ttl}, node_timeout={ttl}, ticket_ttl_max={_ticket_ttl_max(load)}"
     return {
         'Client("redis://127.0.0.1:6379")': f'Client("{url}", {options})',
-        "charge.lock_and_apply(": "faults.publish(charge.lock_and_apply, ",
-        "args=(payment, amount)": f"args=(payment, amount), ticket_ttl={load.lifetime}",
+        "charge.lock_and_apply_many(": "faults.publish(charge.lock_and_apply_many, ",
+        "max_retries=20": f"max_retries={JOB_ATTEMPTS - 1}",
+        "retry_backoff=10": f"retry_backoff={2 * load.poll_seconds}",
     }
 
 
 def _for_bullmq(load: Load) -> dict[str, str]:
-    call = "await callProvider(amount, key)"
     return {
         "new Queue(": "new faults.Queue(",
         "new Worker(": "new faults.Worker(",
-        "sleep(3_000)": "faults.work(idempotencyKey)",
+        "async function charge(": "const charge = faults.observed(pay)\nasync function pay(",
+        "console.log('charging', key)": "",
+        "key === 'payment:3:1'": "await faults.isDeclined(key)",
+        "sleep(3_000)": "faults.work(key)",
         "sleep(5_000)": f"sleep({_ms(load.poll_seconds)})",
-        "console.log(": "faults.report(job, ",
-        call: f"if (await faults.isDeclined(pool, id)) return\n{call}",
+        "attempts: 10": f"attempts: {JOB_ATTEMPTS}",
+        "delay: 10_000": f"delay: {_ms(2 * load.poll_seconds)}",
     }
 
 
-def _for_bullmq_page(load: Load, url: str, has_ticket_ttl_max: bool) -> dict[str, str]:
+def _for_bullmq_page(load: Load, url: str) -> dict[str, str]:
     ttl = f"faults.IS_SCHEDULER ? {_ms(load.scheduler_ttl)} : {_ms(load.worker_ttl)}"
-    options = f"ttlMs: {ttl}, nodeTimeoutMs: {ttl}"
-    if has_ticket_ttl_max:
-        options += f", ticketTtlMaxMs: {_ms(_ticket_ttl_max(load))}"
+    options = f"ttlMs: {ttl}, nodeTimeoutMs: {ttl}, ticketTtlMaxMs: {_ms(_ticket_ttl_max(load))}"
     return {
         "Client('redis://127.0.0.1:6379')": f"Client('{url}', {{ {options} }})",
-        "await addLocked(": "await faults.publish(addLocked, ",
+        "await addLockedBulk(": "await faults.publish(addLockedBulk, ",
     }
 
 

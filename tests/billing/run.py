@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import oracles
 import redis
 from history import History
-from loads import OUTAGE, WORKERS
+from loads import JOB_ATTEMPTS, OUTAGE, WORKERS
 from processes import ROOT, TIMEOUT
 from programs import LANGUAGES, PAGE, install
 from servers import Servers
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from loads import Load
     from programs import Packages
 
-#: A failing payment must be published and attempted at least this many times.
-ATTEMPTS = 3
+#: A failing payment must run this many times, which needs a retry and a second job.
+ATTEMPTS = JOB_ATTEMPTS + 1
 
 
 @dataclass
@@ -187,7 +187,8 @@ class Run:
         checks = [oracles.recorded_once(self.load, database)]
         if not self.is_plain:
             checks += [
-                oracles.runs_on_arrival(self._history),
+                oracles.runs_on_arrival(self.load, self._history),
+                oracles.no_false_alarm((self.directory / "output").read_text()),
                 oracles.few_copies(self.load, self._history),
             ]
             # A lifetime that the user has chosen may be longer than the queue.

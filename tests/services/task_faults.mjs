@@ -1,6 +1,6 @@
 // The Node.js version of task_faults.py.
 
-import { appendFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 function record(...words) {
@@ -26,4 +26,11 @@ export async function work() {
 export function report(...words) {
   record(...words)
   if (words[0].startsWith('finished')) dieOnce('after-work')
+}
+
+export async function pause() {
+  while (existsSync('pause')) {
+    record('paused')
+    await sleep(50)
+  }
 }

@@ -30,3 +30,10 @@ def report(*words: object) -> None:
     _record(*words)
     if str(words[0]).startswith("finished"):
         _die_once("after-work")
+
+
+def pause() -> None:
+    """Waits while the file `pause` exists."""
+    while Path("pause").exists():
+        _record("paused")
+        time.sleep(0.05)

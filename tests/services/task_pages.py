@@ -60,8 +60,8 @@ class PageApplication:
             (self.directory / "node_modules" / name).symlink_to(package)
 
     def create_tables(self, page: str, postgresql: Database, name: str | None = None) -> Database:
-        """Creates a database with only the page's SQL, which must match `quorlock schema`."""
-        (tables,) = blocks(f"docs/tasks/{page}", "sql")
+        """Creates a database with the page's first SQL block, which must match `quorlock schema`."""
+        tables, *_ = blocks(f"docs/tasks/{page}", "sql")
         for statement in schema("postgresql"):
             assert statement.strip() in tables.code.replace("IF NOT EXISTS ", "")
         name = name or f"{page.removesuffix('.md')}_{self.language}"

@@ -6,15 +6,15 @@ import pg from 'pg'
 
 const connection = { host: 'localhost', port: 6379 }
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error)
-const defaultJobOptions = { removeOnComplete: 1000, removeOnFail: 1000 }
+const backoff = { type: 'exponential', delay: 10_000 }
+const defaultJobOptions = { attempts: 10, backoff, removeOnComplete: 1000, removeOnFail: 1000 }
 const queue = new Queue('payments', { connection, defaultJobOptions }).on('error', console.error)
 
 for (;;) {
   try {
-    const unpaid = await pool.query("SELECT id, amount FROM payments WHERE status = 'unpaid'")
-    for (const payment of unpaid.rows) {
-      await queue.add('charge', payment, { deduplication: { id: `payment-${payment.id}` } })
-    }
+    const { rows } = await pool.query("SELECT id, attempt FROM payments WHERE status = 'unpaid'")
+    const opts = ({ id, attempt }) => ({ deduplication: { id: `payment-${id}-${attempt}` } })
+    await queue.addBulk(rows.map((data) => ({ name: 'charge', data, opts: opts(data) })))
   } catch (error) {
     console.error('publishing failed, and will be retried', error)
   }

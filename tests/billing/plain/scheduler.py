@@ -12,15 +12,15 @@ CLAIM = """
     WHERE id IN (
         SELECT id FROM payments WHERE status = 'unpaid' AND due <= now() FOR UPDATE SKIP LOCKED
     )
-    RETURNING id, amount
+    RETURNING id, attempt
 """
 
 while True:
     try:
         with psycopg.connect(DATABASE_URL) as db:
             due = db.execute(CLAIM, (REPUBLISH_SECONDS,)).fetchall()
-        for payment, amount in due:
-            charge.apply_async(args=(payment, amount))
+        for job in due:
+            charge.apply_async(args=job)
     except Exception:
         logging.exception("publishing failed, and will be retried")
     time.sleep(5)

@@ -7,30 +7,30 @@ import psycopg
 from celery import Celery
 
 DATABASE_URL = os.environ["DATABASE_URL"]
+DUE = "SELECT amount FROM payments WHERE id = %s AND attempt = %s AND status = 'unpaid'"
+RECORD = "UPDATE payments SET status = %s WHERE id = %s AND attempt = %s AND status = 'unpaid'"
 app = Celery(broker="redis://127.0.0.1:6379")
 app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True, worker_prefetch_multiplier=1)
 
 
-def call_provider(amount: int, idempotency_key: str) -> None:
-    """Simulates a payment provider, which ignores a key that it has seen before."""
+def call_provider(amount: int, key: str) -> str:
+    """Simulates a payment provider, which charges each idempotency key at most once."""
+    print("charging", key)
+    if key == "payment:3:1":
+        return "declined"
     with psycopg.connect(DATABASE_URL) as db:
-        sql = "INSERT INTO provider_charges VALUES (%s, %s) ON CONFLICT DO NOTHING"
-        db.execute(sql, (idempotency_key, amount))
+        db.execute("INSERT INTO provider_charges VALUES (%s, %s) ON CONFLICT DO NOTHING", (key, amount))
     time.sleep(3)
+    return "paid"
 
 
 @app.task  # type: ignore[untyped-decorator]  # Celery has no types
-def charge(payment: int, amount: int) -> None:
+def charge(payment: int, attempt: int) -> None:
     """Charges and records a payment, unless the payment is already recorded."""
-    key = f"charge:{payment}"
-    with psycopg.connect(DATABASE_URL) as db:
-        sql = "SELECT 1 FROM payments WHERE id = %s AND status = 'unpaid'"
-        is_unpaid = db.execute(sql, (payment,)).fetchone()
-    if is_unpaid:
-        print(f"started payment {payment}")
-        call_provider(amount, idempotency_key=key)
+    with psycopg.connect(DATABASE_URL, autocommit=True) as db:
+        due = db.execute(DUE, (payment, attempt)).fetchone()
+    if due:
+        status = call_provider(due[0], key=f"payment:{payment}:{attempt}")
         with psycopg.connect(DATABASE_URL) as db:
-            sql = "UPDATE payments SET status = 'paid' WHERE id = %s AND status = 'unpaid'"
-            if db.execute(sql, (payment,)).rowcount:
-                db.execute("INSERT INTO ledger VALUES (%s, %s)", (payment, amount))
-        print(f"finished payment {payment}")
+            if db.execute(RECORD, (status, payment, attempt)).rowcount:
+                db.execute("INSERT INTO ledger VALUES (%s, %s, %s)", (payment, due[0], status))
