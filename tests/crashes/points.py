@@ -13,14 +13,17 @@ LOCKS = ("plain", "ticket", "key", "once", "once-key", "both")
 ONCE_LOCKS = ("once", "once-key", "both")
 
 #: Each phase, and the story in which it occurs. `rerun` is the attempt that follows a retry.
+#: `batch` publishes `BATCH_SIZE` jobs with one bulk call.
 PHASES = {
     "publish": "publish",
+    "batch": "batch",
     "adopt": "succeed",
     "complete": "succeed",
     "requeue": "requeue",
     "retry": "retry",
     "rerun": "retry",
 }
+BATCH_SIZE = 3
 
 #: Clients resend after one lost request. An `outage` also loses the requests that follow.
 FAULTS = ("kill", "lose-request", "lose-reply", "outage")
@@ -28,7 +31,7 @@ FAULTS = ("kill", "lose-request", "lose-reply", "outage")
 
 @dataclass(frozen=True)
 class Scenario:
-    """What the first process does with one job."""
+    """What the first process does with one job, or with one batch."""
 
     queue: str
     lock: str
@@ -46,6 +49,8 @@ class Scenario:
     @property
     def exists(self) -> bool:
         """False if the scenario is impossible, or adds too little to the others."""
+        if self.story == "batch":
+            return self.lock == "once"
         if self.nodes > 1 and self.lock in ("plain", "both"):
             return False
         return self.story != "publish" or self.lock in ("plain", "ticket", "once")
@@ -98,6 +103,9 @@ def faults_at(scenario: Scenario, write: Write) -> tuple[str, ...]:
     The lock servers are interchangeable, so it is enough to lose one of the copies of a request or
     reply. Their outage starts when the write has reached one server less than a majority.
     """
+    if scenario.story == "batch":
+        # Each job of a batch is sent like a single job, whose story has the other faults.
+        return ("kill",)
     if write.service == "broker" or scenario.nodes == 1:
         return FAULTS
     if write.arrival == 1:

@@ -1,4 +1,4 @@
-"""Runs one job through a scenario, injects at most one fault, and lets a second process take over.
+"""Runs one scenario, injects at most one fault, and lets a second process take over.
 
 The first process, the *victim*, connects through the fault proxy. The *successor* connects directly.
 
@@ -18,7 +18,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from points import ONCE_LOCKS, Write
+from points import BATCH_SIZE, ONCE_LOCKS, Write
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -87,7 +87,7 @@ class Rig:
 
 @dataclass
 class Outcome:
-    """What a trial observed."""
+    """What a trial observed. For a batch, `charges` and `rows` describe the job that fared worst."""
 
     #: The victim's writes, each with its phase.
     writes: dict[Write, str] = field(default_factory=dict)
@@ -115,6 +115,9 @@ class Trial:
     def __init__(self, rig: Rig, scenario: Scenario, point: Point | None) -> None:
         self._rig, self._scenario, self._point = rig, scenario, point
         self._name = f"payment:{next(_numbers):06}"
+        batch = [f"{self._name}:{index}" for index in range(BATCH_SIZE)]
+        self._batch = batch if scenario.story == "batch" else None
+        self._charges: Counter[str] = Counter()
         self._account = f"account-of-{self._name}"
         self._nodes = rig.nodes[: scenario.nodes]
         self._outcome = Outcome()
@@ -138,14 +141,20 @@ class Trial:
         except (asyncio.TimeoutError, RuntimeError) as error:
             self._outcome.error = str(error) or f"timed out after {_TRIAL_SECONDS} s"
         self._database.rollback()
-        (self._outcome.rows,) = self._database.execute("SELECT count(*) FROM payments").fetchone()
+        rows = Counter(name for (name,) in self._database.execute("SELECT name FROM payments"))
+        self._outcome.rows = self._worst(rows)
         self._database.close()
         await self._rig.broker.flushdb()
         await self._shorten_leases(0, longest_ms=10**12)
         return self._outcome
 
+    def _worst(self, counts: Counter[str]) -> int:
+        """Returns 0 if any job is missing from `counts`, and otherwise the highest count."""
+        found = [counts[name] for name in self._batch or [self._name]]
+        return max(found) if all(found) else 0
+
     async def _run(self) -> None:
-        is_publisher = self._scenario.story == "publish"
+        is_publisher = self._scenario.story in ("publish", "batch")
         async with self._actor("successor", self._rig.ports) as successor:
             if not is_publisher and (result := await self._publish(successor)) != "job":
                 raise RuntimeError(f"publishing without a fault returned {result}")
@@ -177,7 +186,7 @@ class Trial:
         return str(result)
 
     async def _run_publisher(self, victim: Actor) -> None:
-        self._phase = "publish"
+        self._phase = self._scenario.story
         await self._publish(victim)
         await self._wait_for_background_writes()
 
@@ -243,7 +252,9 @@ class Trial:
                 successor.reply("drain")
                 continue
             successor.reply(self._serve_job(event, value))
-        held_ms = max(await self._held_ms(self._name), await self._held_ms(self._account))
+        held_ms = max(
+            [await self._held_ms(name) for name in self._batch or (self._name, self._account)]
+        )
         held = f"the lock stays held for {max(held_ms, 0) / 1000:.0f} s"
         if futile == _FUTILE_DELIVERIES_MAX:
             self._outcome.stuck = f"the job is requeued repeatedly, and {held}"
@@ -269,7 +280,8 @@ class Trial:
             self._starts += 1
             return self._scenario.story if must_fail else "charge"
         if event == "charged":
-            self._outcome.charges += 1
+            self._charges[value] += 1
+            self._outcome.charges = self._worst(self._charges)
         elif event == "sql":
             try:
                 self._database.execute(value)
@@ -337,6 +349,7 @@ class Trial:
         settings = {
             "is_victim": role == "victim",
             "name": self._name,
+            "batch": self._batch,
             "account": self._account,
             "lock": self._scenario.lock,
             "broker": f"redis://127.0.0.1:{ports[0]}/{self._rig.database}",

@@ -10,7 +10,7 @@ from arq.constants import default_queue_name, in_progress_key_prefix
 from arq.worker import Retry, Worker, func
 from protocol import POLL_SECONDS, RETRIES_MAX, Actor
 from quorlock import AlreadyDoneError, AsyncClient, AsyncGuard
-from quorlock.integrations.arq import enqueue_locked, locked_job
+from quorlock.integrations.arq import enqueue_locked, enqueue_locked_many, locked_job
 from typing_extensions import override
 
 
@@ -37,6 +37,13 @@ class QueueActor(Actor):
                 enqueue_locked(self.pool, self.client, lock, "charge", ticket_ttl=self.ticket_ttl)
             )
         return self.complete(self.pool.enqueue_job("charge"))
+
+    @override
+    def publish_batch(self) -> Any:
+        jobs = [(lock, ()) for lock in self.batch(self.client)]
+        return self.complete(
+            enqueue_locked_many(self.pool, self.client, jobs, "charge", ticket_ttl=self.ticket_ttl)
+        )
 
     @override
     def work(self) -> None:
@@ -67,10 +74,11 @@ class QueueActor(Actor):
         return not self.complete(self.pool.exists(default_queue_name))
 
     async def _charge(self, _: object) -> None:
+        guard = None if self.is_plain else AsyncGuard.current()
         try:
-            with self.charging():
-                if not self.is_plain:
-                    await AsyncGuard.current().fence(self.execute, dialect="sqlite", done=self.name)
+            with self.charging(guard):
+                if guard is not None:
+                    await guard.fence(self.execute, dialect="sqlite", done=guard.resource)
         except AlreadyDoneError:
             raise
         except Exception as error:

@@ -9,7 +9,7 @@ const load = createRequire(join(process.env.CRASHES_ROOT, 'package.json'))
 const { Queue, Worker } = load('bullmq')
 const Redis = load('ioredis')
 const { Client } = load('quorlock')
-const { addLocked, lockedProcessor } = load('quorlock/bullmq')
+const { addLocked, addLockedBulk, lockedProcessor } = load('quorlock/bullmq')
 
 const QUEUE = 'payments'
 const JOB_OPTIONS = { attempts: 20, backoff: 10 }
@@ -65,10 +65,28 @@ class Actor {
   }
 
   async publish() {
+    if (this.settings.batch) return this.publishBatch()
     if (!this.hasTicket) return this.queue.add('charge', {}, JOB_OPTIONS)
     const lock = this.onceLock() ?? this.client.mutex(this.settings.name)
     const options = { job: JOB_OPTIONS, ttlMs: this.settings.ticket_ttl_ms }
     return addLocked(this.queue, lock, 'charge', {}, options)
+  }
+
+  /** Returns whether a job was published. Throws the error of the first failed row. */
+  async publishBatch() {
+    // Concurrent sends can share one write, which would leave no point between two jobs.
+    const add = this.queue.add.bind(this.queue)
+    let previous = Promise.resolve()
+    this.queue.add = (...args) => (previous = previous.then(() => add(...args)))
+    const jobs = this.settings.batch.map((name) => ({
+      lock: this.client.once(name, RETENTION_MS),
+      name: 'charge',
+      data: {},
+      opts: JOB_OPTIONS,
+    }))
+    const results = await addLockedBulk(this.queue, jobs, { ttlMs: this.settings.ticket_ttl_ms })
+    for (const { status, error } of results) if (status === 'failed') throw error
+    return results.some(({ status }) => status === 'published')
   }
 
   onceLock() {
@@ -101,16 +119,17 @@ class Actor {
   /** Charges the payment, and records it in a fenced transaction. */
   async charge(guard) {
     if ((await this.ask('started')) !== 'charge') throw new Error('the payment provider is busy')
-    await this.ask('charged')
+    const name = guard?.resource ?? this.settings.name
+    await this.ask('charged', name)
     await this.execute('BEGIN')
     try {
-      const options = { dialect: 'sqlite', done: this.settings.name }
+      const options = { dialect: 'sqlite', done: name }
       await guard?.fence((statement) => this.execute(statement), options)
     } catch (error) {
       await this.execute('ROLLBACK')
       throw error
     }
-    await this.execute("INSERT INTO payments VALUES ('payment')")
+    await this.execute(`INSERT INTO payments VALUES ('${name}')`)
     await this.execute('COMMIT')
   }
 

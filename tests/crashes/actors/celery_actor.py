@@ -58,6 +58,11 @@ class QueueActor(Actor):
         return self.task.delay()
 
     @override
+    def publish_batch(self) -> Any:
+        jobs = [(lock, ()) for lock in self.batch(self.client)]
+        return self.task.lock_and_apply_many(jobs, ticket_ttl=self.ticket_ttl)
+
+    @override
     def work(self) -> None:
         def report_delivery(**_: object) -> None:
             self.ask("delivered")

@@ -10,7 +10,7 @@ import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.middleware import Middleware, Retries
 from protocol import POLL_SECONDS, RETRIES_MAX, Actor
-from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
+from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked, send_locked_many
 from typing_extensions import override
 
 _HEARTBEATS = "dramatiq:__heartbeats__"
@@ -70,6 +70,11 @@ class QueueActor(Actor):
             lock, message = self.lock(self.client), self.actor.message()
             return send_locked(self.client, lock, message, ticket_ttl=self.ticket_ttl)
         return self.actor.send()
+
+    @override
+    def publish_batch(self) -> Any:
+        jobs = [(lock, self.actor.message()) for lock in self.batch(self.client)]
+        return send_locked_many(self.client, jobs, ticket_ttl=self.ticket_ttl)
 
     @override
     def work(self) -> None:

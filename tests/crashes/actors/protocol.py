@@ -7,7 +7,7 @@ An actor reports each event to the sweep, and pauses until the sweep replies.
 | ready, published, drained| The actor is idle                       | `publish`, `work` or `drain` |
 | delivered                | The worker has taken a job              |                              |
 | started                  | The job's function was called           | `charge`, `retry`, `requeue` |
-| charged                  | The job's effect outside the database   |                              |
+| charged                  | The named job's effect outside SQL      |                              |
 | sql                      | A statement for the database            | Its error message, or null   |
 | settled                  | The queue has finished with a delivery  |                              |
 | crashed                  | The worker has raised an error          | The sweep kills the actor    |
@@ -30,6 +30,8 @@ from quorlock import Client, Guard
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from quorlock import AsyncGuard, PublishResult
+
 RETRIES_MAX = 20
 POLL_SECONDS = 0.05
 _RETENTION_SECONDS = 86_400
@@ -40,7 +42,7 @@ class RequeueRequest(Exception):
 
 
 class Actor(ABC):
-    """A process that can publish one payment and run a worker, using only the public API."""
+    """A process that can publish one payment or batch and run a worker, using only the public API."""
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self.name: str = settings["name"]
@@ -63,6 +65,10 @@ class Actor(ABC):
     @abstractmethod
     def publish(self) -> object:
         """Publishes the job. Returns `None` for a duplicate."""
+
+    @abstractmethod
+    def publish_batch(self) -> list[PublishResult[Any]]:
+        """Publishes the jobs of `batch` with the adapter's bulk call."""
 
     @abstractmethod
     def work(self) -> None:
@@ -117,6 +123,10 @@ class Actor(ABC):
         is_once = self._settings["lock"] in ("once", "once-key", "both")
         return client.once(self.name, _RETENTION_SECONDS) if is_once else self.name
 
+    def batch(self, client: Any) -> list[Any]:
+        """Returns the run-once locks of the batch."""
+        return [client.once(name, _RETENTION_SECONDS) for name in self._settings["batch"]]
+
     def options(self, client: Any) -> dict[str, Any]:
         """Returns the adapter's options. A victim uses the defaults, and a successor polls faster."""
         options: dict[str, Any] = {} if self.is_victim else {"busy_delay": 2 * POLL_SECONDS}
@@ -128,24 +138,26 @@ class Actor(ABC):
 
     def charge(self) -> None:
         """The body of a blocking job."""
-        with self.charging():
-            if not self.is_plain:
-                Guard.current().fence(self.execute, dialect="sqlite", done=self.name)
+        guard = None if self.is_plain else Guard.current()
+        with self.charging(guard):
+            if guard is not None:
+                guard.fence(self.execute, dialect="sqlite", done=guard.resource)
 
     @contextlib.contextmanager
-    def charging(self) -> Iterator[None]:
+    def charging(self, guard: Guard | AsyncGuard | None) -> Iterator[None]:
         """Charges the payment, and records it in a transaction that the caller must fence."""
+        name = self.name if guard is None else guard.resource
         command = self.ask("started")
         if command != "charge":
             raise (RequeueRequest if command == "requeue" else OSError)("the payment provider is busy")
-        self.ask("charged")
+        self.ask("charged", name)
         self.execute("BEGIN")
         try:
             yield
         except Exception:
             self.execute("ROLLBACK")
             raise
-        self.execute("INSERT INTO payments VALUES ('payment')")
+        self.execute(f"INSERT INTO payments VALUES ('{name}')")
         self.execute("COMMIT")
 
     def execute(self, statement: str) -> None:
@@ -157,11 +169,21 @@ class Actor(ABC):
         """Publishes until the sweep sends another command, and returns that command."""
         while command == "publish":
             try:
-                result = "duplicate" if self.publish() is None else "job"
+                result = "job" if self._publish_all() else "duplicate"
             except Exception as error:
                 result = repr(error)
             command = self.ask("published", result)
         return command
+
+    def _publish_all(self) -> bool:
+        """Returns whether a job was published. Raises the error of a batch's first failed row."""
+        if self._settings["batch"] is None:
+            return self.publish() is not None
+        results = self.publish_batch()
+        for result in results:
+            if result.error is not None:
+                raise result.error
+        return any(result.status == "published" for result in results)
 
     def _send(self, message: object) -> None:
         self._sweep.write(json.dumps(message).encode() + b"\n")

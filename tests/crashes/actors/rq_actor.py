@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 from protocol import POLL_SECONDS, RETRIES_MAX, Actor, RequeueRequest
-from quorlock.integrations.rq import enqueue_locked, locked_job
+from quorlock.integrations.rq import enqueue_locked, enqueue_locked_many, locked_job
 from redis import Redis
 from rq import Queue, Retry, SimpleWorker
 from typing_extensions import override
@@ -58,6 +58,11 @@ class QueueActor(Actor):
                 self.queue, self.client, lock, charge, ticket_ttl=self.ticket_ttl, retry=retry
             )
         return self.queue.enqueue(charge, retry=retry)
+
+    @override
+    def publish_batch(self) -> Any:
+        jobs = [(lock, ()) for lock in self.batch(self.client)]
+        return enqueue_locked_many(self.queue, self.client, jobs, charge, ticket_ttl=self.ticket_ttl)
 
     @override
     def work(self) -> None:
