@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { Client } from 'quorlock'
+import { Client, type PublishResult } from 'quorlock'
 import { ModuleKind, ScriptTarget, transpile } from 'typescript'
 
 import { blocksOf, importExample } from './markdown.js'
 import { memory } from './nodes.js'
 
-type Publish = (locks: Client, queue: object, id: string, order: object) => Promise<string>
+type Publish = (locks: Client, queue: object, unpaid: object[]) => Promise<PublishResult<number>[]>
 
 test('the documented publisher loses no job when the queue fails', async () => {
   const [block] = blocksOf('examples/payments/README.md')
@@ -20,10 +20,12 @@ test('the documented publisher loses no job when the queue fails', async () => {
   const jobs: object[] = []
   const failing = { add: () => Promise.reject(new Error('the queue is down')) }
   const working = { add: (_name: string, job: object) => Promise.resolve(jobs.push(job)) }
+  const statuses = async (queue: object): Promise<string[]> =>
+    (await publish(client, queue, [{ id: '42', attempt: 1 }])).map(({ status }) => status)
 
-  await assert.rejects(publish(client, failing, '42', {}), /the queue is down/)
-  assert.equal(await publish(client, working, '42', {}), 'scheduled')
-  assert.equal(await publish(client, working, '42', {}), 'already scheduled')
+  assert.deepEqual(await statuses(failing), ['failed'])
+  assert.deepEqual(await statuses(working), ['published'])
+  assert.deepEqual(await statuses(working), ['held'])
   assert.equal(jobs.length, 1)
   await client.close()
 })

@@ -19,7 +19,7 @@ from targets import Targets
 TTL_MS = 2_000
 TICKET_TTL_MS = 5_000
 START_SECONDS = 60.0
-# The second publisher is a standby. It receives requests after the demo has killed the first.
+# Both publishers run the scheduler. The second receives requests if the demo kills the first.
 PUBLISHERS = ["publisher-1", "publisher-2"]
 WORKERS = ["nestjs-1", "nestjs-2", "python-1", "python-2", "c-1"]
 SETTLERS = ["settler-py-1", "settler-py-2", "settler-node"]

@@ -1,5 +1,7 @@
-"""The ledger: an HTTP service on loopback that records charges for all workers.
+"""The ledger: an HTTP service on loopback that stores the payments and their charges.
 
+    POST /payments?order=ID&job=JSON         -> stored
+    GET  /unpaid                             -> [[attempt, "JSON"], ...]
     POST /begin?order=ID&token=N             -> open|charged|stale, and the number of attempts
     POST /charge?order=ID&token=N&worker=NAME&amount_cents=N  -> accepted|stale
     GET  /charges                            -> {"ID": times, ...}
@@ -27,17 +29,20 @@ class Handler(BaseHTTPRequestHandler):
     store: Store
 
     def do_POST(self) -> None:
-        """Begins a payment or records a charge."""
+        """Stores a payment, begins a payment or records a charge."""
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         try:
             url = urlsplit(self.path)
             given = {name: values[0] for name, values in parse_qs(url.query).items()}
-            order, token = given["order"], int(given["token"])
-            if url.path == "/begin":
-                state, begun = self.store.begin(order, token)
+            order = given["order"]
+            if url.path == "/payments":
+                self.store.add(order, given["job"])
+                self._answer(200, "stored\n")
+            elif url.path == "/begin":
+                state, begun = self.store.begin(order, int(given["token"]))
                 self._answer(200, f"{state} {begun}\n")
             elif url.path == "/charge":
-                amount_cents = int(given["amount_cents"])
+                token, amount_cents = int(given["token"]), int(given["amount_cents"])
                 accepted = self.store.charge(order, token, given["worker"], amount_cents)
                 self._answer(200, "accepted\n" if accepted else "stale\n")
             else:
@@ -46,8 +51,9 @@ class Handler(BaseHTTPRequestHandler):
             self._answer(400, "a query parameter is missing or invalid\n")
 
     def do_GET(self) -> None:
-        """Returns the number of charges per order."""
-        self._answer(200, json.dumps(self.store.charges()))
+        """Returns the unpaid payments, or the number of charges per order."""
+        found = self.store.unpaid() if self.path == "/unpaid" else self.store.charges()
+        self._answer(200, json.dumps(found))
 
     def log_request(self, *_: object) -> None:
         """Disables request logging, which would print hundreds of lines per second."""

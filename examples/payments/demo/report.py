@@ -65,7 +65,7 @@ def with_locks(
         f"  charged once                {outcome.charged(1):6,}",
         f"  charged twice or more       {outcome.charged(2) + outcome.charged(3):6,}",
         f"  never charged               {outcome.charged(0):6,}",
-        f"  already scheduled           {journal.total('duplicate'):6,}  (duplicate requests)",
+        f"  already scheduled           {journal.total('duplicate'):6,}  (unpaid rows that a pass skipped)",
         f"  locks adopted               {journal.total('adopted'):6,}  (from the publisher, by a worker)",
         f"  locks reacquired            {journal.total('reacquired'):6,}  (the ticket could not be adopted)",
         f"  skipped, already charged    {journal.total('already'):6,}",

@@ -160,6 +160,8 @@ class Runner:
         elif message["e"] == "scheduled" and self._drills.get(order) == "crash":
             what = "published the job after the killed publisher's lock had expired"
             self._journal.add_incident(f"payment {order}: {worker} {what}", is_fault=False)
+        elif message["e"] == "scheduled" and order in self._drills:
+            self._journal.add_incident(f"payment {order}: {worker} published a job", is_fault=False)
         elif message["e"] == "settlement_awaiting_fault":
             self._kill_settler(worker, message["due"])
         elif message["e"] == "blocking":

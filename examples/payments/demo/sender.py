@@ -94,8 +94,7 @@ class Sender:
                 connection.request("POST", "/orders", json.dumps(body), headers)
                 answer = connection.getresponse()
                 content = answer.read()
-                # A duplicate (200) is final even after an error, because an unsent job never counts as one.
-                if answer.status in (200, 202):
+                if answer.status == 202:
                     return True
                 self.last_error = f"order {order.id}: {answer.status} {content[:200]!r}"
             except (OSError, http.client.HTTPException) as error:

@@ -7,6 +7,10 @@ import threading
 from typing import Any
 
 TABLES = (
+    """CREATE TABLE quorlock_demo_payments (
+        order_id TEXT PRIMARY KEY,
+        attempt INT NOT NULL DEFAULT 1,
+        job TEXT NOT NULL)""",
     """CREATE TABLE quorlock_demo_fences (
         order_id TEXT PRIMARY KEY,
         token BIGINT NOT NULL,
@@ -26,7 +30,7 @@ CHECK_FENCING_TOKEN = """INSERT INTO quorlock_demo_fences AS known (order_id, to
 
 
 class Store:
-    """Stores charges. It checks fencing tokens, but deliberately does not deduplicate charges.
+    """Stores payments and charges. It checks fencing tokens, but deliberately does not deduplicate charges.
 
     Accepts an SQLite or PostgreSQL connection. Both have `execute`, `commit` and `rollback`.
     """
@@ -39,11 +43,27 @@ class Store:
     def clear(self) -> None:
         """Drops and recreates the tables."""
         with self._mutex:
-            for name in ("quorlock_demo_fences", "quorlock_demo_charges"):
+            for name in ("quorlock_demo_payments", "quorlock_demo_fences", "quorlock_demo_charges"):
                 self._execute(f"DROP TABLE IF EXISTS {name}")
             for table in TABLES:
                 self._execute(table)
             self._connection.commit()
+
+    def add(self, order: str, job: str) -> None:
+        """Stores an unpaid payment with the data for its job, unless the order is already stored."""
+        with self._mutex:
+            sql = "INSERT INTO quorlock_demo_payments (order_id, job) VALUES (?, ?) ON CONFLICT DO NOTHING"
+            self._execute(sql, (order, job))
+            self._connection.commit()
+
+    def unpaid(self) -> list[tuple[int, str]]:
+        """Returns the attempt number and the job's data of each payment that has no charge."""
+        with self._mutex:
+            charged = "SELECT order_id FROM quorlock_demo_charges"
+            sql = f"SELECT attempt, job FROM quorlock_demo_payments WHERE order_id NOT IN ({charged})"
+            rows = self._execute(sql).fetchall()
+            self._connection.commit()
+        return rows
 
     def begin(self, order: str, token: int) -> tuple[str, int]:
         """Begins a payment. Returns its state (`open`, `charged` or `stale`) and the attempt count."""

@@ -91,8 +91,12 @@ def acquired_count(targets: Path, instance: str) -> float:
     if instance not in groups:
         return 0
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with opener.open(f"http://{groups[instance]}/metrics", timeout=60) as response:
-        text = response.read().decode()
+    try:
+        with opener.open(f"http://{groups[instance]}/metrics", timeout=60) as response:
+            text = response.read().decode()
+    except OSError:
+        # The demo kills one of the publishers.
+        return 0
     return float(re.search(r'^quorlock_acquire_total{outcome="acquired"} (\S+)', text, re.MULTILINE)[1])
 
 
@@ -114,8 +118,11 @@ def watch_short_run(directory: Path) -> str:
                 "a command", running, lambda: re.search(r".*quorlock'? ls .*\n", log.read_text())
             )
             wait_for("a listed payment", running, lambda: "payment:" in run_in_new_terminal(command[0]))
-            # Scrape the standby publisher, because the demo kills the other one and can kill any worker.
-            wait_for("metrics from Node.js", running, lambda: acquired_count(targets, "publisher-2"))
+            wait_for(
+                "metrics from Node.js",
+                running,
+                lambda: any(acquired_count(targets, name) for name in PUBLISHERS),
+            )
             assert running.wait(280) == 0, log.read_text()
         finally:
             running.terminate()
@@ -133,7 +140,7 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
     asked_for = number(locked, "unique payments")
     assert number(locked, "charged once") == asked_for
     assert number(locked, "charged twice or more") == number(locked, "never charged") == 0
-    for name in ("already scheduled", "locks adopted", "adoptions rejected", "locks reacquired"):
+    for name in ("already scheduled", "locks adopted", "adoptions rejected"):
         assert number(locked, name) > 0, name
     for language in ("NestJS", "Python", "C"):
         assert number(locked, rf"\n  {language}") > 0, language
@@ -143,7 +150,6 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
         "was killed during payment",
         "was killed during a settlement",
         "(killed) after",
-        "acquired a new lock",
         "could not adopt the lock: another worker holds the lock",
         "blocked its event loop for 6 s",
         "was suspended for 5 s during payment",
@@ -151,11 +157,14 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
     ):
         assert what in locked, what
     crash = re.search(
-        r"publisher-1 was killed while publishing payment (\S+), between acquiring the lock and sending",
+        r"publisher-\d was killed while publishing payment (\S+), between acquiring the lock and sending",
         locked,
     )
     assert crash
-    assert f"payment {crash[1]}: publisher-2 published the job after" in locked
+    assert re.search(rf"payment {crash[1]}: publisher-\d published the job after", locked)
+    # A new job or the redelivered job completes the payment of a killed or suspended worker.
+    for order in re.findall(r"was (?:killed|suspended for 5 s) during payment (\S+)", locked):
+        assert re.search(rf"payment {order}: \S+ recorded the charge", locked), order
     # On an overloaded machine, two payments of one customer may never overlap.
     assert number(locked, "most concurrent payments") in (1, 2)
     assert number(locked, "firings") > 2

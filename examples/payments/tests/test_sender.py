@@ -13,7 +13,7 @@ from orders import Order
 
 @pytest.mark.parametrize(
     ("statuses", "is_first_down"),
-    [([202], False), ([200], False), ([500, 202], False), ([500, 200], False), ([202], True)],
+    [([202], False), ([500, 202], False), ([202], True)],
 )
 def test_a_request_is_retried_until_a_publisher_accepts_it(monkeypatch, statuses, is_first_down):
     monkeypatch.setattr(sender, "PAUSE_SECONDS", 0)

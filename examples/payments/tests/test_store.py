@@ -40,3 +40,12 @@ def test_without_tokens_nothing_stops_a_second_charge(store):
     for worker in ("one", "two"):
         assert store.charge("a", 0, worker, 100)
     assert store.charges() == {"a": 2}
+
+
+def test_payment_is_stored_once_and_is_unpaid_until_its_charge(store):
+    for job in ("first request", "second request"):
+        store.add("a", job)
+    assert store.unpaid() == [(1, "first request")]
+    store.charge("a", 10, "w", 100)
+    store.add("a", "late request")
+    assert store.unpaid() == []

@@ -1,7 +1,20 @@
+import type { PaymentJob } from './job.js'
 import { settings } from './settings.js'
 
 /** A client for the ledger service. It does not import NestJS, so `settler.ts` starts quickly. */
 export class Ledger {
+  /** Stores an unpaid payment, unless its order is already stored. */
+  async add(job: PaymentJob): Promise<void> {
+    await this.#post('/payments', { order: job.order, job: JSON.stringify(job) })
+  }
+
+  /** Returns the payments that have no charge. */
+  async unpaid(): Promise<{ attempt: number; job: PaymentJob }[]> {
+    const answer = await fetch(`http://${settings.ledger}/unpaid`)
+    const rows = (await answer.json()) as [number, string][]
+    return rows.map(([attempt, job]) => ({ attempt, job: JSON.parse(job) as PaymentJob }))
+  }
+
   /** Begins a payment. Returns its state (`open`, `charged` or `stale`) and the attempt count. */
   async begin(order: string, token: number): Promise<{ state: string; begun: number }> {
     const [state = '', begun] = (await this.#post('/begin', { order, token })).split(' ')

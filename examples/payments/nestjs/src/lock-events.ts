@@ -2,7 +2,8 @@ import type { LockEvent } from 'quorlock'
 
 import { emit } from './emit.js'
 
-const order = (resource: string): string => resource.replace('payment:', '')
+/** Returns the order in a name such as `payment:ORDER:ATTEMPT`. */
+const order = (resource: string): string => resource.split(':')[1] ?? ''
 
 /** The orders whose payment lock was unavailable in their current delivery. */
 export const unavailable = new Set<string>()

@@ -1,9 +1,9 @@
-import { BadRequestException, Body, Controller, HttpCode, Post, Res } from '@nestjs/common'
+import { BadRequestException, Body, Controller, HttpCode, Post } from '@nestjs/common'
 
-import { Scheduler } from './scheduler.js'
+import { Ledger } from './ledger.js'
 
 /** The body of an order request. */
-export interface OrderRequest {
+interface OrderRequest {
   readonly id: string
   readonly customer: string
   readonly amountCents: number
@@ -11,17 +11,16 @@ export interface OrderRequest {
   readonly drill?: string
 }
 
-/** `POST /orders` returns 202 for a new payment, or 200 if it is already queued, running or done. */
+/** `POST /orders` stores an unpaid payment, which a scheduler then publishes. */
 @Controller('orders')
 export class OrdersController {
-  constructor(private readonly scheduler: Scheduler) {}
+  #received = 0
+
+  constructor(private readonly ledger: Ledger) {}
 
   @Post()
   @HttpCode(202)
-  async schedule(
-    @Body() order: OrderRequest,
-    @Res({ passthrough: true }) response: { status(code: number): unknown },
-  ): Promise<{ scheduled: boolean }> {
+  async add(@Body() order: OrderRequest): Promise<void> {
     for (const field of ['id', 'customer'] as const) {
       if (typeof order?.[field] !== 'string' || !/^[\w-]{1,64}$/.test(order[field])) {
         throw new BadRequestException(`${field} must be 1 to 64 letters, digits, - or _`)
@@ -30,8 +29,20 @@ export class OrdersController {
     if (!Number.isSafeInteger(order.amountCents) || order.amountCents < 1) {
       throw new BadRequestException('amountCents must be a positive integer')
     }
-    const scheduled = await this.scheduler.schedule(order)
-    if (!scheduled) response.status(200)
-    return { scheduled }
+    const number = this.#received++
+    const { id, customer, amountCents, delayMs = 0, drill = '' } = order
+    const byStream =
+      ['crash', 'kill', 'freeze'].includes(drill) ||
+      (drill === '' && delayMs === 0 && number % 2 === 1)
+    const providerMs = 30 + (number % 7) * 15
+    await this.ledger.add({
+      order: id,
+      customer,
+      amountCents,
+      providerMs,
+      byStream,
+      delayMs,
+      drill,
+    })
   }
 }

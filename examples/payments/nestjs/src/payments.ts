@@ -26,7 +26,7 @@ export class Payments {
       // Block the event loop. No timer runs, so a renewal written in JavaScript would stop too.
       while (performance.now() < until);
     }
-    // Simulate the call to the payment provider. With a real provider, send the order ID as an
+    // Simulate the call to the payment provider. With a real provider, send `guard.resource` as an
     // idempotency key: a worker can crash after paying but before it records the charge.
     const fromMs = Date.now()
     await new Promise((resolve) => setTimeout(resolve, job.providerMs))

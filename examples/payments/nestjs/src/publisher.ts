@@ -1,4 +1,4 @@
-/** A publisher: receives orders over HTTP and schedules each payment once. The demo starts two. */
+/** A publisher: stores orders from HTTP requests, and runs a scheduler. The demo starts two. */
 import 'reflect-metadata'
 
 import { BullModule } from '@nestjs/bullmq'
@@ -9,6 +9,7 @@ import { Redis } from 'ioredis'
 import { Client } from 'quorlock'
 import { QuorlockModule } from 'quorlock/nestjs'
 
+import { Ledger } from './ledger.js'
 import { emitPublisherEvent } from './lock-events.js'
 import { serveMetrics } from './metrics.js'
 import { OrdersController } from './orders.controller.js'
@@ -36,7 +37,7 @@ import { emit } from './emit.js'
     }),
   ],
   controllers: [OrdersController],
-  providers: [Scheduler, { provide: Redis, useFactory: () => new Redis(connection) }],
+  providers: [Ledger, Scheduler, { provide: Redis, useFactory: () => new Redis(connection) }],
 })
 class PublisherModule implements OnApplicationShutdown {
   constructor(private readonly streams: Redis) {}

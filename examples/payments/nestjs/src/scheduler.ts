@@ -1,85 +1,98 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { InjectQueue } from '@nestjs/bullmq'
-import { Injectable } from '@nestjs/common'
+import { Injectable, type OnApplicationBootstrap, type OnModuleDestroy } from '@nestjs/common'
 import { Queue } from 'bullmq'
 import { Redis } from 'ioredis'
-import { Client, type Once } from 'quorlock'
-import { type Locked, addLocked } from 'quorlock/bullmq'
+import { Client } from 'quorlock'
+import { type Locked, addLockedBulk } from 'quorlock/bullmq'
 
 import { emit } from './emit.js'
 import type { PaymentJob } from './job.js'
-import type { OrderRequest } from './orders.controller.js'
+import { Ledger } from './ledger.js'
 import { settings } from './settings.js'
 
-/** How long the lock servers remember a completed payment. It must exceed the time for which clients retry. */
+/** How long the lock servers remember a completed payment. It must exceed any wait in a queue. */
 const RETENTION_MS = 3_600_000
+const INTERVAL_MS = 250
 
 /**
- * Queues each payment as a job that carries a run-once lock. Further requests for the same payment
- * are duplicates while the job is queued or running, and after it has completed.
+ * Publishes every unpaid payment in every pass, as a job that carries a run-once lock. The bulk calls
+ * skip a payment whose job is queued, running or done.
  */
 @Injectable()
-export class Scheduler {
-  #dispatched = 0
+export class Scheduler implements OnApplicationBootstrap, OnModuleDestroy {
+  #done = new Set<string | null>()
+  #isStopping = false
+  #running = Promise.resolve()
 
   constructor(
     private readonly locks: Client,
+    private readonly ledger: Ledger,
     @InjectQueue(settings.queueName) private readonly queue: Queue<Locked<PaymentJob>>,
     private readonly streams: Redis,
   ) {}
 
-  /** Schedules a payment. Returns false if the payment is already queued, running or done. */
-  async schedule(order: OrderRequest): Promise<boolean> {
-    const number = this.#dispatched++
-    const job: PaymentJob = {
-      order: order.id,
-      customer: order.customer,
-      amountCents: order.amountCents,
-      providerMs: 30 + (number % 7) * 15,
-      drill: order.drill ?? '',
+  onApplicationBootstrap(): void {
+    this.#running = this.#run()
+  }
+
+  async onModuleDestroy(): Promise<void> {
+    this.#isStopping = true
+    await this.#running
+  }
+
+  async #run(): Promise<void> {
+    while (!this.#isStopping) {
+      await (settings.locks ? this.#publish() : this.#publishUnlocked()).catch(console.error)
+      await sleep(INTERVAL_MS)
     }
-    // Half of the jobs go through BullMQ to NestJS, half through a stream to Python and C.
-    const delay = order.delayMs ?? 0
-    const byStream =
-      ['crash', 'kill', 'freeze'].includes(job.drill) ||
-      (job.drill === '' && delay === 0 && number % 2 === 1)
-    if (!settings.locks) {
-      await this.#dispatchUnlocked(job, byStream, delay)
-      return true
+  }
+
+  async #publish(): Promise<void> {
+    const rows = (await this.ledger.unpaid()).map(({ attempt, job }) => ({
+      lock: this.locks.once(`payment:${job.order}:${attempt}`, RETENTION_MS),
+      data: job,
+    }))
+    // The demo has two queues, so it needs two bulk calls.
+    const forStream = rows.filter(({ data }) => data.byStream)
+    const forQueue = rows
+      .filter(({ data }) => !data.byStream)
+      .map((row) => ({ ...row, name: 'pay', opts: { delay: row.data.delayMs } }))
+    const options = { ttlMs: settings.ticketTtlMs }
+    const [queued, streamed] = await Promise.all([
+      addLockedBulk(this.queue, forQueue, options),
+      this.locks.publishMany(forStream, options, (ticket, job) =>
+        this.#addToStream(job, ticket.encode()),
+      ),
+    ])
+    for (const { value: job } of queued) {
+      // Inject a duplicate delivery: send the same job and ticket through the stream too.
+      if (job?.data.drill === 'twice')
+        await this.#addToStream(job.data, job.data.quorlock.ticket ?? '')
     }
-    const lock = this.locks.once(`payment:${order.id}`, RETENTION_MS)
-    const isNew = byStream
-      ? await this.#dispatchByStream(job, lock)
-      : await this.#dispatchByQueue(job, lock, delay)
-    if (!isNew) emit('duplicate', order.id)
-    return isNew
+    const doneBefore = this.#done
+    this.#done = new Set()
+    for (const { name, status } of [...queued, ...streamed]) {
+      if (status === 'held' || status === 'done') emit('duplicate')
+      if (status !== 'done') continue
+      // A job can finish between the query and the bulk call, so one report is not an error.
+      if (doneBefore.has(name)) console.error(name, 'is done, but still unpaid')
+      this.#done.add(name)
+    }
   }
 
-  async #dispatchByQueue(job: PaymentJob, lock: Once, delay: number): Promise<boolean> {
-    const options = { ttlMs: settings.ticketTtlMs, job: { delay } }
-    const added = await addLocked(this.queue, lock, 'pay', job, options)
-    if (added === null) return false
-    // Inject a duplicate delivery: send the same job and ticket through the stream too.
-    if (job.drill === 'twice') await this.#addToStream(job, added.data.quorlock.ticket ?? '')
-    return true
-  }
-
-  async #dispatchByStream(job: PaymentJob, lock: Once): Promise<boolean> {
-    const sent = await lock.publish({ ttlMs: settings.ticketTtlMs }, (ticket) =>
-      this.#addToStream(job, ticket.encode()),
-    )
-    return sent !== null
-  }
-
-  async #dispatchUnlocked(job: PaymentJob, byStream: boolean, delay: number): Promise<void> {
-    const unlocked = { ...job, quorlock: { resource: '', ticket: null } }
-    if (!byStream) await this.queue.add('pay', unlocked, { delay })
-    if (byStream || job.drill === 'twice') await this.#addToStream(job, '')
+  async #publishUnlocked(): Promise<void> {
+    for (const { job } of await this.ledger.unpaid()) {
+      const unlocked = { ...job, quorlock: { resource: '', ticket: null } }
+      if (!job.byStream) await this.queue.add('pay', unlocked, { delay: job.delayMs })
+      if (job.byStream || job.drill === 'twice') await this.#addToStream(job, '')
+    }
   }
 
   async #addToStream(job: PaymentJob, ticket: string): Promise<void> {
-    if (job.drill === 'crash' && settings.isFirstPublisher) {
+    // The ledger counts the sends of this payment, so that only one publisher is killed.
+    if (job.drill === 'crash' && (await this.ledger.begin(`send:${job.order}`, 0)).begun === 1) {
       // At this point, the demo kills the publisher. It has the lock, but has not sent the job.
       emit('publisher_awaiting_fault', job.order)
       await sleep(60_000)

@@ -7,7 +7,7 @@ export function setting(name: string): string {
 
 export const settings = {
   worker: setting('PAYMENTS_WORKER'),
-  /** True for the publisher that receives all requests until the demo kills it. */
+  /** True for the publisher that creates the stream. */
   isFirstPublisher: setting('PAYMENTS_WORKER') === 'publisher-1',
   nodes: setting('QUORLOCK_NODES').split(','),
   queueUrl: setting('PAYMENTS_QUEUE'),
