@@ -108,7 +108,7 @@ pub(crate) async fn adopt(
             return Err(report_failure(closed, attempts, failure.outcomes));
         }
         if matches!(failure.reason, AdoptFailReason::Stranded) {
-            mark_displaced(&list, &keys, &ticket, None);
+            mark_displaced(&list, &keys, &ticket);
         }
         let is_gone = failure.reason.is_lock_gone();
         if is_gone && ticket.is_once() && !relock && !was_displaced {

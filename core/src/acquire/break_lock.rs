@@ -139,8 +139,14 @@ impl Breaker<'_> {
     /// lost the key of a valid lease.
     async fn read(&self, keys: &Keys) -> LockReading {
         let settings = &self.nodes.env.settings;
+        let unguarded_before = self.nodes.not_guarded(keys);
         let mut reading = read_lock(self.nodes, keys, settings.node_timeout(settings.ttl)).await;
-        let guarded = reading.replied & !self.nodes.not_guarded(keys);
+        // A node that has disconnected since its reply no longer shows whether it was guarded.
+        let is_connected = |node: &usize| self.nodes.server(*node, keys).epoch().is_some();
+        let connected = (0..self.nodes.size()).filter(is_connected);
+        let connected = connected.fold(0, |all, node| all | 1 << node);
+        let trusted = unguarded_before & self.nodes.not_guarded(keys) & connected;
+        let guarded = reading.replied & !trusted;
         reading.replied &= !guarded;
         for (node, outcome) in reading.outcomes.iter_mut().enumerate() {
             if guarded & (1 << node) != 0 {

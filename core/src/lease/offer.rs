@@ -61,7 +61,7 @@ impl Lease {
         if let Some(offer) = state.offer.as_ref().filter(|_| is_slow) {
             let (nodes, keys) = (Arc::clone(state.nodes.nodes()), self.held.keys.clone());
             let ticket = offer.ticket.clone();
-            let marking = async move { mark_displaced(&nodes, &keys, &ticket, None) };
+            let marking = async move { mark_displaced(&nodes, &keys, &ticket) };
             self.context.nodes.env.spawn(marking);
         }
     }

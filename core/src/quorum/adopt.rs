@@ -13,7 +13,6 @@
 //! worker acquires, renews and releases together with its lease. See "Tickets" in `docs/internals/proofs.md`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
@@ -46,8 +45,6 @@ pub struct Blocker {
     pub owner: OwnerToken,
     /// The number of nodes that have its key.
     pub nodes: usize,
-    /// The longest time that one of those keys has left, if known.
-    pub remaining: Option<Duration>,
 }
 
 /// The reason why a ticket could not be adopted.
@@ -367,17 +364,9 @@ impl AdoptRefusals {
             let Some(owner) = text.and_then(|text| OwnerToken::parse(&text)) else {
                 continue;
             };
-            let remaining = refusal.ttl_ms.map(Duration::from_millis);
             match blockers.iter_mut().find(|known| known.owner == owner) {
-                Some(known) => {
-                    known.nodes += 1;
-                    known.remaining = known.remaining.max(remaining);
-                }
-                None => blockers.push(Blocker {
-                    owner,
-                    nodes: 1,
-                    remaining,
-                }),
+                Some(known) => known.nodes += 1,
+                None => blockers.push(Blocker { owner, nodes: 1 }),
             }
         }
         blockers

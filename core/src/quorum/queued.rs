@@ -7,8 +7,6 @@
 //!
 //! The writes here are not awaited. Most precede a command on the same connection whose reply is.
 
-use std::time::Duration;
-
 use crate::protocol::{Command, ExpiryAction, Reply};
 use crate::quorum::holders::{ask_all, nodes_with_mark};
 use crate::quorum::node_set::NodeSet;
@@ -88,16 +86,15 @@ pub fn clear_expiries(nodes: &NodeSet, keys: &Keys) {
     send_to_all(nodes, expiry_command(keys, ExpiryAction::Clear));
 }
 
-/// Marks `ticket` as displaced, for its `remaining` time if that is known, and otherwise for its TTL.
-pub fn mark_displaced(nodes: &NodeSet, keys: &Keys, ticket: &Ticket, remaining: Option<Duration>) {
+/// Marks `ticket` as displaced for its whole TTL. Its key's remaining time may predate the confirmation of its job.
+pub fn mark_displaced(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) {
     if nodes.env.bugs.has(InjectedBug::DisplacedTicketExpires) {
         return;
     }
-    let remaining = remaining.unwrap_or(Duration::MAX).min(ticket.ttl());
     let command = Command::MarkDone {
         keys: keys.clone(),
         mark: ticket.id.displaced(),
-        ms: (remaining.as_millis() as u64).max(1),
+        ms: ticket.ttl.as_millis(),
     };
     send_to_all(nodes, command);
 }

@@ -153,6 +153,18 @@ async fn displaced_job_runs_without_relock_if_the_first_job_fails() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn displaced_mark_does_not_depend_on_the_remaining_time_of_the_key() {
+    let client = Servers::start().healthy_client();
+    let first = expired_ticket(&client).await;
+    let second = publish(&client).await;
+    sleep(second.ttl() - SECOND).await;
+    drop(deliver(&client, &first).await.expect("takes over"));
+    sleep(MINUTE).await;
+    let guard = client.adopt(&second).await.expect("it was displaced");
+    assert!(!guard.is_adopted());
+}
+
+#[tokio::test(start_paused = true)]
 async fn copy_neither_skips_the_backoff_of_a_retry_nor_is_spent_by_it() {
     for retry_options in [
         PublishOptions::new().retry(true),

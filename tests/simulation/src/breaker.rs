@@ -63,11 +63,8 @@ impl User {
                 _ => Count::HolderBroken,
             });
         }
-        // Servers whose data loss the breaker has not noticed yet can hide a holder.
-        if report.outcome != BreakOutcome::Expiring
-            && !judge.has_lost_records
-            && !judge.has_restored_keys
-        {
+        // A server that has come back with older data can hide a holder until the breaker notices that.
+        if report.outcome != BreakOutcome::Expiring && !judge.has_restored_keys {
             judge.reported_free(world.now(), name, &holders);
         }
         drop(judge);
