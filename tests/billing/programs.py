@@ -74,7 +74,7 @@ def _for_celery(load: Load) -> dict[str, str]:
         **(connect if load.size.keeps_connections else {}),
         "app.conf.update(": "faults.observe(app)\napp.conf.update(",
         "def charge(": "@faults.observed\ndef charge(",
-        'print("charging", key)': "",
+        'print(f"charging {key}")': "",
         'key == "payment:3:1"': "faults.is_declined()",
         "time.sleep(3)": "faults.work()",
         "time.sleep(5)": f"time.sleep({load.poll_seconds})",

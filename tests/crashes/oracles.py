@@ -40,7 +40,7 @@ def judge(
         yield Finding("error", outcome.error)
         return
     if _is_lost(outcome):
-        detail = f"publishing returned {', then '.join(outcome.publications)}, but nothing was charged"
+        detail = f"publishing returned {', then '.join(outcome.publications)}, but a charge is missing"
         yield Finding("lost", detail, _excuse_for_loss(point, controls) if point else None)
         return
     if outcome.stuck is not None:

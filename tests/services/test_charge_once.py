@@ -207,10 +207,11 @@ def test_nestjs_guide(tmp_path: Path, server: Server, postgresql: Database) -> N
     directory.mkdir()
     (tmp_path / "node_modules").symlink_to(ROOT / "node_modules")
     (directory / "node_modules").symlink_to(HERE / "node/node_modules")
-    for block in blocks(NESTJS_PAGE, "ts"):
+    tested = [block for block in blocks(NESTJS_PAGE, "ts") if block.test]
+    for name, block in zip(("payments.ts", "scheduler.ts", "handler.ts"), tested, strict=True):
         code = block.code.replace("6379", str(server.port))
         code = code.replace("Interval(5_000)", "Interval(1_000)").replace("sleep(3_000", "sleep(100")
-        (directory / code.split()[1]).write_text(code)
+        (directory / name).write_text(code)
     (command,) = (block.code for block in blocks(NESTJS_PAGE, "sh") if block.test)
     subprocess.run(
         command.replace("npx ", "../node_modules/.bin/"), shell=True, cwd=directory, check=True

@@ -15,7 +15,7 @@ app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True, worker_pre
 
 def call_provider(amount: int, key: str) -> str:
     """Simulates a payment provider, which charges each idempotency key at most once."""
-    print("charging", key)
+    print(f"charging {key}")
     if key == "payment:3:1":
         return "declined"
     with psycopg.connect(DATABASE_URL) as db:
