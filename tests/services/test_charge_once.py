@@ -7,6 +7,7 @@ import re
 import subprocess
 from typing import TYPE_CHECKING
 
+import psycopg
 import pytest
 import redis
 from pages import blocks
@@ -97,7 +98,9 @@ class Shop(Application):
 
     def reuse_a_name(self) -> None:
         assert ALARM not in self.log()
-        self.database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
+        with pytest.raises(psycopg.errors.CheckViolation, match="needs_a_new_attempt"):
+            self.database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
+        self.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
         self.wait_until("the payment is logged", lambda: f"payment:1:1 {ALARM}" in self.log())
 
 
@@ -175,7 +178,7 @@ def test_repeat_completes_without_a_warning(shop: Shop) -> None:
         # Without the records in Redis and the status, only the fence stops the repeat.
         for key in server.scan_iter("*payment:1:1*"):
             server.delete(key)
-        shop.database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
+        shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
         shop.wait_until("the repeat has completed", lock.is_done)
     shop.wait_for_ledger(3)
     shop.wait_for_passes(2)
