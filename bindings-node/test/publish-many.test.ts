@@ -235,6 +235,12 @@ test('closing the client rejects a running call and later calls', async () => {
   await assert.rejects(client.publishMany(jobsOf(client, 'b'), keep), ClientClosedError)
 })
 
+test('addLockedBulk rejects an ID that all jobs would share', async (t) => {
+  const [client, queue] = [open(t), openQueue(t)]
+  for (const job of [{ jobId: 'all' }, { deduplication: { id: 'all' } }])
+    await assert.rejects(addLockedBulk(queue, [orderOf(client, 'one')], { job }), /each job's opts/)
+})
+
 test('addLockedBulk applies the options of each job, and workers adopt the locks', async (t) => {
   const warnings = captureWarnings(t, FAILED)
   const [client, queue] = [open(t), openQueue(t)]

@@ -152,6 +152,10 @@ impl NativeGuard {
         self.guard.retain().map(NativeGuard::new)
     }
 
+    fn time_to_send(&self) -> f64 {
+        self.guard.time_to_send().as_secs_f64()
+    }
+
     fn time_to_deadline(&self) -> f64 {
         self.guard.time_to_deadline().as_secs_f64()
     }

@@ -58,6 +58,20 @@ def quick_stall(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_blocking, "_STALL_SECONDS", 0.01)
 
 
+def test_a_lock_that_expires_behind_a_slow_send_is_acquired_again() -> None:
+    def send(ticket: Ticket, number: int) -> bool:
+        if number == 100:
+            wait_until("the next lock expires", lambda: client.inspect("job:101").state == "free")
+        return client.inspect(ticket.resource).state == "held"
+
+    with Client("memory://", ttl=1) as client:
+        jobs = [(client.once(f"job:{number}", 60), number) for number in range(130)]
+        results = client.publish_many(jobs, send, threads=1)
+        # Only the rows that were acquired before the slow send need a second attempt.
+        assert client.stats().acquired <= 130 + 30
+    assert [result.value for result in results[101:]] == [True] * 29
+
+
 def test_each_row_gets_its_status_in_order(
     publisher: Any, client: Client, caplog: pytest.LogCaptureFixture
 ) -> None:

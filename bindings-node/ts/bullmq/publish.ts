@@ -144,6 +144,11 @@ export async function addLockedBulk<T extends object>(
 ): Promise<PublishResult<Job<Locked<T>>>[]> {
   checkQueue(queue)
   checkOptions(options)
+  const shared = ID_OPTIONS.find((name) => Reflect.get(options.job ?? {}, name) !== undefined)
+  if (shared !== undefined) {
+    const problem = "would make BullMQ ignore all jobs but the first. Set it in each job's opts"
+    throw invalid(`publish.job.${shared}`, problem)
+  }
   // BullMQ's getter copies the options on every read.
   const defaults = { defaultJobOptions: queue.defaultJobOptions }
   const optionsOf = ({ opts }: BulkJob<T>): PublishOptions =>

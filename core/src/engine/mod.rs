@@ -274,6 +274,7 @@ pub(crate) fn start_engine(
         entropy,
         spawner,
         tasks: Arc::default(),
+        confirmations: Arc::default(),
         contention: ContentionCache::default(),
         proposals: TokenProposer::default(),
         markers: marker_config(settings, addresses.len())
@@ -383,6 +384,7 @@ impl Engine {
             entropy: parts.entropy,
             spawner: parts.spawner,
             tasks: Arc::default(),
+            confirmations: Arc::default(),
             contention: ContentionCache::default(),
             proposals: TokenProposer::default(),
             label: OwnerLabel::new("test", 0, &parts.settings.language, &id.0),

@@ -4,7 +4,8 @@
 //!    A run-once lease is no longer renewed, so it also expires if the send hangs. A worker may adopt the ticket at any
 //!    time, so the guard no longer holds the lock, and a loss is not reported.
 //! 2. *Confirming* follows the send. It ends the lease, stores the ticket note, gives the keys the ticket's TTL, and
-//!    retires the ticket from which the lease came. A publisher returns as soon as these commands are written.
+//!    retires the ticket from which the lease came. The publisher of a run-once job returns once these commands are
+//!    written.
 //!
 //! After a failed send, the publisher abandons the lease instead. See "Publishing" in `docs/internals/proofs.md`.
 
@@ -12,6 +13,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::task::yield_now;
@@ -44,6 +46,12 @@ impl Lease {
     pub(crate) fn offered_ticket(&self) -> Option<Ticket> {
         let state = locked(&self.state);
         state.offer.as_ref().map(|offer| offer.ticket.clone())
+    }
+
+    /// Returns how long the lease stays valid while its job is being sent.
+    pub(crate) fn time_to_send(&self) -> Duration {
+        let deadline = locked(&self.state).lease.deadline();
+        deadline.since(self.context.nodes.env.now())
     }
 
     /// Returns true if the lease is not renewed because its job is being sent. Only a run-once lock can allow that:
@@ -131,7 +139,7 @@ impl Lease {
             if is_open {
                 lease.finish_detach(&ticket.id);
             }
-            let cause = match status {
+            Err(match status {
                 LeaseStatus::Held if is_open => match lease.extend_to(&ticket, deadline).await {
                     Ok(()) => return Ok(()),
                     Err(outcomes) => {
@@ -159,27 +167,35 @@ impl Lease {
                     ErrorKind::NotHeld,
                     format!("{UNCONFIRMED}: the lock was released while the job was being sent"),
                 ),
-            };
-            let error = lease.annotate("publish", cause);
-            warn!(target: "quorlock", %error, "unconfirmed job");
-            lease.context.events.failed(&lease.held.keys, &error);
-            Err(error)
+            })
         };
-        let (calls, call) = (&self.context.calls, (CallStyle::Start, self.options.ttl));
-        // A worker that has sent a retry acknowledges its message next, so it waits for the replies.
-        match self.options.is_publisher && is_open && status == LeaseStatus::Held {
-            true => {
-                let writing = Arc::clone(self).until_written(Box::pin(confirming));
-                calls.run_to_completion(call, writing)
-            }
-            false => calls.run_to_completion(call, Box::pin(confirming)),
-        }
+        // If a confirmation is lost, a second job can be published. Only a run-once lock makes that harmless. A worker
+        // that has sent a retry acknowledges its message next, so it waits for the replies too.
+        let is_new_once = self.options.is_publisher && self.options.once_retention_ms.is_some();
+        let may_return_early = is_new_once && is_open && status == LeaseStatus::Held;
+        let (lease, confirming) = (Arc::clone(self), Box::pin(confirming));
+        let reporting = async move {
+            let result = match may_return_early {
+                true => lease.until_written(confirming).await,
+                false => confirming.await,
+            };
+            result.map_err(|cause| lease.report_unconfirmed(cause))
+        };
+        let call = (CallStyle::Start, self.options.ttl);
+        self.context.calls.run_to_completion(call, reporting)
+    }
+
+    fn report_unconfirmed(&self, cause: Error) -> Error {
+        let error = self.annotate("publish", cause);
+        warn!(target: "quorlock", %error, "unconfirmed job");
+        self.context.events.failed(&self.held.keys, &error);
+        error
     }
 
     /// Runs `confirming` until its commands are written to every node, and finishes it in the background. The nodes
     /// then receive the confirmation even if the process exits. If a node is not ready, waits for the result.
     async fn until_written(
-        self: Arc<Self>,
+        self: &Arc<Self>,
         mut confirming: impl Future<Output = Result<()>> + Unpin + Send + 'static,
     ) -> Result<()> {
         let first = poll_fn(|cx| Poll::Ready(Batch::together(|| confirming.poll_unpin(cx))));
@@ -194,11 +210,18 @@ impl Lease {
                 return confirming.await;
             }
         }
-        let env = Arc::clone(&self.context.nodes.env);
+        let (lease, env) = (Arc::clone(self), &self.context.nodes.env);
+        let running = env.confirmations.token();
+        let frozen_after = env.now() + env.settings.node_timeout(self.ttl()) * 2;
         env.spawn(async move {
-            if let Err(error) = confirming.await {
-                self.context.events.unconfirmed(&self.held.keys, &error);
+            // A process that was frozen, like a serverless function, times out before it reads the replies.
+            if let Err(cause) = confirming.await
+                && lease.context.nodes.env.now() < frozen_after
+            {
+                let error = lease.report_unconfirmed(cause);
+                lease.context.events.unconfirmed(&lease.held.keys, &error);
             }
+            drop(running);
         });
         Ok(())
     }

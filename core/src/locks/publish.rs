@@ -151,6 +151,15 @@ impl Guard {
         self.require_offered_ticket().ok()
     }
 
+    /// Returns the time until the lock of the offered ticket expires, unless it is renewed or confirmed.
+    #[doc(hidden)]
+    pub fn time_to_send(&self) -> Duration {
+        match self.is_stale() {
+            true => Duration::ZERO,
+            false => self.lease().time_to_send(),
+        }
+    }
+
     /// Records that the broker has the job with the offered ticket. Finishes even if the result is dropped.
     ///
     /// An error means that the job's lock may expire early. The job is sent, so report that only as a warning.

@@ -68,6 +68,8 @@ pub struct Environment {
     pub spawner: Arc<dyn Spawn>,
     /// The running operations, which closing the client waits for.
     pub tasks: Arc<TaskTracker>,
+    /// The confirmations of jobs whose publishers have returned before the replies.
+    pub confirmations: Arc<TaskTracker>,
     /// The locks that other clients have recently wanted too.
     pub contention: ContentionCache,
     /// The source of proposals for fencing tokens.

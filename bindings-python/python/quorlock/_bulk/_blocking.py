@@ -14,6 +14,7 @@ from collections import deque
 from contextvars import copy_context
 from typing import TYPE_CHECKING
 
+from quorlock._bulk._rows import NotSent
 from quorlock._environment._greenlets import park_if_forked
 from quorlock._environment._platform import can_run_threads
 from quorlock._operations._sending import warn_of_short_ticket
@@ -70,7 +71,7 @@ class _Call:
     def __init__(
         self, client: Client, rows: Rows, wait: Span | None, threads: int, window_max: int
     ) -> None:
-        self._client, self._rows = client, rows
+        self._client, self._rows, self._wait = client, rows, wait
         self._threads_max, self._window_max = threads, window_max
         self._native = client._native.bulk_publisher(wait=wait)
         self._pid, self._context = os.getpid(), copy_context()
@@ -81,7 +82,7 @@ class _Call:
         self._finished: deque[tuple[int, _RowGuard]] = deque()
         self._wants_rows = True
         self._is_over = threading.Event()
-        self._send_seconds = _WINDOW_SECONDS
+        self._send_seconds, self._last_send_seconds = _WINDOW_SECONDS, 0.0
         # The time at which the current send of each rank started.
         self._sending: dict[int, float] = {}
         self._threads: list[threading.Thread] = []
@@ -133,6 +134,13 @@ class _Call:
             index, native, job = self._ready.popleft()
         guard = _RowGuard(self._client, native)
         try:
+            if self._last_send_seconds * 2 > native.time_to_send():
+                # The earlier sends have slowed down, so this lock would expire before its job is sent.
+                self._client._run(native.abandon)
+                again = self._client._run(self._rows.acquire_again, job, self._wait)
+                if again is None:
+                    raise NotSent
+                guard = _RowGuard(self._client, again)
             self._rows.succeed(index, guard._send(job.send))
         except Exception as error:
             self._rows.fail(index, error)
@@ -146,7 +154,8 @@ class _Call:
         if self._polling.locked():
             # Another thread may be waiting for this row.
             self._report_finished()
-        seconds = min(time.monotonic() - started, _WINDOW_SECONDS)
+        self._last_send_seconds = time.monotonic() - started
+        seconds = min(self._last_send_seconds, _WINDOW_SECONDS)
         self._send_seconds += (seconds - self._send_seconds) * _SMOOTHING
         return True
 

@@ -19,7 +19,7 @@ from quorlock.publish_result import PublishResult
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
 
-    from quorlock._quorlock import NativeGuard, _BulkRow
+    from quorlock._quorlock import NativeCall, NativeGuard, _BulkRow
     from quorlock.options import Span
     from quorlock.ticket import Ticket
 
@@ -47,6 +47,8 @@ class Job(NamedTuple):
     send: Callable[[Ticket], Any]
     delay: Span | None
     expires: Span | None
+    lock: RowLock | None = None
+    """Set once the row is ready to send."""
 
 
 class Rows:
@@ -153,7 +155,7 @@ class Rows:
             row = self.unsent.pop(index, None)
             if kind == "send":
                 assert row is not None
-                ready.append((index, value, row[1]))
+                ready.append((index, value, row[1]._replace(lock=row[0])))
             elif kind == "failed" and getattr(value, "field", None) in _CALL_FIELDS:
                 with naming_ticket_ttl():
                     raise value
@@ -163,6 +165,11 @@ class Rows:
                 if kind == "held" and self._keeps_held and row is not None:
                     self.held[index] = row
         return ready
+
+    def acquire_again(self, job: Job, wait: Span | None) -> NativeCall:
+        """Starts a single publication of a row that was ready to send."""
+        assert job.lock is not None
+        return job.lock._native.publish(self._ticket_ttl, job.delay, job.expires, wait=wait)
 
     def succeed(self, index: int, value: object) -> None:
         """Records the result of a row's send."""
