@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::protocol::{Command, Reply, StoredValue};
 use crate::quorum::holders::{ask_all, read_ticket_note};
 use crate::quorum::node_set::NodeSet;
+use crate::quorum::round::Round;
 use crate::types::{InjectedBug, Keys, OwnerToken, Ticket, TicketId};
 
 /// The reason why a job is not published.
@@ -28,7 +29,8 @@ pub async fn is_duplicate_of(nodes: &NodeSet, keys: &Keys, holder: &[u8]) -> boo
     }
 }
 
-/// Returns for each job whether it is known to be a duplicate, or `None` if no majority responds. Takes two round trips.
+/// Returns for each job whether it is known to be a duplicate, or `None` if no majority responds. Takes two round
+/// trips, or three if the fastest of several nodes lacks a ticket note.
 ///
 /// Each job is given as its mutex, and whether it runs once.
 pub async fn find_duplicates(
@@ -41,13 +43,14 @@ pub async fn find_duplicates(
         names.push((keys.clone(), keys.lock().to_owned()));
         names.extend(is_once.then(|| (keys.clone(), keys.ticket_mark(&mark))));
     }
-    let replies = read(nodes, names).await;
+    let (responders, replies): (Vec<_>, Vec<_>) =
+        read(nodes, names, None).await.into_iter().unzip();
     if replies.len() < nodes.quorum() {
         return None;
     }
     let mut found = vec![None; jobs.len()];
-    let (mut publishers, mut notes, mut at) = (Vec::new(), Vec::new(), 0);
-    for (job, (keys, is_once)) in jobs.iter().enumerate() {
+    let (mut publishers, mut at) = (Vec::new(), 0);
+    for (job, (_, is_once)) in jobs.iter().enumerate() {
         let holder = of_majority(nodes, &replies, at);
         let marks = if *is_once {
             present(&replies, at + 1).count()
@@ -60,23 +63,30 @@ pub async fn find_duplicates(
             found[job] = Some(Duplicate::Done);
         } else if let Some(holder) = holder {
             match publisher_of(nodes, holder) {
-                Some(publisher) => {
-                    notes.push((keys.clone(), keys.ticket_note(&publisher)));
-                    publishers.push((job, publisher));
-                }
+                Some(publisher) => publishers.push((job, publisher)),
                 None => found[job] = Some(Duplicate::Held),
             }
         }
     }
-    let replies = read(nodes, notes).await;
-    for (at, (job, publisher)) in publishers.into_iter().enumerate() {
-        let is_note = |note: &[u8]| {
-            Ticket::decode(&String::from_utf8_lossy(note))
-                .is_ok_and(|ticket| ticket.token == publisher)
-        };
-        found[job] = present(&replies, at)
-            .any(is_note)
-            .then_some(Duplicate::Held);
+    // Notes are large, and one node's note is enough. So the other nodes get only the notes that the fastest one lacks.
+    let fastest = responders.first().copied().filter(|_| nodes.size() > 1);
+    for only in fastest.map(Some).into_iter().chain([None]) {
+        let notes = publishers.iter().map(|(job, publisher)| {
+            let keys = &jobs[*job].0;
+            (keys.clone(), keys.ticket_note(publisher))
+        });
+        let replies = read(nodes, notes.collect(), only).await;
+        let replies: Vec<_> = replies.into_iter().map(|(_, values)| values).collect();
+        for (at, (job, publisher)) in publishers.iter().enumerate() {
+            let is_note = |note: &[u8]| {
+                Ticket::decode(&String::from_utf8_lossy(note))
+                    .is_ok_and(|ticket| ticket.token == *publisher)
+            };
+            found[*job] = present(&replies, at)
+                .any(is_note)
+                .then_some(Duplicate::Held);
+        }
+        publishers.retain(|(job, _)| found[*job].is_none());
     }
     Some(found)
 }
@@ -88,18 +98,29 @@ fn publisher_of(nodes: &NodeSet, value: &[u8]) -> Option<OwnerToken> {
     (token.is_publisher() && !ignores_notes).then_some(token)
 }
 
-/// Reads `names`, and returns the values of each node that has responded.
-async fn read(nodes: &NodeSet, names: Vec<(Keys, String)>) -> Vec<Vec<StoredValue>> {
+/// Reads `names` on all nodes, or on `only` one. Returns each node that has responded with its values, fastest first.
+async fn read(
+    nodes: &NodeSet,
+    names: Vec<(Keys, String)>,
+    only: Option<usize>,
+) -> Vec<(usize, Vec<StoredValue>)> {
     let mut replies = Vec::new();
     if names.is_empty() {
         return replies;
     }
     let settings = &nodes.env.settings;
-    let timeout = settings.node_timeout(settings.ttl);
-    let mut round = ask_all(nodes, Command::ReadMany(names), timeout);
+    let command = Command::ReadMany(names);
+    let mut round = match only {
+        None => ask_all(nodes, command, settings.node_timeout(settings.ttl)),
+        Some(node) => {
+            let mut round = Round::new(nodes, settings.stall_timeout(settings.ttl));
+            round.send(node, &command.into());
+            round
+        }
+    };
     while let Some(response) = round.next().await {
         if let Ok(Reply::Values(values)) = response.result {
-            replies.push(values);
+            replies.push((response.node, values));
         }
     }
     replies

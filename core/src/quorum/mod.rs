@@ -66,7 +66,7 @@ pub use breaking::{
     swap_owner,
 };
 pub use claim::{ClaimTarget, Strategy, claim};
-pub use claim_failure::{ClaimFailure, Evidence, Refusals};
+pub use claim_failure::{ClaimFailure, Evidence};
 pub use cleanup::Cleanup;
 pub use duplicates::{Duplicate, find_duplicates, is_duplicate_of};
 pub use environment::{
