@@ -123,10 +123,13 @@ impl Bridge {
     }
 }
 
-/// Closes every client of `links`, and blocks for at most `limit`.
+/// Closes every client of `links`. Blocks until their published jobs are confirmed, and then for at most `limit`.
 fn close_clients(links: impl Iterator<Item = Link>, limit: Duration) {
-    let deadline = Instant::now() + limit;
     let clients: Vec<_> = links.flat_map(|link| link.take_clients()).collect();
+    for client in &clients {
+        drop(client.start_flush().wait());
+    }
+    let deadline = Instant::now() + limit;
     let closing: Vec<_> = clients
         .iter()
         .map(|client| client.start_close(limit))

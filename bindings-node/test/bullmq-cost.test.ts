@@ -97,6 +97,18 @@ test("a process that ends right after addLocked leaves a lock with the ticket's 
   await Promise.all(Object.entries(endings).map(run))
 })
 
+test('a process that exits while the server pauses writes still confirms its job', async () => {
+  await using client = new Client(server.url, PATIENT)
+  const script = `
+    const client = new (require('quorlock').Client)('${server.url}', ${JSON.stringify(PATIENT)})
+    const redis = new (require('ioredis'))(${server.port}, '127.0.0.1')
+    client.once('paused', 60000).publish(() => redis.call('CLIENT', 'PAUSE', '400', 'WRITE')).then(() => process.exit())`
+  const child = spawn(process.execPath, ['-e', script], { cwd: __dirname, stdio: 'inherit' })
+  assert.deepEqual(await once(child, 'exit'), [0, null])
+  const { locks } = await client.locks('paused')
+  assert.ok((locks[0]?.holders[0]?.remainingMs ?? 0) > 500_000)
+})
+
 /** Records the methods that are called on the engine's clients and guards. */
 function recordEngineCalls(t: TestContext): string[] {
   // eslint-disable-next-line @typescript-eslint/no-require-imports -- The package does not export this module.

@@ -233,6 +233,18 @@ def test_work_that_fails_gives_its_lock_back_before_the_process_ends(
             client.mutex(key).acquire(timeout=3).release()
 
 
+def test_exit_waits_for_a_confirmation_while_the_server_pauses_writes(five: Servers, name: str) -> None:
+    script = """
+import redis
+pause = lambda _: redis.from_url(urls[0]).execute_command("CLIENT", "PAUSE", "600", "WRITE")
+client.once(name, 60).publish(pause)
+"""
+    code, _, err = run(BEFORE + script, five.urls[0], name)
+    assert (code, err) == (0, "")
+    with Client(five.urls[0], node_timeout=1) as client:
+        assert client.inspect(name).nodes[0].remaining > 500
+
+
 def test_a_publisher_that_exits_immediately_has_confirmed_its_jobs(five: Servers, name: str) -> None:
     script = """
 from celery import Celery

@@ -414,6 +414,21 @@ impl Client {
         }
     }
 
+    /// Waits for the replies to the confirmations of published jobs, which takes at most one node timeout. Call it
+    /// before the process exits: a paused server discards the commands of a client that disconnects.
+    #[doc(hidden)]
+    pub fn start_flush(&self) -> Pending<()> {
+        let engine = self.shared.engine.get();
+        let Some(engine) = engine.filter(|engine| !engine.env.confirmations.is_idle()) else {
+            return Pending::ready(Ok(()));
+        };
+        let running = Arc::clone(&engine.env.confirmations);
+        engine.calls.run_untracked(async move {
+            running.wait_until(|| running.is_idle()).await;
+            Ok(())
+        })
+    }
+
     /// Begins to close the client without freeing locks, for a framework whose shutdown has timed out. New and waiting
     /// calls fail with `Closed`, and all guards that are not spared report `Loss::Closed`. Each lock is still renewed
     /// until its last guard is released or [`Client::close`] is called.

@@ -1,4 +1,4 @@
-//! A publisher returns once the confirmation of its job is written to every node, and otherwise waits for the replies.
+//! The publisher of a run-once job returns once its confirmation is written to every node, and otherwise waits.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -103,6 +103,20 @@ fn close_waits_for_the_replies_to_a_confirmation() {
     assert!(client.close(LONG).expect("open"));
     assert!(is_confirmed(&server[0]));
     assert!(events.try_recv().is_err());
+}
+
+#[test]
+fn publisher_with_a_mutex_waits_for_the_replies() {
+    let server = Servers::start(1, ServerKind::Valkey);
+    let proxies = proxies(&server);
+    let (client, _events) = connect(without_timeouts(), &proxies);
+    let send = |_: Ticket| {
+        proxies[0].requests(Flow::delay(Duration::from_millis(200)));
+        Ok::<_, Error>(())
+    };
+    let published = client.mutex("job").publish(options(), send);
+    published.expect("the job is sent").expect("free");
+    assert!(is_confirmed(&server[0]));
 }
 
 #[test]
