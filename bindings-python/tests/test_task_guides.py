@@ -43,7 +43,7 @@ def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(mem
 
 
 def test_ticket_example_loses_no_job_if_the_queue_or_the_work_fails(memory: list[str]) -> None:
-    (example,) = blocks("docs/guides/tickets.md")
+    example, _ = blocks("docs/guides/tickets.md")
     names: dict[str, Any] = {}
     exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example.code), names)
     publish, handle = names["publish"], names["handle"]

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 FULL = Size(payments=1000, job_seconds=0.05, concurrency=2)
 #: Long jobs need little CPU time. The long TTL lets a job keep its lock on a busy machine.
-SHORT = Size(payments=60, job_seconds=0.7, concurrency=2, lock_ttl=4.0)
+SHORT = Size(payments=60, job_seconds=0.7, concurrency=2, lock_ttl=4.0, standing_payments=20)
 #: The number of concurrent runs in the short form. The two outages are idle for most of their time.
 SHORT_RUNS = 5
 PAYMENTS_MIN = 30
@@ -86,7 +86,7 @@ def _parse() -> argparse.Namespace:
     add("--short", action="store_true", help="run small loads concurrently, and check only counts")
     for flag, names in (("--queue", list(LANGUAGES)), ("--load", list(LOADS))):
         add(flag, type=_some_of(names), default=names, help=f"default: {','.join(names)}")
-    add("--payments", type=int, help=f"default: {FULL.payments}; outage and standing use a third")
+    add("--payments", type=int, help=f"default: {FULL.payments}; outage uses a third")
     add("--job-ms", type=float, help=f"the provider's delay; default: {FULL.job_seconds * 1000:.0f}")
     add("--concurrency", type=int, help=f"jobs in each of two workers; default: {FULL.concurrency}")
     add(

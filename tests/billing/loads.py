@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass
 
 #: Each load, and the share of the run's payments that it uses.
-LOADS = {"outage": 1 / 3, "backlog": 1.0, "standing": 1 / 3, "lost": 1.0, "failing": 1.0}
+LOADS = {"outage": 1 / 3, "backlog": 1.0, "standing": 1.0, "lost": 1.0, "failing": 1.0}
 WORKERS = 2
 KILL_POINTS = ("before-send", "after-send", "after-charge", "after-commit")
 #: Durations in ticket lifetimes.
@@ -31,6 +31,8 @@ class Size:
     lock_ttl: float | None = None
     #: Whether each Celery process keeps a database connection, instead of one per transaction.
     keeps_connections: bool = False
+    #: The number of payments in the `standing` load, if it is lower than in the other loads.
+    standing_payments: int | None = None
 
 
 class Load:
@@ -39,6 +41,8 @@ class Load:
     def __init__(self, name: str, size: Size) -> None:
         self.name, self.size = name, size
         self.payments = round(size.payments * LOADS[name])
+        if name == "standing":
+            self.payments = size.standing_payments or self.payments
         slots = WORKERS * size.concurrency
         work = self.payments * size.job_seconds / slots
         self.lifetime = round(size.lifetime or max(work / BACKLOG, 1.0), 2)
