@@ -41,6 +41,7 @@ def main() -> int:
         arguments.lifetime,
         default.lock_ttl,
         arguments.keep_connections,
+        default.standing_payments,
     )
     packages = Packages(arguments.python, arguments.node)
     cases = [(queue, Load(name, size)) for name in arguments.load for queue in arguments.queue]
