@@ -84,7 +84,7 @@ export class Bulk<J extends Job, T> {
     const given: unknown = jobs
     const isObject = typeof given === 'object' && given !== null
     if (!isObject || !(Symbol.iterator in given || Symbol.asyncIterator in given))
-      throw invalid('jobs', `must be an array or another iterable, but is ${input.kind(jobs)}`)
+      throw invalid('jobs', `must be an array or another iterable, but is ${kind(jobs)}`)
     this.#throwIfAborted()
     void this.#read(jobs)
     try {
@@ -145,7 +145,7 @@ export class Bulk<J extends Job, T> {
   #lockOf(job: unknown, index: number): Mutex | Once {
     const lock = (job as Partial<Job> | null | undefined)?.lock
     if (!(lock instanceof Once || lock instanceof Mutex))
-      throw this.#invalid(index, 'has no run-once lock or mutex from this copy of Quorlock')
+      throw this.#invalid(index, describeMissingLock(job, lock))
     if (lock.createdBy !== (this.#client ??= lock.createdBy))
       throw this.#invalid(index, 'has a lock of another client')
     return lock
@@ -260,6 +260,17 @@ export class Bulk<J extends Job, T> {
     if (this.#client === undefined) process.emitWarning(message, { type: 'QuorlockWarning', code })
     else this.#client.warn(code, message)
   }
+}
+
+function kind(value: unknown): string {
+  return types.isPromise(value) ? 'a Promise, which you must await first' : input.kind(value)
+}
+
+function describeMissingLock(job: unknown, lock: unknown): string {
+  if (typeof job !== 'object' || job === null || Array.isArray(job) || types.isPromise(job))
+    return `is ${kind(job)}`
+  if (typeof lock !== 'object' || lock === null) return `has a lock that is ${kind(lock)}`
+  return 'has a lock of another type, or from another copy of Quorlock'
 }
 
 function describe(error: unknown): string {

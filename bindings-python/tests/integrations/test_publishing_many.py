@@ -102,7 +102,7 @@ def test_dramatiq_applies_the_options_and_releases_the_lock_of_a_failed_send(cli
         assert statuses(send_locked_many(client, jobs[:1], broker=broker)) == ["failed"]
     results = send_locked_many(client, jobs, ticket_ttl=60, delay=100_000, broker=broker)
     assert statuses(results) == ["published", "held", "failed"]
-    assert "(key, message)" in str(results[2].error)
+    assert "(lock, message)" in str(results[2].error)
     message: Any = results[0].value
     assert Ticket.decode(message.options[FIELD]).ttl == 160
 

@@ -376,7 +376,12 @@ impl Shared {
                 "an earlier send of this job has still not finished, so the job was not sent again";
             return Some(timeout_error(keys, message));
         }
-        outage.map(|error| error.clone().with_resource(keys.name()))
+        outage.map(|error| {
+            Error::new(error.kind(), error.message().to_owned())
+                .with_operation("publish")
+                .with_resource(keys.name())
+                .with_outcomes(error.outcomes().to_vec())
+        })
     }
 
     async fn publish(
@@ -434,7 +439,8 @@ impl Shared {
         let step = match locked(&self.state).sends.get_mut(&number) {
             None => Step::Finished,
             Some(send) => {
-                let message = "sending the job has taken longer than the lock's TTL. The job may still arrive";
+                let message = "sending the job has taken longer than the lock's TTL, and the job may still arrive. Check \
+                               the connection to the queue";
                 let error = timeout_error(&keys, message);
                 locked(&self.engine.overdue_sends).insert(keys.clone());
                 send.overdue = Some(Overdue(Arc::clone(&self.engine), keys));

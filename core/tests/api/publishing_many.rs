@@ -335,6 +335,20 @@ async fn key_on_a_minority_is_not_a_duplicate() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_error_in_an_outage_names_its_own_lock() {
+    let servers = Servers::start();
+    let client = client_without(&servers, &[0, 1]);
+    let jobs = payments(&client, 0..2 * WINDOW);
+    let results = client.publish_many(jobs, (), accept).await.expect("open");
+    for (row, result) in results.iter().enumerate() {
+        let PublishResult::Failed(error) = result else {
+            panic!("row {row} has not failed");
+        };
+        assert_eq!(error.resource(), Some(payment(&client, row).name()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn duration_of_an_outage_does_not_depend_on_the_rows_in_a_batch() {
     let servers = Servers::start();
     let mut seconds = Vec::new();

@@ -134,7 +134,7 @@ class Rows:
     def _checked(self, lock: object) -> RowLock:
         if not isinstance(lock, (Once, Mutex, AsyncOnce, AsyncMutex)):
             kind = type(lock).__name__
-            raise invalid("jobs", f"a row's lock must be from client.once() or mutex(), not a {kind}")
+            raise invalid("jobs", f"a row's lock must be from client.once() or mutex(), not {kind}")
         if lock._client is not self._client:
             raise invalid("jobs", f"the lock {lock.name!r} belongs to another client")
         return lock

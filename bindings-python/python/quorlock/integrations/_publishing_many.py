@@ -43,7 +43,7 @@ def with_arguments(prepare: OutgoingOf[T]) -> Callable[[Any], Outgoing[T]]:
             case (key, [*args], {**kwargs}):
                 return prepare(key, tuple(args), kwargs)
             case _:
-                text = "each row must be (key, args) or (key, args, kwargs), such as (lock, (42,))"
+                text = "each row must be (lock, args) or (lock, args, kwargs), such as (lock, (42,))"
                 raise invalid("jobs", text)
 
     return outgoing
@@ -113,9 +113,8 @@ def _rows(
             case (name, *_) if isinstance(name, str) or hasattr(name, "publish"):
                 return client.mutex(mutex_name(name))
             case _:
-                raise invalid(
-                    "jobs", "each row must be a tuple that starts with a run-once lock or a name"
-                )
+                text = "each row must be a tuple that starts with a lock, as in (client.once(...), ...)"
+                raise invalid("jobs", text)
 
     def job_of(row: Any) -> Job:
         send_job, delay, expires = outgoing(row)

@@ -191,7 +191,7 @@ def send_locked_many(
 
     def prepare(row: Any) -> Outgoing[Message[Any]]:
         if len(row) != 2 or not isinstance(row[1], Message):
-            raise invalid("jobs", "each row must be (key, message), such as (lock, actor.message(42))")
+            raise invalid("jobs", "each row must be (lock, message), such as (lock, actor.message(42))")
         return _outgoing(client, row[1], ticket_ttl, delay, broker)
 
     return publish_many(client, jobs, ticket_ttl, prepare, threads)
