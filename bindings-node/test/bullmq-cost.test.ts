@@ -73,7 +73,9 @@ test('addLocked waits for two round trips, for a new job and for a duplicate', a
   await publish('first')
   await publish('first')
 
-  assert.ok(await proxy.allow(2, () => publish('counted')))
+  // WebAssembly cannot see when its host has written the confirmation, so it also waits for that reply.
+  const roundTrips = process.env.QUORLOCK_ENGINE === 'webassembly' ? 3 : 2
+  assert.ok(await proxy.allow(roundTrips, () => publish('counted')))
   await waitUntil('the claim, the job and the confirmation are written', () => proxy.writes === 3)
   assert.equal(await proxy.allow(2, () => publish('counted')), null)
   assert.deepEqual(warnings(), [])

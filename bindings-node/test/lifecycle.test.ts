@@ -245,10 +245,11 @@ test(
   long('time limit'),
   async () => {
     const { code, out } = await run(`
+    globalThis.guards = []
     for (let copy = 0; copy < 12; copy++) {
       for (const path of Object.keys(require.cache)) delete require.cache[path]
       const again = new (require('quorlock').Client)([${JSON.stringify(server.url)}])
-      await again.mutex('copy:' + copy).acquire({ ttlMs: 60000 })
+      guards.push(await again.mutex('copy:' + copy).acquire({ ttlMs: 60000 }))
     }
     process.exit()
   `)
