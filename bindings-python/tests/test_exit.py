@@ -242,7 +242,7 @@ client.once(name, 60).publish(pause)
     code, _, err = run(BEFORE + script, five.urls[0], name)
     assert (code, err) == (0, "")
     with Client(five.urls[0], node_timeout=1) as client:
-        assert client.inspect(name).nodes[0].remaining > 500
+        assert (client.inspect(name).nodes[0].remaining or 0) > 500
 
 
 def test_a_publisher_that_exits_immediately_has_confirmed_its_jobs(five: Servers, name: str) -> None:
