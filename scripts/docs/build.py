@@ -27,7 +27,11 @@ LINKED_PYTHON = SOURCE / "python"
 PYTHON_PAGES = [
     ("blocking", "Blocking API", r"client|guard|lock|semaphore|rwlock|once|schedule|election"),
     ("asyncio", "asyncio API", r"async_\w+"),
-    ("types", "Options, tickets and reports", r"options|ticket|credentials|reports|schedule_run"),
+    (
+        "types",
+        "Options, tickets and reports",
+        r"options|ticket|credentials|reports|schedule_run|publish_result",
+    ),
     ("errors", "Exceptions", r"errors"),
 ]
 PYTHON_PACKAGES = [
