@@ -199,6 +199,16 @@ impl NativeClient {
         self.link.begin_checked(&env, id, begin(), Answer::Guard);
     }
 
+    /// Acquires the lock for one delivery of a job. The result is null if the job is done.
+    #[napi]
+    pub fn start_job(&self, env: Env, id: i64, ticket: String, terms: Option<NativeTerms>) {
+        let begin = || -> Result<_> {
+            let (ticket, options) = (Ticket::decode(&ticket)?, acquire_options(terms)?);
+            Ok(self.client.start_job(&ticket, options))
+        };
+        self.link.begin_checked(&env, id, begin(), Answer::maybe);
+    }
+
     #[napi]
     pub fn begin_once(
         &self,

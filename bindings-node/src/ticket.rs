@@ -2,7 +2,7 @@
 
 use napi::Either;
 use napi_derive::napi;
-use quorlock::Ticket;
+use quorlock::{Ticket, Verdict};
 
 use crate::failure::Failure;
 use crate::report::number_of;
@@ -38,4 +38,11 @@ pub fn read_ticket(text: String) -> Either<TicketReport, Failure> {
         Ok(ticket) => Either::A(TicketReport::from(&ticket)),
         Err(error) => Either::B(Failure::from(&error)),
     }
+}
+
+/// Returns what an error from acquiring a job's lock means for the job's message.
+#[napi]
+pub fn verdict_of(code: String, ticket_state: Option<String>, has_outcomes: bool) -> String {
+    let verdict = Verdict::of_names(&code, ticket_state.as_deref(), has_outcomes);
+    verdict.name().to_owned()
 }

@@ -183,6 +183,19 @@ impl NativeClient {
         Ok(NativeCall::new(pending))
     }
 
+    /// Starts to acquire the lock for one delivery of a job. The result is `None` if the job is done.
+    #[pyo3(signature = (ticket, **options))]
+    fn start_job(
+        &self,
+        ticket: &NativeTicket,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> Raising<NativeCall> {
+        let options = acquire_options(options)?;
+        Ok(NativeCall::new(
+            self.client.start_job(&ticket.ticket, options),
+        ))
+    }
+
     /// Starts to inspect the lock `name`, or the semaphore of that name if `limit` is given.
     #[pyo3(signature = (name, limit=None))]
     fn inspect(

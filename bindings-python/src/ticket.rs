@@ -1,7 +1,7 @@
 //! The compiled part of `Ticket`, which passes a held lock to another process.
 
 use pyo3::prelude::*;
-use quorlock::Ticket;
+use quorlock::{Ticket, Verdict};
 
 use crate::arguments::text;
 use crate::errors::Raising;
@@ -60,4 +60,15 @@ impl NativeTicket {
     fn fencing_token(&self) -> Option<u64> {
         self.ticket.fencing_token().map(|token| token.get())
     }
+}
+
+/// Returns what an error from acquiring a job's lock means for the job's message.
+#[pyfunction]
+#[pyo3(signature = (code, ticket_state, has_outcomes))]
+pub(crate) fn verdict_of(
+    code: &str,
+    ticket_state: Option<&str>,
+    has_outcomes: bool,
+) -> &'static str {
+    Verdict::of_names(code, ticket_state, has_outcomes).name()
 }

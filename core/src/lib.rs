@@ -30,7 +30,7 @@
 //!   one returns a [`Guard`].
 //! * [`Election`] elects a leader, and [`Once`] runs a job once across all processes.
 //! * [`Once::publish`] and [`Client::publish_many`] pass locks to queued jobs. Each job carries a [`Ticket`], which its
-//!   worker passes to [`Client::adopt`].
+//!   worker passes to [`Client::handle`].
 //!
 //! The "Errors" sections name variants of [`ErrorKind`], which [`Error::kind`] returns.
 #![forbid(unsafe_code)]
@@ -67,7 +67,7 @@ pub use crate::config::{
 pub use crate::config::{CredentialsReply, due_from_ms};
 pub use crate::guard::Guard;
 #[doc(hidden)]
-pub use crate::locks::{BulkPublisher, Progress, Step};
+pub use crate::locks::{BulkPublisher, Progress, Step, Verdict};
 pub use crate::locks::{
     Election, Firing, JobLock, Lock, ModeLock, Multi, Mutex, Once, PublishResult, RwLock, Schedule,
     Semaphore, Turn, kind,

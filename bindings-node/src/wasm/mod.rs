@@ -129,6 +129,7 @@ fn function(name: &str, arguments: &Arguments<'_>) -> napi::Result<String> {
     match name {
         "connect" => crate::client::call_connect(arguments),
         "readTicket" => crate::ticket::call_read_ticket(arguments),
+        "verdictOf" => crate::ticket::call_verdict_of(arguments),
         "invalidArgument" => crate::failure::call_invalid_argument(arguments),
         "unknownOption" => crate::unknown::call_unknown_option(arguments),
         _ => Err(napi::Error::unknown(name)),

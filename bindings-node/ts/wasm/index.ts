@@ -73,7 +73,10 @@ export class Bridge extends SessionBridge {
   }
 }
 
-type Functions = Pick<typeof Native, 'connect' | 'readTicket' | 'invalidArgument' | 'unknownOption'>
+type Functions = Pick<
+  typeof Native,
+  'connect' | 'readTicket' | 'verdictOf' | 'invalidArgument' | 'unknownOption'
+>
 
 /**
  * Returns a proxy for a module-level function of the engine. Such a call has no state, so if it reveals that the engine
@@ -97,6 +100,7 @@ export const connect: typeof Native.connect = (bridge, id, nodes, options, ...mo
   return connectInEngine(bridge, id, nodes, Object.fromEntries(resolved) as typeof options, ...more)
 }
 export const readTicket = proxyFunction('readTicket')
+export const verdictOf = proxyFunction('verdictOf')
 export const invalidArgument = proxyFunction('invalidArgument')
 export const unknownOption = proxyFunction('unknownOption')
 

@@ -21,6 +21,10 @@ impl Guard {
         Guard { inner }
     }
 
+    pub(super) fn end_job(&self, has_succeeded: bool) -> Result<()> {
+        start_and_wait(|| self.inner.start_end_job(has_succeeded))
+    }
+
     /// Returns the lock's name. For a multi-resource lock, returns all names in one string.
     pub fn resource(&self) -> &str {
         self.inner.resource()

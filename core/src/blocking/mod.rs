@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::client::ClientBuilder;
 use crate::config::{AcquireOptions, BreakOptions, ListOptions};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::report::{BreakReport, FullInspection, Health, Inspection, Listing, Stats};
 use crate::runtime::start_and_wait;
 use crate::types::Ticket;
@@ -125,6 +125,30 @@ impl Client {
     /// async task.
     pub fn adopt_with(&self, ticket: &Ticket, options: impl Into<AcquireOptions>) -> Result<Guard> {
         start_and_wait(|| self.inner.start_adopt(ticket, &options.into())).map(Guard::new)
+    }
+
+    /// Runs `work` under the lock of a job's `ticket`, and records the job as done if `work` succeeds. Returns `None`
+    /// without running `work` if the job is already done.
+    ///
+    /// Acknowledge the message if this call returns `Ok`. After an error, have the message redelivered. Losing the lock
+    /// does not interrupt `work`. The call returns `LeaseLost` after `work` has finished.
+    ///
+    /// # Errors
+    /// Same as [`crate::Client::handle`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
+    pub fn handle<T, E: From<Error>>(
+        &self,
+        ticket: &Ticket,
+        options: impl Into<AcquireOptions>,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let guard = start_and_wait(|| self.inner.start_job(ticket, options.into()))?;
+        let Some(guard) = guard.map(Guard::new) else {
+            return Ok(None);
+        };
+        let result = work(&guard);
+        guard.end_job(result.is_ok())?;
+        result.map(Some)
     }
 
     /// Returns who holds the lock `name`, as reported by each node.

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures_util::TryFutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::Instant;
 
 use crate::config::{
@@ -159,9 +159,19 @@ impl Client {
 
     /// Starts [`Client::adopt_with`] and returns its [`Pending`] result.
     pub fn start_adopt(&self, ticket: &Ticket, options: &AcquireOptions) -> Pending<Guard> {
+        self.start_adopt_and(ticket, Ok(options.clone()), |adopted| adopted)
+    }
+
+    /// Starts an adoption whose result passes through `convert`.
+    pub(crate) fn start_adopt_and<T: Send + 'static>(
+        &self,
+        ticket: &Ticket,
+        options: Result<AcquireOptions>,
+        convert: fn(Result<Guard>) -> Result<T>,
+    ) -> Pending<T> {
         let ready = || {
             let keys = ticket.keys(&self.settings().key_prefix)?;
-            let (mut lease_options, relock) = options.clone().resolve_for_adopt(self.settings())?;
+            let (mut lease_options, relock) = options?.resolve_for_adopt(self.settings())?;
             let retention = ticket.once_retention_ms().map(Duration::from_millis);
             lease_options.once_retention_ms = retention.map(retention_ms).transpose()?;
             Ok(((keys, lease_options), ticket.clone(), relock))
@@ -170,7 +180,8 @@ impl Client {
         self.start_call(call, ready(), |engine, (wanted, ticket, relock)| {
             let adopting = crate::acquire::adopt(Arc::clone(&engine), wanted, ticket, relock);
             let calls = Arc::clone(&engine.calls);
-            calls.run(adopting.map_ok(move |share| Guard::new(&engine, share)))
+            let adopting = adopting.map_ok(move |share| Guard::new(&engine, share));
+            calls.run(adopting.map(convert))
         })
     }
 

@@ -240,6 +240,17 @@ impl AcquireOptions {
         Ok((lease, self.relock.unwrap_or_default()))
     }
 
+    /// Returns the options with which a consumer adopts a job's ticket: it relocks, and by default does not wait.
+    pub(crate) fn for_delivery(mut self) -> Result<Self> {
+        if self.relock.replace(true) == Some(false) {
+            let message = "cannot be turned off here, because a job whose worker died would never run. Adopt the \
+                           ticket yourself instead";
+            return Err(Error::invalid("relock", message));
+        }
+        self.wait.get_or_insert_default();
+        Ok(self)
+    }
+
     /// Resolves the options for an election. A leader's lease is renewed without limit, unless `hold_max` is set.
     pub(crate) fn resolve_for_leader(&self, settings: &Settings) -> Result<LeaseOptions> {
         if self.wait.is_some() {

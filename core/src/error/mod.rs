@@ -100,6 +100,11 @@ impl Error {
         self
     }
 
+    pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {
+        self.0.kind = kind;
+        self
+    }
+
     pub(crate) fn with_resource(mut self, resource: &str) -> Self {
         self.0.resource.get_or_insert_with(|| resource.to_owned());
         self

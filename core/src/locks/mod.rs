@@ -4,6 +4,7 @@
 //! a lock returns a `Guard`, which has the state.
 
 mod bulk;
+mod delivery;
 mod election;
 mod firing;
 mod firing_plan;
@@ -17,6 +18,7 @@ mod schedule_alerts;
 mod turn;
 
 pub use bulk::{BulkPublisher, Progress, Step};
+pub use delivery::Verdict;
 pub use election::Election;
 pub use firing::Firing;
 pub use lock::{Lock, ModeLock, Multi, Mutex, RwLock, Semaphore, kind};

@@ -8,6 +8,8 @@ mod callbacks;
 mod clocks;
 mod closing;
 mod cohort;
+#[cfg(feature = "testing")]
+mod delivery;
 mod election;
 #[cfg(feature = "testing")]
 mod fleet;

@@ -34,6 +34,7 @@ export function moduleOf(module: object, dial: Dial): object {
     ...CLASSES,
     Bridge: SessionBridge,
     readTicket: pure('readTicket'),
+    verdictOf: pure('verdictOf'),
     invalidArgument: pure('invalidArgument'),
     unknownOption: pure('unknownOption'),
     // A shared engine would write to one request's sockets while it runs in another request.

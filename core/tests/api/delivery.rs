@@ -1,0 +1,188 @@
+//! `Client::handle`, which runs one delivery of a job and decides whether its message may be acknowledged.
+//! Time is virtual.
+
+use std::future::pending;
+use std::time::Duration;
+
+use quorlock::{AcquireOptions, Client, Error, ErrorKind, Guard, Result, Ticket, Verdict};
+use tokio::time::{Instant, sleep};
+
+use crate::slow_nodes::Servers;
+
+const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+async fn keep(ticket: Ticket) -> Result<Ticket> {
+    Ok(ticket)
+}
+
+async fn publish(client: &Client) -> Ticket {
+    let published = client.once("payment", WEEK).publish((), keep).await;
+    published.expect("no faults").expect("the lock is free")
+}
+
+async fn pay(guard: &Guard) -> Result<&'static str> {
+    guard.check().map(|()| "paid")
+}
+
+async fn must_not_run(_: &Guard) -> Result<()> {
+    panic!("the work must not run")
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_delivery_of_a_completed_job_is_skipped() {
+    let client = Servers::start().healthy_client();
+    let ticket = publish(&client).await;
+    assert_eq!(client.handle(&ticket, (), pay).await.unwrap(), Some("paid"));
+    assert_eq!(
+        client.handle(&ticket, (), must_not_run).await.unwrap(),
+        None
+    );
+    assert!(client.once("payment", WEEK).is_done().await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_work_runs_again_in_an_immediate_redelivery() {
+    let client = Servers::start().healthy_client();
+    let ticket = publish(&client).await;
+    let fail = async |_: &Guard| Err::<(), _>(Error::invalid("card", "was declined"));
+    let error = client.handle(&ticket, (), fail).await.unwrap_err();
+    assert_eq!(error.field(), Some("card"));
+    assert_eq!(client.handle(&ticket, (), pay).await.unwrap(), Some("paid"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn delivery_of_a_running_job_is_contended_without_a_wait() {
+    let client = Servers::start().healthy_client();
+    let ticket = publish(&client).await;
+    let _running = client.adopt(&ticket).await.unwrap();
+    let started = Instant::now();
+    let error = client.handle(&ticket, (), must_not_run).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Contended);
+    assert_eq!(Verdict::of_error(&error), Verdict::Held);
+    assert!(started.elapsed() < Duration::from_secs(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_ticket_does_not_wait_for_another_holder() {
+    let client = Servers::start().healthy_client();
+    let mutex = client.mutex("account");
+    let ticket = mutex.publish((), keep).await.unwrap().unwrap();
+    sleep(ticket.ttl() * 2).await;
+    let holder = mutex.acquire(()).await.unwrap();
+    let started = Instant::now();
+    let error = client.handle(&ticket, (), must_not_run).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Contended);
+    assert!(started.elapsed() < Duration::from_secs(1));
+    holder.release().await.unwrap();
+    assert_eq!(client.handle(&ticket, (), pay).await.unwrap(), Some("paid"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn oldest_job_of_a_backlog_does_the_work() {
+    let client = Servers::start().healthy_client();
+    let old = publish(&client).await;
+    sleep(old.ttl() * 2).await;
+    let new = publish(&client).await;
+    assert_eq!(client.handle(&old, (), pay).await.unwrap(), Some("paid"));
+    assert_eq!(client.handle(&new, (), must_not_run).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_loses_its_lock_is_cancelled_and_not_recorded() {
+    let client = Servers::start().healthy_client();
+    let ticket = publish(&client).await;
+    let endless = async |_: &Guard| pending::<Result<()>>().await;
+    let options = AcquireOptions::new().renew(false);
+    let error = client.handle(&ticket, options, endless).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::LeaseLost);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(client.handle(&ticket, (), pay).await.unwrap(), Some("paid"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_can_pass_its_lock_to_a_following_job() {
+    let client = Servers::start().healthy_client();
+    let first = client
+        .mutex("order")
+        .publish((), keep)
+        .await
+        .unwrap()
+        .unwrap();
+    let pass_on = async |guard: &Guard| guard.publish((), keep).await;
+    let second = client.handle(&first, (), pass_on).await.unwrap().unwrap();
+    assert_eq!(client.handle(&first, (), must_not_run).await.unwrap(), None);
+    assert_eq!(client.handle(&second, (), pay).await.unwrap(), Some("paid"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn relock_cannot_be_turned_off() {
+    let client = Servers::start().healthy_client();
+    let ticket = publish(&client).await;
+    let options = AcquireOptions::new().relock(false);
+    let error = client
+        .handle(&ticket, options, must_not_run)
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (error.kind(), error.field()),
+        (ErrorKind::InvalidArgument, Some("relock"))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn handle_compiles_inside_a_spawned_task() {
+    let client = Servers::start().healthy_client();
+    let ticket = publish(&client).await;
+    let consumer = tokio::spawn(async move {
+        let provider = String::from("bank");
+        let work = async |guard: &Guard| guard.check().map(|()| provider.len());
+        client.handle(&ticket, (), work).await
+    });
+    assert_eq!(consumer.await.unwrap().unwrap(), Some(4));
+}
+
+#[test]
+fn blocking_work_that_outlasts_its_lock_is_not_recorded() {
+    let client = quorlock::blocking::Client::connect(["memory://"]).unwrap();
+    let ticket = client.once("payment", WEEK).publish((), Ok::<_, Error>);
+    let ticket = ticket.unwrap().unwrap();
+    let options = AcquireOptions::new()
+        .renew(false)
+        .ttl(Duration::from_secs(1));
+    let error = client.handle(&ticket, options, |guard| {
+        while guard.is_held() {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok::<_, Error>(())
+    });
+    assert_eq!(error.unwrap_err().kind(), ErrorKind::LeaseLost);
+    assert!(!client.once("payment", WEEK).is_done().unwrap());
+}
+
+#[test]
+fn verdict_redelivers_after_a_node_error_and_fails_after_an_invalid_setting() {
+    for (code, state, has_outcomes, verdict) in [
+        ("QUORLOCK_NOT_HELD", Some("spent"), true, "done"),
+        ("QUORLOCK_NOT_HELD", Some("adopted"), true, "held"),
+        ("QUORLOCK_NOT_HELD", Some("expired"), true, "expired"),
+        ("QUORLOCK_TIMEOUT", None, true, "held"),
+        ("QUORLOCK_QUORUM_UNAVAILABLE", None, false, "unavailable"),
+        ("QUORLOCK_CLOSED", None, false, "unavailable"),
+        ("QUORLOCK_INVALID_CONFIG", None, true, "unavailable"),
+        ("QUORLOCK_INVALID_CONFIG", None, false, "failed"),
+        (
+            "QUORLOCK_INVALID_ARGUMENT",
+            Some("newer"),
+            false,
+            "unavailable",
+        ),
+        ("QUORLOCK_INVALID_ARGUMENT", None, false, "failed"),
+        ("ECONNRESET", None, false, "failed"),
+    ] {
+        assert_eq!(
+            Verdict::of_names(code, state, has_outcomes).name(),
+            verdict,
+            "{code}"
+        );
+    }
+}
