@@ -4,11 +4,13 @@
 //! most one adopter succeeds. If concurrent adopters split the votes, each rolls back and retries after a random pause.
 //!
 //! With the `relock` option, an expired ticket is not an error. The lock is acquired normally, and the ticket is then
-//! checked again, so that a redelivered job does not run twice. For a run-once ticket, see also `takeover.rs`.
+//! checked again, so that a redelivered job does not run twice. A *displaced* ticket, such as the one before a retry, is
+//! treated in this way even without `relock`. For a run-once ticket, see also `takeover.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::acquire::acquisition::{LockRequest, acquire};
@@ -20,7 +22,7 @@ use crate::lease::{Lease, Share};
 use crate::quorum::{
     AdoptFailReason, AdoptFailure, FailReason, GRANTED_TOO_LATE, HeldLock, VoteFailure,
     adopt as try_once, clear_displaced, clear_expiries, completion_marks, is_displaced,
-    mark_displaced, no_quorum_message, register_worker, retry_on_slow_nodes,
+    mark_displaced, no_quorum_message, nodes_with_mark, register_worker, retry_on_slow_nodes,
 };
 use crate::types::{InjectedBug, Keys, RwState, Ticket};
 
@@ -111,7 +113,7 @@ pub(crate) async fn adopt(
             mark_displaced(&list, &keys, &ticket);
         }
         let is_gone = failure.reason.is_lock_gone();
-        if is_gone && ticket.is_once() && !relock && !was_displaced {
+        if is_gone && !relock && !was_displaced {
             was_displaced = Box::pin(is_displaced(&list, &keys, &ticket)).await;
             // The caller does not expect a wait for the lock.
             options.wait = Duration::ZERO;
@@ -245,17 +247,24 @@ async fn become_worker(
         ..share.lease.held.clone()
     };
     let round = || register_worker(&list, held);
-    retry_on_slow_nodes(&list, held.ttl, round, unanswered).await?;
-    if !share.lease.is_held() {
+    let is_done = async {
+        share.lease.options.needs_attempts_mark()
+            && nodes_with_mark(&list, &held.keys, ticket.id.job()).await != 0
+    };
+    let registering = retry_on_slow_nodes(&list, held.ttl, round, unanswered);
+    let (registered, is_done) = join(registering, is_done).await;
+    registered?;
+    if is_done || !share.lease.is_held() {
         return Err(AdoptFailure {
-            reason: AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
+            reason: match is_done {
+                true => AdoptFailReason::Spent,
+                false => AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
+            },
             outcomes: Vec::new(),
             blockers: Vec::new(),
         });
     }
-    if ticket.is_once() {
-        clear_displaced(&list, &held.keys, ticket);
-    }
+    clear_displaced(&list, &held.keys, ticket);
     if engine.env.bugs.has(InjectedBug::TakeoverResetsExpiries) {
         clear_expiries(&list, &held.keys);
     }
@@ -273,7 +282,8 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
         ),
         AdoptFailReason::Adopted => not_held(
             TicketState::Adopted,
-            "another worker has already adopted this ticket and holds the lock. Do not run the job now",
+            "another worker has already adopted this ticket, and that worker or its retry holds the lock. Do not run the \
+             job now",
         ),
         AdoptFailReason::NewerFormat => not_held(
             TicketState::Adopted,

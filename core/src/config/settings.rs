@@ -364,6 +364,13 @@ impl LeaseOptions {
         self.firing_ms.map_or_else(TicketId::once, TicketId::firing)
     }
 
+    /// Returns true if a redelivery can come after the completion mark of this lease's run-once job has expired. The
+    /// attempts of the job then need a second shared mark, which lasts as long as a spent ticket's.
+    pub(crate) fn needs_attempts_mark(&self) -> bool {
+        self.once_retention_ms
+            .is_some_and(|ms| ms < self.ticket_retention_ms)
+    }
+
     /// Returns whether a lease with these options also suits a caller that asked for `other`.
     pub(crate) fn equals_ignoring_wait(&self, other: &LeaseOptions) -> bool {
         let (wait, is_background) = (other.wait, other.is_background);

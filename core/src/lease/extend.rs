@@ -15,11 +15,11 @@ use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::Lease;
 use crate::protocol::{Renewal, SpentTicket};
 use crate::quorum::{
-    HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, no_quorum_message,
-    release_worker_lock, start_release, store_ticket_note,
+    HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, mark_displaced_for,
+    no_quorum_message, release_worker_lock, start_release, store_ticket_note,
 };
 use crate::runtime::locked;
-use crate::types::{Ticket, TicketId, Ttl};
+use crate::types::{InjectedBug, Ticket, TicketId, Ttl};
 
 /// The action that [`Lease::check_not_reentered`] names in its error.
 const DETACH_ACTION: &str = "detaching it";
@@ -68,7 +68,7 @@ pub(crate) async fn detach(
         return Err(annotate(lease.ended_error()));
     }
     pending.commit();
-    lease.finish_detach(&id);
+    lease.finish_detach(&id, ttl);
     let fence = lease.snapshot().1.fence;
     let ttl = if is_exact { requested } else { ttl };
     if ttl < lease.ttl() {
@@ -94,57 +94,88 @@ pub(crate) async fn detach(
 }
 
 impl Lease {
-    /// Finishes a lease that has ended because the ticket `id` takes its place.
-    pub(super) fn finish_detach(&self, id: &TicketId) {
+    /// Finishes a lease that has ended because the ticket `id`, which lasts for `ttl`, takes its place.
+    pub(super) fn finish_detach(&self, id: &TicketId, ttl: Ttl) {
         self.held.cancel.set();
         if let Some(position) = &self.held.position {
             // No release will remove it, and the process may exit before the timer does.
             position.leave();
         }
-        self.retire_ticket();
+        self.retire_ticket(id, ttl);
         self.context.events.detached(&self.held.keys, id.as_str());
     }
 
-    /// Marks the ticket from which this lease came as spent, without recording its job as done.
-    pub(super) fn retire_ticket(&self) {
-        let spent = self.held.ticket.as_ref();
-        let Some(spent) = spent.filter(|spent| !spent.ticket.is_once()) else {
+    /// Retires the ticket from which this lease came, because the ticket `next` has the lock for `ttl`.
+    ///
+    /// If both tickets share a completion mark, the previous ticket stays usable: the broker can still lose the next
+    /// job and restore the previous one. Otherwise no later mark would show that the previous job is over, so all its
+    /// attempts are spent now.
+    pub(super) fn retire_ticket(&self, next: &TicketId, ttl: Ttl) {
+        let Some(previous) = self.queued_job() else {
             return;
         };
-        self.spend(&spent.ticket, spent.retention_ms);
+        let is_same_work =
+            self.options.once_retention_ms.is_some() || next.job() == previous.ticket.job();
         let (reached, held) = self.snapshot();
+        let mut marks = previous.clone();
+        if is_same_work && reached.env.bugs.has(InjectedBug::RetrySpendsTicket) {
+            marks.job = None;
+        } else if is_same_work {
+            let ms = previous.retention_ms.saturating_add(ttl.as_millis());
+            mark_displaced_for(&reached, &held.keys, &previous.ticket, ms);
+            marks.shorten(u64::MAX);
+        }
+        self.write_marks(marks);
         release_worker_lock(&reached, &held);
     }
 
-    /// Marks the ticket that this lease has taken over as spent. Call this only after the job is complete: the queued
-    /// job may reach a worker after the name's completion mark has expired.
-    pub(super) fn spend_displaced_ticket(&self) {
-        if let Some(spent) = self.held.adopted().filter(|_| self.options.is_takeover) {
-            let retention_ms = spent.retention_ms.saturating_add(self.held.ttl.as_millis());
-            self.spend(&TicketId::published_by(&spent.from), retention_ms);
+    /// Marks the other tickets of a completed run-once job as spent, because they may reach a worker after the name's
+    /// completion mark has expired. These are the ticket that this lease has taken over, and the job's other attempts.
+    pub(super) fn spend_other_tickets(&self) {
+        let Some(own) = self.queued_job() else {
+            return;
+        };
+        if self.options.is_takeover {
+            let retention_ms = own.retention_ms.saturating_add(self.held.ttl.as_millis());
+            self.spend(TicketId::published_by(&own.from), retention_ms);
+        }
+        let is_only_attempt = own.ticket.is_first_attempt() && self.is_adopted();
+        if !is_only_attempt && self.options.needs_attempts_mark() {
+            self.spend(own.ticket.job(), own.retention_ms);
         }
     }
 
-    /// Marks `ticket` as spent for `retention_ms`, and leaves this lease's keys unchanged.
-    fn spend(&self, ticket: &TicketId, retention_ms: u64) {
-        // A release with an unused owner token deletes no key of this lease, but writes the mark.
-        let token = self.context.nodes.env.fresh_token();
-        let retired = SpentTicket {
-            ticket: ticket.clone(),
-            // A release also deletes the publisher's key. After a relock that is this lease's own key, which now
-            // belongs to the new ticket.
-            from: self
-                .held
-                .adopted()
-                .map_or(&token, |spent| &spent.from)
-                .clone(),
+    /// Returns the marks of the ticket from which this lease came.
+    fn queued_job(&self) -> Option<&SpentTicket> {
+        let marks = self.held.ticket.as_ref();
+        marks.filter(|marks| !marks.ticket.is_once())
+    }
+
+    /// Marks `ticket` as spent for `retention_ms`.
+    pub(super) fn spend(&self, ticket: TicketId, retention_ms: u64) {
+        self.write_marks(SpentTicket {
+            ticket,
+            from: self.held.token.clone(),
             retention_ms,
             job: None,
+        });
+    }
+
+    /// Writes `marks`, deletes the remains of the adopted ticket, and leaves this lease's keys unchanged.
+    fn write_marks(&self, marks: SpentTicket) {
+        // A release with an unused owner token deletes no key of this lease.
+        let token = self.context.nodes.env.fresh_token();
+        // A release also deletes the publisher's key. After a relock that is this lease's own key, which now belongs
+        // to the new ticket.
+        let from = self.held.adopted().map_or(&token, |spent| &spent.from);
+        let marks = SpentTicket {
+            from: from.clone(),
+            ..marks
         };
         let (reached, held) = self.snapshot();
         let placeholder = HeldLock {
             token,
-            ticket: Some(retired),
+            ticket: Some(marks),
             ..held.into_owned()
         };
         drop(start_release(&reached, &placeholder));

@@ -121,8 +121,10 @@ impl Lease {
         // Dropping a callback can run user code, so the state must be unlocked.
         drop(callbacks);
         self.changed.notify_waiters();
-        if env.bugs.has(InjectedBug::RetireBeforeSend) {
-            self.retire_ticket();
+        if env.bugs.has(InjectedBug::RetireBeforeSend)
+            && let Some(previous) = &self.held.ticket
+        {
+            self.spend(previous.ticket.clone(), previous.retention_ms);
         }
         Ok(ticket)
     }
@@ -137,7 +139,7 @@ impl Lease {
         let (lease, is_open) = (Arc::clone(self), ended.is_some());
         let confirming = async move {
             if is_open {
-                lease.finish_detach(&ticket.id);
+                lease.finish_detach(&ticket.id, ticket.ttl);
             }
             Err(match status {
                 LeaseStatus::Held if is_open => match lease.extend_to(&ticket, deadline).await {

@@ -415,7 +415,7 @@ impl Lease {
         }
         let cleanup = start_release(&nodes, &held);
         if completes_once_ticket {
-            self.spend_displaced_ticket();
+            self.spend_other_tickets();
         }
         if self.options.reports_job_time {
             let held_for = started.since(locked(&self.state).held_since);

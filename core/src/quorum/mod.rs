@@ -88,7 +88,7 @@ pub use queue_node::{
 };
 pub use queued::{
     Expiries, JobState, clear_displaced, clear_expiries, is_displaced, mark_displaced,
-    read_expiries, store_expiries,
+    mark_displaced_for, read_expiries, store_expiries,
 };
 pub use release::{Released, downgrade, release_outcome, start_release, undo_claim};
 pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_keys};

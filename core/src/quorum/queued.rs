@@ -1,9 +1,9 @@
-//! The two hints that the nodes keep about the queued jobs of a run-once lock. Safety depends on neither.
+//! The two hints that the nodes keep about queued jobs. Safety depends on neither.
 //!
-//! * The *expiry record* counts the tickets of a name that expired in a row before a worker adopted them. Each expiry
+//! * The *expiry record* counts the run-once tickets of a name that expired in a row before an adoption. Each expiry
 //!   doubles the next ticket's TTL, so that a long queue gains few copies of a job. Losing the record costs a copy.
-//! * A ticket is *displaced* if it lost its lock before its TTL had passed, without a worker having used it. Its job
-//!   then acquires the lock again, even without `relock`.
+//! * A ticket is *displaced* if it lost its lock before its TTL had passed, without a worker having used it, or if its
+//!   worker passed the lock to a retry. Its job then acquires the lock again, even without `relock`.
 //!
 //! The writes here are not awaited. Most precede a command on the same connection whose reply is.
 
@@ -11,7 +11,7 @@ use crate::protocol::{Command, ExpiryAction, Reply};
 use crate::quorum::holders::{ask_all, nodes_with_mark};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
-use crate::types::{InjectedBug, Keys, Ticket, Ttl};
+use crate::types::{InjectedBug, Keys, Ticket, TicketId, Ttl};
 
 /// How long an expiry record outlives its ticket. A record with less time left shows that the ticket has expired.
 const RECORD_MS: u64 = Ttl::MAX.as_millis();
@@ -88,13 +88,18 @@ pub fn clear_expiries(nodes: &NodeSet, keys: &Keys) {
 
 /// Marks `ticket` as displaced for its whole TTL. Its key's remaining time may predate the confirmation of its job.
 pub fn mark_displaced(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) {
+    mark_displaced_for(nodes, keys, &ticket.id, ticket.ttl.as_millis());
+}
+
+/// Marks `ticket` as displaced for `ms` milliseconds.
+pub fn mark_displaced_for(nodes: &NodeSet, keys: &Keys, ticket: &TicketId, ms: u64) {
     if nodes.env.bugs.has(InjectedBug::DisplacedTicketExpires) {
         return;
     }
     let command = Command::MarkDone {
         keys: keys.clone(),
-        mark: ticket.id.displaced(),
-        ms: ticket.ttl.as_millis(),
+        mark: ticket.displaced(),
+        ms,
     };
     send_to_all(nodes, command);
 }

@@ -276,6 +276,8 @@ injected_bugs! {
     UnsentJobIsDuplicate,
     /// A retry spends the previous ticket before the broker has the retry.
     RetireBeforeSend,
+    /// A retry spends the previous ticket, although the broker can still lose the retry.
+    RetrySpendsTicket,
     /// Each attempt of a job has a separate completion mark.
     MarkPerAttempt,
     /// The worker of a run-once ticket does not record the job's name as done.

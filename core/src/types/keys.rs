@@ -313,8 +313,10 @@ impl Keys {
 
     /// Returns the key that records the last adopter of `ticket`, and the key of its worker lock.
     pub fn worker_keys(&self, ticket: &TicketId) -> [String; 2] {
-        let mark = self.ticket_mark(ticket);
-        [format!("{mark}:adopter"), format!("{mark}:worker")]
+        [
+            self.ticket_mark(ticket) + ":adopter",
+            self.ticket_mark(&ticket.worker_lock_id()) + ":worker",
+        ]
     }
 
     /// Returns the common prefix of all clients' wake-up channels.

@@ -242,6 +242,9 @@ const JOB_DIGITS: usize = 16;
 /// The remaining digits in the ticket of a job's first attempt.
 const FIRST_ATTEMPT: &str = "00000000";
 
+/// The last digits in the ticket of a retry. The retries of older clients end with 1.
+const RETRY: &str = "f2";
+
 /// The unique ID of a ticket, which transfers a lock to another process. Servers record under this ID whether the
 /// ticket was used. It is not a secret.
 ///
@@ -270,9 +273,17 @@ impl TicketId {
 
     /// Generates the ID for another attempt of this ticket's job.
     pub fn next_attempt(&self, entropy: &dyn Entropy) -> Self {
-        // The last digit keeps the ID from looking like a first attempt.
-        let random = &random_hex(entropy)[..FIRST_ATTEMPT.len() - 1];
-        TicketId([self.job().as_str(), random, "1"].concat())
+        let random = &random_hex(entropy)[..FIRST_ATTEMPT.len() - RETRY.len()];
+        TicketId([self.job().as_str(), random, RETRY].concat())
+    }
+
+    /// Returns the ticket whose worker lock this ticket uses. A retry uses that of its job's first attempt. The ticket
+    /// of an older client keeps its own, because older workers use that one.
+    pub fn worker_lock_id(&self) -> Self {
+        match self.0.ends_with(RETRY) {
+            true => TicketId([self.job().as_str(), FIRST_ATTEMPT].concat()),
+            false => self.clone(),
+        }
     }
 
     /// Returns true if no earlier attempt of this ticket's job had a ticket.
@@ -285,7 +296,7 @@ impl TicketId {
         TicketId(self.0.chars().take(JOB_DIGITS).collect())
     }
 
-    /// Returns the ID of the mark which shows that this ticket lost its lock before its TTL had passed.
+    /// Returns the ID of the mark which shows that this ticket lost its lock early, or passed it to a retry.
     pub fn displaced(&self) -> Self {
         TicketId(format!("{}:displaced", self.0))
     }

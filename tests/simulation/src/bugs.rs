@@ -22,6 +22,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | FiringMarkExpiresEarly
         | TimedOutRunRepeated
         | MinorityKeyIsDuplicate
+        | RetrySpendsTicket
         | RetireBeforeSend => 1,
         NoDrift
         | RenewFirstOfMulti
@@ -311,6 +312,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         | UnsentJobIsDuplicate
         | DuplicateWithoutNote
         | RetireBeforeSend
+        | RetrySpendsTicket
         | MarkPerAttempt
         | OnceTicketNotRecorded
         | AdoptWithTicketTtl => Scenario::calm_publishing(),

@@ -7,7 +7,7 @@
 --    | {0, reason, remaining ms, 1 = already adopted, holder}
 local token, mode, old = ARGV[1], ARGV[2], ARGV[6]
 local mark = redis.call('GET', KEYS[8])
-local refused = ticket_refusal(mark, KEYS[12], KEYS[11], token)
+local refused = ticket_refusal(mark, KEYS[12], KEYS[11], token, old)
 if refused then return refused end
 -- The mark stops a delayed renewal from restoring the old owner.
 if not mark then redis.call('SET', KEYS[8], 'seen', 'PX', ARGV[7]) end

@@ -1,20 +1,21 @@
 -- Helpers for the two adopt scripts. A ticket transfers a lock to a worker. Four keys describe it on a node:
---   mark         'seen' (adoption attempted), 'taken' (adopted) or 'spent' (job done, or replaced by a retry)
+--   mark         'seen' (adoption attempted), 'taken' (adopted) or 'spent' (job done, or lock passed to another job)
 --   job mark     'spent' if another ticket for the same work has completed. Older clients ignore it.
 --   adopter      the ID of the owner that last adopted or relocked the ticket. Older clients do not write it.
 --   worker lock  the owner that runs the ticket's job now. Only semaphores and read/write locks use it, because they
---                admit several holders. It is renewed and released with the lease.
+--                admit several holders. It is renewed and released with the lease. All attempts of a job share it.
 
 local function owner_id(owner) return string.sub(owner, 4, 43) end
 
--- Returns a refusal if the ticket is spent, has a mark of a newer version, or has another worker.
-local function ticket_refusal(mark, job_key, worker_lock, owner)
+-- Returns a refusal if the ticket is spent, has a mark of a newer version, or has another worker. The ticket's
+-- creator `old` may still have the worker lock from the previous attempt, but no longer runs the job.
+local function ticket_refusal(mark, job_key, worker_lock, owner, old)
   -- Any value counts as done. Without a job mark, `job_key` is the ticket's own mark.
   local job = redis.call('GET', job_key)
   if job and job ~= mark then mark = 'spent' end
   if mark and mark ~= 'seen' and mark ~= 'taken' then return {0, mark == 'spent' and 'spent' or 'newer', -1, -1, ''} end
   local worker = worker_lock and redis.call('GET', worker_lock)
-  if worker and worker ~= owner then return refusal(worker_lock, worker, 1, worker) end
+  if worker and worker ~= owner and worker ~= old then return refusal(worker_lock, worker, 1, worker) end
   return nil
 end
 
@@ -25,9 +26,9 @@ local function is_adopter(holder, mark, adopter_key)
   return mark == 'taken'
 end
 
--- Records `owner` as the ticket's worker. An existing worker lock keeps its expiry, which a renewal may have extended.
+-- Records `owner` as the ticket's worker. Its existing worker lock keeps its expiry, which a renewal may have extended.
 local function take_ticket(mark_key, adopter_key, worker_lock, owner, ttl_ms, retention_ms)
-  if worker_lock then redis.call('SET', worker_lock, owner, 'NX', 'PX', ttl_ms) end
+  if worker_lock and redis.call('GET', worker_lock) ~= owner then redis.call('SET', worker_lock, owner, 'PX', ttl_ms) end
   redis.call('SET', mark_key, 'taken', 'PX', retention_ms)
   redis.call('SET', adopter_key, owner_id(owner), 'PX', retention_ms)
 end
