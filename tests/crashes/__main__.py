@@ -102,14 +102,9 @@ class Sweep:
         ]
         selected = [point for point in points if self._is_selected(point)]
         await self._run_points(selected)
-        lost = {point.signature for point in selected if self.outcomes[point].charges == 0}
-        await self._run_points(
-            [
-                point
-                for point in points
-                if point.scenario.lock == "plain" and point.signature in lost and point not in selected
-            ]
-        )
+        needed = {point.control for point in selected if self.outcomes[point].charges == 0}
+        needed -= set(selected)
+        await self._run_points([point for point in points if point in needed])
 
     def _is_selected(self, point: Point) -> bool:
         options, name = self._options, self._name_scripts(str(point))

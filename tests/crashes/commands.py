@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 _IGNORED_VERBS = {"HELLO", "CLIENT", "SELECT", "PING", "INFO", "SCRIPT", "QUIT", "MULTI"}
 #: The queues send these in the background, independently of any job.
-_BACKGROUND = {"dramatiq fetch", "PSETEX arq:queue:health-check", "HSET bull:payments:meta"}
+_BACKGROUND = ("dramatiq fetch", "PSETEX arq:queue:health-check", "HSET bull:payments:meta")
 _RANDOM = re.compile(r"qlt\d+:.*|[0-9a-f][0-9a-f-]{19,}")
 _BULK = re.compile(rb"\$(\d+)\r\n")
 _ARRAY = re.compile(rb"\*(\d+)\r\n")
@@ -41,7 +41,7 @@ class Describer:
             if service == "locks" and not any(job.encode() in word for word in words):
                 continue
             text = self._text(verb, words).replace(job, "JOB")
-            if verb not in _IGNORED_VERBS and text not in _BACKGROUND:
+            if verb not in _IGNORED_VERBS and not text.startswith(_BACKGROUND):
                 commands.append(text)
         # Timing decides which of the engine's commands share a write, but not which of a queue's do.
         return commands if service == "locks" else commands[:1]
@@ -60,7 +60,8 @@ class Describer:
 
     def _text(self, verb: str, words: list[bytes]) -> str:
         if verb not in ("EVAL", "EVALSHA"):
-            key = b"".join(words[1:2]).decode(errors="replace")
+            # The field distinguishes the RQ adapter's writes to a job from RQ's own.
+            key = b" ".join(words[1 : 3 if verb == "HSET" else 2]).decode(errors="replace")
             return f"{verb} {_RANDOM.sub('ID', key)}".strip()
         if words[3:4] == [b"dramatiq"]:
             return b" ".join(words[3:5]).decode()

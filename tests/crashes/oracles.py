@@ -61,10 +61,8 @@ def _is_lost(outcome: Outcome) -> bool:
 def _excuse_for_loss(point: Point, controls: Mapping[Point, Outcome]) -> str | None:
     if point.scenario.lock == "plain":
         return CONTROL
-    for control, outcome in controls.items():
-        if control.signature == point.signature and _is_lost(outcome):
-            return PLAIN_LOSES
-    return None
+    control = controls.get(point.control)
+    return PLAIN_LOSES if control is not None and _is_lost(control) else None
 
 
 def _excuse_for_repetition(point: Point, outcome: Outcome) -> str | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 QUEUES = ("bullmq", "celery", "rq", "arq", "dramatiq")
 
@@ -51,6 +51,9 @@ class Scenario:
         """False if the scenario is impossible, or adds too little to the others."""
         if self.story == "batch":
             return self.lock == "once"
+        if self.story == "requeue" and self.lock == "plain":
+            # A job without a lock never waits for one, so nothing excuses a loss in this story.
+            return False
         if self.nodes > 1 and self.lock in ("plain", "both"):
             return False
         return self.story != "publish" or self.lock in ("plain", "ticket", "once")
@@ -92,9 +95,9 @@ class Point:
         return f"{start} {self.phase} {self.fault} at {self.write}"
 
     @property
-    def signature(self) -> tuple[str, ...]:
-        """What the point shares with its control."""
-        return self.scenario.queue, self.phase, self.fault, self.write.service, self.write.command
+    def control(self) -> Point:
+        """The same fault at the same write of a job without a lock, which may not make that write."""
+        return replace(self, scenario=replace(self.scenario, lock="plain", nodes=1))
 
 
 def faults_at(scenario: Scenario, write: Write) -> tuple[str, ...]:

@@ -215,9 +215,7 @@ class Trial:
         return self._point is None or self._point.phase == "rerun"
 
     def _is_failing_attempt(self) -> bool:
-        # A plain job has no lock to wait for, so it requests the requeue itself.
-        stories = ("retry", "requeue") if self._scenario.lock == "plain" else ("retry",)
-        return self._scenario.story in stories and self._starts == 0
+        return self._scenario.story == "retry" and self._starts == 0
 
     async def _wait_for_background_writes(self) -> None:
         """Waits for writes that follow the victim's last event, unless the fault has been injected."""
@@ -278,7 +276,7 @@ class Trial:
         if event == "started":
             must_fail = self._is_failing_attempt()
             self._starts += 1
-            return self._scenario.story if must_fail else "charge"
+            return "fail" if must_fail else "charge"
         if event == "charged":
             self._charges[value] += 1
             self._outcome.charges = self._worst(self._charges)

@@ -6,7 +6,7 @@ An actor reports each event to the sweep, and pauses until the sweep replies.
 |--------------------------|-----------------------------------------|------------------------------|
 | ready, published, drained| The actor is idle                       | `publish`, `work` or `drain` |
 | delivered                | The worker has taken a job              |                              |
-| started                  | The job's function was called           | `charge`, `retry`, `requeue` |
+| started                  | The job's function was called           | `charge` or `fail`           |
 | charged                  | The named job's effect outside SQL      |                              |
 | sql                      | A statement for the database            | Its error message, or null   |
 | settled                  | The queue has finished with a delivery  |                              |
@@ -35,10 +35,6 @@ if TYPE_CHECKING:
 RETRIES_MAX = 20
 POLL_SECONDS = 0.05
 _RETENTION_SECONDS = 86_400
-
-
-class RequeueRequest(Exception):
-    """A plain job must return to its queue in the way that the adapter uses for a held lock."""
 
 
 class Actor(ABC):
@@ -147,9 +143,8 @@ class Actor(ABC):
     def charging(self, guard: Guard | AsyncGuard | None) -> Iterator[None]:
         """Charges the payment, and records it in a transaction that the caller must fence."""
         name = self.name if guard is None else guard.resource
-        command = self.ask("started")
-        if command != "charge":
-            raise (RequeueRequest if command == "requeue" else OSError)("the payment provider is busy")
+        if self.ask("started") != "charge":
+            raise OSError("the payment provider is busy")
         self.ask("charged", name)
         self.execute("BEGIN")
         try:

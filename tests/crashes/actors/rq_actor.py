@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from protocol import POLL_SECONDS, RETRIES_MAX, Actor, RequeueRequest
+from protocol import POLL_SECONDS, RETRIES_MAX, Actor
 from quorlock.integrations.rq import enqueue_locked, enqueue_locked_many, locked_job
 from redis import Redis
 from rq import Queue, Retry, SimpleWorker
@@ -14,13 +14,9 @@ from typing_extensions import override
 actor: Any = None
 
 
-def charge() -> Retry | None:
+def charge() -> None:
     """The job. A worker finds it by its name in this module."""
-    try:
-        actor.charge()
-    except RequeueRequest:
-        return Retry(RETRIES_MAX, 1)
-    return None
+    actor.charge()
 
 
 class _Worker(SimpleWorker):
