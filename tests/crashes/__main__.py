@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import itertools
 import shutil
 import sys
@@ -16,9 +17,21 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import rabbitmq
 from commands import Describer
-from oracles import CONTROL, KINDS, Finding, judge
-from points import FAULTS, LOCKS, PHASES, QUEUES, Point, Scenario, faults_at, short_faults
+from oracles import CONTROL, KINDS, Finding, judge, missing_work
+from points import (
+    FAULTS,
+    LOCKS,
+    PHASES,
+    QUEUES,
+    RABBITMQ,
+    Point,
+    Scenario,
+    faults_at,
+    is_short,
+    short_faults,
+)
 from processes import Launcher
 from redis.asyncio import Redis
 from servers import VALKEY, Server
@@ -58,6 +71,10 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"--root: {options.root} is not a checkout of Quorlock")
     if not options.proxy.exists():
         parser.error(f"{options.proxy} does not exist. Run `make test-crashes` to build it.")
+    if options.short:
+        options.queue = [queue for queue in options.queue if queue != RABBITMQ]
+    if RABBITMQ in options.queue and not rabbitmq.is_installed():
+        parser.error(f"{RABBITMQ} needs RabbitMQ. Run `make install-services`, or select other queues.")
     return options
 
 
@@ -97,12 +114,12 @@ class Sweep:
             Point(scenario, phase, write, fault)
             for scenario, recording in self.recordings.items()
             for write, phase in recording.writes.items()
-            for fault in faults_at(scenario, write)
+            for fault in faults_at(scenario, phase, write)
             if PHASES[phase] == scenario.story
         ]
         selected = [point for point in points if self._is_selected(point)]
         await self._run_points(selected)
-        needed = {point.control for point in selected if self.outcomes[point].charges == 0}
+        needed = {point.control for point in selected if missing_work(self.outcomes[point])}
         needed -= set(selected)
         await self._run_points([point for point in points if point in needed])
 
@@ -113,7 +130,7 @@ class Sweep:
             and point.phase in options.phase
             and point.fault in options.fault
             and all(text in name for text in options.text)
-            and (not options.short or point.fault in short_faults(point.scenario))
+            and (not options.short or is_short(point))
         )
 
     async def _run_points(self, points: list[Point]) -> None:
@@ -173,9 +190,9 @@ def report(sweep: Sweep, options: argparse.Namespace, name_scripts: Callable[[st
     print(*(log if options.verbose else failures), sep="\n")
 
     columns = ("points", *KINDS, "excused", "unreached")
-    print(f"\n{'Queue':17}", *(f"{column.title():>9}" for column in columns))
+    print(f"\n{'Queue':23}", *(f"{column.title():>9}" for column in columns))
     for name, row in sorted(rows.items(), key=lambda item: item[0].endswith(")")):
-        print(f"{name:17}", *(f"{row[column]:9}" for column in columns))
+        print(f"{name:23}", *(f"{row[column]:9}" for column in columns))
     print()
     for (queue, kind, excuse), count in sorted(excuses.items()):
         print(f"Excused in {queue}: {count} {kind}, because {excuse}")
@@ -192,8 +209,10 @@ def _line(name: str, finding: Finding) -> str:
     return f"FAIL {text}" if finding.excuse is None else f"excused {text}; {finding.excuse}"
 
 
-async def sweep_on(servers: list[Server], options: argparse.Namespace, directory: Path) -> bool:
-    """Runs the sweep with the first server as the broker. Returns whether the sweep passed."""
+async def sweep_on(
+    servers: list[Server], amqp_port: int | None, options: argparse.Namespace, directory: Path
+) -> bool:
+    """Runs the sweep with the first server as the Redis broker. Returns whether the sweep passed."""
     describer, ports = Describer(options.root, servers[1]), [server.port for server in servers]
     sweep = Sweep(options, describer.name_scripts)
     nodes = [Redis.from_url(server.url, socket_timeout=None) for server in servers[1:]]
@@ -203,7 +222,7 @@ async def sweep_on(servers: list[Server], options: argparse.Namespace, directory
     async with Launcher(options.root.resolve(), directory, options.logs) as launcher:
         await sweep.run(
             [
-                Rig(launcher, describer, options.proxy, ports, database, broker, nodes)
+                Rig(launcher, describer, options.proxy, ports, amqp_port, database, broker, nodes)
                 for database, broker in enumerate(brokers)
             ]
         )
@@ -222,7 +241,9 @@ def main() -> int:
     try:
         for _ in range(4):
             servers.append(Server(VALKEY, "--databases", str(options.jobs)))
-        return 0 if asyncio.run(sweep_on(servers, options, directory)) else 1
+        broker = rabbitmq.running_rabbitmq(directory, options.logs / "rabbitmq.log")
+        with broker if RABBITMQ in options.queue else contextlib.nullcontext() as amqp_port:
+            return 0 if asyncio.run(sweep_on(servers, amqp_port, options, directory)) else 1
     finally:
         for server in servers:
             server.close()

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import re
+import struct
 from typing import TYPE_CHECKING
+
+from rabbitmq import FRAME_HEADER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -18,6 +21,15 @@ _BACKGROUND = ("dramatiq fetch", "PSETEX arq:queue:health-check", "HSET bull:pay
 _RANDOM = re.compile(r"qlt\d+:.*|[0-9a-f][0-9a-f-]{19,}")
 _BULK = re.compile(rb"\$(\d+)\r\n")
 _ARRAY = re.compile(rb"\*(\d+)\r\n")
+#: By class and method ID. A fault in the rest of a connection's setup is like one at `connection.open`.
+_AMQP_METHODS = {
+    (10, 40): "connection.open",
+    (50, 10): "queue.declare",
+    (60, 40): "basic.publish",
+    (60, 80): "basic.ack",
+    (60, 90): "basic.reject",
+    (85, 10): "confirm.select",
+}
 
 
 class Describer:
@@ -67,6 +79,18 @@ class Describer:
             return b" ".join(words[3:5]).decode()
         digest = _digest(words[1]) if verb == "EVAL" else words[1].decode()
         return f"<{digest}>"
+
+
+def amqp_methods(chunk: bytes) -> Iterator[str]:
+    """Yields the AMQP methods in `chunk` at which the sweep injects faults."""
+    position = 0
+    while position + FRAME_HEADER.size + 4 <= len(chunk):
+        kind, _, size = FRAME_HEADER.unpack_from(chunk, position)
+        position += FRAME_HEADER.size
+        class_id, method_id = struct.unpack_from(">HH", chunk, position)
+        if kind == 1 and (class_id, method_id) in _AMQP_METHODS:
+            yield _AMQP_METHODS[class_id, method_id]
+        position += size + 1
 
 
 def _digest(source: bytes) -> str:

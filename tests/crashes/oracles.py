@@ -39,9 +39,9 @@ def judge(
     if outcome.error is not None:
         yield Finding("error", outcome.error)
         return
-    if _is_lost(outcome):
-        detail = f"publishing returned {', then '.join(outcome.publications)}, but a charge is missing"
-        yield Finding("lost", detail, _excuse_for_loss(point, controls) if point else None)
+    if (missing := missing_work(outcome)) is not None:
+        detail = f"publishing returned {', then '.join(outcome.publications)}, but {missing} is missing"
+        yield Finding("lost", detail, _excuse_for_loss(point, missing, controls) if point else None)
         return
     if outcome.stuck is not None:
         yield Finding("stuck", outcome.stuck)
@@ -53,16 +53,18 @@ def judge(
         yield Finding("unfenced", f"the database has {outcome.rows} rows for the payment")
 
 
-def _is_lost(outcome: Outcome) -> bool:
-    # A job that is still queued is stuck, not lost.
-    return outcome.charges == 0 and outcome.is_drained
+def missing_work(outcome: Outcome) -> str | None:
+    """Returns the work that a trial lost, if any. A job that is still queued is stuck, not lost."""
+    if outcome.charges == 0 and outcome.is_drained:
+        return "a charge"
+    return "the chain's next step" if outcome.is_chain_broken else None
 
 
-def _excuse_for_loss(point: Point, controls: Mapping[Point, Outcome]) -> str | None:
+def _excuse_for_loss(point: Point, missing: str, controls: Mapping[Point, Outcome]) -> str | None:
     if point.scenario.lock == "plain":
         return CONTROL
     control = controls.get(point.control)
-    return PLAIN_LOSES if control is not None and _is_lost(control) else None
+    return PLAIN_LOSES if control is not None and missing_work(control) == missing else None
 
 
 def _excuse_for_repetition(point: Point, outcome: Outcome) -> str | None:

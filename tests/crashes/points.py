@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-QUEUES = ("bullmq", "celery", "rq", "arq", "dramatiq")
+RABBITMQ, PREFORK, CHAIN = "celery-rabbitmq", "celery-prefork", "celery-chain"
+#: Other ways to run Celery, and their stories. They use one lock server and `_VARIANT_LOCKS`.
+_VARIANTS = {
+    RABBITMQ: ("publish", "succeed", "requeue", "retry"),
+    PREFORK: ("succeed", "requeue", "retry"),
+    CHAIN: ("succeed", "requeue", "retry"),
+}
+_VARIANT_LOCKS = ("plain", "ticket", "once", "once-key")
+QUEUES = ("bullmq", "celery", "rq", "arq", "dramatiq", *_VARIANTS)
 
 #: `plain` is the control, without Quorlock. `ticket` and `once` publish the job with a mutex or a
 #: run-once lock. With `key` and `once-key`, the worker acquires that lock. `both` is a `once` job
@@ -26,7 +34,11 @@ PHASES = {
 BATCH_SIZE = 3
 
 #: Clients resend after one lost request. An `outage` also loses the requests that follow.
-FAULTS = ("kill", "lose-request", "lose-reply", "outage")
+_WRITE_FAULTS = ("kill", "lose-request", "lose-reply", "outage")
+#: The broker loses this write and all later ones, after it has confirmed them. It restarts when the
+#: delivery has ended. A `late-restart` happens when the job's retry has also completed.
+RESTARTS = ("restart", "late-restart")
+FAULTS = (*_WRITE_FAULTS, "kill-child", *RESTARTS)
 
 
 @dataclass(frozen=True)
@@ -49,6 +61,10 @@ class Scenario:
     @property
     def exists(self) -> bool:
         """False if the scenario is impossible, or adds too little to the others."""
+        if self.queue in _VARIANTS and (
+            self.nodes > 1 or self.lock not in _VARIANT_LOCKS or self.story not in _VARIANTS[self.queue]
+        ):
+            return False
         if self.story == "batch":
             return self.lock == "once"
         if self.story == "requeue" and self.lock == "plain":
@@ -100,26 +116,59 @@ class Point:
         return replace(self, scenario=replace(self.scenario, lock="plain", nodes=1))
 
 
-def faults_at(scenario: Scenario, write: Write) -> tuple[str, ...]:
+def faults_at(scenario: Scenario, phase: str, write: Write) -> tuple[str, ...]:
     """Returns the faults to inject at a write.
 
     The lock servers are interchangeable, so it is enough to lose one of the copies of a request or
     reply. Their outage starts when the write has reached one server less than a majority.
     """
+    if scenario.queue in _VARIANTS:
+        return _variant_faults_at(scenario.queue, phase, write)
     if scenario.story == "batch":
         # Each job of a batch is sent like a single job, whose story has the other faults.
         return ("kill",)
+    if write.service == "broker" and scenario.nodes == 1 and phase != "publish":
+        return (*_WRITE_FAULTS, *(RESTARTS if phase == "retry" else ("restart",)))
     if write.service == "broker" or scenario.nodes == 1:
-        return FAULTS
+        return _WRITE_FAULTS
     if write.arrival == 1:
         return ("kill", "lose-request", "lose-reply")
     return ("kill", "outage") if write.arrival == scenario.majority else ("kill",)
 
 
+def _variant_faults_at(queue: str, phase: str, write: Write) -> tuple[str, ...]:
+    """Returns only the faults whose result can differ from that of `celery`."""
+    if phase == "rerun" or _is_repeated_attempt(phase, write):
+        return ()
+    if queue == PREFORK:
+        # The parent process acknowledges the message.
+        return () if write.command == "ZREM unacked_index" else ("kill-child",)
+    if queue == RABBITMQ:
+        return _WRITE_FAULTS if write.service == "broker" else ()
+    if phase != "complete":
+        # The runs without a fault show that a requeue and a retry keep the chain.
+        return ()
+    return (*_WRITE_FAULTS, "restart") if write.service == "broker" else _WRITE_FAULTS
+
+
+def _is_repeated_attempt(phase: str, write: Write) -> bool:
+    """Returns whether a worker has already made this write twice while it waits for a held lock."""
+    return phase == "requeue" and write.service == "locks" and write.repetition > 2
+
+
 def short_faults(scenario: Scenario) -> tuple[str, ...]:
-    """Returns the faults that `make test-long` injects into `scenario`."""
+    """Returns the faults that `make test-long` injects into `scenario`. It does not have RabbitMQ."""
+    if scenario.queue in _VARIANTS:
+        is_included = scenario.lock == "once" and scenario.story == "succeed"
+        return ("kill", "kill-child") if is_included and scenario.queue != RABBITMQ else ()
     if scenario.nodes > 1:
         return ("kill",) if scenario.lock == "once" and scenario.story == "publish" else ()
     if scenario.lock == "once":
-        return ("kill", "lose-reply", "outage")
+        return ("kill", "lose-reply", "outage", *(RESTARTS if scenario.story == "retry" else ()))
     return ("kill",) if scenario.lock == "ticket" or scenario.story == "succeed" else ()
+
+
+def is_short(point: Point) -> bool:
+    """Returns whether `make test-long` runs `point`."""
+    is_repeated = _is_repeated_attempt(point.phase, point.write)
+    return point.fault in short_faults(point.scenario) and not is_repeated

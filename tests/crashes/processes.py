@@ -53,10 +53,10 @@ class Actor:
             return
         self.is_dead = True
         with contextlib.suppress(OSError):
-            if self._pid is None:
-                self._writer.write_eof()
-            else:
+            if self._pid is not None:
                 os.kill(self._pid, signal.SIGKILL)
+            # A child of the actor may be waiting for a reply.
+            self._writer.write_eof()
 
     async def close(self) -> None:
         """Kills the actor, and waits until it has exited."""

@@ -12,16 +12,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import os
+import signal
 import sqlite3
 import time
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from points import BATCH_SIZE, ONCE_LOCKS, Write
+from commands import amqp_methods
+from points import BATCH_SIZE, CHAIN, ONCE_LOCKS, RABBITMQ, RESTARTS, Write
+from rabbitmq import relay_to
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator, Awaitable, Callable
     from pathlib import Path
 
     from commands import Describer
@@ -33,12 +37,14 @@ TTL_MS = 60_000
 TICKET_TTL_MS = 600_000
 #: A key that lasts longer than this outlives "about one TTL".
 _LEASE_MAX_MS = 90_000
+#: A retry's ticket lasts for the first ticket's TTL and the retry's delay.
+_TICKET_MAX_MS = TICKET_TTL_MS + TTL_MS
 #: How long a dead publisher's lease remains, so that the next publisher has to wait for it.
 _PUBLISHER_LEASE_MS = 400
 
 #: How long a victim may try to recover from a fault before it is killed. The oracles must hold
 #: whenever that happens, so these limits affect only which code is reached.
-_RECOVERY_SECONDS = {"kill": 0, "lose-request": 30, "lose-reply": 30, "outage": 2.5}
+_RECOVERY_SECONDS = {"kill": 0, "kill-child": 30, "lose-request": 30, "lose-reply": 30, "outage": 2.5}
 #: How long to wait for a victim's last writes, which a background thread may send.
 _BACKGROUND_SECONDS = 0.3
 
@@ -62,6 +68,13 @@ for _, key in ipairs(redis.call('KEYS', ARGV[1])) do
 end
 return records
 """
+_DUMP = """
+local entries = {}
+for _, key in ipairs(redis.call('KEYS', '*')) do
+  table.insert(entries, {key, math.max(redis.call('PTTL', key), 0), redis.call('DUMP', key)})
+end
+return entries
+"""
 _SCHEMA = """
 CREATE TABLE quorlock_fences (name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TEXT NOT NULL);
 CREATE TABLE quorlock_done (name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TEXT NOT NULL);
@@ -78,8 +91,10 @@ class Rig:
     launcher: Launcher
     describer: Describer
     proxy: Path
-    #: The broker's port, followed by the ports of the lock servers.
+    #: The Redis broker's port, followed by the ports of the lock servers.
     ports: list[int]
+    #: RabbitMQ's port, if a selected queue needs it.
+    amqp_port: int | None
     database: int
     broker: Redis
     nodes: list[Redis]
@@ -102,6 +117,8 @@ class Outcome:
     is_charge_unrecorded: bool = False
     #: Whether the successor emptied the queue.
     is_drained: bool = False
+    #: Whether the queue became empty before the next step of a chain had run.
+    is_chain_broken: bool = False
     #: Why the job made no progress after the victim's leases had expired.
     stuck: str | None = None
     #: A failure of the trial itself.
@@ -124,7 +141,18 @@ class Trial:
         self._database = sqlite3.connect(":memory:", isolation_level=None)
         self._database.executescript(_SCHEMA)
         self._starts = 0
+        self._is_step_pending = scenario.queue == CHAIN
+        self._ports = rig.ports[: 1 + scenario.nodes]
+        if scenario.queue == RABBITMQ:
+            assert rig.amqp_port is not None
+            self._ports[0] = rig.amqp_port
+        #: The broker's keys, with their TTLs and values, before the first write that a restart loses.
+        self._snapshot: list[tuple[bytes, int, bytes]] | None = None
         self._victim: Actor | None = None
+        #: The process that runs the victim's job, if the actor reports it.
+        self._job_pid: int | None = None
+        #: For each AMQP method, how many more the proxy has seen than the victim has reported.
+        self._unreported: Counter[str] = Counter()
         #: The victim's phase. It is `None` while the victim connects, or waits for a job.
         self._phase: str | None = None
         self._repetitions: Counter[tuple[int, str]] = Counter()
@@ -155,7 +183,7 @@ class Trial:
 
     async def _run(self) -> None:
         is_publisher = self._scenario.story in ("publish", "batch")
-        async with self._actor("successor", self._rig.ports) as successor:
+        async with self._actor("successor", self._ports) as successor:
             if not is_publisher and (result := await self._publish(successor)) != "job":
                 raise RuntimeError(f"publishing without a fault returned {result}")
             if self._scenario.story == "requeue":
@@ -163,13 +191,22 @@ class Trial:
                 held = self._account if self._scenario.lock == "both" else self._name
                 for node in self._nodes:
                     await node.set(held, "another client", px=TTL_MS)
-            async with self._proxy() as ports, self._actor("victim", ports) as victim:
+            async with (
+                self._broker_for_victim() as broker,
+                self._proxy([broker, *self._ports[1:]]) as ports,
+                self._actor("victim", ports) as victim,
+            ):
                 self._victim = victim
                 await (self._run_publisher(victim) if is_publisher else self._run_worker(victim))
             self._database.rollback()
             # A server has executed the victim's last requests by the time it replies to this one.
             for server in (self._rig.broker, *self._nodes):
                 await server.ping()
+            if self._snapshot is not None:
+                self._log("the broker restarts from its older data")
+                await self._rig.broker.flushdb()
+                for entry in self._snapshot:
+                    await self._rig.broker.restore(*entry)
             if self._earlier_records is not None:
                 self._outcome.is_charge_unrecorded = await self._records() <= self._earlier_records
             if not {"job", "duplicate"} & set(self._outcome.publications):
@@ -197,6 +234,7 @@ class Trial:
         while (message := await self._next_event(victim))[0] != "exited":
             event = message[0]
             if event == "delivered":
+                self._job_pid = message[1]
                 first_phase = "requeue" if story == "requeue" else "adopt"
                 self._phase = "rerun" if self._starts else first_phase
             elif event == "started" and self._is_failing_attempt():
@@ -212,7 +250,9 @@ class Trial:
             victim.reply(self._serve_job(*message))
 
     def _needs_rerun(self) -> bool:
-        return self._point is None or self._point.phase == "rerun"
+        return (
+            self._point is None or self._point.phase == "rerun" or self._point.fault == "late-restart"
+        )
 
     def _is_failing_attempt(self) -> bool:
         return self._scenario.story == "retry" and self._starts == 0
@@ -236,9 +276,14 @@ class Trial:
                 futile, progressed_at = 0, time.monotonic()
             elif event == "settled":
                 await self._shorten_leases(0)
+                if self._snapshot is not None and not self._outcome.charges:
+                    # The broker may have lost a retry, whose ticket holds the lock until it expires.
+                    for node in self._nodes:
+                        await node.eval(_SHORTEN_LEASES, 0, self._name, _TICKET_MAX_MS, 0)
                 futile += time.monotonic() - progressed_at > _VICTIM_DELAY_SECONDS
             elif event == "drained":
                 self._outcome.is_drained = True
+                self._outcome.is_chain_broken |= self._is_step_pending
                 if not (must_publish_again and self._outcome.charges):
                     break
                 # Completed work must not run again, whatever has expired.
@@ -280,6 +325,8 @@ class Trial:
         if event == "charged":
             self._charges[value] += 1
             self._outcome.charges = self._worst(self._charges)
+        elif event == "continued":
+            self._is_step_pending = False
         elif event == "sql":
             try:
                 self._database.execute(value)
@@ -287,10 +334,13 @@ class Trial:
                 return str(error)
         return None
 
-    def _decide(self, server: int, chunk: bytes) -> str:
+    async def _decide(self, server: int, chunk: bytes) -> str:
         """Returns the proxy's verdict for a write of the victim."""
         point, victim, outcome = self._point, self._victim, self._outcome
         service = "locks" if server else "broker"
+        is_amqp = service == "broker" and self._scenario.queue == RABBITMQ
+        methods = list(amqp_methods(chunk)) if is_amqp else []
+        self._unreported.update(methods)
         if victim is None:
             return "pass"
         if victim.is_dead:
@@ -301,22 +351,32 @@ class Trial:
         if self._phase is None and service == "broker":
             return "pass"
 
-        commands = self._rig.describer.describe(service, chunk, self._name)
+        commands = methods if is_amqp else self._rig.describer.describe(service, chunk, self._name)
         writes = [self._count(server, service, command) for command in commands]
         verdict = "pass"
         if point is not None and point.write in writes:
             self._log(f"{point.fault.upper()} at {'; '.join(map(str, writes))}")
+            verdict = await self._inject(point.fault, victim)
             outcome.is_fault_injected = True
-            verdict = "lose-reply" if point.fault == "lose-reply" else "lose-request"
-            if point.fault == "kill":
-                victim.kill()
-            asyncio.get_running_loop().call_later(_RECOVERY_SECONDS[point.fault], victim.kill)
         elif writes:
             self._log(f"victim writes {'; '.join(map(str, writes))}")
         # The last copy of a write can arrive after the majority has replied and the phase has changed.
         if writes:
             outcome.writes[writes[0]] = self._phases[writes[0].round]
         return verdict
+
+    async def _inject(self, fault: str, victim: Actor) -> str:
+        """Starts `fault`, and returns the proxy's verdict for the current write."""
+        if fault in RESTARTS:
+            self._snapshot = await self._rig.broker.eval(_DUMP, 0)
+            return "pass"
+        if fault == "kill":
+            victim.kill()
+        elif fault == "kill-child":
+            assert self._job_pid is not None
+            os.kill(self._job_pid, signal.SIGKILL)
+        asyncio.get_running_loop().call_later(_RECOVERY_SECONDS[fault], victim.kill)
+        return "lose-reply" if fault == "lose-reply" else "lose-request"
 
     def _count(self, server: int, service: str, command: str) -> Write:
         """Numbers a command of the victim."""
@@ -333,6 +393,13 @@ class Trial:
 
     async def _next_event(self, actor: Actor) -> tuple[str, Any]:
         event, value = await actor.next_event()
+        while event == "wrote":
+            self._unreported[value] -= 1
+            # The proxy never sees a write to a connection that it has cut. The victim is then killed.
+            while self._unreported[value] < 0 and not actor.is_dead:  # noqa: ASYNC110
+                await asyncio.sleep(0.005)
+            actor.reply()
+            event, value = await actor.next_event()
         role = "victim" if actor is self._victim else "successor"
         if event != "sql":
             self._log(f"{role} {event}" + ("" if value is None else f": {value}"))
@@ -344,14 +411,15 @@ class Trial:
     @contextlib.asynccontextmanager
     async def _actor(self, role: str, ports: list[int]) -> AsyncIterator[Actor]:
         """Starts an actor, and waits until it has connected to the servers on `ports`."""
+        broker = f"redis://127.0.0.1:{ports[0]}/{self._rig.database}"
         settings = {
             "is_victim": role == "victim",
             "name": self._name,
             "batch": self._batch,
             "account": self._account,
             "lock": self._scenario.lock,
-            "broker": f"redis://127.0.0.1:{ports[0]}/{self._rig.database}",
-            "nodes": [f"redis://127.0.0.1:{port}" for port in ports[1 : 1 + len(self._nodes)]],
+            "broker": f"amqp://127.0.0.1:{ports[0]}" if self._scenario.queue == RABBITMQ else broker,
+            "nodes": [f"redis://127.0.0.1:{port}" for port in ports[1:]],
             "ttl_ms": TTL_MS,
             "ticket_ttl_ms": TICKET_TTL_MS,
         }
@@ -365,10 +433,14 @@ class Trial:
         finally:
             await actor.close()
 
+    def _broker_for_victim(self) -> contextlib.AbstractAsyncContextManager[int]:
+        port = self._ports[0]
+        return relay_to(port) if self._scenario.queue == RABBITMQ else contextlib.nullcontext(port)
+
     @contextlib.asynccontextmanager
-    async def _proxy(self) -> AsyncIterator[list[int]]:
+    async def _proxy(self, targets: list[int]) -> AsyncIterator[list[int]]:
         """Starts a fault proxy for each server, and returns the proxies' ports."""
-        servers = [f"127.0.0.1:{port}" for port in self._rig.ports[: 1 + len(self._nodes)]]
+        servers = [f"127.0.0.1:{port}" for port in targets]
         pipe = asyncio.subprocess.PIPE
         proxy = await asyncio.create_subprocess_exec(self._rig.proxy, *servers, stdin=pipe, stdout=pipe)
         assert proxy.stdin is not None
@@ -384,11 +456,13 @@ class Trial:
 
 
 async def _answer_proxy(
-    writes: asyncio.StreamReader, verdicts: asyncio.StreamWriter, decide: Callable[[int, bytes], str]
+    writes: asyncio.StreamReader,
+    verdicts: asyncio.StreamWriter,
+    decide: Callable[[int, bytes], Awaitable[str]],
 ) -> None:
     """Implements the protocol of `tests/support/src/bin/fault-proxy.rs`, until the proxy exits."""
     while header := await writes.readline():
         server, length = map(int, header.split())
         chunk = await writes.readexactly(length)
         if not verdicts.is_closing():
-            verdicts.write(f"{decide(server, chunk)}\n".encode())
+            verdicts.write(f"{await decide(server, chunk)}\n".encode())

@@ -10,7 +10,7 @@ from arq.constants import default_queue_name, in_progress_key_prefix
 from arq.worker import Retry, Worker, func
 from protocol import POLL_SECONDS, RETRIES_MAX, Actor
 from quorlock import AlreadyDoneError, AsyncClient, AsyncGuard
-from quorlock.integrations.arq import enqueue_locked, enqueue_locked_many, locked_job
+from quorlock.integrations import arq as adapter
 from typing_extensions import override
 
 
@@ -27,14 +27,16 @@ class QueueActor(Actor):
         if not self.is_plain:
             self.client = self.new_client(AsyncClient)
             self.complete(self.client.health())
-            self.job = locked_job(self.client, **self.options(self.client))(self._charge)
+            self.job = adapter.locked_job(self.client, **self.options(self.client))(self._charge)
 
     @override
     def publish(self) -> object:
         if self.has_ticket:
             lock = self.lock(self.client)
             return self.complete(
-                enqueue_locked(self.pool, self.client, lock, "charge", ticket_ttl=self.ticket_ttl)
+                adapter.enqueue_locked(
+                    self.pool, self.client, lock, "charge", ticket_ttl=self.ticket_ttl
+                )
             )
         return self.complete(self.pool.enqueue_job("charge"))
 
@@ -42,7 +44,9 @@ class QueueActor(Actor):
     def publish_batch(self) -> Any:
         jobs = [(lock, ()) for lock in self.batch(self.client)]
         return self.complete(
-            enqueue_locked_many(self.pool, self.client, jobs, "charge", ticket_ttl=self.ticket_ttl)
+            adapter.enqueue_locked_many(
+                self.pool, self.client, jobs, "charge", ticket_ttl=self.ticket_ttl
+            )
         )
 
     @override

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
+import os
 from typing import Any
 
 from celery import Celery, signals
@@ -21,9 +23,15 @@ importlib.import_module("kombu.transport.redis")
 class QueueActor(Actor):
     """Runs tasks in the worker's main process."""
 
+    pool = "solo"
+
+    @functools.cached_property
+    def redis(self) -> Any:
+        """A connection to the broker."""
+        return Redis.from_url(self.broker_url)
+
     @override
     def set_up(self) -> None:
-        self.redis: Any = Redis.from_url(self.broker_url)
         self.app = Celery(broker=self.broker_url, fixups=[])
         self.app.conf.update(
             task_acks_late=True,
@@ -65,7 +73,7 @@ class QueueActor(Actor):
     @override
     def work(self) -> None:
         def report_delivery(**_: object) -> None:
-            self.ask("delivered")
+            self.ask("delivered", os.getpid())
 
         def wake_regularly(sender: Any, **_: object) -> None:
             # The event loop would otherwise sleep for a second before it sends an acknowledgement.
@@ -77,7 +85,7 @@ class QueueActor(Actor):
         for method in ("ack_log_error", "reject_log_error"):
             setattr(Message, method, self._settling(getattr(Message, method)))
         quiet = {"without_heartbeat": True, "without_mingle": True, "without_gossip": True}
-        self.app.Worker(pool="solo", concurrency=1, quiet=True, loglevel="WARNING", **quiet).start()
+        self.app.Worker(pool=self.pool, concurrency=1, quiet=True, loglevel="WARNING", **quiet).start()
 
     @override
     def recover(self) -> None:

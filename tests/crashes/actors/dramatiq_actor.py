@@ -10,7 +10,7 @@ import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.middleware import Middleware, Retries
 from protocol import POLL_SECONDS, RETRIES_MAX, Actor
-from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked, send_locked_many
+from quorlock.integrations import dramatiq as adapter
 from typing_extensions import override
 
 _HEARTBEATS = "dramatiq:__heartbeats__"
@@ -51,7 +51,9 @@ class QueueActor(Actor):
             self.client.health()
             settings = self.options(self.client)
             options = {"lock_key": settings.pop("key")} if "key" in settings else {}
-            self.broker.add_middleware(QuorlockMiddleware(self.client, **settings), after=Retries)
+            self.broker.add_middleware(
+                adapter.QuorlockMiddleware(self.client, **settings), after=Retries
+            )
 
         def charge() -> None:
             self.charge()
@@ -68,13 +70,13 @@ class QueueActor(Actor):
     def publish(self) -> object:
         if self.has_ticket:
             lock, message = self.lock(self.client), self.actor.message()
-            return send_locked(self.client, lock, message, ticket_ttl=self.ticket_ttl)
+            return adapter.send_locked(self.client, lock, message, ticket_ttl=self.ticket_ttl)
         return self.actor.send()
 
     @override
     def publish_batch(self) -> Any:
         jobs = [(lock, self.actor.message()) for lock in self.batch(self.client)]
-        return send_locked_many(self.client, jobs, ticket_ttl=self.ticket_ttl)
+        return adapter.send_locked_many(self.client, jobs, ticket_ttl=self.ticket_ttl)
 
     @override
     def work(self) -> None:

@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 
-module = importlib.import_module(f"{sys.argv[1]}_actor")
+module = importlib.import_module(f"{sys.argv[1].replace('-', '_')}_actor")
 # A collection in an actor would copy the pages that it shares with this process.
 gc.freeze()
 signal.signal(signal.SIGCHLD, signal.SIG_IGN)

@@ -5,10 +5,12 @@ An actor reports each event to the sweep, and pauses until the sweep replies.
 | Event                    | Meaning                                 | Reply                        |
 |--------------------------|-----------------------------------------|------------------------------|
 | ready, published, drained| The actor is idle                       | `publish`, `work` or `drain` |
-| delivered                | The worker has taken a job              |                              |
+| delivered                | The worker, or its child, has a job     |                              |
 | started                  | The job's function was called           | `charge` or `fail`           |
 | charged                  | The named job's effect outside SQL      |                              |
 | sql                      | A statement for the database            | Its error message, or null   |
+| continued                | The next step of a chain was called     |                              |
+| wrote                    | An AMQP method without a reply was sent | After the proxy has seen it  |
 | settled                  | The queue has finished with a delivery  |                              |
 | crashed                  | The worker has raised an error          | The sweep kills the actor    |
 

@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 from protocol import POLL_SECONDS, RETRIES_MAX, Actor
-from quorlock.integrations.rq import enqueue_locked, enqueue_locked_many, locked_job
+from quorlock.integrations import rq as adapter
 from redis import Redis
 from rq import Queue, Retry, SimpleWorker
 from typing_extensions import override
@@ -43,14 +43,14 @@ class QueueActor(Actor):
         if not self.is_plain:
             self.client = self.new_client()
             self.client.health()
-            globals()["charge"] = locked_job(self.client, **self.options(self.client))(charge)
+            globals()["charge"] = adapter.locked_job(self.client, **self.options(self.client))(charge)
 
     @override
     def publish(self) -> object:
         retry = Retry(RETRIES_MAX)
         if self.has_ticket:
             lock = self.lock(self.client)
-            return enqueue_locked(
+            return adapter.enqueue_locked(
                 self.queue, self.client, lock, charge, ticket_ttl=self.ticket_ttl, retry=retry
             )
         return self.queue.enqueue(charge, retry=retry)
@@ -58,7 +58,9 @@ class QueueActor(Actor):
     @override
     def publish_batch(self) -> Any:
         jobs = [(lock, ()) for lock in self.batch(self.client)]
-        return enqueue_locked_many(self.queue, self.client, jobs, charge, ticket_ttl=self.ticket_ttl)
+        return adapter.enqueue_locked_many(
+            self.queue, self.client, jobs, charge, ticket_ttl=self.ticket_ttl
+        )
 
     @override
     def work(self) -> None:
