@@ -120,6 +120,14 @@ test('the hold span ends with the last guard, or when the lock is detached', asy
   for (const { attributes } of spans) assert.equal(Object.keys(attributes).length, 3)
 })
 
+test('handle has the spans of an adoption, and reports a job that is done', async (t) => {
+  const { client, childrenOf } = traced(t)
+  const ticket = await (await client.mutex('a').acquire()).detach()
+  const handle = () => client.handle(ticket, nothing)
+  assert.deepEqual(await childrenOf(handle), ['adopt adopted', 'hold released'])
+  assert.deepEqual(await childrenOf(handle), ['adopt done'])
+})
+
 test('a loss ends the hold span with an error, before the guard is released', async (t) => {
   const { client, spans } = traced(t)
   const guard = await client.mutex('a').acquire({ ttlMs: 200, renew: false })

@@ -18,10 +18,13 @@ import {
 import { bridge, call, listen } from './bridge.js'
 import { Bulk, type Sender } from './bulk.js'
 import { provideCredentials, type CredentialsProvider } from './credentials.js'
+import { rejectGeneratorFunction } from './deferred-results.js'
 import { Election, type ElectOptions } from './election.js'
 import { errorOf, invalid } from './errors.js'
 import { callToAcquire, unpinGuardsOf, guardOf, notifyLostGuardsOf, type Guard } from './guard.js'
+import { deliveredTicket, runJob, WORK_FIELD, type HandleOptions } from './handling.js'
 import * as input from './input.js'
+import { splitInspectOption, type Work } from './lock.js'
 import { Multi } from './multi.js'
 import { Mutex } from './mutex.js'
 import { nameOf, namesOf } from './names.js'
@@ -310,8 +313,57 @@ export class Client {
   }
 
   /**
+   * Runs `work` under the lock of a job's ticket, and records the job as done if `work` succeeds.
+   *
+   * **If this call resolves, acknowledge the message. If it rejects, have the message redelivered.**
+   *
+   * An expired ticket's lock is acquired again. If `work` throws, the lock is released and the next delivery runs the
+   * job. `AlreadyDoneError` from `work` counts as success. The call waits for an Observable, a child process or other
+   * running work that `work` returns.
+   *
+   * ```ts
+   * queue.process((job) => client.handle(job.data.ticket, (guard, signal) => charge(job.data.invoice, signal)))
+   * ```
+   *
+   * @param ticket the job's ticket, or the string from {@link Ticket.encode}
+   * @returns the result of `work`, or `null` if the job is already done
+   * @throws {LockContendedError} if another worker or job holds the lock, and `waitMs` is 0
+   * @throws {LockTimeoutError} if the lock is still held after `waitMs`
+   * @throws {LeaseLostError} if the lock was lost before `work` had finished
+   * @throws {InvalidArgumentError} if an argument is invalid, or `work` returned code that has not run, such as a
+   *   generator. For an invalid ticket, `field` is `ticket`.
+   * @throws {QuorumUnavailableError | AbortError | ConfigError | ClientClosedError}
+   */
+  handle<T>(ticket: Ticket | string, work: Work<T>): Promise<T | null>
+  handle<T>(
+    ticket: Ticket | string,
+    options: HandleOptions | undefined,
+    work: Work<T>,
+  ): Promise<T | null>
+  async handle<T>(
+    ticket: Ticket | string,
+    first: HandleOptions | Work<T> | undefined,
+    second?: Work<T>,
+  ): Promise<T | null> {
+    const [given, work] = input.workOf<HandleOptions, Work<T>>(WORK_FIELD, first, second)
+    rejectGeneratorFunction(WORK_FIELD, work)
+    const [options, inspectResult] = splitInspectOption('handle', given)
+    const { terms, signal } = acquireCall(options, ADOPT_OPTIONS)
+    const decoded = deliveredTicket(ticket)
+    const native = await callToAcquire<NativeGuard | undefined>(
+      this,
+      (id) => {
+        this.#native.startJob(id, decoded.encode(), terms)
+      },
+      { signal, operation: 'adopt', resource: decoded.resource },
+    )
+    if (native === undefined) return null
+    return runJob(guardOf(native, this, decoded.resource), work, inspectResult)
+  }
+
+  /**
    * Takes over the lock of a ticket from {@link Lock.publish} or {@link Guard.detach}. If several callers adopt the same
-   * ticket, only one succeeds.
+   * ticket, only one succeeds. To run a queued job, prefer {@link Client.handle}.
    *
    * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
    * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.

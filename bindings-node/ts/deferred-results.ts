@@ -11,14 +11,12 @@ import { inspect, types } from 'node:util'
 import { deferredEmitter, isEmitter } from './deferred/emitters.js'
 import { deferredIterable } from './deferred/iterators.js'
 import { has, onAllFinished, Progress, type Deferred } from './deferred/progress.js'
+import { DEPTH_MAX } from './deferred/unstarted.js'
 import { deferredResponse, deferredWebStream, FETCHED_UNREAD_MS } from './deferred/web-streams.js'
 import { invalid, NotHeldError } from './errors.js'
 import { rejectUnawaitedFence } from './fence.js'
 import type { Guard } from './guard.js'
 import { warnOnce } from './warnings.js'
-
-/** How many levels of nested arrays are inspected. */
-const DEPTH_MAX = 3
 
 /** How the result of a locked function is treated. */
 export interface ResultOptions {
@@ -26,6 +24,8 @@ export interface ResultOptions {
   readonly field: string
   /** Whether the result is inspected for unfinished work. Default: true. */
   readonly inspectResult?: boolean | undefined
+  /** If set, {@link runToCompletion} rejects a result that runs only when it is read, with this advice. */
+  readonly unreadAdvice?: string
 }
 
 /** The result of a locked function, and the unfinished work in it. */
@@ -137,12 +137,16 @@ export async function runToCompletion<T>(
   guard?.client.onWork?.(guard)
   const result = await Result.of(work, options)
   const parts: Progress[] = []
+  let unreadError: Error | undefined
   for (const deferred of result.deferred.values()) {
     if (deferred.unreadMs === undefined) {
       const progress = new Progress()
       deferred.track(progress)
       if (guard !== null) supervise(guard, progress)
       parts.push(progress)
+    } else if (deferred.isOptional !== true && options.unreadAdvice !== undefined) {
+      const problem = `returned ${deferred.name} that has not been read, ${options.unreadAdvice}`
+      unreadError ??= invalid(options.field, problem)
     } else if (deferred.isOptional !== true) {
       warnNotLocked(
         `${options.field} returned ${deferred.name} that is never read. Read it in the function.`,
@@ -156,7 +160,7 @@ export async function runToCompletion<T>(
           onAllFinished(parts, resolve)
         })
   const keptError = guard?.hasKeptWork === true ? await guard.keptWork() : undefined
-  const error = ownError ?? keptError
+  const error = ownError ?? keptError ?? unreadError
   if (error !== undefined) throw error
   rejectUnawaitedFence(guard)
   return result.value

@@ -25,6 +25,12 @@ export function describeSkippedJob(name: string, error: AlreadyDoneError): strin
   )
 }
 
+/** Warns that `error` has ended the job `name`. Each job needs its own warning, because it may have skipped work. */
+export function warnOfSkippedJob(name: string, error: AlreadyDoneError): void {
+  const options = { type: 'QuorlockWarning', code: 'QUORLOCK_ALREADY_DONE' }
+  process.emitWarning(describeSkippedJob(name, error), options)
+}
+
 /** Records the repeated `id` of `error`. Warns if the ID has a missing value, so that different jobs may share it. */
 export function recordRepeat(error: AlreadyDoneError, id: string): void {
   repeatedIds.set(error, id)

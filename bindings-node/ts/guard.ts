@@ -30,7 +30,7 @@ import {
 } from './fence.js'
 import * as input from './input.js'
 import { LossReporter, waitUntilEnded } from './loss-signal.js'
-import { ticketTerms, type Send, type TicketOptions } from './publishing.js'
+import { sendJob, ticketTerms, type Send, type TicketOptions } from './publishing.js'
 import type { LossReason, Mode, Released } from './reports.js'
 import { Ticket, ticketOf } from './ticket.js'
 
@@ -668,7 +668,7 @@ export class Guard {
     if ('code' in offered) throw errorOf(offered, { loss: this.loss })
     let result: T
     try {
-      result = await send(ticketOf(offered))
+      result = await sendJob(send, ticketOf(offered))
     } catch (error) {
       await this[Symbol.asyncDispose]().catch(() => undefined)
       throw error

@@ -24,6 +24,7 @@ export {
 } from './errors.js'
 export type { FenceOptions } from './fence.js'
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js'
+export type { HandleOptions } from './handling.js'
 export { Lock, type InspectOptions, type Work } from './lock.js'
 export { Multi } from './multi.js'
 export { Mutex } from './mutex.js'

@@ -144,8 +144,8 @@ export abstract class Lock<Options extends AcquireOptions> {
   }
 
   /**
-   * Acquires the lock, and calls `send` to publish a job that carries the lock to a worker. The worker takes over the
-   * lock with {@link Client.adopt}.
+   * Acquires the lock, and calls `send` to publish a job that carries the lock to a worker. The worker runs the job
+   * with {@link Client.handle}.
    *
    * The lock gets the ticket's TTL only after `send` has finished. If this process crashes earlier, the lock expires
    * after its ordinary TTL, and the job can be published again. If `send` throws, the lock is released and the error is

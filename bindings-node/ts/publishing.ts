@@ -1,6 +1,7 @@
 /** Defines the options of the `publish` methods, and prepares them for the engine. */
 
 import type { NativeTicketOptions } from '../native/index.js'
+import { runUnstarted } from './deferred/unstarted.js'
 import * as input from './input.js'
 import type { Mutex } from './mutex.js'
 import type { Once } from './once.js'
@@ -26,7 +27,12 @@ export interface PublishingOptions<Options = AcquireOptions> extends TicketOptio
   readonly acquire?: Options | undefined
 }
 
-/** A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job. */
+/**
+ * A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job.
+ *
+ * If it returns an RxJS Observable, `publish` subscribes and waits until the Observable completes. A returned generator
+ * or async function has sent nothing, so `publish` throws `InvalidArgumentError`.
+ */
 export type Send<T> = (ticket: Ticket) => T | PromiseLike<T>
 
 /** One job of {@link Client.publishMany}. */
@@ -70,6 +76,12 @@ export type PublishResult<T> =
 
 /** @internal Thrown by a send whose queue ignored the job as a duplicate, so that the lock is released. */
 export class AlreadyQueuedError extends Error {}
+
+/** @internal Calls `send`, and resolves with its result when the job has been sent. */
+export async function sendJob<T>(send: Send<T>, ticket: Ticket): Promise<T> {
+  const advice = 'so the job may not have been sent. Run it inside the function'
+  return runUnstarted('publish.send', await send(ticket), advice)
+}
 
 const TICKET_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'delayMs'])
 const ACQUIRING_OPTIONS: ReadonlySet<string> = new Set([...TICKET_OPTIONS, 'acquire'])

@@ -322,6 +322,14 @@ def test_dramatiq_messages_are_traced(traces: Traces, client: Client) -> None:
             middleware.after_process_message(broker, message)
 
 
+def test_handle_has_the_spans_of_an_adoption(traces: Traces, client: Client) -> None:
+    ticket = client.mutex("a").acquire().detach()
+    traces.exporter.clear()
+    for _ in range(2):
+        client.handle(ticket, repr)
+    assert traces.outcomes == ["adopt adopted", "hold released", "adopt done"]
+
+
 def test_a_job_with_a_ticket_and_a_permit_has_spans_for_both(traces: Traces, client: Client) -> None:
     ticket = client.mutex("a").acquire().detach().encode()
     policy = Policy.of("wait", None, "relock", None, "b", True, 2, None)

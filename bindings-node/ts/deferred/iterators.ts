@@ -11,6 +11,7 @@ import { types } from 'node:util'
 
 import { NotHeldError } from '../errors.js'
 import { has, tagOf, UNREAD_MS, type Deferred, type Progress } from './progress.js'
+import { isLazyObservable } from './unstarted.js'
 
 type Step = (value?: unknown) => unknown
 
@@ -40,8 +41,7 @@ export function deferredIterable(value: object): Deferred | undefined {
     return lazy('a generator', (progress) => wrapGenerator(value as Required<Steps>, progress))
   }
   if (has(value, 'subscribe') && has(value, 'lift')) {
-    // A Subject is an event source that subscribing does not start.
-    if (has(value, 'next')) return undefined
+    if (!isLazyObservable(value)) return undefined
     return lazy('an Observable', (progress) => wrapObservable(value as Observable, progress))
   }
   const isAsync = has(value, Symbol.asyncIterator)

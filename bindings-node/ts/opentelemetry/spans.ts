@@ -29,7 +29,7 @@ export function tracedCall(tracer: Tracer): typeof call {
       throw error
     }
     if (result === undefined || Array.isArray(result)) {
-      endSpan(span, abortable?.operation === 'begin' ? 'done' : 'contended')
+      endSpan(span, isAdopt || abortable?.operation === 'begin' ? 'done' : 'contended')
       return result
     }
     const guard = result as unknown as TracedGuard

@@ -11,6 +11,7 @@ from quorlock._arguments._names import warn_of_none
 from quorlock._bulk._asyncio import send_rows
 from quorlock._bulk._rows import rows_of_pairs
 from quorlock._operations._breaking import report_break
+from quorlock._operations._handling import check_delivery, run_job_async
 from quorlock._operations._simulated_loss import simulate_loss_async
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
 from quorlock._runtime._events import Reporter
@@ -310,6 +311,36 @@ class AsyncClient(_Closable):
         rows = rows_of_pairs(self, jobs, send, ticket_ttl, delay, expires)
         await send_rows(self, rows, wait)
         return rows.results()
+
+    async def handle(
+        self,
+        ticket: Ticket | str,
+        work: Callable[[AsyncGuard], Awaitable[R]],
+        *,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        renew: bool | None = None,
+        hold_max: Span | None = None,
+        redelivery: Span | None = None,
+        on_lost: Callable[[AsyncGuard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> R | None:
+        """Awaits `work(guard)` under the lock of a job's ticket, and records the job as done.
+
+        **If this method returns, acknowledge the message. If it raises, have the message redelivered.**
+
+        See `Client.handle` for the arguments, the result and the errors. A cancelled call releases the
+        lock, and the next delivery runs the job.
+        """
+        ticket = check_delivery(ticket, work, ttl, on_lost, inspect_result)
+        bridge = self._ready()
+        starting = self._native.start_job(
+            ticket._native, wait=wait, ttl=ttl, renew=renew, hold_max=hold_max, redelivery=redelivery
+        )
+        native = await bridge.run(starting, self._tracer, ticket)
+        if native is None:
+            return None
+        return await run_job_async(AsyncGuard(self, native, on_lost), work, inspect_result)
 
     async def adopt(
         self,

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakMethod
 
 from quorlock._arguments._mistakes import warn_of_milliseconds
@@ -13,8 +12,9 @@ from quorlock._holding import _holders
 from quorlock._holding._retention import end_span
 from quorlock._operations import _fence
 from quorlock._operations._base_guard import Holding
-from quorlock._operations._sending import check_send, warn_of_short_ticket
+from quorlock._operations._sending import check_send, reject_unsent, warn_of_short_ticket
 from quorlock._quorlock import seconds_of
+from quorlock._results._unstarted import awaited
 from quorlock._runtime._eager import started_by
 from quorlock.errors import ForkedProcessError, QuorlockError, invalid
 from quorlock.guard import lost_in_block
@@ -274,9 +274,9 @@ class AsyncGuard(Holding):
     async def _send(self, send: Callable[[Ticket], Awaitable[_T] | _T]) -> _T:
         """Passes the offered ticket to `send`, and then confirms or abandons the offer."""
         try:
-            sent = send(self._offered_ticket())
             # A `send` that returns no awaitable has sent the job too, so it must not count as failed.
-            result = cast("_T", await sent if inspect.isawaitable(sent) else sent)
+            result: _T = await awaited(send(self._offered_ticket()))
+            reject_unsent(result)
         except BaseException:
             await self._abandon_and_wait()
             raise

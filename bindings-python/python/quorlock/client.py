@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
@@ -11,19 +10,18 @@ from quorlock._arguments._mistakes import warn_of_milliseconds
 from quorlock._arguments._names import warn_of_none
 from quorlock._bulk._blocking import THREADS, send_rows
 from quorlock._bulk._rows import rows_of_pairs
-from quorlock._environment._greenlets import until_readable, wait_cooperatively, with_check
 from quorlock._environment._platform import can_run_threads
 from quorlock._operations._breaking import report_break
+from quorlock._operations._handling import check_delivery, run_job
 from quorlock._operations._simulated_loss import simulate_loss
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
+from quorlock._runtime._blocking import _Blocking
 from quorlock._runtime._events import Reporter
-from quorlock._runtime._loop import blocked_loops
 from quorlock._runtime._process import _Closable, flush_events, inbox
 from quorlock._schedules._firings import require_name
 from quorlock._schedules._scheduled_calls import requested
 from quorlock.credentials import provider_of
 from quorlock.election import Election
-from quorlock.errors import InvalidArgumentError
 from quorlock.guard import Guard
 from quorlock.lock import Lock, Multi, Mutex
 from quorlock.locked import Locking
@@ -40,8 +38,6 @@ if TYPE_CHECKING:
 
     from typing_extensions import Self, Unpack
 
-    from quorlock._quorlock import NativeBridge, NativeCall
-    from quorlock._runtime._stopping import Stop
     from quorlock.credentials import CredentialsProvider
     from quorlock.options import ClientOptions, Span, WhenHeld
     from quorlock.publish_result import PublishResult
@@ -55,7 +51,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Client(_Closable):
+class Client(_Blocking, _Closable):
     """A blocking client that acquires locks on a majority of independent Redis or Valkey servers.
 
     Share one client between threads. A client that is created before `fork` also works in the child,
@@ -362,6 +358,63 @@ class Client(_Closable):
         send_rows(self, rows, wait, threads)
         return rows.results()
 
+    def handle(
+        self,
+        ticket: Ticket | str,
+        work: Callable[[Guard], R],
+        *,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        renew: bool | None = None,
+        hold_max: Span | None = None,
+        redelivery: Span | None = None,
+        on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> R | None:
+        """Calls `work(guard)` under the lock of a job's ticket, and records the job as done.
+
+        **If this method returns, acknowledge the message. If it raises, have the message redelivered.**
+
+        An expired ticket's lock is acquired again. If `work` raises, the lock is released and the next
+        delivery runs the job. `AlreadyDoneError` from `work` counts as success. The call waits for a
+        future, thread or process that `work` returns.
+
+        Args:
+            ticket: The job's ticket, or the string from `Ticket.encode`.
+            work: Does the job's work. Inside it, `Guard.current` returns the guard.
+            wait: The maximum time in seconds to wait for a held lock. Default: 0.
+            ttl: How long the lease lasts without renewal, in seconds.
+            renew: Whether the lease is renewed in the background.
+            hold_max: The maximum total time for which the lock is held, in seconds.
+            redelivery: The time in seconds that the queue may take to redeliver the job. See `adopt`.
+            on_lost: Called with the guard if the lock is lost.
+            inspect_result: Whether the result of `work` is inspected for unfinished work.
+
+        Returns:
+            The result of `work`, or `None` if the job is already done.
+
+        Raises:
+            LockContendedError: Another worker or job holds the lock, and `wait` is zero.
+            LockTimeoutError: The lock was still held after `wait`.
+            LeaseLostError: The lock was lost before `work` had finished.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: An argument is invalid, or `work` returned code that has not run, such
+                as a coroutine or a generator. For an invalid ticket, `field` is `ticket`.
+            ClientClosedError: The client was closed.
+        """
+        ticket = check_delivery(ticket, work, ttl, on_lost, inspect_result)
+        native = self._run(
+            self._native.start_job,
+            ticket._native,
+            subject=ticket,
+            wait=wait,
+            ttl=ttl,
+            renew=renew,
+            hold_max=hold_max,
+            redelivery=redelivery,
+        )
+        return None if native is None else run_job(Guard(self, native, on_lost), work, inspect_result)
+
     def adopt(
         self,
         ticket: Ticket,
@@ -378,7 +431,7 @@ class Client(_Closable):
         """Takes over the lock of a ticket from `Guard.detach`, and returns its guard.
 
         If several callers adopt the same ticket, only one succeeds. Renewal resumes, and the guard has
-        a new, larger fencing token. Durations are in seconds.
+        a new, larger fencing token. Durations are in seconds. To run a queued job, prefer `handle`.
 
         Args:
             ticket: The ticket that came with the job.
@@ -723,64 +776,6 @@ class Client(_Closable):
         }
         locking = Locking(self, Lock, key, when_held, options, inspect_result, limit)
         return locking.checked(sys._getframe(1)).function
-
-    def _ready(self) -> None:
-        """Prepares a blocking call: rejects an event loop's thread, and reattaches after a fork."""
-        loop = None if self._allow_on_loop else asyncio._get_running_loop()
-        if loop is not None and loop not in blocked_loops:
-            raise InvalidArgumentError(
-                "this blocking call would stall the asyncio event loop on this thread. "
-                "Use AsyncClient, or run the call in another thread. "
-                "If blocking is acceptable, as in a notebook, pass allow_on_loop=True to Client"
-            )
-        current = inbox()
-        if self._inbox is not current:
-            self._inbox = current
-            self._native.attach(current.bridge)
-        if (self._reporter.is_observed or self._reporter.has_credentials) and can_run_threads():
-            self._inbox.start()
-        self._reporter.prepare_call(self._native)
-
-    def _run(
-        self,
-        begin: Callable[..., NativeCall],
-        *arguments: Any,
-        subject: object = None,
-        stop: Stop | None = None,
-        **options: Any,
-    ) -> Any:
-        """Starts an engine call with `begin`, and blocks until it has a result.
-
-        If the call can return a guard, pass its lock, job, schedule or ticket as `subject` for tracing.
-        Setting `stop` cancels the call and raises `Stopped`.
-        """
-        if subject is not None and (tracer := self._tracer) is not None:
-            return tracer.trace(subject, partial(self._run, begin, *arguments, stop=stop, **options))
-        self._ready()
-        call = begin(*arguments, **options)
-        until = until_readable()
-        try:
-            if until is not None:
-                return wait_cooperatively(
-                    call, until if stop is None else with_check(until, stop.check)
-                )
-            while (value := call.wait()) is ...:
-                # Log warnings, such as an unreachable node, while the call still waits.
-                self._inbox.dispatch()
-                if stop is not None:
-                    stop.check()
-        except BaseException:
-            call.cancel()
-            raise
-        finally:
-            if not self._inbox.bridge.is_empty():
-                self._inbox.dispatch()
-        return value
-
-    def _notification_bridge(self) -> NativeBridge:
-        """Starts the callback thread, so that losses are reported promptly. Returns its bridge."""
-        self._inbox.start()
-        return self._inbox.bridge
 
     def __enter__(self) -> Self:
         return self

@@ -12,7 +12,12 @@ from quorlock._holding import _holders
 from quorlock._holding._retention import end_span
 from quorlock._operations import _fence
 from quorlock._operations._base_guard import Holding
-from quorlock._operations._sending import check_send, reject_awaitable, warn_of_short_ticket
+from quorlock._operations._sending import (
+    check_send,
+    reject_awaitable,
+    reject_unsent,
+    warn_of_short_ticket,
+)
 from quorlock._quorlock import seconds_of
 from quorlock.errors import ForkedProcessError, LeaseLostError, NodeOutcome, QuorlockError
 from quorlock.reports import Released
@@ -273,6 +278,7 @@ class Guard(Holding):
         try:
             result = send(self._offered_ticket())
             reject_awaitable(result)
+            reject_unsent(result)
         except BaseException:
             self.abandon()
             raise

@@ -11,7 +11,7 @@ __all__ = ["Ticket"]
 
 @final
 class Ticket:
-    """The right to take over a held lock. `publish` or `detach` creates it, and `Client.adopt` uses it.
+    """The right to take over a held lock. `publish` creates it, and `Client.handle` or `adopt` uses it.
 
     Store the result of `encode` in the job. Any process that has this string or a pickled ticket can
     take over the lock, so treat both like a password. `str` and `repr` show only the resource and

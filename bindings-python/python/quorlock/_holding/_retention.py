@@ -50,6 +50,11 @@ class Retention:
             self._pending.add(token)
         return Hold(guard, self, token)
 
+    def is_pending(self) -> bool:
+        """Returns whether any work is still running."""
+        with self._mutex:
+            return bool(self._pending)
+
     def has_succeeded(self) -> bool:
         """Returns whether all work has ended successfully."""
         with self._mutex:

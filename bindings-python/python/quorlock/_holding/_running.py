@@ -131,7 +131,7 @@ def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
     def wait_while(condition: Callable[[], bool]) -> list[bool | None]:
         outcomes: list[bool | None] = []
         for poll, work in polled:
-            while (outcome := _poll_safely(poll, work)) is None and condition():
+            while (outcome := poll_safely(poll, work)) is None and condition():
                 time.sleep(_POLL_SECONDS)
                 park_if_forked(hold.pid)
             outcomes.append(outcome)
@@ -158,7 +158,8 @@ def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
     threading.Thread(target=watch, name="quorlock-result", daemon=True).start()
 
 
-def _poll_safely(poll: Poll, work: Any) -> bool | None:
+def poll_safely(poll: Poll, work: Any) -> bool | None:
+    """Works like `poll(work)`, and also accepts a closed process."""
     try:
         return poll(work)
     except ValueError:

@@ -6,6 +6,7 @@ import contextlib
 import inspect
 from typing import TYPE_CHECKING
 
+from quorlock._results._unstarted import reject_unstarted
 from quorlock._runtime._events import logger
 from quorlock.errors import InvalidArgumentError, invalid
 
@@ -32,6 +33,11 @@ def reject_awaitable(result: object) -> None:
             "is asynchronous, so it sends no job in a blocking call. "
             "Use AsyncClient and `await lock.publish(...)`",
         )
+
+
+def reject_unsent(result: object) -> None:
+    """Rejects a result of `send` that would send the job only if it were read, called or awaited."""
+    reject_unstarted("send", result, "so the job may not have been sent. Run it inside the function")
 
 
 def warn_of_short_ticket(error: QuorlockError) -> None:

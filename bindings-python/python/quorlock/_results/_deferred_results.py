@@ -108,6 +108,26 @@ def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: 
         _Inspection(guard, leave).run(result)
 
 
+def parts_of(result: object, depth: int = _DEPTH_MAX) -> list[object]:
+    """Returns the values in `result` and its nested containers that could be unfinished work."""
+    if type(result) in _SCALARS:
+        return []
+    if not _is(result, *_CONTAINERS):
+        return [result]
+    items = _items_of(result)[1] if depth > 0 else []
+    return [part for item in items for part in parts_of(item, depth - 1)]
+
+
+def _items_of(container: Any) -> tuple[Any, list[object]]:
+    """Returns the built-in type of `container`, and its items. A dict's values follow its keys."""
+    # The methods of the built-in type are used, because a subclass may load its items lazily.
+    base = next(base for base in _CONTAINERS if _is(container, base))
+    items: list[object] = list(base.__iter__(container))
+    if base in (dict,):
+        items += base.values(container)
+    return base, items
+
+
 def _is_released(guard: Any) -> bool:
     """Returns whether the function released its lock. A lost lock is still kept for running work."""
     return not guard.is_held and guard.loss is None
@@ -146,12 +166,8 @@ class _Inspection:
     def _container(self, container: Any, depth: int) -> Any:
         if depth == 0:
             return container
-        # The methods of the built-in type are used, because a subclass may load its items lazily.
-        base = next(base for base in _CONTAINERS if _is(container, base))
+        base, items = _items_of(container)
         is_dict, is_set, is_immutable = base in (dict,), base in (set,), base in (tuple, frozenset)
-        items: list[object] = list(base.__iter__(container))
-        if is_dict:
-            items += base.values(container)
         if _SCALARS.issuperset(map(type, items)):
             return container
         visited = [self._visit(item, depth - 1) for item in items]

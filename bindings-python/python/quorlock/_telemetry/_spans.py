@@ -92,8 +92,9 @@ class LockTracer:
     def _record_result(self, span: Span, parent: Context, subject: Any, name: str, result: Any) -> Any:
         """Records the outcome. If `result` is a guard, starts its span and returns a wrapper."""
         if not isinstance(result, NativeGuard):
-            # A run-once job or a schedule returns no guard only if the work is already done.
-            span.set_attribute(_OUTCOME, "done" if hasattr(subject, "is_done") else "contended")
+            # A ticket, a run-once job or a schedule returns no guard only if the work is already done.
+            is_done = isinstance(subject, Ticket) or hasattr(subject, "is_done")
+            span.set_attribute(_OUTCOME, "done" if is_done else "contended")
             return result
         attributes: dict[str, str | int] = {_NAME: name}
         if (fencing_token := result.fencing_token) is not None:

@@ -1,0 +1,142 @@
+// Tests `Client.handle`, and results that have not run. The engine's tests cover the decisions about tickets.
+import assert from 'node:assert/strict'
+import { Readable } from 'node:stream'
+import { test, type TestContext } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+
+import {
+  AlreadyDoneError,
+  Client,
+  LeaseLostError,
+  LockContendedError,
+  Ticket,
+  type Guard,
+} from 'quorlock'
+import { connectable, defer, lastValueFrom, Subject } from 'rxjs'
+
+import { memory } from './nodes.js'
+import { captureWarnings } from './process-warnings.js'
+
+async function open(t: TestContext) {
+  const client = new Client(memory())
+  t.after(() => client.close())
+  const ticket = await client.once('job', 60_000).publish((offered) => offered.encode())
+  assert.ok(ticket !== null)
+  return { client, ticket }
+}
+
+const pay = (): string => 'paid'
+const fail = (): Promise<never> => Promise.reject(new Error('the service is down'))
+function* generator(): Generator<number> {
+  yield 1
+}
+async function* asyncGenerator(): AsyncGenerator<number> {
+  yield await Promise.resolve(1)
+}
+const UNSTARTED: (() => unknown)[] = [
+  () => generator(),
+  () => [[asyncGenerator()]],
+  () => async () => setImmediate(),
+]
+
+test('a job runs once, with its guard and signal', async (t) => {
+  const { client, ticket } = await open(t)
+  const work = (guard: Guard, signal: AbortSignal) => guard.isAdopted && signal === guard.signal
+  assert.equal(await client.handle(ticket, work), true)
+  assert.equal(await client.handle(Ticket.decode(ticket), { redeliveryMs: 1 }, fail), null)
+})
+
+test('the next delivery runs a job that has failed or lost its lock', async (t) => {
+  const { client, ticket } = await open(t)
+  await assert.rejects(client.handle(ticket, fail), /the service is down/)
+  const keep = (guard: Guard): void => {
+    guard.keepUntil(setImmediate().then(fail))
+  }
+  await assert.rejects(client.handle(ticket, keep), /the service is down/)
+  await assert.rejects(
+    client.handle(ticket, () => client.simulateLoss('job')),
+    LeaseLostError,
+  )
+  assert.equal(await client.handle(ticket, { waitMs: 5_000 }, pay), 'paid')
+})
+
+test('a running job is reported as held', async (t) => {
+  const { client, ticket } = await open(t)
+  await client.handle(ticket, () => assert.rejects(client.handle(ticket, fail), LockContendedError))
+})
+
+test('a missing or invalid ticket is rejected', async (t) => {
+  const { client } = await open(t)
+  await assert.rejects(client.handle(undefined as never, fail), /is missing/)
+  for (const given of [null, '', 'x', {}, 1])
+    await assert.rejects(client.handle(given as never, fail), { field: 'ticket' })
+})
+
+test('work that has not run is not done', async (t) => {
+  const { client, ticket } = await open(t)
+  for (const work of [...UNSTARTED, generator, () => Readable.from(generator())])
+    await assert.rejects(client.handle(ticket, work), { field: 'handle.work' })
+  const result = await client.handle(ticket, { inspectResult: false }, () => generator())
+  assert.deepEqual([...(result ?? [])], [1])
+})
+
+test('an Observable of the work runs once, under the lock', async (t) => {
+  const { client, ticket } = await open(t)
+  await assert.rejects(
+    client.handle(ticket, () => defer(fail)),
+    /the service is down/,
+  )
+  const isHeld = t.mock.fn((guard: Guard) => setImmediate().then(() => guard.isHeld))
+  const result = await client.handle(ticket, (guard) => defer(() => isHeld(guard)))
+  assert.ok(result !== null && (await lastValueFrom(result)))
+  assert.equal(isHeld.mock.callCount(), 1)
+})
+
+test('AlreadyDoneError completes the job, with a warning', async (t) => {
+  const { client, ticket } = await open(t)
+  const warnings = captureWarnings(t, 'QUORLOCK_ALREADY_DONE')
+  const repeat = () => Promise.reject(new AlreadyDoneError('repeated'))
+  assert.equal(await client.handle(ticket, repeat), null)
+  assert.ok(await client.once('job', 60_000).isDone())
+  assert.equal(warnings().length, 1)
+})
+
+test('a job with an unawaited fence is recorded, so that its transaction is not repeated', async (t) => {
+  const { client, ticket } = await open(t)
+  captureWarnings(t, 'QUORLOCK_FENCE')
+  const work = (guard: Guard): void => void guard.fence(() => new Promise(() => undefined))
+  await assert.rejects(client.handle(ticket, work), { field: 'fence' })
+  assert.equal(await client.handle(ticket, fail), null)
+})
+
+test('work can pass its lock to a retry', async (t) => {
+  const { client, ticket } = await open(t)
+  const retry = await client.handle(ticket, (guard) => guard.publish((offered) => offered))
+  assert.ok(retry !== null && (await client.handle(retry, (guard) => guard.isAdopted)))
+})
+
+test('publish sends an Observable once, whether or not it has started', async (t) => {
+  const { client } = await open(t)
+  const send = t.mock.fn(() => setImmediate('sent'))
+  const cold = await client.mutex('cold').publish(() => defer(send))
+  assert.equal(send.mock.callCount(), 1)
+  assert.ok(cold !== null && (await lastValueFrom(cold)) === 'sent')
+  await client.mutex('hot').publish(() => {
+    const emitted = connectable(defer(send), { connector: () => new Subject() })
+    emitted.connect()
+    return emitted
+  })
+  await client.publishMany([{ lock: client.mutex('bulk'), data: 1 }], () => [defer(send)])
+  assert.equal(send.mock.callCount(), 3)
+})
+
+test('publish releases the lock if the result of send fails or has not run', async (t) => {
+  const { client } = await open(t)
+  const once = client.once('other', 60_000)
+  await assert.rejects(
+    once.publish(() => defer(fail)),
+    /the service is down/,
+  )
+  for (const send of UNSTARTED) await assert.rejects(once.publish(send), { field: 'publish.send' })
+  assert.ok(await once.publish(() => new Subject()))
+})

@@ -1,0 +1,92 @@
+/** Handles results whose code has not run, for callers that must not report such code as finished. */
+
+import { types } from 'node:util'
+
+import { invalid } from '../errors.js'
+import { has, tagOf } from './progress.js'
+
+/** How many levels of nested arrays are inspected. */
+export const DEPTH_MAX = 3
+
+type Kind = 'a function' | 'a generator' | 'an iterator' | 'an Observable'
+
+interface Observer {
+  next(value: unknown): void
+  error(reason: unknown): void
+  complete(): void
+}
+
+interface Observable {
+  subscribe(observer: Observer): unknown
+  lift(operator: (this: Observer) => void): object
+}
+
+/** The Observables that only repeat the values of a finished subscription. */
+const replays = new WeakSet<object>()
+
+/** Returns true if `value` is an RxJS Observable that may start work when it is subscribed to. */
+export function isLazyObservable(value: object): boolean {
+  // A Subject is an event source that subscribing does not start.
+  return has(value, 'subscribe') && has(value, 'lift') && !has(value, 'next') && !replays.has(value)
+}
+
+/**
+ * Subscribes to the Observables in `result`, and waits until they complete. Returns `result` with Observables that
+ * repeat their values, so that the caller's subscription does not run the code again.
+ *
+ * An Observable cannot be rejected like a generator, because it may have started: NestJS's `emit()` sends immediately,
+ * and its `send()` does not.
+ *
+ * @throws {InvalidArgumentError} naming `field`, if `result` has other code that has not run, such as a generator
+ */
+export async function runUnstarted<T>(field: string, result: T, advice: string): Promise<T> {
+  const observables = new Set<Observable>()
+  for (const part of partsOf(result, DEPTH_MAX)) {
+    const kind = unstartedKind(part)
+    if (kind === 'an Observable') observables.add(part as Observable)
+    else if (kind !== undefined)
+      throw invalid(field, `returned ${kind} that has not run, ${advice}`)
+  }
+  if (observables.size === 0) return result
+  const finished = new Map<unknown, object>()
+  for (const observable of observables) finished.set(observable, await runObservable(observable))
+  const replace = (part: unknown, depth: number): unknown =>
+    depth > 0 && Array.isArray(part) && !types.isProxy(part)
+      ? part.map((item) => replace(item, depth - 1))
+      : (finished.get(part) ?? part)
+  return replace(result, DEPTH_MAX) as T
+}
+
+function partsOf(value: unknown, depth: number): object[] {
+  // A proxy or a mock may respond to any property, or run a query when one is read.
+  if (Object(value) !== value || types.isProxy(value)) return []
+  if (!Array.isArray(value)) return [value as object]
+  return depth === 0 ? [] : value.flatMap((item) => partsOf(item, depth - 1))
+}
+
+function unstartedKind(part: object): Kind | undefined {
+  if (types.isAsyncFunction(part) || types.isGeneratorFunction(part)) return 'a function'
+  try {
+    const tag = tagOf(part)
+    if (tag.endsWith('Generator') && has(part, 'throw')) return 'a generator'
+    if (tag === 'Iterator Helper') return 'an iterator'
+    return isLazyObservable(part) ? 'an Observable' : undefined
+  } catch {
+    // A getter that throws must not fail the completed function.
+    return undefined
+  }
+}
+
+async function runObservable(observable: Observable): Promise<object> {
+  const values: unknown[] = []
+  await new Promise<void>((complete, error) => {
+    observable.subscribe({ next: (value) => void values.push(value), error, complete })
+  })
+  // `lift` creates an Observable with the application's own copy of RxJS.
+  const replay = observable.lift(function () {
+    for (const value of values) this.next(value)
+    this.complete()
+  })
+  replays.add(replay)
+  return replay
+}

@@ -1,0 +1,62 @@
+/**
+ * Runs and ends the job of `Client.handle`. The engine has decided that the job must run.
+ *
+ * The caller acknowledges its message if `handle` resolves. It therefore resolves only after all of the job's work has
+ * succeeded, and does not reject for a release that fails afterwards.
+ */
+
+import { runToCompletion } from './deferred-results.js'
+import { runUnstarted } from './deferred/unstarted.js'
+import { repeatsNameOf, warnOfSkippedJob } from './done-ids.js'
+import { AlreadyDoneError, invalid, InvalidArgumentError } from './errors.js'
+import { hasUnawaitedFence } from './fence.js'
+import type { Guard } from './guard.js'
+import { hold, type InspectOptions, type Work } from './lock.js'
+import type { AdoptOptions } from './options.js'
+import { Ticket } from './ticket.js'
+
+/** Options of {@link Client.handle}. */
+export interface HandleOptions extends Omit<AdoptOptions, 'relock' | 'waitMs'>, InspectOptions {
+  /** The maximum time to wait for a held lock, in milliseconds. Default: 0. */
+  readonly waitMs?: number | undefined
+}
+
+/** @internal The name of the job's function in errors. */
+export const WORK_FIELD = 'handle.work'
+
+const NOT_DONE = 'so the job is not done. Run it inside the function, or set inspectResult: false'
+
+/** @internal Returns the decoded ticket of a message. */
+export function deliveredTicket(ticket: Ticket | string | null | undefined): Ticket {
+  if (ticket === undefined || ticket === null)
+    throw invalid('ticket', 'is missing. The publisher must put ticket.encode() into the message')
+  return ticket instanceof Ticket ? ticket : Ticket.decode(ticket)
+}
+
+/** @internal Calls `work`, and records the job as done if it succeeds. */
+export function runJob<T>(guard: Guard, work: Work<T>, inspectResult = true): Promise<T | null> {
+  let hasReturned = false
+  const call = async (): Promise<T> => {
+    const result = await work(guard, guard.signal)
+    hasReturned = true
+    return inspectResult ? runUnstarted(WORK_FIELD, result, NOT_DONE) : result
+  }
+  const run = async (): Promise<T | null> => {
+    try {
+      const options = { field: WORK_FIELD, inspectResult, unreadAdvice: NOT_DONE }
+      return await runToCompletion(guard, call, options)
+    } catch (error) {
+      if (error instanceof AlreadyDoneError) {
+        if (!repeatsNameOf(error, guard)) warnOfSkippedJob(guard.resource, error)
+        const keptError = await guard.keptWork()
+        if (keptError !== undefined && !(keptError instanceof AlreadyDoneError)) throw keptError
+        return null
+      }
+      // `hold` throws this error again after it has recorded the job. A redelivery would repeat the transaction.
+      const isUnfenced = error instanceof InvalidArgumentError && error.field === 'fence'
+      if (hasReturned && isUnfenced && hasUnawaitedFence(guard)) return null
+      throw error
+    }
+  }
+  return hold(guard, run, { inspectResult: false, onLateLoss: () => undefined })
+}

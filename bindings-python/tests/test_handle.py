@@ -1,0 +1,224 @@
+"""`handle` of both clients. The engine's tests cover the decisions about tickets."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import sqlite3
+import subprocess
+import sys
+import threading
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any
+from unittest.mock import MagicMock, Mock
+
+import pytest
+from quorlock import (
+    AlreadyDoneError,
+    AsyncClient,
+    AsyncGuard,
+    Client,
+    Guard,
+    InvalidArgumentError,
+    LeaseLostError,
+    LockContendedError,
+    Ticket,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+@pytest.fixture
+def ticket(client: Client) -> str:
+    encoded = client.once("job", 60).publish(Ticket.encode)
+    assert encoded is not None
+    return encoded
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def handle(request: pytest.FixtureRequest, client: Client, async_client: AsyncClient) -> Any:
+    if request.param == "blocking":
+        return client.handle
+    return lambda *args, **options: asyncio.run(async_client.handle(*args, **options))
+
+
+def generator(*_: object) -> Any:
+    yield
+
+
+async def async_generator(*_: object) -> Any:
+    yield
+
+
+async def coroutine(*_: object) -> str:
+    return "ran"
+
+
+UNSTARTED: dict[str, Callable[[Any], Any]] = {
+    "generator": generator,
+    "async generator": async_generator,
+    "map": lambda value: map(str, [value]),
+    "wrapped generator": lambda _: enumerate(generator()),
+    "partial": lambda value: functools.partial(str, value),
+    "async function": lambda _: coroutine,
+    "context manager": contextlib.contextmanager(generator),
+    "coroutines in a list": lambda _: [coroutine(), coroutine()],
+}
+each_unstarted = pytest.mark.parametrize("function", UNSTARTED.values(), ids=UNSTARTED)
+
+
+def test_a_job_runs_once_with_its_guard(handle: Any, ticket: str) -> None:
+    assert handle(ticket, lambda guard: (guard.is_adopted, type(guard).current() is guard)) == (
+        True,
+        True,
+    )
+    assert handle(Ticket.decode(ticket), pytest.fail) is None
+    for kind in (Guard, AsyncGuard):
+        with pytest.raises(LookupError):
+            kind.current()
+
+
+def test_the_next_delivery_runs_a_failed_job(handle: Any, ticket: str) -> None:
+    with pytest.raises(OSError, match="bank"):
+        handle(ticket, Mock(side_effect=OSError("the bank is down")))
+    assert handle(ticket, lambda _: "paid") == "paid"
+
+
+def test_a_running_job_is_reported_as_held(handle: Any, client: Client, ticket: str) -> None:
+    with client.adopt(Ticket.decode(ticket)), pytest.raises(LockContendedError):
+        handle(ticket, pytest.fail)
+
+
+def test_a_job_that_lost_its_lock_is_not_done(handle: Any, ticket: str) -> None:
+    with pytest.raises(LeaseLostError):
+        handle(ticket, lambda guard: guard._client.simulate_loss("job"))
+    assert handle(ticket, lambda _: "paid", wait=5) == "paid"
+
+
+@pytest.mark.parametrize(
+    ("given", "message"), [(None, "is missing"), (b"x", "not bytes"), ({}, "not dict"), ("x", "ticket")]
+)
+def test_an_invalid_ticket_is_rejected(handle: Any, given: object, message: str) -> None:
+    with pytest.raises(InvalidArgumentError, match=message) as raised:
+        handle(given, pytest.fail)
+    assert raised.value.field == "ticket"
+
+
+@each_unstarted
+def test_work_that_has_not_run_is_not_done(handle: Any, ticket: str, function: Any) -> None:
+    with pytest.raises(InvalidArgumentError, match="has not run"):
+        handle(ticket, function)
+    assert handle(ticket, lambda _: "paid") == "paid"
+
+
+def test_inspect_result_allows_a_lazy_result_but_no_generator_function(
+    handle: Any, ticket: str
+) -> None:
+    with pytest.raises(InvalidArgumentError, match="generator function"):
+        handle(ticket, generator, inspect_result=False)
+    assert list(handle(ticket, lambda _: map(str, [1]), inspect_result=False)) == ["1"]
+
+
+def test_only_the_asyncio_client_runs_async_work(
+    client: Client, async_client: AsyncClient, ticket: str
+) -> None:
+    async def forgets_to_await(_: AsyncGuard) -> Any:
+        return coroutine()
+
+    with pytest.raises(InvalidArgumentError, match="AsyncClient"):
+        _ = client.handle(ticket, coroutine)
+    assert asyncio.run(async_client.handle(ticket, forgets_to_await)) == "ran"
+
+
+@pytest.mark.parametrize("is_kept", [False, True])
+def test_the_call_waits_for_background_work(handle: Any, ticket: str, is_kept: bool) -> None:
+    def work(guard: Guard, future: Future[None], finish: Callable[[], None]) -> object:
+        threading.Timer(0.02, finish).start()
+        return guard.keep_until(future) if is_kept else {"upload": future}
+
+    failing: Future[None] = Future()
+    with pytest.raises(RuntimeError if is_kept else OSError):
+        handle(ticket, lambda guard: work(guard, failing, lambda: failing.set_exception(OSError())))
+    future: Future[None] = Future()
+    handle(ticket, lambda guard: work(guard, future, lambda: future.set_result(None)))
+    assert future.done()
+    assert handle(ticket, pytest.fail) is None
+
+
+def test_background_work_that_has_already_failed_is_not_done(handle: Any, ticket: str) -> None:
+    def run_process(_: Guard) -> object:
+        with subprocess.Popen([sys.executable, "-S", "-c", "raise SystemExit(1)"]) as process:
+            return process
+
+    failed: Future[None] = Future()
+    failed.set_exception(OSError())
+    with pytest.raises(OSError):  # noqa: PT011
+        handle(ticket, lambda _: failed)
+    with pytest.raises(RuntimeError, match="background work"):
+        handle(ticket, run_process)
+    assert handle(ticket, lambda _: "paid") == "paid"
+
+
+def test_a_cancelled_job_is_not_done(client: Client, async_client: AsyncClient, ticket: str) -> None:
+    async def main() -> None:
+        async def work(_: AsyncGuard) -> None:
+            task.cancel()
+            await asyncio.Event().wait()
+
+        task = asyncio.create_task(async_client.handle(ticket, work))
+        await asyncio.wait([task])
+        assert task.cancelled()
+
+    asyncio.run(main())
+    assert client.handle(ticket, lambda _: "paid") == "paid"
+
+
+@pytest.mark.parametrize(("done", "errors"), [("job", 0), ("other", 1)])
+def test_already_done_completes_the_job(
+    client: Client, ticket: str, caplog: pytest.LogCaptureFixture, done: str, errors: int
+) -> None:
+    schema = subprocess.check_output(
+        [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"], text=True
+    )
+
+    def work(guard: Guard) -> None:
+        for _ in range(2):
+            with database:
+                database.execute("BEGIN")
+                guard.fence(database.execute, dialect="sqlite", done=done)
+        pytest.fail(f"the second fence must raise {AlreadyDoneError.__name__}")
+
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        database.executescript(schema)
+        client.handle(ticket, work)
+    assert client.once("job", 60).is_done()
+    assert caplog.text.count("skipped job 'job'") == errors
+
+
+def test_work_can_pass_its_lock_to_a_retry(client: Client, ticket: str) -> None:
+    retry = client.handle(ticket, lambda guard: guard.publish(Ticket.encode))
+    assert retry is not None
+    assert client.handle(retry, lambda guard: guard.is_adopted)
+
+
+@each_unstarted
+def test_publish_rejects_a_send_that_has_not_run(
+    client: Client, async_client: AsyncClient, function: Any
+) -> None:
+    once = client.once("job", 60)
+    with pytest.raises(InvalidArgumentError, match="has not run"):
+        once.publish(function)
+    with pytest.raises(InvalidArgumentError, match="has not run"):
+        asyncio.run(async_client.once("job", 60).publish(function))
+    (row,) = client.publish_many([(once, 1)], lambda ticket, _: function(ticket))
+    assert row.status == "failed"
+    assert once.publish(lambda _: [MagicMock(), zip([1], [2], strict=True), Future[None]()])
+
+
+def test_publish_awaits_a_coroutine_that_send_returns(async_client: AsyncClient) -> None:
+    async def send(_: Ticket) -> Any:
+        return coroutine()
+
+    assert asyncio.run(async_client.mutex("job").publish(send)) == "ran"
