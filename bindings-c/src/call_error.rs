@@ -107,9 +107,14 @@ impl CallError {
         status
     }
 
+    /// Removes and returns the calling thread's last error. Its strings stay valid while the result exists.
+    pub(crate) fn take_last() -> Option<Box<Self>> {
+        LAST.try_with(RefCell::take).ok().flatten()
+    }
+
     /// Calls `read` with the calling thread's last error, or with `None` if no call has failed.
     pub(crate) fn with_last<T>(read: impl FnOnce(Option<&CallError>) -> T) -> T {
-        let last = LAST.try_with(RefCell::take).ok().flatten();
+        let last = CallError::take_last();
         let result = read(last.as_deref());
         let _ = LAST.try_with(|slot| slot.replace(last));
         result

@@ -44,6 +44,8 @@ pub(crate) struct GuardEntry {
     pub(crate) guard: engine::Guard,
     /// The client that acquired the lock. `None` for a leader's guard, which cannot be handed over.
     pub(crate) client: Option<engine::Client>,
+    /// True for the guard of a work callback, whose result decides how the job ends.
+    is_lent: bool,
     process: Process,
     resource: OnceLock<CString>,
     resources: OnceLock<CStringArray>,
@@ -53,6 +55,27 @@ pub(crate) struct GuardEntry {
 }
 
 impl GuardEntry {
+    fn new(guard: engine::Guard, client: Option<engine::Client>) -> Self {
+        GuardEntry {
+            guard,
+            client,
+            is_lent: false,
+            process: Process::current(),
+            resource: OnceLock::new(),
+            resources: OnceLock::new(),
+            watch: OnceLock::new(),
+            unconfirmed: UnconfirmedNodes::default(),
+        }
+    }
+
+    /// Disables the loss callbacks, and waits for those that are running.
+    fn stop_loss_callbacks(&self) {
+        // A forked child never runs the parent's callbacks, so it has nothing to disable.
+        if let Some(watch) = self.watch.get().filter(|_| self.check_not_forked().is_ok()) {
+            watch.gate.close();
+        }
+    }
+
     /// Returns an error in a forked child. The child must not use the entry's mutexes and `OnceLock`s,
     /// because a thread of the parent may have held them during the fork.
     fn check_not_forked(&self) -> Result<(), Box<CallError>> {
@@ -72,15 +95,38 @@ pub(crate) fn guard_handle(
     guard: engine::Guard,
     client: Option<engine::Client>,
 ) -> Result<*mut GuardHandle, Box<CallError>> {
-    GUARDS.insert(GuardEntry {
-        guard,
-        client,
-        process: Process::current(),
-        resource: OnceLock::new(),
-        resources: OnceLock::new(),
-        watch: OnceLock::new(),
-        unconfirmed: UnconfirmedNodes::default(),
-    })
+    GUARDS.insert(GuardEntry::new(guard, client))
+}
+
+/// Calls `work` with a temporary handle, through which the lock cannot be released. Returns the guard's entry and the
+/// result of `work`.
+pub(crate) fn lend_guard<T>(
+    guard: engine::Guard,
+    client: engine::Client,
+    work: impl FnOnce(*const GuardHandle) -> T,
+) -> Result<(Arc<Live<GuardEntry>>, T), Box<CallError>> {
+    let mut entry = GuardEntry::new(guard, Some(client));
+    entry.is_lent = true;
+    let handle: *mut GuardHandle = GUARDS.insert(entry)?;
+    let entry = guard_of(handle)?;
+    let result = work(handle);
+    // This fails if `work` has freed the handle.
+    let _ = GUARDS.remove("guard", handle);
+    entry.stop_loss_callbacks();
+    Ok((entry, result))
+}
+
+/// Looks up a guard in order to release, complete or abandon it. Also returns an error if the guard is lent.
+pub(crate) fn owned_guard_of(
+    handle: *const GuardHandle,
+) -> Result<Arc<Live<GuardEntry>>, Box<CallError>> {
+    let entry = guard_of(handle)?;
+    if entry.is_lent {
+        let message = "belongs to quorlock_client_handle, which releases the lock. Return a status from the callback \
+                       instead";
+        return Err(CallError::invalid_argument("guard", message));
+    }
+    Ok(entry)
 }
 
 /// Looks up a guard. Returns an error if the handle is NULL, invalid or inherited through `fork`.
@@ -327,7 +373,7 @@ pub unsafe extern "C" fn quorlock_guard_release(
     // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::optional("result_out", result_out) };
     boundary(out, |out| {
-        let entry = guard_of(guard)?;
+        let entry = owned_guard_of(guard)?;
         let released = wait(|| entry.guard.start_release())?;
         out.set(entry.unconfirmed.record(&released));
         Ok(())
@@ -444,16 +490,8 @@ pub unsafe extern "C" fn quorlock_guard_on_lost(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_free(guard: *mut GuardHandle) -> Status {
     boundary((), |()| {
-        let Some(entry) = GUARDS.remove("guard", guard)? else {
-            return Ok(());
-        };
-        // A forked child never runs the parent's callbacks, so it has nothing to disable.
-        if let Some(watch) = entry
-            .watch
-            .get()
-            .filter(|_| entry.check_not_forked().is_ok())
-        {
-            watch.gate.close();
+        if let Some(entry) = GUARDS.remove("guard", guard)? {
+            entry.stop_loss_callbacks();
         }
         Ok(())
     })

@@ -23,6 +23,7 @@ mod canceller;
 mod client;
 mod convert;
 mod credentials;
+mod delivery;
 mod election;
 mod events;
 mod fence;

@@ -12,7 +12,7 @@ use crate::call_error::CallError;
 use crate::callback::ensure_may_block;
 use crate::client::{ClientHandle, client_of};
 use crate::convert::read_str;
-use crate::guard::{GuardHandle, guard_handle, guard_of};
+use crate::guard::{GuardHandle, guard_handle, owned_guard_of};
 use crate::options::AcquireOptionsGiven;
 use crate::out_params::Out;
 use crate::status::Status;
@@ -131,7 +131,7 @@ pub(crate) unsafe fn once(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
-        let entry = guard_of(guard)?;
+        let entry = owned_guard_of(guard)?;
         wait(|| entry.guard.start_complete())
     })
 }
@@ -150,7 +150,7 @@ pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_abandon(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
-        let abandoning = guard_of(guard)?.guard.start_abandon();
+        let abandoning = owned_guard_of(guard)?.guard.start_abandon();
         if ensure_may_block().is_ok() {
             abandoning.wait()?;
         }

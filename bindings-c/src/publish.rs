@@ -23,7 +23,7 @@ use crate::wait::wait_or_cancel;
 /// `quorlock_guard_publish`. It puts a job that contains `ticket` into your queue. Return true only
 /// after the queue has the job. Return false if the send failed, or if its outcome is unknown.
 ///
-/// `ticket` is an encoded ticket, which the worker passes to `quorlock_ticket_decode`. The string is
+/// `ticket` is an encoded ticket, which the worker passes to `quorlock_client_handle`. The string is
 /// valid until the callback returns. Do not log it: any client that has it can take over the lock.
 ///
 /// The callback runs at most once, on the calling thread. It may block, and may call any Quorlock
@@ -32,7 +32,7 @@ pub type SendCallback =
     Option<unsafe extern "C" fn(ticket: *const c_char, user_data: *mut c_void) -> bool>;
 
 /// Acquires the mutex `name`, and passes it to a job that `send` puts into your queue. The worker
-/// takes the lock over with `quorlock_client_adopt`, possibly before `send` has returned.
+/// takes the lock over with `quorlock_client_handle`, possibly before `send` has returned.
 ///
 /// On `QUORLOCK_OK`, `published_out` is true if the job was sent. It is false if the job is a
 /// duplicate, because a queued job, a running job or another holder has the lock. `send` is then not
@@ -96,9 +96,9 @@ pub unsafe extern "C" fn quorlock_mutex_publish(
 /// Publishes the run-once job `name` like `quorlock_mutex_publish`. `published_out` is also false if
 /// the job was completed within the last `retention_ms` (1 second to 366 days).
 ///
-/// The worker adopts the ticket, and calls `quorlock_guard_complete` after the work. The job is then
+/// The worker passes the ticket to `quorlock_client_handle`. After the work has succeeded, the job is
 /// neither published nor run again for `retention_ms`, even if a ticket expired and a second job was
-/// published. If the worker abandons its guard, the job can be published again.
+/// published. If the work fails, the job can be published again.
 ///
 /// For `ticket_ttl_ms`, `QUORLOCK_UNSET` selects 10 minutes, and twice as long each time a ticket expires
 /// in the queue (see the client's `ticket_ttl_max_ms`). A worker that adopts an expired ticket with

@@ -10,7 +10,7 @@ use crate::report_fields::{FieldReader, ReportStruct};
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 26;
+pub(crate) const ABI_VERSION: u32 = 27;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///

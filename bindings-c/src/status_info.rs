@@ -7,7 +7,7 @@ use engine::ErrorKind;
 use crate::boundary::boundary_or;
 
 /// Returns the error kind that has this status number, if any.
-fn kind_of(status: i32) -> Option<ErrorKind> {
+pub(crate) fn kind_of(status: i32) -> Option<ErrorKind> {
     let mut kinds = ErrorKind::ALL.iter().copied();
     kinds.find(|kind| kind.number() == status)
 }

@@ -208,6 +208,9 @@ pub unsafe extern "C" fn quorlock_ticket_read(
 /// Takes over the lock that `ticket` represents, and creates a guard for it. Blocks until the nodes
 /// reply. If several callers adopt the same ticket, at most one succeeds.
 ///
+/// For a job from a queue, use `quorlock_client_handle`, which also ends the job and reports whether to
+/// acknowledge its message.
+///
 /// The guard has a new, larger fencing token and is renewed like any other lock. It uses `ttl_ms` from
 /// `options`, or else the client's TTL. `options` may be NULL.
 ///

@@ -10,7 +10,7 @@ use super::completion::Output;
 use super::queue_handle::QueueHandle;
 use super::submission::{Reply, submit};
 use crate::call_error::CallError;
-use crate::guard::{GuardHandle, guard_of};
+use crate::guard::{GuardHandle, guard_of, owned_guard_of};
 use crate::loss::Loss;
 use crate::options::AcquireOptionsGiven;
 use crate::options::optional_span;
@@ -30,7 +30,7 @@ pub extern "C" fn quorlock_guard_release_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let entry = guard_of(guard)?;
+        let entry = owned_guard_of(guard)?;
         let owner = Arc::clone(&entry);
         call.start(
             || entry.guard.start_release(),
@@ -57,7 +57,7 @@ pub extern "C" fn quorlock_guard_complete_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let entry = guard_of(guard)?;
+        let entry = owned_guard_of(guard)?;
         call.start(|| entry.guard.start_complete(), |()| Ok(Output::Nothing))
     })
 }
@@ -74,7 +74,7 @@ pub extern "C" fn quorlock_guard_abandon_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let entry = guard_of(guard)?;
+        let entry = owned_guard_of(guard)?;
         call.start(|| entry.guard.start_abandon(), |()| Ok(Output::Nothing))
     })
 }

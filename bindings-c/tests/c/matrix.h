@@ -124,6 +124,11 @@ static bool send_job(const char *ticket, void *user_data) {
     return true;
 }
 
+static quorlock_status do_work(const quorlock_guard *guard, void *user_data) {
+    (void)user_data;
+    return quorlock_guard_check(guard);
+}
+
 static bool is_all(const void *place, unsigned char byte, size_t size) {
     const unsigned char *at = place;
     for (size_t i = 0; i < size; i++) {

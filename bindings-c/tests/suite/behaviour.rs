@@ -11,6 +11,7 @@ fn run_all(nodes: Option<&str>) {
         "locks",
         "leaders",
         "publishing",
+        "handling",
         "schedules",
         "breaking",
         "nonblocking",

@@ -21,7 +21,7 @@ const EXAMPLES: [(&str, &str); 12] = [
     ("03-try-lock", "scheduler 2: free again"),
     (
         "04-handoff",
-        "adopted the lock, fencing token increased: true",
+        "publishing: true\ndelivery 1: acknowledge, the work ran\ndelivery 2: acknowledge, already done",
     ),
     (
         "05-fencing",
@@ -212,7 +212,6 @@ fn workers_settle_every_order_once() {
         said.contains("was already completed") || said.contains("is already settled"),
         "{said}"
     );
-    assert!(said.contains("could not be adopted"), "{said}");
 }
 
 #[test]

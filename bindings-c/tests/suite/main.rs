@@ -11,3 +11,4 @@ mod memory;
 mod neighbour;
 mod program;
 mod readme;
+mod worker;

@@ -15,7 +15,7 @@ const FAILS_ANYHOW: [&str; 4] = [
     "quorlock_election_resign_outcome",
 ];
 /// Out-parameters that may be NULL.
-const OPTIONAL: [&str; 3] = ["finished_out", "lost_out", "result_out"];
+const OPTIONAL: [&str; 4] = ["finished_out", "lost_out", "ran_out", "result_out"];
 /// Structs that are read.
 const OPTIONS: [&str; 4] = [
     "client_options",
@@ -76,9 +76,10 @@ fn class(parameter: &Parameter) -> Class<'_> {
         "void *" => Class::UserData,
         "quorlock_credentials_asked *" => Class::Asked,
         "quorlock_ready_callback" => Class::OptionalCallback,
-        "quorlock_loss_callback" | "quorlock_sql_callback" | "quorlock_send_callback" => {
-            Class::Callback
-        }
+        "quorlock_loss_callback"
+        | "quorlock_sql_callback"
+        | "quorlock_send_callback"
+        | "quorlock_work_callback" => Class::Callback,
         "size_t" | "uint64_t" | "int32_t" => Class::Number,
         _ if kind.ends_with("**") => Class::HandleOut,
         _ if HANDLES.contains(&plain) => Class::Handle(plain),
@@ -107,7 +108,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Text if name.ends_with("done") && function.name.ends_with("_with") => {
             "NULL".to_owned()
         }
-        Class::Text if name == "text" => "made.text".to_owned(),
+        Class::Text if name == "text" || name == "ticket" => "made.text".to_owned(),
         Class::Text if function.name.ends_with("_simulate_loss") => "\"held\"".to_owned(),
         Class::Text => "\"free\"".to_owned(),
         Class::Texts => "made.nodes".to_owned(),
@@ -138,6 +139,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         }
         Class::Callback if name == "execute" => "execute_sql".to_owned(),
         Class::Callback if name == "send" => "send_job".to_owned(),
+        Class::Callback if name == "work" => "do_work".to_owned(),
         Class::Callback => "on_loss".to_owned(),
         Class::HandleOut | Class::StructOut(_) | Class::ScalarOut(_) => {
             assert!(function.returns == "quorlock_status", "{}", function.name);

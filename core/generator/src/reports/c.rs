@@ -13,7 +13,7 @@ use crate::text::NOTICE;
 
 /// The base of `QUORLOCK_ABI_VERSION`. Raise it when you add a C function or constant. Each member that [`STRUCTS`]
 /// does not list adds 1 automatically.
-const ABI_VERSION_BASE: usize = 15;
+const ABI_VERSION_BASE: usize = 16;
 
 const COMMENT_WIDTH: usize = 100;
 
