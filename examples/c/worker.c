@@ -1,5 +1,5 @@
-/* A worker for a queue in a Redis list. It adopts each job's lock, does the work, and releases the
- * lock. You can run any number of workers. Restart a crashed worker with the same name.
+/* A worker for a queue in a Redis list. It runs each job under the lock of the job's ticket.
+ * You can run any number of workers. Restart a crashed worker with the same name.
  *
  *     QUORLOCK_NODES=redis://…,redis://…,redis://… QUEUE_URL=redis://127.0.0.1:6379 ./worker NAME
  *
@@ -26,8 +26,6 @@
     "redis.call('HINCRBY', KEYS[1], 'times', 1)\n"                                       \
     "return 1"
 
-typedef enum { DONE, AGAIN } verdict;
-
 typedef struct {
     const char *name;
     char processing[128]; /* key of this worker's processing list */
@@ -35,6 +33,11 @@ typedef struct {
     redisContext *queue;
     quorlock_client *client;
 } worker;
+
+typedef struct {
+    worker *self;
+    const char *order;
+} settlement;
 
 static volatile sig_atomic_t stopping;
 
@@ -56,45 +59,6 @@ static redisReply *queue_command(worker *self, const char *format, ...) {
     return reply;
 }
 
-/* Returns true if any node reported this status for the rejected ticket. */
-static bool any_node_reported(const char *status) {
-    quorlock_outcome outcome = QUORLOCK_OUTCOME_INIT;
-    for (size_t i = 0; quorlock_last_error_outcome(i, &outcome) == QUORLOCK_OK; i++) {
-        if (strcmp(outcome.status, status) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Adopts the publisher's lock, or acquires a new lock if adoption fails. On success, sets
- * `guard_out`. Otherwise, the result specifies whether to drop or retry the job. */
-static verdict take_lock(worker *self, const char *text, const char *order, quorlock_guard **guard_out) {
-    char resource[256];
-    quorlock_ticket *ticket;
-    quorlock_status status = quorlock_ticket_decode(text, &ticket);
-    *guard_out = NULL;
-    if (status == QUORLOCK_OK) {
-        status = quorlock_client_adopt(self->client, ticket, NULL, guard_out);
-        quorlock_ticket_free(ticket);
-        if (status == QUORLOCK_NOT_HELD && any_node_reported("spent")) {
-            printf("%s: %s was already completed\n", self->name, order);
-            return DONE;
-        }
-    }
-    if (status == QUORLOCK_NOT_HELD || status == QUORLOCK_INVALID_ARGUMENT) {
-        /* The ticket is expired, in use or invalid. Acquire a new lock, then check if the job is
-         * done. */
-        printf("%s: %s could not be adopted: %s\n", self->name, order, quorlock_last_error_message());
-        snprintf(resource, sizeof resource, "settlement:%s", order);
-        status = quorlock_mutex_try_acquire(self->client, resource, NULL, guard_out);
-    }
-    if (status != QUORLOCK_OK) {
-        fprintf(stderr, "%s: %s will be retried: %s\n", self->name, order, quorlock_last_error_message());
-    }
-    return AGAIN;
-}
-
 static bool is_settled(worker *self, const char *order) {
     redisReply *reply = queue_command(self, "HEXISTS settled:%s token", order);
     bool settled = reply->integer == 1;
@@ -102,50 +66,47 @@ static bool is_settled(worker *self, const char *order) {
     return settled;
 }
 
-/* Settles the order. The caller must hold the lock. */
-static verdict settle(worker *self, const char *order, const quorlock_guard *guard) {
+/* Settles the order. quorlock_client_handle calls this function while `guard` holds the lock. */
+static quorlock_status settle(const quorlock_guard *guard, void *user_data) {
+    worker *self = ((settlement *)user_data)->self;
+    const char *order = ((settlement *)user_data)->order;
     uint64_t token;
+    /* A worker may have crashed after its write, but before the job was recorded as done. */
     if (is_settled(self, order)) {
         printf("%s: %s is already settled\n", self->name, order);
-        return DONE;
+        return QUORLOCK_ALREADY_DONE;
     }
     sleep_ms(self->work_ms);
     /* The lock is renewed automatically, but it can still be lost. Check it before writing. */
-    if (quorlock_guard_check(guard) != QUORLOCK_OK ||
-        quorlock_guard_fencing_token(guard, &token) != QUORLOCK_OK) {
-        fprintf(stderr, "%s: %s: %s\n", self->name, order, quorlock_last_error_message());
-        return AGAIN;
+    quorlock_status status = quorlock_guard_check(guard);
+    if (status != QUORLOCK_OK || (status = quorlock_guard_fencing_token(guard, &token)) != QUORLOCK_OK) {
+        return status;
     }
     redisReply *reply = queue_command(self, "EVAL %s 1 settled:%s %llu %s", WRITE_FENCED, order,
                                       (unsigned long long)token, self->name);
     printf("%s: %s %s\n", self->name, order, reply->integer == 1 ? "settled" : "rejected: stale fencing token");
     freeReplyObject(reply);
-    return DONE;
+    return QUORLOCK_OK;
 }
 
 /* Runs one job and removes it from this worker's processing list. */
 static void do_job(worker *self, const char *job) {
-    verdict verdict = DONE;
+    quorlock_status status = QUORLOCK_OK;
     char *ticket = strdup(job), *order = strchr(ticket, ' ');
     if (order == NULL) {
         fprintf(stderr, "%s: dropped a malformed job\n", self->name);
     } else {
-        quorlock_guard *guard;
+        bool ran;
         *order++ = '\0';
-        verdict = take_lock(self, ticket, order, &guard);
-        if (guard != NULL) {
-            verdict = settle(self, order, guard);
-            /* Releasing marks the ticket as completed, so a redelivered job is rejected. */
-            quorlock_status status = verdict == AGAIN ? quorlock_guard_abandon(guard)
-                                                      : quorlock_guard_release(guard, NULL);
-            if (status != QUORLOCK_OK) {
-                fprintf(stderr, "%s: %s\n", self->name, quorlock_last_error_message());
-            }
-            quorlock_guard_free(guard);
+        status = quorlock_client_handle(self->client, ticket, NULL, settle, &(settlement){ self, order }, &ran);
+        if (status != QUORLOCK_OK) {
+            fprintf(stderr, "%s: %s will be retried: %s\n", self->name, order, quorlock_last_error_message());
+        } else if (!ran) {
+            printf("%s: %s was already completed\n", self->name, order);
         }
     }
     free(ticket);
-    if (verdict == AGAIN) {
+    if (status != QUORLOCK_OK) {
         /* Atomically move the job from the processing list to the end of the queue. */
         freeReplyObject(queue_command(self, "MULTI"));
         freeReplyObject(queue_command(self, "LREM %s 1 %s", self->processing, job));

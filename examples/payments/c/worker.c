@@ -68,39 +68,6 @@ static const char *setting(const char *name) {
     return value;
 }
 
-/* Adopts the publisher's lock, or acquires the lock again if the ticket has expired. */
-static quorlock_status adopt(worker *self, const job *work, quorlock_guard **guard_out) {
-    double begun = now_ms(CLOCK_MONOTONIC);
-    quorlock_ticket *ticket = NULL;
-    quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
-    options.relock = 1;
-    options.wait_ms = 0;
-    quorlock_status status = quorlock_ticket_decode(work->ticket, &ticket);
-    if (status == QUORLOCK_OK) status = quorlock_client_adopt(self->client, ticket, &options, guard_out);
-    quorlock_ticket_free(ticket);
-    if (status != QUORLOCK_OK) return status;
-    bool is_adopted = false;
-    quorlock_guard_is_adopted(*guard_out, &is_adopted);
-    if (!is_adopted) emit("refused", work->order, ",\"why\":\"the ticket expired\"");
-    char more[64];
-    snprintf(more, sizeof more, ",\"wait_ms\":%.3f", now_ms(CLOCK_MONOTONIC) - begun);
-    emit(is_adopted ? "adopted" : "reacquired", work->order, more);
-    return QUORLOCK_OK;
-}
-
-/* Reports a rejected adoption. Returns true if the job is already completed. */
-static bool report_rejection(const job *work) {
-    quorlock_error error = QUORLOCK_ERROR_INIT;
-    quorlock_last_error(&error);
-    if (error.ticket_state && strcmp(error.ticket_state, "spent") == 0) {
-        emit("refused", work->order, ",\"why\":\"the job was already completed\"");
-        return true;
-    }
-    emit("refused", work->order, ",\"why\":\"another worker holds the lock\"");
-    emit("retry", work->order, "");
-    return false;
-}
-
 /* Reports a stale token. The job is redelivered in case the newer holder fails. */
 static bool report_stale_token(const job *work) {
     emit("stale", work->order, "");
@@ -153,21 +120,40 @@ static bool report_error(const worker *self, const job *work) {
     return false;
 }
 
+typedef struct {
+    worker *self;
+    const job *work;
+    const quorlock_guard *permit;
+    double begun_ms;
+} payment;
+
+/* Does the job's work. quorlock_client_handle calls this function while `guard` holds the job's lock. */
+static quorlock_status charge_with_lock(const quorlock_guard *guard, void *user_data) {
+    const payment *due = user_data;
+    bool is_adopted = false;
+    quorlock_guard_is_adopted(guard, &is_adopted);
+    if (!is_adopted) emit("refused", due->work->order, ",\"why\":\"the ticket expired\"");
+    char more[64];
+    snprintf(more, sizeof more, ",\"wait_ms\":%.3f", now_ms(CLOCK_MONOTONIC) - due->begun_ms);
+    emit(is_adopted ? "adopted" : "reacquired", due->work->order, more);
+    return charge(due->self, due->work, guard, due->permit) ? QUORLOCK_OK : QUORLOCK_CANCELLED;
+}
+
 static bool pay_with_permit(worker *self, const job *work, const quorlock_guard *permit) {
-    quorlock_guard *guard = NULL;
-    quorlock_status status = adopt(self, work, &guard);
-    if (status == QUORLOCK_NOT_HELD || status == QUORLOCK_CONTENDED) return report_rejection(work);
-    if (status != QUORLOCK_OK) return report_error(self, work);
-    bool done = charge(self, work, guard, permit);
-    /* A release records the payment as done, so an unpaid job must abandon its lock instead. */
-    if (done) {
-        quorlock_guard_release(guard, NULL);
+    payment due = {self, work, permit, now_ms(CLOCK_MONOTONIC)};
+    bool ran;
+    quorlock_status status = quorlock_client_handle(self->client, work->ticket, NULL, charge_with_lock, &due, &ran);
+    if (ran) {
+        emit("released", work->order, "");
+    } else if (status == QUORLOCK_OK) {
+        emit("refused", work->order, ",\"why\":\"the job was already completed\"");
+    } else if (status == QUORLOCK_CONTENDED) {
+        emit("refused", work->order, ",\"why\":\"another worker holds the lock\"");
+        emit("retry", work->order, "");
     } else {
-        quorlock_guard_abandon(guard);
+        report_error(self, work);
     }
-    quorlock_guard_free(guard);
-    emit("released", work->order, "");
-    return done;
+    return status == QUORLOCK_OK;
 }
 
 /* Processes a job. Returns false if the job must be redelivered. */
