@@ -30,6 +30,8 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Run a command while holding a lock, like flock(1) across machines
     Run(Run),
+    /// Acquire a job's lock, and run the command that sends the job to a queue
+    Publish(Publish),
     /// Acquire a lock and print a ticket that transfers it to `quorlock run`
     Ticket(Ticket),
     /// List the locks with their holders and waiters
@@ -57,6 +59,7 @@ impl Command {
     pub(crate) fn nodes_mut(&mut self) -> Option<&mut Nodes> {
         match self {
             Command::Run(Run { nodes, .. })
+            | Command::Publish(Publish { nodes, .. })
             | Command::Ticket(Ticket { nodes, .. })
             | Command::Ls(Ls { nodes, .. })
             | Command::Break(Break { nodes, .. })
@@ -89,12 +92,23 @@ pub(crate) struct LockArguments {
     #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) ttl: Option<Duration>,
     /// Maximum time to wait for the lock. 0 makes a single attempt. If this is not set, `run --once` waits for as long
-    /// as another process runs the job, and `run --scheduled` waits until the firing is older than --retention
+    /// as another process runs the job, and `run --scheduled` waits until the firing is older than --retention.
+    /// A run with a ticket does not wait
     #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) wait: Option<Duration>,
     /// Take over the lock of this ticket. Prefer the environment variable, because other users can see command lines
     #[arg(long, value_name = "TICKET", env = "QUORLOCK_TICKET", help_heading = help::TICKETS)]
     pub(crate) ticket: Option<String>,
+    #[command(flatten)]
+    pub(crate) holder: HolderArguments,
+    /// Do not print warnings or messages about the lock. Configuration and quorum errors are still printed
+    #[arg(long, short)]
+    pub(crate) quiet: bool,
+}
+
+/// The arguments that describe the holder of a lock.
+#[derive(Args, Debug)]
+pub(crate) struct HolderArguments {
     /// Whether to issue a fencing token: auto (if the nodes' ACLs allow it), required or off
     #[arg(long, value_name = "MODE", env = "QUORLOCK_FENCING", value_parser = input::choice::<Fencing>, help_heading = help::LOCK)]
     pub(crate) fencing: Option<Fencing>,
@@ -105,12 +119,9 @@ pub(crate) struct LockArguments {
     /// Deprecated alias of --label
     #[arg(long, value_name = "TEXT", env = "QUORLOCK_OWNER", help_heading = help::LOCK)]
     pub(crate) owner: Option<String>,
-    /// Do not print warnings or messages about the lock. Configuration and quorum errors are still printed
-    #[arg(long, short)]
-    pub(crate) quiet: bool,
 }
 
-impl LockArguments {
+impl HolderArguments {
     /// Returns the value of `--label` or its deprecated alias `--owner`. Fails if both are set.
     pub(crate) fn label(&self) -> Result<Option<String>, Failure> {
         match (&self.owner, &self.label) {
@@ -149,6 +160,10 @@ pub(crate) struct Run {
     /// Time between SIGTERM and SIGKILL when the lock is lost
     #[arg(long, value_name = "TIME", env = "QUORLOCK_KILL_AFTER", value_parser = duration::parse, default_value = "5s", help_heading = help::COMMAND)]
     pub(crate) kill_after: Duration,
+    /// If the ticket has expired or its previous command failed, acquire its lock again instead of exiting with 78. The
+    /// exit code is then 0 or 77 only if the job is completed. A run-once ticket always acquires its lock again
+    #[arg(long, conflicts_with = "detach", help_heading = help::TICKETS)]
+    pub(crate) relock: bool,
     /// Deprecated form of `quorlock ticket KEY`: print a ticket instead of running a command
     #[arg(long, conflicts_with = "command", help_heading = help::TICKETS)]
     pub(crate) detach: bool,
@@ -170,9 +185,37 @@ pub(crate) struct Run {
     pub(crate) command: Vec<OsString>,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
+    /// True for `quorlock publish`, whose command sends a job instead of running it.
+    #[arg(skip)]
+    pub(crate) is_publisher: bool,
+    /// The `--ticket-ttl-max` of `quorlock publish`.
+    #[arg(skip)]
+    pub(crate) ticket_ttl_max: Option<Duration>,
 }
 
 impl Run {
+    /// Returns the arguments for a subcommand that passes its lock to another process.
+    fn for_ticket(lock: LockArguments, ticket_ttl: Option<Duration>, nodes: Nodes) -> Run {
+        Run {
+            lock,
+            ticket_ttl,
+            nodes,
+            detach: false,
+            relock: false,
+            hold_max: Duration::from_secs(24 * 60 * 60),
+            limit: None,
+            schedule: ScheduleArguments::default(),
+            once: None,
+            end_before: Duration::ZERO,
+            kill_after: Duration::ZERO,
+            ticket_retention: None,
+            renewals_max: None,
+            command: Vec::new(),
+            is_publisher: false,
+            ticket_ttl_max: None,
+        }
+    }
+
     /// Fails if more than one of the flags that select the kind of lock is set.
     pub(crate) fn check_lock_kind(&self) -> Result<(), Failure> {
         let kinds = [
@@ -248,27 +291,66 @@ pub(crate) struct Ticket {
 }
 
 impl From<Ticket> for Run {
-    fn from(
-        Ticket {
-            lock,
-            ticket_ttl,
-            nodes,
-        }: Ticket,
-    ) -> Run {
+    fn from(ticket: Ticket) -> Run {
         Run {
-            lock,
-            ticket_ttl,
-            nodes,
             detach: true,
-            hold_max: Duration::from_secs(24 * 60 * 60),
-            limit: None,
-            schedule: ScheduleArguments::default(),
-            once: None,
-            end_before: Duration::ZERO,
-            kill_after: Duration::ZERO,
-            ticket_retention: None,
-            renewals_max: None,
-            command: Vec::new(),
+            ..Run::for_ticket(ticket.lock, ticket.ticket_ttl, ticket.nodes)
+        }
+    }
+}
+
+/// Arguments of `publish`. It has no `--ticket`, so it does not read an inherited `QUORLOCK_TICKET`.
+#[derive(Args, Debug)]
+#[command(after_help = help::PUBLISH_HELP)]
+pub(crate) struct Publish {
+    /// Name of the job's lock
+    key: String,
+    /// Use a run-once lock instead of a mutex. After the job has completed, it is neither published nor run again for
+    /// this long
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = help::LOCK)]
+    once: Option<Duration>,
+    /// Time after which the lock expires if this process is killed before the job is sent. With --once, the command
+    /// should finish within this time
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", value_parser = duration::parse, help_heading = help::LOCK)]
+    ttl: Option<Duration>,
+    /// Maximum time to wait for another publisher that has not sent this job yet
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", value_parser = duration::parse, help_heading = help::LOCK)]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    holder: HolderArguments,
+    /// How long the job keeps its lock while it waits for a worker. At least --ttl [default: --ttl, or 10m with --once]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = help::TICKETS)]
+    ticket_ttl: Option<Duration>,
+    /// With --once, each ticket that expires in the queue doubles the next ticket's TTL, up to this time [default: 24h,
+    /// or --ticket-ttl if that is set]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_TICKET_TTL_MAX", value_parser = duration::parse, help_heading = help::TICKETS)]
+    ticket_ttl_max: Option<Duration>,
+    /// Do not print warnings or messages about the lock. Configuration and quorum errors are still printed
+    #[arg(long, short)]
+    quiet: bool,
+    /// Command that sends the job with the ticket in QUORLOCK_TICKET, with its arguments
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl From<Publish> for Run {
+    fn from(publish: Publish) -> Run {
+        let lock = LockArguments {
+            key: Some(publish.key),
+            ttl: publish.ttl,
+            wait: publish.wait,
+            ticket: None,
+            holder: publish.holder,
+            quiet: publish.quiet,
+        };
+        Run {
+            is_publisher: true,
+            once: publish.once,
+            ticket_ttl_max: publish.ticket_ttl_max,
+            command: publish.command,
+            ..Run::for_ticket(lock, publish.ticket_ttl, publish.nodes)
         }
     }
 }
@@ -465,7 +547,6 @@ mod tests {
         ("cohort", "the process has only one waiter"),
         ("waiters_max", "the process has only one waiter"),
         ("renew", "the lock is always renewed while the command runs"),
-        ("ticket_ttl_max", "the command publishes no run-once jobs"),
         ("on_event", "takes Rust code"),
         ("pulse", "takes Rust code"),
         ("runtime", "takes Rust code"),

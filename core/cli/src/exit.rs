@@ -5,23 +5,27 @@
 
 /// Success.
 pub(crate) const OK: u8 = 0;
+/// The command exited with 77, which would be mistaken for [`DUPLICATE`].
+pub(crate) const COMMAND_FAILED: u8 = 1;
 /// An argument or the configuration is invalid. Nothing was locked.
 pub(crate) const USAGE: u8 = 2;
 /// Fewer than a majority of nodes could be used.
 pub(crate) const NO_QUORUM: u8 = 69;
 /// An operating system error, or a bug in Quorlock.
 pub(crate) const INTERNAL: u8 = 70;
-/// Another client held the lock until `--wait` expired.
+/// Another client held the lock until `--wait` expired, or another worker has the ticket's job.
 pub(crate) const NOT_ACQUIRED: u8 = 75;
 /// `break` took the lock from its holder, but the lock was not free when `--wait` expired.
 pub(crate) const NOT_FREE_YET: u8 = NOT_ACQUIRED;
-/// `break` found no matching holder. Like a refused ticket, this means that the lock is not held as expected.
-pub(crate) const NOTHING_TO_BREAK: u8 = TICKET_REFUSED;
+/// The lock is not held as expected.
+pub(crate) const NOT_HELD: u8 = 77;
+/// `break` found no matching holder.
+pub(crate) const NOTHING_TO_BREAK: u8 = NOT_HELD;
 /// `discard` found no such unfinished firing.
-pub(crate) const NOTHING_TO_DISCARD: u8 = TICKET_REFUSED;
-/// The ticket's job is already completed or running elsewhere, so the caller can drop the job.
-pub(crate) const TICKET_REFUSED: u8 = 77;
-/// The ticket has expired or its command failed. The caller can acquire the lock again.
+pub(crate) const NOTHING_TO_DISCARD: u8 = NOT_HELD;
+/// The caller can drop the job. For `run`, the ticket's job is completed. For `publish`, it may also be queued or running.
+pub(crate) const DUPLICATE: u8 = NOT_HELD;
+/// The ticket has expired or its command failed. The job can run with `--relock`.
 pub(crate) const TICKET_EXPIRED: u8 = 78;
 /// The firing was skipped because it has already run, and that run failed or was interrupted.
 pub(crate) const FIRING_FAILED: u8 = 79;

@@ -7,7 +7,7 @@ use std::io;
 
 use clap::error::{ContextKind, ContextValue};
 use quorlock::option_schema::DurationUnit;
-use quorlock::{Error, ErrorKind, TicketState};
+use quorlock::{Error, ErrorKind};
 
 use crate::exit;
 use crate::output;
@@ -100,10 +100,7 @@ impl From<Error> for Failure {
             ErrorKind::InvalidArgument | ErrorKind::Config => exit::USAGE,
             ErrorKind::QuorumUnavailable => exit::NO_QUORUM,
             ErrorKind::Contended | ErrorKind::Timeout => exit::NOT_ACQUIRED,
-            ErrorKind::NotHeld if error.ticket_state() == Some(TicketState::Expired) => {
-                exit::TICKET_EXPIRED
-            }
-            ErrorKind::NotHeld => exit::TICKET_REFUSED,
+            ErrorKind::NotHeld => exit::NOT_HELD,
             ErrorKind::LeaseLost => exit::LOST,
             _ => exit::INTERNAL,
         };
@@ -147,6 +144,7 @@ pub(crate) fn flag(field: &str) -> String {
         "connect_timeout_ms" => "--connect-timeout",
         "renewals_max" => "--renewals-max",
         "ticket_retention_ms" => "--ticket-retention",
+        "ticket_ttl_max_ms" => "--ticket-ttl-max",
         "fencing" => "--fencing",
         "restart_guard" => "--restart-guard",
         "assume_fresh" => "--assume-fresh",

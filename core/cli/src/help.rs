@@ -30,15 +30,16 @@ pub(crate) const AUTHENTICATION: &str = "Authentication";
 
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0      success (`run` exits with the command's own code)
+  0      success (`run` and `publish` exit with the command's own code)
   2      invalid argument or configuration
   69     no quorum: too few nodes are available
   70     unexpected failure
-  75     lock not acquired: another client held it until --wait expired
+  75     lock not acquired: another client held it until --wait expired, or another worker has the
+         ticket's job. Try again later
          (`break`: the lock is broken, but not free yet)
-  77     the ticket's job is already completed or running elsewhere
+  77     the ticket's job is already completed (`publish`: the job is a duplicate)
          (`break`: the lock was not held. `discard`: the firing is not unfinished)
-  78     the ticket has expired or its command failed: acquire the lock again
+  78     the ticket has expired or its command failed: run the job with --relock
   79     the scheduled firing was skipped, because it has already run and did not succeed
   80     the lock was lost while the command ran
   126    the command could not be executed
@@ -57,8 +58,7 @@ Examples:
   quorlock run report:7 --wait 0 -- make report     # exit with 75 if the lock is held
   quorlock run backup --scheduled=1h -- ./backup    # in every machine's crontab; only one runs it
   quorlock run customer:7 --limit 2 -- ./import     # at most two at a time
-  ticket=$(quorlock ticket invoice:42)              # acquire the lock in one process
-  QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42  # and take it over in another
+  QUORLOCK_TICKET=$ticket quorlock run --relock -- ./pay 42    # run a job from a queue
 
 TIME needs a unit, as in 250ms, 10s, 1m30s or 2h.
 
@@ -70,6 +70,9 @@ With --scheduled, a command that exits with any code has run. The other machines
 if the command succeeded, or with 79 if it failed. If the command is interrupted or its machine
 crashes, a waiting machine runs the command again. To run the job by hand, omit --scheduled.
 
+With a ticket and --relock, acknowledge the job's message after exit code 0 or 77. After any other
+code, have the message redelivered.
+
 The command runs in a separate process group, to which quorlock forwards signals. If the lock is
 lost, the group receives SIGTERM and then SIGKILL. If the command exits on its own, its background
 processes keep running without the lock.
@@ -78,15 +81,38 @@ Warnings about the servers, such as key eviction or missing ACL permissions, are
 command exits, and only if standard error is a terminal. `quorlock health` always prints them.
 
 The exit code is the command's own, or one of these: 2 invalid argument, 69 no quorum, 75 lock not
-acquired, 77 ticket already used, 78 ticket expired, 79 firing has already failed, 80 lock lost,
+acquired, 77 job already completed, 78 ticket expired, 79 firing has already failed, 80 lock lost,
 126 command not executable, 127 command not found, 128+N terminated by signal N.";
+
+pub(crate) const PUBLISH_HELP: &str = "\
+Examples:
+  quorlock publish payment:42 --once 7d -- ./enqueue 42      # the job succeeds once in 7 days
+  quorlock publish report:7 --ticket-ttl 10m -- ./enqueue 7  # at most one is queued or running
+
+The command gets a ticket in QUORLOCK_TICKET, and the lock's name in QUORLOCK_RESOURCE. It must
+store the ticket in the job, and exit with 0 only after the queue has the job. The worker passes the
+ticket to `quorlock run --relock`, or to a library. Signals are forwarded as in `quorlock run`.
+
+If the command fails or is interrupted, the lock is released. After any exit code other than 0 and
+77, the job may not be queued, so publish it again later.
+
+Exit codes:
+  0      the job was sent
+  2      invalid argument or configuration
+  69     no quorum: too few nodes are available
+  75     another publisher had not sent this job when --wait expired
+  77     the job is a duplicate: it is queued, running or (--once) done. The command did not run
+  128+N  interrupted by signal N, even if the command then exited with 0
+  other  the command's own code. If that code is 77, quorlock exits with 1";
 
 pub(crate) const TICKET_HELP: &str = "\
 A ticket is a secret string that transfers a held lock to another process without releasing it.
 
 Example:
   ticket=$(quorlock ticket invoice:42 --ticket-ttl 10m)  # acquire the lock in one process
-  QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42       # and take it over in another";
+  QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42       # and take it over in another
+
+To send a ticket through a job queue, use `quorlock publish`.";
 
 pub(crate) const LS_HELP: &str = "\
 Examples:

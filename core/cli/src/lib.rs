@@ -12,6 +12,7 @@ mod arguments;
 mod bench;
 mod break_lock;
 mod certificates;
+mod delivery;
 mod discard;
 mod duration;
 mod env_file;
@@ -29,6 +30,7 @@ mod nodes;
 mod nodes_file;
 mod output;
 mod password_command;
+mod publish;
 mod run;
 mod schedule;
 mod settings;
@@ -64,6 +66,7 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         runtime.block_on(async {
             match command {
                 Command::Run(arguments) => run::run(arguments).await,
+                Command::Publish(arguments) => run::run(arguments.into()).await,
                 Command::Ticket(arguments) => run::run(arguments.into()).await,
                 Command::Ls(arguments) => interruptible(ls::run(arguments)).await,
                 Command::Break(arguments) => interruptible(break_lock::run(arguments)).await,

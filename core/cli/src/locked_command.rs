@@ -75,6 +75,11 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
+    /// Returns true if the command exited with 0 and was not interrupted.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.code == exit::OK && self.interrupted_by.is_none()
+    }
+
     /// Returns an outcome with one of quorlock's own exit codes.
     pub(crate) fn from_code(code: u8) -> Outcome {
         Outcome {
@@ -162,14 +167,22 @@ impl<'a> HeldLock<'a> {
         }
     }
 
-    /// Returns true if exit code `code` would mark the job as completed, provided that the command was not interrupted.
+    /// Returns true if a stopped command may be resumed. A command that sends a job does not need the lock.
+    #[cfg(unix)]
+    pub(crate) fn may_resume(&self) -> bool {
+        self.arguments.is_publisher || self.guard.is_held()
+    }
+
+    /// Returns true if exit code `code` would mark the job as completed or sent, provided that the command was not
+    /// interrupted.
     pub(crate) fn may_complete_job(&self, code: u8) -> bool {
         let is_scheduled = self.arguments.schedule.scheduled.is_some();
-        is_scheduled || (code == exit::OK && release_marks_completion(self.guard))
+        let is_job = self.arguments.is_publisher || release_marks_completion(self.arguments);
+        is_scheduled || (code == exit::OK && is_job)
     }
 }
 
-/// Returns true if releasing `guard` records its job as completed, which applies to `--ticket` and `--once`.
-pub(crate) fn release_marks_completion(guard: &Guard) -> bool {
-    guard.is_adopted() || guard.is_once()
+/// Returns true if releasing the lock records its job as completed, which applies to `--ticket` and `--once`.
+pub(crate) fn release_marks_completion(arguments: &Run) -> bool {
+    arguments.lock.ticket.is_some() || arguments.once.is_some()
 }

@@ -8,7 +8,10 @@
 //!   With `--resume`, it does so for each unfinished firing.
 //! * With `--once`, it begins a run-once job. The nodes record its completion, so that other machines skip the job.
 //! * With `--ticket`, it adopts a lock that another process acquired. A ticket is a secret string that transfers a held
-//!   lock. `quorlock ticket` prints one instead of running a command, which is called detaching.
+//!   lock. `quorlock ticket` prints one instead of running a command, which is called detaching. The `delivery`
+//!   module decides what happens to a ticket that is used or expired.
+//!
+//! `quorlock publish` shares the client's setup, and continues in the `publish` module.
 //!
 //! Releasing a run-once or adopted lock records the job as completed. If the command failed or was interrupted, the
 //! lock is abandoned instead: it is freed without that record, so the job can run again.
@@ -21,17 +24,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorlock::{
-    AcquireOptions, Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Loss, Released,
-    Schedule, Ticket,
+    Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Loss, Released, Schedule, Ticket,
 };
 use tokio::time::Instant;
 
 use crate::arguments::Run;
+use crate::delivery;
 use crate::escape;
 use crate::exit;
 use crate::failure::{Failure, with_flags};
 use crate::health::merge_warnings;
-use crate::input::unquote;
 use crate::locked_command::{Outcome, prepare, release_marks_completion};
 use crate::nodes::default_duration;
 use crate::os::child::exit_code_for;
@@ -39,6 +41,7 @@ use crate::os::signals::{Signals, reraise};
 use crate::os::supervisor::supervise;
 use crate::os::terminal::Terminal;
 use crate::output;
+use crate::publish::publish;
 use crate::schedule;
 use crate::summary::{contention_reason, limit_reason};
 
@@ -75,7 +78,7 @@ pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
     let quiet = arguments.lock.quiet;
     arguments.check_lock_kind()?;
     check_end_before(&arguments)?;
-    let ticket = decode_ticket(&arguments)?;
+    let ticket = delivery::decode_ticket(&arguments)?;
     let warnings = Arc::default();
     let client = connect(&arguments, &warnings)?;
     let outcome = run_all(&client, &arguments, ticket).await;
@@ -105,6 +108,9 @@ async fn run_all(
 ) -> Result<Outcome, Failure> {
     let schedule = schedule::from_flags(client, arguments)?;
     let mut signals = Signals::listen().map_err(Failure::system)?;
+    if arguments.is_publisher {
+        return publish(client, arguments, &mut signals).await;
+    }
     let firing = match schedule {
         Some(schedule) if arguments.schedule.resume => {
             return resume(client, arguments, &schedule, &mut signals).await;
@@ -157,7 +163,7 @@ async fn resume(
 }
 
 /// Returns the result of `work`, or the outcome to exit with if a terminating signal arrives first.
-async fn until_signal<T>(
+pub(crate) async fn until_signal<T>(
     work: impl Future<Output = T>,
     signals: &mut Signals,
 ) -> Result<T, Outcome> {
@@ -216,12 +222,16 @@ async fn run_locked(
     }
     let is_unfinished = match firing {
         Some(_) => !schedule::has_run(&outcome, arguments),
-        None => release_marks_completion(&guard) && !has_completed(&outcome, arguments),
+        None => release_marks_completion(arguments) && !has_completed(&outcome, arguments),
     };
     let had_expired = if is_unfinished {
         // Free the lock without recording completion, so that the job can run again.
         let is_held = guard.is_held();
-        guard.abandon();
+        match ticket {
+            // The queue can redeliver the job as soon as this process has exited.
+            Some(_) => drop(guard.start_abandon().await),
+            None => guard.abandon(),
+        }
         !is_held
     } else if firing.is_some() {
         if outcome
@@ -266,7 +276,10 @@ async fn run_locked(
         );
         return Err(Failure::new(exit::LOST, message));
     }
-    Ok(outcome)
+    match arguments.relock && is_unfinished {
+        true => Ok(delivery::as_failure(outcome, arguments)),
+        false => Ok(outcome),
+    }
 }
 
 /// Returns true if the command exited with 0 and was not interrupted. Many programs exit with 0 on SIGTERM although
@@ -323,29 +336,6 @@ async fn detach(client: &Client, guard: &Guard, ttl: Option<Duration>) -> Result
     Ok(exit::OK)
 }
 
-/// Decodes `--ticket`. If KEY is also given, checks that the ticket is for that lock.
-fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
-    let Some(text) = &arguments.lock.ticket else {
-        return Ok(None);
-    };
-    let ticket = Ticket::decode(unquote(text))?;
-    if arguments.detach && ticket.is_once() {
-        let message = "--ticket: the ticket of a run-once job cannot be turned into a new ticket. Pass the ticket on \
-                       unchanged, or run a command with it";
-        return Err(Failure::new(exit::USAGE, message));
-    }
-    match &arguments.lock.key {
-        Some(key) if key != ticket.resource() => {
-            let message = format!(
-                "--ticket: the ticket is for lock {:?}, not for {key:?}. Correct or omit KEY",
-                ticket.resource()
-            );
-            Err(Failure::new(exit::USAGE, message))
-        }
-        _ => Ok(Some(ticket)),
-    }
-}
-
 /// Rejects an `--end-before` of more than half the TTL. A lock that is renewed on time always has more than half of
 /// its TTL left, so only a larger value could terminate a command whose lock is healthy.
 fn check_end_before(arguments: &Run) -> Result<(), Failure> {
@@ -381,7 +371,7 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
             .to_string_lossy()
             .into_owned()
     });
-    let label = arguments.lock.label()?.or(program);
+    let label = arguments.lock.holder.label()?.or(program);
     let label = label.unwrap_or_else(|| "quorlock ticket".to_owned());
     let (warnings, quiet) = (Arc::clone(warnings), arguments.lock.quiet);
     arguments.nodes.connect(|builder| {
@@ -389,7 +379,7 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
             .label(label)
             .wait(wait_limit(arguments))
             .renewals_max(arguments.renewals_max.unwrap_or(u32::MAX))
-            .fencing(arguments.lock.fencing.unwrap_or_default())
+            .fencing(arguments.lock.holder.fencing.unwrap_or_default())
             .on_event(move |event| {
                 if event.kind == EventKind::Warned && !event.resource.is_empty() {
                     // Print even without a terminal, because the exit code does not show that the job has not run.
@@ -402,6 +392,10 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
             });
         let builder = match arguments.ticket_retention {
             Some(retention) => builder.ticket_retention(retention),
+            None => builder,
+        };
+        let builder = match arguments.ticket_ttl_max {
+            Some(maximum) => builder.ticket_ttl_max(maximum),
             None => builder,
         };
         let builder = match arguments.lock.ttl {
@@ -421,11 +415,7 @@ async fn acquire(
     firing: Option<&Firing>,
 ) -> Result<Option<Guard>, Failure> {
     if let Some(ticket) = ticket {
-        let mut options = AcquireOptions::new();
-        if let Some(ttl) = arguments.lock.ttl {
-            options = options.ttl(ttl);
-        }
-        return Ok(Some(client.adopt_with(ticket, options).await?));
+        return delivery::acquire(client, arguments, ticket).await.map(Some);
     }
     let key = arguments.lock.key.as_deref().unwrap_or_default();
     let acquired = match (firing, arguments.once, arguments.limit) {

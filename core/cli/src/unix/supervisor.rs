@@ -244,7 +244,7 @@ impl Supervisor<'_> {
                 _ => {}
             }
         }
-        if self.resume_again_at.take_if(is_due).is_some() && self.lock.guard.is_held() {
+        if self.resume_again_at.take_if(is_due).is_some() && self.lock.may_resume() {
             self.child.signal(Signal::SIGCONT);
         }
         if self.early_termination_at(now).is_some_and(|at| at <= now) {
@@ -284,7 +284,7 @@ impl Supervisor<'_> {
     fn forward(&mut self, signal: Signal, now: Instant) {
         if signal == Signal::SIGCONT {
             // Do not resume the command without its lock. The loss handler resumes it after sending SIGTERM.
-            if self.lock.guard.is_held() {
+            if self.lock.may_resume() {
                 self.child.signal(signal);
             }
             return;
@@ -347,7 +347,7 @@ impl Supervisor<'_> {
         // Other processes in the group may stop themselves after the first SIGCONT.
         self.resume_again_at = Some(Instant::now() + RESUME_REPEAT_DELAY);
         // quorlock may have been stopped for longer than the TTL.
-        if self.lock.guard.is_held() {
+        if self.lock.may_resume() {
             self.child.signal(Signal::SIGCONT);
         }
     }

@@ -12,6 +12,7 @@ mod listing_terminal;
 mod lock_kinds;
 mod looking;
 mod losing;
+mod publishing;
 mod rig;
 mod rolling_restart;
 mod running;

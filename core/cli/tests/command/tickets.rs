@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock_test_support::eventually;
 
-use crate::rig::{LONG, Ran, Running, is_locked, quorlock, ran, run, servers};
+use crate::rig::{LONG, Ran, Running, is_locked, quorlock, ran, run, servers, steal};
 
 fn detach(key: &str, more: &[&str]) -> String {
     let args = [&["ticket", key], more].concat();
@@ -15,7 +15,7 @@ fn detach(key: &str, more: &[&str]) -> String {
 }
 
 /// As a consumer would be started: the ticket in the environment.
-fn adopt(ticket: &str, args: &[&str]) -> Ran {
+pub(crate) fn adopt(ticket: &str, args: &[&str]) -> Ran {
     let mut command = quorlock();
     command.env("QUORLOCK_TICKET", ticket).args(args);
     ran(command.output().expect("it starts"))
@@ -41,7 +41,7 @@ fn the_next_command_goes_on_with_the_lock_and_duplicates_are_refused() {
 }
 
 #[test]
-fn a_redelivery_while_the_first_works_is_refused() {
+fn a_redelivery_while_the_first_works_must_be_retried() {
     let ticket = detach("tickets:busy", &[]);
     let first = Running::start(&[
         "run",
@@ -54,7 +54,7 @@ fn a_redelivery_while_the_first_works_is_refused() {
     ]);
     assert_eq!(first.line(), "in");
     let second = adopt(&ticket, &["run", "tickets:busy", "--", "echo", "no"]);
-    assert_eq!((second.code, &second.out[..]), (Some(77), ""), "{second:?}");
+    assert_eq!((second.code, &second.out[..]), (Some(75), ""), "{second:?}");
     assert!(
         second.err.contains("already adopted this ticket"),
         "{second:?}"
@@ -81,10 +81,11 @@ fn a_ticket_lives_as_long_as_it_was_made_for() {
         (Some(78), ""),
         "{refused:?}"
     );
-    assert!(
-        refused.err.contains("Acquire the lock again"),
-        "{refused:?}"
-    );
+    assert!(refused.err.contains("quorlock run --relock"), "{refused:?}");
+    for expected in [(Some(0), "yes\n"), (Some(77), "")] {
+        let relocked = adopt(&dead, &["run", "--relock", "--", "echo", "yes"]);
+        assert_eq!((relocked.code, &relocked.out[..]), expected, "{relocked:?}");
+    }
     let adopted = adopt(&long, &["run", "--", "echo", "yes"]);
     assert_eq!(
         (adopted.code, &adopted.out[..]),
@@ -181,4 +182,67 @@ fn run_once_ticket_is_not_detached_and_records_its_job() {
     let worked = adopt(&ticket, &["run", "--", "true"]);
     assert_eq!(worked.code, Some(0), "{worked:?}");
     assert!(job.is_done().expect("no faults"));
+}
+
+#[test]
+fn a_killed_workers_job_is_held_and_then_runs_once() {
+    let ticket = detach("tickets:killed", &["--ticket-ttl", "60s"]);
+    let script = "echo in; sleep 60";
+    let first = Running::start(&[
+        "run",
+        "--ticket",
+        &ticket,
+        "--ttl=60s",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ]);
+    assert_eq!(first.line(), "in");
+    first.signal("KILL");
+    let work = ["run", "--relock", "--", "echo", "paid"];
+    for args in [&work[..], &["run", "--", "echo", "paid"]] {
+        let held = adopt(&ticket, args);
+        assert_eq!((held.code, &held.out[..]), (Some(75), ""), "{held:?}");
+    }
+    // Simulate the expiry of the dead worker's lock.
+    steal("tickets:killed");
+    for expected in [(Some(0), "paid\n"), (Some(77), "")] {
+        let next = adopt(&ticket, &work);
+        assert_eq!((next.code, &next.out[..]), expected, "{next:?}");
+    }
+}
+
+#[test]
+fn with_relock_only_a_completed_job_exits_with_0_or_77() {
+    let ticket = detach("tickets:relock", &["--ticket-ttl", "60s"]);
+    let interrupted = "trap 'exit 0' TERM; kill -TERM $PPID; while :; do sleep 0.05; done";
+    let attempts = [
+        ("exit 4", 4),
+        ("exit 77", 1),
+        (interrupted, 143),
+        ("true", 0),
+        ("exit 4", 77),
+    ];
+    for (script, code) in attempts {
+        let ran = adopt(&ticket, &["run", "--relock", "--", "sh", "-c", script]);
+        assert_eq!(ran.code, Some(code), "{script}: {ran:?}");
+    }
+}
+
+#[test]
+fn relock_does_not_wait_for_another_job() {
+    let expired = detach("tickets:overtaken", &[]);
+    steal("tickets:overtaken");
+    let _queued = detach("tickets:overtaken", &["--ticket-ttl", "10m"]);
+    let held = adopt(&expired, &["run", "--relock", "--", "echo", "no"]);
+    assert_eq!((held.code, &held.out[..]), (Some(75), ""), "{held:?}");
+    assert!(!held.err.contains("timed out"), "{held:?}");
+}
+
+#[test]
+fn relock_needs_a_ticket() {
+    let ran = adopt("", &["run", "tickets:none", "--relock", "--", "echo", "no"]);
+    assert_eq!((ran.code, &ran.out[..]), (Some(2), ""), "{ran:?}");
+    assert!(ran.err.contains("--relock: needs a ticket"), "{ran:?}");
 }

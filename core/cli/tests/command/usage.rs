@@ -272,6 +272,7 @@ fn help_is_for_every_subcommand_and_shows_no_value_of_the_environment() {
     for (args, said) in [
         (&["--help"][..], "Exit codes:"),
         (&["run", "--help"], "Examples:"),
+        (&["publish", "--help"], "the job is a duplicate"),
         (&["inspect", "--help"], "on each node"),
         (&["health", "--help"], "safely configured"),
         (&["ls", "--help"], "+scan +getrange"),

@@ -1,0 +1,184 @@
+//! `quorlock publish` runs the command that sends a job, and `quorlock run` handles the job's ticket.
+
+use quorlock_test_support::{ServerKind, Servers, eventually};
+
+use crate::rig::{LONG, Ran, Running, is_locked, is_stopped, run, servers, signal, steal};
+use crate::tickets::adopt;
+
+/// The flags of a mutex and of a run-once lock. Both give the ticket a TTL of 10 minutes.
+const KINDS: [&str; 2] = ["--ticket-ttl=10m", "--once=7d"];
+
+/// A sending command whose queue is standard output.
+const SEND: &str = "echo $QUORLOCK_TICKET";
+
+fn publish(key: &str, flags: &[&str], script: &str) -> Ran {
+    run(&[&["publish", key], flags, &["--", "sh", "-c", script]].concat())
+}
+
+fn published(key: &str, flags: &[&str]) -> String {
+    let ran = publish(key, flags, SEND);
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    ran.out.trim().to_owned()
+}
+
+#[track_caller]
+fn assert_ends(ran: Ran, code: i32, out: &str) {
+    assert_eq!((ran.code, ran.out.trim()), (Some(code), out), "{ran:?}");
+}
+
+/// Returns true if a majority of `nodes` have extended the lock to the ticket's TTL.
+fn has_ticket_ttl(nodes: &Servers, key: &str) -> bool {
+    let ttls = nodes.iter().map(|node| node.command(&["PTTL", key]).int());
+    ttls.filter(|ttl| *ttl > Some(500_000)).count() >= 2
+}
+
+fn pay(ticket: &str) -> Ran {
+    adopt(ticket, &["run", "--", "echo", "paid"])
+}
+
+#[test]
+fn a_sent_job_is_confirmed_and_has_no_duplicate() {
+    for kind in KINDS {
+        let key = &format!("publishing:sent{kind}");
+        let ticket = published(key, &[kind]);
+        assert!(has_ticket_ttl(servers(), key), "{kind}");
+        assert_ends(publish(key, &[kind], SEND), 77, "");
+        assert_ends(pay(&ticket), 0, "paid");
+        let code = if kind.starts_with("--once") { 77 } else { 0 };
+        assert_ends(publish(key, &[kind], "true"), code, "");
+    }
+}
+
+#[test]
+fn a_failed_or_interrupted_send_releases_the_lock() {
+    let interrupted = "trap 'exit 0' TERM; kill -TERM $PPID; while :; do sleep 0.05; done";
+    for kind in KINDS {
+        let (key, flags) = (&format!("publishing:failed{kind}"), [kind, "--wait=0"]);
+        assert_ends(run(&["publish", key, kind, "--", "/nonexistent"]), 127, "");
+        for (script, code) in [
+            ("exit 4", 4),
+            ("exit 77", 1),
+            (interrupted, 143),
+            ("true", 0),
+        ] {
+            assert_ends(publish(key, &flags, script), code, "");
+        }
+    }
+}
+
+#[test]
+fn a_killed_publisher_blocks_its_job_for_only_one_ttl() {
+    for kind in KINDS {
+        let key = &format!("publishing:killed{kind}");
+        let script = "echo in; sleep 60";
+        let first = Running::start(&["publish", key, kind, "--ttl=1s", "--", "sh", "-c", script]);
+        assert_eq!(first.line(), "in");
+        first.signal("KILL");
+        assert_ends(pay(&published(key, &[kind])), 0, "paid");
+    }
+}
+
+#[test]
+fn an_unconfirmed_job_is_no_duplicate_and_runs_once() {
+    let (key, script) = ("publishing:unconfirmed", &format!("{SEND}; sleep 60"));
+    let first = Running::start(&[
+        "publish",
+        key,
+        "--once=7d",
+        "--ttl=60s",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ]);
+    let sent = first.line();
+    first.signal("KILL");
+    assert_ends(publish(key, &["--once=7d", "--wait=0"], SEND), 75, "");
+    // Simulate the expiry of the dead publisher's lock.
+    steal(key);
+    let second = published(key, &["--once=7d"]);
+    assert_ends(pay(&sent), 0, "paid");
+    assert_ends(pay(&second), 77, "");
+}
+
+#[test]
+fn an_expired_run_once_ticket_relocks_and_records_its_job() {
+    let key = "publishing:expired";
+    let ticket = published(key, &["--once=7d"]);
+    steal(key);
+    assert_ends(adopt(&ticket, &["run", "--", "false"]), 1, "");
+    assert_ends(pay(&ticket), 0, "paid");
+    assert_ends(pay(&ticket), 77, "");
+    assert_ends(publish(key, &["--once=7d"], SEND), 77, "");
+}
+
+#[test]
+fn a_worker_can_run_the_job_during_the_send() {
+    let worker = env!("CARGO_BIN_EXE_quorlock");
+    for kind in KINDS {
+        let key = &format!("publishing:direct{kind}");
+        // The publisher of a mutex tries to renew its lock during this job.
+        let job = "sleep 1; echo paid";
+        let ran = run(&[
+            "publish", key, kind, "--ttl=2s", "--", worker, "run", "--", "sh", "-c", job,
+        ]);
+        assert_eq!(ran.err, "");
+        assert_ends(ran, 0, "paid");
+        eventually(LONG, "released", || !is_locked(key));
+    }
+}
+
+#[test]
+fn an_inherited_ticket_is_replaced_and_stays_usable() {
+    let outer = published("publishing:outer", &["--once=7d"]);
+    let inner = adopt(
+        &outer,
+        &[
+            "publish",
+            "publishing:inner",
+            "--once=7d",
+            "--",
+            "sh",
+            "-c",
+            SEND,
+        ],
+    );
+    let name = ["run", "--", "sh", "-c", "echo $QUORLOCK_RESOURCE"];
+    assert_ends(adopt(inner.out.trim(), &name), 0, "publishing:inner");
+    assert_ends(adopt(&outer, &name), 0, "publishing:outer");
+}
+
+#[test]
+fn a_stopped_sending_command_can_be_resumed() {
+    let script = "echo $$; kill -STOP $$; echo resumed";
+    let publisher = Running::start(&["publish", "publishing:stopped", "--", "sh", "-c", script]);
+    let pid = publisher.line().parse().expect("a process ID");
+    eventually(LONG, "stopped", || is_stopped(pid));
+    signal(publisher.child.id(), "CONT");
+    assert_ends(publisher.end(), 0, "resumed");
+}
+
+/// A paused server discards the commands of a client that disconnects.
+#[test]
+fn the_publisher_waits_for_slow_servers_to_confirm_the_job() {
+    let slow = Servers::start(3, ServerKind::Valkey);
+    let nodes = format!("--nodes={}", slow.urls().join(","));
+    let flags = [
+        "publish",
+        "job",
+        "--once=7d",
+        "--ttl=60s",
+        "--node-timeout=20s",
+        &nodes,
+    ];
+    let publisher =
+        Running::start(&[&flags[..], &["--", "sh", "-c", "echo $$; kill -STOP $$"]].concat());
+    let pid = publisher.line().parse().expect("a process ID");
+    eventually(LONG, "stopped", || is_stopped(pid));
+    for server in &slow {
+        server.expect_ok(&["CLIENT", "PAUSE", "1000", "WRITE"]);
+    }
+    signal(pid, "CONT");
+    assert_ends(publisher.end(), 0, "");
+    assert!(has_ticket_ttl(&slow, "job"));
+}
