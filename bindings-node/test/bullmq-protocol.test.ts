@@ -2,12 +2,14 @@
 import assert from 'node:assert/strict'
 import { after, before, test, type TestContext } from 'node:test'
 
-import { DelayedError, Queue, Worker, type Job, type JobsOptions } from 'bullmq'
+import { DelayedError, Queue, QueueEvents, Worker, type Job, type JobsOptions } from 'bullmq'
 import { Client, LeaseLostError, Ticket, type Guard, type Once } from 'quorlock'
 import {
   addLocked,
+  addLockedBulk,
   addWithGuard,
   giveBack,
+  giveBackRemoved,
   lockedProcessor,
   type Locked,
   type LockedProcessorOptions,
@@ -17,7 +19,7 @@ import {
 import { startServers, type Server } from 'quorlock-test-servers'
 
 import { hasBullmq } from './bullmq-version.js'
-import { memory } from './nodes.js'
+import { memory, waitUntil } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
 
 type Data = Locked<object>
@@ -72,6 +74,11 @@ class Bench {
     }
   }
 
+  async isFree(): Promise<boolean> {
+    const { locks } = await this.client.locks('payment')
+    return locks.every(({ holders }) => holders.length === 0)
+  }
+
   async ticketOf({ id = '' }: Job): Promise<string> {
     return (await this.queue.getJob(id))?.data.quorlock.ticket ?? ''
   }
@@ -116,6 +123,165 @@ test('addLocked reads a job back only if BullMQ can have ignored it', async (t) 
     assert.ok(await publish(other))
     assert.equal(await publish(other), null)
   }
+})
+
+test('a job that BullMQ ignores in favour of a removed job is not reported as published', async (t) => {
+  for (const kind of ['mutex', 'once'] as const) {
+    const bench = new Bench(t)
+    const { queue, [kind]: lock } = bench
+    const throttle: object = { deduplication: { id: 'customer', ttl: 60_000 } }
+    const getJob = queue.getJob.bind(queue)
+    for (const opts of [{ jobId: 'fixed' }, ...(hasBullmq('5.40.0') ? [throttle] : [])]) {
+      for (const publish of [
+        () => addLocked(queue, lock, 'pay', {}, { job: opts }),
+        async () => {
+          const [result] = await addLockedBulk(queue, [{ lock, name: 'pay', data: {}, opts }])
+          return result?.status === 'held' ? null : result
+        },
+        async () => {
+          const guard = await (kind === 'once' ? bench.once.begin() : bench.mutex.acquire())
+          return addWithGuard(queue, guard ?? assert.fail(), 'pay', {}, { job: opts })
+        },
+      ]) {
+        await queue.add('predecessor', {} as Data, { ...opts, removeOnComplete: true })
+        const finishFirst = async (id: string): ReturnType<typeof getJob> => {
+          if ((await getJob(id)) !== undefined)
+            await bench.deliver(() => Promise.resolve(), { whenUnlocked: 'run' as never })
+          return getJob(id)
+        }
+        t.mock.method(queue, 'getJob', finishFirst, { times: 1 })
+        assert.equal(await publish(), null)
+        await waitUntil('the lock is free', () => bench.isFree())
+      }
+    }
+    assert.equal(await bench.once.isDone(), false)
+  }
+})
+
+test('a job that has finished before addLocked reads it back is reported as published', async (t) => {
+  for (const kind of ['mutex', 'once'] as const) {
+    for (const work of [resourceOf, decline]) {
+      const bench = new Bench(t)
+      t.mock.method(bench.queue, 'getJob', () => bench.deliver(work).then(() => undefined))
+      await bench.publish(bench[kind], {
+        jobId: 'fixed',
+        removeOnComplete: true,
+        removeOnFail: true,
+      })
+    }
+  }
+})
+
+test('addLocked accepts a queue whose getJob never finds a job', async (t) => {
+  const { client } = new Bench(t)
+  for (const missing of [undefined, null]) {
+    const queue = {
+      add: (_: string, data: object, opts: object) => Promise.resolve({ data, opts }),
+      getJob: () => Promise.resolve(missing),
+    }
+    const job = { jobId: 'fixed' }
+    assert.ok(await addLocked(queue as never, client.mutex(`${++last}`), 'pay', {}, { job }))
+  }
+})
+
+test('removing a job that waits for its retry releases the lock', async (t) => {
+  const removals: ((bench: Bench, job: Job) => Promise<unknown>)[] = [
+    (_, job) => job.remove(),
+    ({ queue }) => queue.clean(0, 10, 'delayed'),
+    async ({ client }, job) => {
+      assert.equal(await giveBack(client, job), true)
+    },
+    async ({ queue, connection }, { id = '' }) => {
+      const events = new QueueEvents(queue.name, { connection, lastEventId: '0' })
+      const dashboard = new Queue(queue.name, { connection })
+      t.after(() => Promise.all([events.close(), dashboard.close()]))
+      giveBackRemoved(queue, events)
+      await dashboard.remove(id)
+    },
+  ]
+  if (hasBullmq('5.61.2')) removals.push(({ queue }, { id = '' }) => queue.remove(id))
+  for (const kind of ['mutex', 'once'] as const) {
+    for (const remove of removals) {
+      const bench = new Bench(t)
+      const job = await bench.publish(bench[kind], { attempts: 3, backoff: 3_600_000 })
+      await bench.deliver(decline)
+      await bench.deliver(decline)
+      assert.equal(await bench.isFree(), false)
+      await remove(bench, job)
+      await waitUntil('the lock is free', () => bench.isFree())
+      assert.equal(await bench.once.isDone(), false)
+    }
+  }
+})
+
+test('removing a failed job keeps the lock of the job that replaced it', async (t) => {
+  for (const kind of ['mutex', 'once'] as const) {
+    const bench = new Bench(t)
+    const failed = await bench.publish(bench[kind], { attempts: 2 })
+    await bench.deliver(decline)
+    await bench.deliver(decline)
+    await bench.publish(bench[kind])
+    assert.equal(await giveBack(bench.client, failed), false)
+    const { mock } = t.mock.method(bench.client, 'adopt')
+    await failed.remove()
+    await waitUntil('the removal has tried a ticket', () => mock.callCount() > 0)
+    await assert.rejects(mock.calls[0]?.result ?? assert.fail())
+    assert.equal(await bench.isFree(), false)
+  }
+})
+
+test('a retry is still tracked after its first ticket has expired', async (t) => {
+  const bench = new Bench(t)
+  const job = await bench.publish(bench.once, { attempts: 2, backoff: 3_600_000 })
+  await bench.deliver(decline)
+  const now = Date.now.bind(Date)
+  t.mock.method(Date, 'now', () => now() + 1_800_000)
+  await bench.publish(bench.client.mutex('other'))
+  assert.deepEqual(await bench.queue.clean(0, 10, 'delayed'), [job.id])
+  await waitUntil('the lock is free', () => bench.isFree())
+})
+
+test('a ticket in another field fails the job, or warns if the job needs no lock', async (t) => {
+  const warnings = captureWarnings(t, 'QUORLOCK_TICKET_MISPLACED')
+  const misplaced: [(ticket: string) => unknown, string][] = [
+    [(ticket) => ({ ticket }), 'job.data.ticket'],
+    [(ticket) => ({ headers: { quorlock_ticket: ticket } }), 'job.data.headers.quorlock_ticket'],
+    [(ticket) => [42, ticket], 'job.data.1'],
+    [(ticket) => ticket, 'job.data'],
+  ]
+  const succeed: Work = () => Promise.resolve('ran')
+  for (const options of [{ whenUnlocked: 'run' as never }, { key: () => 'account' }]) {
+    for (const [dataOf, path] of misplaced) {
+      const bench = new Bench(t)
+      const ticket = (await (await bench.mutex.acquire()).detach()).encode()
+      const deliver = async (data: unknown, given?: Options): Promise<string> => {
+        await bench.queue.add('pay', data as Data)
+        return String(await bench.deliver(succeed, given))
+      }
+      const before = warnings().length
+      assert.equal(await deliver({ note: 'qlt1:', id: null }, options), 'ran')
+      assert.equal(warnings().length, before)
+      for (let job = 0; job < 2; job++) assert.equal(await deliver(dataOf(ticket), options), 'ran')
+      const messages = [...warnings().slice(before), await deliver(dataOf(ticket))]
+      assert.equal(messages.length, 2)
+      for (const message of messages) assert.ok(message.includes(`ticket in ${path}`), message)
+      assert.ok(!messages.join().includes(ticket))
+      for (const quorlock of [ticket, { ticket }])
+        assert.match(await deliver({ quorlock }, options), /invalid format.*resource: ticket/)
+    }
+  }
+})
+
+test('a job of classic Bull fails through its callback, or warns if Bull called a wrapper', async (t) => {
+  const warnings = captureWarnings(t, 'QUORLOCK_CLASSIC_BULL')
+  const bench = new Bench(t)
+  const { data } = await bench.publish(bench.mutex)
+  const job = { data, takeLock: () => undefined } as never
+  const errors: unknown[] = []
+  await lockedProcessor(bench.client, never)(job, errors.push.bind(errors) as never)
+  assert.match(errors.join(), /classic Bull.*client\.handle/)
+  assert.equal(await lockedProcessor(bench.client, resourceOf)(job), 'payment')
+  assert.equal(warnings().length, 1)
 })
 
 test('addLocked calls tryAcquire of a mutex whose methods are all stubs', async (t) => {
@@ -175,10 +341,28 @@ test('the stored ticket of a failing job is usable at each of its updates', asyn
   }
 })
 
-test("a delivery that read a retired ticket runs with the retry's ticket", async (t) => {
+test('a delivery with the previous ticket is requeued while the retry has the lock', async (t) => {
+  for (const kind of ['mutex', 'once'] as const) {
+    const bench = new Bench(t)
+    const job = await bench.publish(bench[kind], { attempts: 2 })
+    await bench.deliver(decline)
+    const retryTicket = await bench.ticketOf(job)
+    // The broker restarts from a snapshot that has the first ticket.
+    await job.updateData(job.data)
+    assert.ok((await bench.deliver(never)) instanceof DelayedError)
+    await (await bench.client.adopt(retryTicket))[Symbol.asyncDispose]()
+    assert.equal(await bench.deliver(resourceOf, { whenExpired: 'fail' }), 'payment')
+  }
+})
+
+test('a delivery whose ticket was spent runs with the newer ticket in the queue', async (t) => {
   const bench = new Bench(t)
-  const stale = await bench.publish(bench.mutex, { attempts: 2 })
-  await bench.deliver(decline)
+  const { id = '' } = await bench.publish(bench.mutex)
+  const stale = await bench.next()
+  // An older version spends the previous ticket when it passes the lock to a retry.
+  const ticket = await (await bench.client.adopt(await bench.ticketOf(stale))).detach()
+  const stored = (await bench.queue.getJob(id)) ?? assert.fail()
+  await stored.updateData({ quorlock: { ...stored.data.quorlock, ticket: ticket.encode() } })
   assert.equal(await lockedProcessor(bench.client, resourceOf)(stale), 'payment')
 })
 

@@ -204,14 +204,6 @@ test('the lock of a job that is taken out of its queue is given back', async (t)
     await away(line, job)
     await waitUntil(`the lock is free (${how})`, () => line.isFree(), 1_000)
   }
-  const line = new Line(t)
-  // Its second try has another ticket than it was published with.
-  line.do(() => Promise.reject(new Error('no')))
-  const { id } = await line.publish({ attempts: 2, backoff: 60_000 })
-  const job = await line.until(id, 'delayed')
-  assert.equal(await line.isFree(), false)
-  await job.remove()
-  await waitUntil('the lock is free', () => line.isFree(), 1_000)
 })
 
 test('giving back does not disturb who is at work, and a job that runs after all locks afresh', async (t) => {

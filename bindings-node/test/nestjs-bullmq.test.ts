@@ -10,6 +10,7 @@ import {
   Injectable,
   Module,
   Scope,
+  SetMetadata,
   type INestApplicationContext,
   type Provider,
   type Type,
@@ -23,6 +24,7 @@ import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
 import { later, memory, waitUntil } from './nodes.js'
+import { captureWarnings } from './process-warnings.js'
 
 interface Order {
   readonly amount: number
@@ -201,4 +203,22 @@ test('no job fails because a request takes all the time of a shutdown', async ()
   assert.deepEqual(await queue.getFailed(), [])
   assert.ok((await queue.getWaitingCount()) > 0, 'it was closed at work')
   await queue.close()
+})
+
+test('a LockedWorkerHost with the decorator of @nestjs/bull warns at startup', async (t) => {
+  const warnings = captureWarnings(t, 'QUORLOCK_CLASSIC_BULL')
+  const name = `classic-${++last}`
+
+  @SetMetadata('bull:module_queue', { name })
+  class Payments extends LockedWorkerHost<Order, void> {
+    protected work(): Promise<void> {
+      return Promise.resolve()
+    }
+  }
+
+  const app = await start(name, Payments)
+  await app.init()
+  await app.get<Queue>(getQueueToken(name)).waitUntilReady()
+  await app.close()
+  assert.match(warnings().join(), /client\.handle/)
 })

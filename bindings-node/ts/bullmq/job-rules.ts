@@ -6,24 +6,14 @@
  * selects a lock that the worker acquires itself. Releasing an adopted lock marks its ticket as spent, so that a second
  * delivery can detect that the work is complete.
  *
- * Invariant: the job's stored ticket is spent only if its work succeeded. A retry's ticket is therefore stored before
- * the previous ticket is retired.
+ * Invariant: the job's stored ticket is spent only if its work succeeded. A retry therefore does not spend the previous
+ * ticket. A delivery that still has that ticket is requeued while the retry holds the lock, and runs if the retry is lost.
  */
 
 import { Client } from '../client.js'
 import { runToCompletion } from '../deferred-results.js'
 import { describeSkippedJob, repeatsNameOf } from '../done-ids.js'
-import {
-  AlreadyDoneError,
-  ClientClosedError,
-  ConfigError,
-  InvalidArgumentError,
-  invalid,
-  LockContendedError,
-  LockTimeoutError,
-  NotHeldError,
-  QuorumUnavailableError,
-} from '../errors.js'
+import { AlreadyDoneError, ClientClosedError, InvalidArgumentError, invalid } from '../errors.js'
 import { hasUnawaitedFence } from '../fence.js'
 import type { Guard } from '../guard.js'
 import { hold, LATE_LOSS, type Lock } from '../lock.js'
@@ -44,11 +34,13 @@ import {
 import { isOnce, keyOf, type Key } from './key.js'
 import { limitFor, rejectPublishedPermit } from './limit.js'
 import { DEFAULT_QUEUE_WAIT_MS, lockFromData, withTicket, type JobLock } from './locked-data.js'
+import { warnOfMisplacedTicket } from './misplaced-ticket.js'
 import { isOlderCopy, publishGuard } from './older-copies.js'
 import type { Settings } from './processor-options.js'
 import type { QueuedJob } from './queued-job.js'
 import { releaseTicket } from './removed-jobs.js'
 import { lockIdOf } from './reservation.js'
+import { verdictOf } from './verdict.js'
 
 /** The tolerated difference between the clocks of the publisher and the worker. */
 const CLOCK_SKEW_MS = 1_000
@@ -81,6 +73,8 @@ export class JobRules<T, R> {
   /** Acquires the job's locks, runs `work`, and releases the locks or keeps the published lock for a retry. */
   async run(work: Work<R>): Promise<R | undefined> {
     const { queued, settings } = this
+    const acceptsPlainJobs = settings.key !== undefined || settings.whenUnlocked === 'run'
+    if (acceptsPlainJobs && queued.ownership === 'none') warnOfMisplacedTicket(queued.job)
     for (;;) {
       const hasLock = this.#hasLock()
       if (!hasLock && settings.whenUnlocked === 'run') {
@@ -117,15 +111,9 @@ export class JobRules<T, R> {
   /** Returns true, and warns, if another worker can take the job or the nodes will recover from `error`. */
   #requeuesAfter(error: unknown): boolean {
     const { client, queued } = this
-    if (!queued.canRequeue) return false
-    if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
-      warnOfRequeue(client, 'that need a newer version of Quorlock on the worker', error)
-      return true
-    }
-    const isClosed = error instanceof ClientClosedError
-    if (!isClosed && !isNodeFailure(error)) return false
-    if (!isClosed || !queued.isWorkerClosing)
-      warnOfRequeue(client, 'because their locks cannot be acquired', error)
+    if (!queued.canRequeue || verdictOf(error) !== 'unavailable') return false
+    if (!(error instanceof ClientClosedError && queued.isWorkerClosing))
+      warnOfRequeue(client, error as Error)
     return true
   }
 
@@ -260,7 +248,7 @@ export class JobRules<T, R> {
         (await (options.waitMs === 0 ? lock.tryAcquire(acquire) : lock.acquire(options))) ?? 'busy'
       )
     } catch (error) {
-      if (isBusy(error)) return 'busy'
+      if (verdictOf(error) === 'held') return 'busy'
       throw error
     }
   }
@@ -291,15 +279,15 @@ export class JobRules<T, R> {
     try {
       guard = await this.#adopt(ticket)
     } catch (error) {
-      if (isBusy(error)) return 'busy'
-      if (!(error instanceof NotHeldError)) throw error
-      if (error.ticketState === 'adopted') return 'busy'
-      if (error.ticketState !== 'spent') {
+      const verdict = verdictOf(error)
+      if (verdict === 'held') return 'busy'
+      if (verdict === 'expired') {
         const note = this.#shouldBeValid(ticket) ? `. Note that ${UNKNOWN_LOCK_ADVICE}` : ''
         // A retry would find the same expired ticket.
         throw queued.permanent(error, EXPIRED_ADVICE + note)
       }
-      // A stalled worker may have failed and retired this ticket after this delivery read the job.
+      if (verdict !== 'done') throw error
+      // An older version spends the previous ticket of a retry, possibly after this delivery read the job.
       if (await queued.loadNewerTicket()) return this.#tryPublishedLock(once)
       // Only another job can have spent a new job's ticket, unless its run-once lock is done.
       if (lock.queue === undefined && queued.isFirstDelivery && !ticket.isOnce)
@@ -352,7 +340,7 @@ export class JobRules<T, R> {
       try {
         return await adopt(false)
       } catch (error) {
-        if (!(error instanceof NotHeldError) || error.ticketState !== 'expired') throw error
+        if (verdictOf(error) !== 'expired') throw error
         queued.log(UNKNOWN_LOCK_ADVICE)
         warnOfUnknownLock(client)
       }
@@ -498,8 +486,7 @@ export class JobRules<T, R> {
     const spendsFirst = isOlderCopy(guard)
     try {
       if (spendsFirst) await queued.store(withTicket(lock, null))
-      const store = (ticket: Ticket): Promise<void> =>
-        queued.store(withTicket(lock, ticket.encode(), true))
+      const store = (ticket: Ticket): Promise<void> => queued.storeRetry(lock, ticket)
       await publishGuard(guard, { ttlMs }, store, 'publishRetry')
       return true
     } catch {
@@ -512,17 +499,4 @@ export class JobRules<T, R> {
     const waitMs = ttlMs ?? Ticket.decode(ticket ?? '').ttlMs - this.queued.publishedDelayMs
     return Math.max(Math.ceil(waitMs), DEFAULT_QUEUE_WAIT_MS)
   }
-}
-
-function isBusy(error: unknown): boolean {
-  return error instanceof LockContendedError || error instanceof LockTimeoutError
-}
-
-/**
- * Returns true if the nodes were unreachable or rejected the request. Rejected credentials and ACL permissions count as
- * temporary, so that a password rotation does not fail every job in the queue.
- */
-function isNodeFailure(error: unknown): error is QuorumUnavailableError | ConfigError {
-  if (error instanceof QuorumUnavailableError) return true
-  return error instanceof ConfigError && error.outcomes.length > 0
 }

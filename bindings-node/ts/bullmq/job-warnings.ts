@@ -1,6 +1,7 @@
 /** Words the warnings and the advice for jobs whose locks did not arrive as they were published. */
 
 import type { Client } from '../client.js'
+import { InvalidArgumentError } from '../errors.js'
 import { warnOnce } from '../warnings.js'
 import { warn } from './log.js'
 
@@ -29,7 +30,11 @@ export function warnOfExpiredTicket(queue: string): void {
   )
 }
 
-export function warnOfRequeue(client: Client, reason: string, error: Error): void {
+export function warnOfRequeue(client: Client, error: Error): void {
+  const reason =
+    error instanceof InvalidArgumentError
+      ? 'that need a newer version of Quorlock on the worker'
+      : 'because their locks cannot be acquired'
   warn(client, 'QUORLOCK_JOBS_PUT_OFF', `requeuing jobs ${reason}: ${error.message}`)
 }
 

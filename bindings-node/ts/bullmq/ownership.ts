@@ -11,6 +11,7 @@ import type { Job, JobsOptions } from 'bullmq'
 import { InvalidArgumentError } from '../errors.js'
 import { saveData } from './delivery.js'
 import { isLocked, type JobLock, type Locked } from './locked-data.js'
+import { findTicket, FORMAT_ADVICE } from './misplaced-ticket.js'
 
 /** Job options with the publication id. BullMQ stores unknown options, and copying `job.data` does not copy them. */
 interface MarkedOptions extends JobsOptions {
@@ -69,6 +70,7 @@ export function isFirstDelivery(job: Job): boolean {
 /** Returns the error for a job that needs a lock but has none. */
 export function missingLockError(job: Job): InvalidArgumentError {
   const field = 'job.data.quorlock'
+  const misplaced = findTicket(job.data)
   let reason =
     'is missing. Publish the job with addLocked(), or set whenUnlocked on the processor to accept jobs that were published without a lock'
   if (isCopied(job)) {
@@ -79,6 +81,10 @@ export function missingLockError(job: Job): InvalidArgumentError {
     reason =
       'is missing, although the job was published with a lock. If you call job.updateData(), ' +
       'keep the existing fields: "job.updateData({ ...job.data, paid: true })"'
+  } else if (isLocked(job.data)) {
+    reason = `has an invalid format. ${FORMAT_ADVICE}`
+  } else if (misplaced !== undefined) {
+    reason = `is missing, and the processor does not read the ticket in ${misplaced}. ${FORMAT_ADVICE}`
   }
   return new InvalidArgumentError(`${field}: ${reason}`, {
     code: 'QUORLOCK_INVALID_ARGUMENT',

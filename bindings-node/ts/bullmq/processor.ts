@@ -8,6 +8,7 @@ import type { Guard } from '../guard.js'
 import * as input from '../input.js'
 import { checkPeer } from '../peers.js'
 import { checkClient } from './arguments.js'
+import { classicBullError, isClassicJob, warnOfClassicBull } from './classic-bull.js'
 import { JobRules } from './job-rules.js'
 import { mayReadSignal } from './job-signal.js'
 import type { Locked } from './locked-data.js'
@@ -50,6 +51,8 @@ export type LockedProcessor<T, R> = (
  * })
  * const worker = new Worker('payments', processor, { connection })
  * ```
+ *
+ * The processor supports only BullMQ. For classic Bull (the package `bull`), use `client.handle()`.
  *
  * Before `work` runs:
  *
@@ -103,6 +106,13 @@ export function lockedProcessor<T extends object, R>(
   const needsSignal = mayReadSignal(work)
   // BullMQ passes `signal` only to a processor that declares three parameters.
   return async (job, token, signal) => {
+    const done: unknown = token
+    if (typeof done === 'function' && isClassicJob(job)) {
+      // Bull passes a callback to a function with several parameters, and ignores the returned promise.
+      Reflect.apply(done, undefined, [classicBullError()])
+      return undefined
+    }
+    if (isClassicJob(job)) warnOfClassicBull()
     // A wrapper or a subclass may pass on only the job.
     const queued = new QueuedJob(job, token ?? job.token, signal)
     const rules = new JobRules(client, queued, options, needsSignal)

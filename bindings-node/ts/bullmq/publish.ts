@@ -22,7 +22,7 @@ import type { Ticket } from '../ticket.js'
 import { checkMethods } from './arguments.js'
 import { isOnce } from './key.js'
 import { isOlderCopy, publishGuard } from './older-copies.js'
-import { trackPublished } from './removed-jobs.js'
+import { releaseTicket, trackPublished } from './removed-jobs.js'
 import { kindOf, DEFAULT_QUEUE_WAIT_MS, type Locked } from './locked-data.js'
 import { recordOwner, markedOptions } from './ownership.js'
 
@@ -74,7 +74,7 @@ export interface LockedQueue<T> {
  *
  * @returns the job, or `null` if nothing was published. That happens if the lock is held or done, or if BullMQ already
  *   has a job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their
- *   ids also prevent a new job from being added.
+ *   ids also prevent a new job from being added. A `deduplication` id with a `ttl` does so even after its job is removed.
  * @throws {LockTimeoutError | LockContendedError} if another publisher is still adding its job after `acquire.waitMs`
  * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
@@ -230,12 +230,16 @@ async function add<T extends object>(
     queueField === undefined ? options.job : markedOptions(options.job, publication)
   const job = await queue.add(name, { ...data, quorlock: lock }, jobOptions)
   if (mayBeIgnored(job)) {
-    // `add` also returns a job if it ignored a duplicate, so read the job back. A missing job has already finished.
-    const stored = await queue.getJob(job.id ?? '')
-    if (stored !== undefined && stored.data.quorlock?.publication !== publication)
-      throw new AlreadyQueuedError()
+    // `add` also returns a job if it ignored a duplicate, so read the job back. Classic Bull returns `null` for none.
+    const stored = (await queue.getJob(job.id ?? '')) ?? undefined
+    // A missing job has either finished or been ignored in favour of a removed job. Only a worker uses the ticket.
+    const isIgnored =
+      stored === undefined
+        ? isRealJob(job) && (await releaseTicket(guard.client, ticket))
+        : stored.data.quorlock?.publication !== publication
+    if (isIgnored) throw new AlreadyQueuedError()
   }
-  trackPublished(queue, job.id ?? '', guard.client, ticket)
+  trackPublished(queue, job.id ?? '', { client: guard.client, ticket, publication })
   if (queueField !== undefined) recordOwner(job)
   return job
 }
@@ -246,6 +250,11 @@ const ID_OPTIONS = ['jobId', 'deduplication', 'debounce']
 /** Reads the options from the added job, because the queue's defaults or a wrapper of the queue may have set an ID. */
 function mayBeIgnored({ opts }: Partial<Job>): boolean {
   return opts === undefined || ID_OPTIONS.some((name) => Reflect.get(opts, name) !== undefined)
+}
+
+/** Returns false for the job of a mock queue, whose `getJob` may never return a job. */
+function isRealJob(job: Partial<Job>): boolean {
+  return job.opts !== undefined && job.getState !== undefined
 }
 
 /** Returns the name of a real BullMQ queue. A wrapper may have a different name, or may not pass on unknown options. */

@@ -9,9 +9,10 @@ import { UnrecoverableError, type Job } from 'bullmq'
 
 import { LockContendedError } from '../errors.js'
 import type { Guard } from '../guard.js'
+import type { Ticket } from '../ticket.js'
 import { acquireForJob, canPark, park, type KeyLock } from './backlog.js'
 import { isRedelivered, saveData } from './delivery.js'
-import { isLocked, type JobLock, type Locked } from './locked-data.js'
+import { isLocked, withTicket, type JobLock, type Locked } from './locked-data.js'
 import { logToJob } from './log.js'
 import {
   isCopied,
@@ -30,7 +31,9 @@ import {
   redeliveryMsOf,
   retryBackoffMs,
   storedData,
+  workerOf,
 } from './retry.js'
+import { saveRetryTicket } from './retry-tickets.js'
 
 /** One delivery of a job, with the token and the signal that BullMQ passed to the processor. */
 export class QueuedJob<T, R> {
@@ -65,9 +68,17 @@ export class QueuedJob<T, R> {
     this.job.data = { ...this.job.data, quorlock: lock }
   }
 
-  /** Stores `lock` in the job's data. For a retry, this is how its ticket is sent. */
+  /** Stores `lock` in the job's data. */
   store(lock: JobLock): Promise<void> {
     return saveData(this.job, { ...this.job.data, quorlock: lock })
+  }
+
+  /** Sends the `ticket` of the job's retry. */
+  async storeRetry(lock: JobLock, ticket: Ticket): Promise<void> {
+    await Promise.all([
+      this.store(withTicket(lock, ticket.encode(), true)),
+      saveRetryTicket(workerOf(this.job), lock.publication, ticket),
+    ])
   }
 
   /** Puts `lock` back if the work has replaced the job's data. Returns false if the new data cannot contain a lock. */

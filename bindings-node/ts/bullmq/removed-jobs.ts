@@ -8,11 +8,13 @@
 import type { Job, QueueEvents } from 'bullmq'
 
 import type { Client } from '../client.js'
-import { LockContendedError, LockTimeoutError, NotHeldError } from '../errors.js'
 import type { Ticket } from '../ticket.js'
 import { checkMethods, checkClient } from './arguments.js'
 import { isLocked, type JobLock } from './locked-data.js'
 import { isCopied } from './ownership.js'
+import { workerOf } from './retry.js'
+import { loadRetryTicket } from './retry-tickets.js'
+import { verdictOf } from './verdict.js'
 
 /**
  * Releases the lock of a published job that will not run. Call it from any process, for example before you drain a
@@ -34,8 +36,12 @@ import { isCopied } from './ownership.js'
 export async function giveBack(client: Client, job: { readonly data: unknown }): Promise<boolean> {
   checkClient(client)
   if (!isLocked(job.data) || isCopied(job)) return false
-  const ticket = (job.data.quorlock as Partial<JobLock> | null)?.ticket ?? null
-  return ticket !== null && releaseTicket(client, ticket)
+  const { ticket = null, publication, failed } = (job.data.quorlock as JobLock | null) ?? {}
+  const retry = await loadRetryTicket(workerOf(job as Job), publication)
+  if (retry !== null && (await releaseTicket(client, retry))) return true
+  // A first ticket that a retry has replaced could take the lock from a newer job of the same run-once name.
+  const isReplaced = retry !== null && failed !== true
+  return ticket !== null && !isReplaced && releaseTicket(client, ticket)
 }
 
 /**
@@ -47,8 +53,7 @@ export async function releaseTicket(client: Client, ticket: Ticket | string): Pr
     await guard[Symbol.asyncDispose]()
     return true
   } catch (error) {
-    const isTaken = error instanceof LockContendedError || error instanceof LockTimeoutError
-    if (isTaken || error instanceof NotHeldError) return false
+    if (['done', 'held', 'expired'].includes(verdictOf(error))) return false
     throw error
   }
 }
@@ -61,35 +66,57 @@ interface QueueEmitter {
 /** A job that this process published. */
 interface Publication {
   readonly client: Client
-  readonly ticket: string
-  /** When the ticket expires, in milliseconds since the epoch. */
-  readonly expiresAt: number
+  readonly ticket: Ticket
+  /** The value of `job.data.quorlock.publication`. */
+  readonly publication: string
 }
 
 /** The maximum number of jobs tracked per queue. Removal is rare, so older jobs are left to expire. */
 const PUBLICATIONS_MAX = 10_000
 
-/** The jobs that this process published to one queue and that may still hold their locks, oldest first. */
+/** The latest jobs that this process published to one queue, oldest first. A retry can outlast the first ticket. */
 class Publications {
-  readonly #jobs = new Map<string, Publication>()
+  readonly #jobs = new Map<string, Publication & { readonly expiresAt: number }>()
+  /** The ID of the newest job of each run-once name. */
+  readonly #newest = new Map<string, string>()
 
-  add(id: string, client: Client, ticket: Ticket): void {
-    const now = Date.now()
-    for (const [oldestId, { expiresAt }] of this.#jobs) {
-      if (expiresAt > now && this.#jobs.size < PUBLICATIONS_MAX) break
-      this.#jobs.delete(oldestId)
-    }
-    this.#jobs.set(id, { client, ticket: ticket.encode(), expiresAt: now + ticket.ttlMs })
+  constructor(private readonly queue: object) {}
+
+  add(id: string, job: Publication): void {
+    const { ttlMs, isOnce, resource } = job.ticket
+    this.#delete(id)
+    this.#jobs.set(id, { ...job, expiresAt: Date.now() + ttlMs })
+    if (isOnce) this.#newest.set(resource, id)
+    if (this.#jobs.size <= PUBLICATIONS_MAX) return
+    const [oldest = id] = this.#jobs.keys()
+    this.#delete(oldest)
   }
 
-  /** Releases the lock of a removed job. Prefers the ticket in `data`, because a failed attempt replaces the ticket. */
-  readonly onRemoved = (id: string | undefined, data?: unknown): void => {
-    const publication = this.#jobs.get(id ?? '')
-    if (id === undefined || publication === undefined) return
+  /** Releases the lock of a removed job. If that fails, the lock expires with its ticket. */
+  readonly onRemoved = (id = '', data?: unknown): void => {
+    this.#release(id, data).catch(() => undefined)
+  }
+
+  async #release(id: string, data: unknown): Promise<void> {
+    const job = this.#jobs.get(id)
+    if (job === undefined) return
+    const { client, ticket: first, publication, expiresAt } = job
+    // An outdated first ticket could take the lock from a newer job of the same run-once name.
+    const isOutdated =
+      Date.now() >= expiresAt || (first.isOnce && this.#newest.get(first.resource) !== id)
+    this.#delete(id)
+    const ticket = isLocked(data) ? data.quorlock.ticket : first.encode()
+    const isUsable = ticket !== null && !(isOutdated && ticket === first.encode())
+    // Start without awaiting the queue, because the caller may close the client right after the removal.
+    if (isUsable && (await releaseTicket(client, ticket))) return
+    const retry = await loadRetryTicket(this.queue, publication)
+    if (retry !== null) await releaseTicket(client, retry)
+  }
+
+  #delete(id: string): void {
+    const resource = this.#jobs.get(id)?.ticket.resource ?? ''
+    if (this.#newest.get(resource) === id) this.#newest.delete(resource)
     this.#jobs.delete(id)
-    const ticket = isLocked(data) ? data.quorlock.ticket : publication.ticket
-    // If the release fails, the lock expires with its ticket.
-    if (ticket !== null) releaseTicket(publication.client, ticket).catch(() => undefined)
   }
 }
 
@@ -101,7 +128,7 @@ const published = new WeakMap<object, Publications>()
 function publicationsOf(queue: object): Publications {
   const existing = published.get(queue)
   if (existing !== undefined) return existing
-  const created = new Publications()
+  const created = new Publications(queue)
   published.set(queue, created)
   if ('on' in queue) {
     const { onRemoved } = created
@@ -118,8 +145,8 @@ function publicationsOf(queue: object): Publications {
 }
 
 /** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
-export function trackPublished(queue: object, id: string, client: Client, ticket: Ticket): void {
-  publicationsOf(queue).add(id, client, ticket)
+export function trackPublished(queue: object, id: string, job: Publication): void {
+  publicationsOf(queue).add(id, job)
 }
 
 /**
@@ -136,7 +163,7 @@ export function giveBackRemoved(queue: object, events: QueueEvents): void {
   checkMethods('queue', queue, ['add'], 'a BullMQ Queue')
   checkMethods('events', events, ['on'], 'a BullMQ QueueEvents')
   const { onRemoved } = publicationsOf(queue)
-  events.on('removed', ({ jobId }) => {
-    onRemoved(jobId)
+  events.on('removed', ({ jobId, prev }) => {
+    if (!FINISHED_STATES.has(prev)) onRemoved(jobId)
   })
 }

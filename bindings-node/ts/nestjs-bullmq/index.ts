@@ -10,6 +10,7 @@ import { Optional, type OnModuleDestroy } from '@nestjs/common'
 import type { Job, Worker } from 'bullmq'
 
 import { checkClient } from '../bullmq/arguments.js'
+import { warnOfClassicBull } from '../bullmq/classic-bull.js'
 import type { AnyProcessorOptions, UnlockedProcessorOptions } from '../bullmq/processor-options.js'
 import { lockedProcessor, type LockedProcessor, type LockedWork } from '../bullmq/processor.js'
 import type { Locked } from '../bullmq/locked-data.js'
@@ -28,6 +29,9 @@ checkPeer('@nestjs/bullmq')
 
 /** The property into which Nest injects the unnamed client. It is used if the constructor received no client. */
 const INJECTED = Symbol('quorlock.host')
+
+/** The metadata that `@Processor()` from `@nestjs/bull` sets. That package never calls `process`. */
+const CLASSIC_PROCESSOR = 'bull:module_queue'
 
 /**
  * The base class of a `@Processor()` whose jobs carry locks. It takes over each job's lock, renews it while
@@ -111,6 +115,7 @@ export abstract class LockedWorkerHost<T extends object, R>
 
   /** @internal Builds the processor early, so that a missing client fails the startup instead of every job. */
   onModuleInit(): void {
+    if (Reflect.hasMetadata(CLASSIC_PROCESSOR, this.constructor)) warnOfClassicBull()
     this.#processor()
   }
 

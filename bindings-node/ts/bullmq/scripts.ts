@@ -1,0 +1,43 @@
+/** Runs Lua scripts on the Redis connection of a BullMQ queue or worker. */
+
+/** A script, and the name under which it is defined on a connection. */
+export interface Script {
+  readonly name: `quorlock${string}`
+  readonly lua: string
+}
+
+/** A Redis client. Older versions of BullMQ expose ioredis, which has no `runCommand`. */
+interface Connection {
+  defineCommand(name: string, definition: { numberOfKeys: number; lua: string }): void
+  runCommand?(name: string, args: string[]): Promise<unknown>
+  [name: Script['name']]: ((args: string[]) => Promise<unknown>) | undefined
+}
+
+interface QueueInternals {
+  readonly client?: Promise<Connection>
+  getBackend?(): { readonly client?: Promise<Connection> }
+  toKey(name: string): string
+}
+
+const defined = new WeakMap<Connection, Set<Script>>()
+
+/**
+ * Runs `script`, and returns its reply. `keys` get the queue's prefix. Returns `undefined` if `owner` has no Redis
+ * connection, as with a mock or in a sandboxed processor.
+ */
+export async function runScript(
+  owner: object | undefined,
+  script: Script,
+  keys: readonly string[],
+  args: readonly (string | number)[] = [],
+): Promise<unknown> {
+  const queue = owner as QueueInternals | undefined
+  const connection = await (queue?.getBackend?.() ?? queue)?.client
+  if (queue === undefined || connection === undefined) return undefined
+  const scripts = defined.get(connection) ?? new Set()
+  if (!scripts.has(script))
+    connection.defineCommand(script.name, { numberOfKeys: keys.length, lua: script.lua })
+  defined.set(connection, scripts.add(script))
+  const all = [...keys.map((key) => queue.toKey(key)), ...args.map(String)]
+  return connection.runCommand?.(script.name, all) ?? connection[script.name]?.(all)
+}
