@@ -1,0 +1,94 @@
+"""Runs the programs of `mixed-languages.md` against the BullMQ and Celery adapters."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+from typing import TYPE_CHECKING
+
+import pytest
+from pages import ROOT, blocks
+from polling import wait_until
+from quorlock import Client
+from servers import Servers
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+PAGE = "docs/guides/mixed-languages.md"
+BULLMQ_SETUP = """
+import { Queue, Worker } from 'bullmq'
+import { Client } from 'quorlock'
+import { addLocked, lockedProcessor } from 'quorlock/bullmq'
+const client = new Client('redis://127.0.0.1:6379')
+const connection = { host: '127.0.0.1', port: 6379 }
+"""
+#: The adapters' side of each queue. The page has the other side.
+ADAPTERS = {
+    "add-locked.mjs": BULLMQ_SETUP
+    + """
+const queue = new Queue('payments', { connection })
+await addLocked(queue, client.once('invoice:42', 60_000), 'charge', { invoice: 42 })
+await Promise.all([queue.close(), client.close()])
+""",
+    "locked-processor.mjs": BULLMQ_SETUP
+    + """
+const charge = async (job) => console.log(`charging invoice ${job.data.invoice}`)
+new Worker('payments', lockedProcessor(client, charge), { connection })
+""",
+    "lock_and_apply.py": """
+from tasks import charge, client
+charge.lock_and_apply(client.once("invoice:42", retention=60), args=(42,))
+""",
+    "celery_worker.py": """
+from tasks import app
+app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"])
+""",
+}
+
+
+def write_programs(directory: Path, port: int) -> None:
+    named = [*blocks(PAGE, "js"), blocks("docs/guides/celery.md")[0]]
+    programs = {block.code.split()[1]: block.code for block in named}
+    for name, code in {**programs, **ADAPTERS}.items():
+        (directory / name).write_text(code.replace("6379", str(port)))
+    (directory / "node_modules").symlink_to(ROOT / "node_modules")
+
+
+@contextlib.contextmanager
+def running(program: Path, log: Path) -> Iterator[subprocess.Popen[bytes]]:
+    command = [sys.executable, "-u"] if program.suffix == ".py" else ["node"]
+    with (
+        log.open("ab") as output,
+        subprocess.Popen(
+            [*command, program.name], cwd=program.parent, stdout=output, stderr=output
+        ) as process,
+    ):
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.mark.long("starts two programs for each case")
+@pytest.mark.parametrize(
+    ("publisher", "worker"),
+    [
+        ("bullmq-publisher.mjs", "locked-processor.mjs"),
+        ("add-locked.mjs", "bullmq-worker.mjs"),
+        ("celery-publisher.mjs", "celery_worker.py"),
+        ("lock_and_apply.py", "celery-worker.mjs"),
+    ],
+)
+def test_job_runs_and_is_recorded(publisher: str, worker: str, tmp_path: Path) -> None:
+    log = tmp_path / "output.log"
+    with Servers(1) as servers, Client(servers.urls) as client:
+        write_programs(tmp_path, servers.servers[0].port)
+        with running(tmp_path / publisher, log) as process:
+            assert process.wait(60) == 0, log.read_text()
+        with running(tmp_path / worker, log):
+            is_done = client.once("invoice:42", retention=60).is_done
+            wait_until(f"the job is done (see {log})", is_done, within=60)
+    assert log.read_text().count("charging invoice 42") == 1, log.read_text()
