@@ -484,7 +484,7 @@ export class Guard {
    * {@link Lock.publish}. This guard is no longer valid once `send` is called. If `send` throws, the lock is released.
    *
    * A worker can use this to retry its job, or to pass the lock to a following job. Its previous ticket stays usable
-   * until `send` has finished.
+   * until `send` has finished. For a run-once lock, that ticket can still run the job if the retry is lost.
    *
    * Other publishers cannot detect that this guard is about to publish. They get `null` even if `send` fails later, so
    * prefer {@link Lock.publish} for a new job.

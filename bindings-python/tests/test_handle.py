@@ -136,7 +136,10 @@ def test_only_the_asyncio_client_runs_async_work(
 def test_the_call_waits_for_background_work(handle: Any, ticket: str, is_kept: bool) -> None:
     def work(guard: Guard, future: Future[None], finish: Callable[[], None]) -> object:
         threading.Timer(0.02, finish).start()
-        return guard.keep_until(future) if is_kept else {"upload": future}
+        if not is_kept:
+            return {"upload": future}
+        guard.keep_until(future)
+        return None
 
     failing: Future[None] = Future()
     with pytest.raises(RuntimeError if is_kept else OSError):
@@ -214,7 +217,7 @@ def test_publish_rejects_a_send_that_has_not_run(
         asyncio.run(async_client.once("job", 60).publish(function))
     (row,) = client.publish_many([(once, 1)], lambda ticket, _: function(ticket))
     assert row.status == "failed"
-    assert once.publish(lambda _: [MagicMock(), zip([1], [2], strict=True), Future[None]()])
+    assert once.publish(lambda _: [MagicMock(), coroutine, zip([1], [2], strict=True), Future[None]()])
 
 
 def test_publish_awaits_a_coroutine_that_send_returns(async_client: AsyncClient) -> None:

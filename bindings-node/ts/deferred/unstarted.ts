@@ -8,7 +8,7 @@ import { has, tagOf } from './progress.js'
 /** How many levels of nested arrays are inspected. */
 export const DEPTH_MAX = 3
 
-type Kind = 'a function' | 'a generator' | 'an iterator' | 'an Observable'
+type Kind = 'a generator' | 'an iterator' | 'an Observable'
 
 interface Observer {
   next(value: unknown): void
@@ -40,6 +40,9 @@ export function isLazyObservable(value: object): boolean {
  * @throws {InvalidArgumentError} naming `field`, if `result` has other code that has not run, such as a generator
  */
 export async function runUnstarted<T>(field: string, result: T, advice: string): Promise<T> {
+  // A function inside an array can be the data of a job that was sent.
+  if (types.isAsyncFunction(result) || types.isGeneratorFunction(result))
+    throw invalid(field, `returned a function that has not run, ${advice}`)
   const observables = new Set<Observable>()
   for (const part of partsOf(result, DEPTH_MAX)) {
     const kind = unstartedKind(part)
@@ -65,7 +68,6 @@ function partsOf(value: unknown, depth: number): object[] {
 }
 
 function unstartedKind(part: object): Kind | undefined {
-  if (types.isAsyncFunction(part) || types.isGeneratorFunction(part)) return 'a function'
   try {
     const tag = tagOf(part)
     if (tag.endsWith('Generator') && has(part, 'throw')) return 'a generator'

@@ -255,7 +255,8 @@ class Guard(Holding):
 
         The guard no longer holds the lock once `send` is called. If `send` raises, the lock is
         released. A worker can use this to retry its job, or to pass the lock to a following job. Its
-        previous ticket stays usable until `send` has returned.
+        previous ticket stays usable until `send` has returned. For a run-once lock, that ticket can
+        still run the job if the retry is lost.
 
         Prefer `Lock.publish` for a new job. While this method sends, another publisher sees an
         ordinary holder and reports a duplicate, even if `send` then fails.

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import inspect
 import time
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from quorlock._arguments._mistakes import warn_of_milliseconds
 from quorlock._completion._done_ids import log_skipped
@@ -143,9 +143,10 @@ def _pauses_until_finished(
 
 
 def _has_failed(part: Any, guard: Holding) -> bool:
-    if _running.is_future(type(part)):
+    kind: type[object] = type(cast("object", part))
+    if _running.is_future(kind):
         return bool(part.done()) and (_running.has_failed(part) or _error_of(part) is not None)
-    poll = _running.poll_of(type(part))
+    poll = _running.poll_of(kind)
     if poll is None or (guard._baseline is not None and guard._baseline.includes(part)):
         return False
     return _running.poll_safely(poll, part) is False
@@ -153,7 +154,7 @@ def _has_failed(part: Any, guard: Holding) -> bool:
 
 def _error_of(part: Any) -> BaseException | None:
     """Returns the exception of `part` if it is a future that has failed."""
-    if not _running.is_future(type(part)) or not hasattr(part, "cancelled") or part.cancelled():
+    if not (hasattr(part, "cancelled") and hasattr(part, "exception")) or part.cancelled():
         return None
     error: BaseException | None = part.exception()
     return error

@@ -123,7 +123,7 @@ def _items_of(container: Any) -> tuple[Any, list[object]]:
     # The methods of the built-in type are used, because a subclass may load its items lazily.
     base = next(base for base in _CONTAINERS if _is(container, base))
     items: list[object] = list(base.__iter__(container))
-    if base in (dict,):
+    if _is(container, dict):
         items += base.values(container)
     return base, items
 

@@ -6,7 +6,7 @@ import contextlib
 import functools
 import inspect
 from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType
-from typing import Any
+from typing import Any, cast
 
 from quorlock._results._deferred_results import parts_of
 from quorlock._results._iterators import LAZY, WRAPPERS, reads_lazy_source
@@ -14,40 +14,48 @@ from quorlock.errors import invalid
 
 __all__: list[str] = []
 
-_DEFERRING = (AsyncGeneratorType, functools.partial, contextlib._GeneratorContextManagerBase)
+_DEFERRING = (*LAZY, AsyncGeneratorType, contextlib._GeneratorContextManagerBase)
 
 
 async def awaited(result: Any) -> Any:
     """Awaits `result` if it is awaitable, and then any coroutine that it returns without awaiting."""
-    if inspect.isawaitable(result):
+    must_await = inspect.isawaitable(result)
+    while must_await:
         result = await result
-    while type(result) is CoroutineType and _is_unstarted(result):
-        result = await result
+        must_await = _is_new_coroutine(result)
     return result
 
 
 def reject_unstarted(field: str, result: object, advice: str) -> None:
     """Raises `InvalidArgumentError` if the function `field` has returned code that has not run."""
-    unstarted = [part for part in parts_of(result) if _is_unstarted(part)]
-    for part in unstarted:
-        if type(part) is CoroutineType:
-            part.close()
+    # A function inside a container can be the data of a job that was sent.
+    unstarted = [result] if _is_deferred_call(result) else list(filter(_is_unstarted, parts_of(result)))
+    for coroutine in filter(_is_new_coroutine, unstarted):
+        cast("Any", coroutine).close()
     if unstarted:
         kind = type(unstarted[0]).__name__
         raise invalid(field, f"returned an object of type {kind} that has not run, {advice}")
 
 
-def _is_unstarted(part: Any) -> bool:
+def _is_deferred_call(value: object) -> bool:
+    if type(value) is FunctionType:
+        return inspect.iscoroutinefunction(value) or inspect.isgeneratorfunction(value)
+    return type(value) is functools.partial
+
+
+def _is_new_coroutine(value: object) -> bool:
+    is_coroutine = type(value) is CoroutineType
+    return is_coroutine and inspect.getcoroutinestate(cast("Any", value)) == inspect.CORO_CREATED
+
+
+def _is_unstarted(part: object) -> bool:
     # `isinstance` would evaluate lazy proxies and accept mocks.
     kind = type(part)
-    if kind is CoroutineType:
-        return inspect.getcoroutinestate(part) == inspect.CORO_CREATED
+    # An Observable of ReactiveX runs when it is subscribed to, unless it is a Subject.
+    if hasattr(kind, "_subscribe_core"):
+        return not hasattr(kind, "on_next")
     if kind is GeneratorType:
-        return inspect.getgeneratorstate(part) == inspect.GEN_CREATED
-    if kind is FunctionType:
-        return inspect.iscoroutinefunction(part) or inspect.isgeneratorfunction(part)
+        return inspect.getgeneratorstate(cast("Any", part)) == inspect.GEN_CREATED
     if issubclass(kind, WRAPPERS):
         return reads_lazy_source(part)
-    # An Observable of ReactiveX runs when it is subscribed to, unless it is a Subject.
-    is_observable = hasattr(kind, "_subscribe_core") and not hasattr(kind, "on_next")
-    return is_observable or issubclass(kind, (*LAZY, *_DEFERRING))
+    return issubclass(kind, _DEFERRING) or _is_new_coroutine(part)

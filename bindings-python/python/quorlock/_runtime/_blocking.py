@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quorlock._runtime._process import Inbox
     from quorlock._runtime._stopping import Stop
 
-__all__: list[str] = []
+__all__ = ["_Blocking"]
 
 
 class _Blocking(_Closable):
