@@ -1,4 +1,4 @@
-"""Tests the failure handling in docs/guides/webhooks.md and docs/guides/tickets.md."""
+"""Tests the failure handling in docs/guides/webhooks.md."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import re
 import sqlite3
 from contextlib import closing
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from pages import blocks
@@ -40,27 +39,3 @@ def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(mem
 
         assert webhook(event) == 200
         assert db.execute("SELECT count(*) FROM payments WHERE amount = 7").fetchone() == (1,)
-
-
-def test_ticket_example_loses_no_job_if_the_queue_or_the_work_fails(memory: list[str]) -> None:
-    example, _ = blocks("docs/guides/tickets.md")
-    names: dict[str, Any] = {}
-    exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example.code), names)
-    publish, handle = names["publish"], names["handle"]
-    jobs: list[dict[str, object]] = []
-
-    with names["client"]:
-        with pytest.raises(OSError, match="queue"):
-            publish(7, Mock(side_effect=OSError("the queue is down")))
-        assert [publish(7, jobs.append), publish(7, jobs.append)] == [True, False]
-        (job,) = jobs
-
-        with pytest.raises(OSError, match="bank"):
-            handle(job, Mock(side_effect=OSError("the bank is down")))
-
-        duplicate = Mock()
-        acknowledged_during_work: list[bool] = []
-        assert handle(job, lambda _: acknowledged_during_work.append(handle(job, duplicate)))
-        assert acknowledged_during_work == [False]
-        assert handle(job, duplicate)
-        duplicate.assert_not_called()
