@@ -355,6 +355,20 @@ test('a delivery with the previous ticket is requeued while the retry has the lo
   }
 })
 
+test('a job whose requeue is rejected is left to the stalled check, and does not fail', async (t) => {
+  const warnings = captureWarnings(t, 'QUORLOCK_JOBS_PUT_OFF')
+  for (const busyMs of [1, undefined]) {
+    const bench = new Bench(t)
+    await (await bench.mutex.acquire()).detach()
+    await bench.queue.add('pay', {} as Data)
+    const job = await bench.next()
+    t.mock.method(job, 'moveToDelayed', () => Promise.reject(new Error('OOM')))
+    const processor = lockedProcessor(bench.client, never, { key: () => 'payment', busyMs })
+    await assert.rejects(processor(job), DelayedError)
+  }
+  assert.match(warnings().join(), /stalled check.*OOM/)
+})
+
 test('a delivery whose ticket was spent runs with the newer ticket in the queue', async (t) => {
   const bench = new Bench(t)
   const { id = '' } = await bench.publish(bench.mutex)

@@ -160,7 +160,7 @@ export async function acquireForJob(
   return guard ?? (countsStarts(job) ? waitFor(key, WAIT_IN_WORKER_MS, signal) : null)
 }
 
-/** Parks the job and throws `DelayedError`. Returns without parking if the worker cannot track another job. */
+/** Parks the job and throws `DelayedError`. Returns if the worker cannot track another job, or the move fails. */
 export async function park(job: Job, token: string | undefined, key: KeyLock): Promise<void> {
   const owner = backlogsOf(job)
   const all = owner.byLockId
@@ -174,7 +174,11 @@ export async function park(job: Job, token: string | undefined, key: KeyLock): P
   const delayMs = FALLBACK_MIN_MS + FALLBACK_PER_JOB_MS * (all.get(key.id)?.size ?? 0) + ageMs
   const fallbackAt = Date.now() + Math.min(delayMs, FALLBACK_MAX_MS)
   const delays = [job.delay || 0, fallbackAt - Date.now()]
-  await job.moveToDelayed(fallbackAt, token)
+  try {
+    await job.moveToDelayed(fallbackAt, token)
+  } catch {
+    return
+  }
   if (isClosing(job)) {
     await job.promote().catch(() => undefined)
   } else {

@@ -2,6 +2,8 @@
 
 import { DelayedError, type Job } from 'bullmq'
 
+import { warn } from './log.js'
+
 const FIRST_DELAY_MS = 50
 const MAX_DELAY_MS = 1_000
 
@@ -25,12 +27,22 @@ export function canRequeue(job: Partial<Job>): boolean {
   return job.moveToDelayed !== undefined
 }
 
-/** Moves the job to the delayed set and ends this delivery without consuming an attempt. */
+/**
+ * Moves the job to the delayed set and ends this delivery without consuming an attempt. If the broker rejects the move
+ * twice, the job stays active, and BullMQ's stalled check requeues it. Any other error would fail the job.
+ */
 export async function requeue(
   job: Job,
   token: string | undefined,
   delayMs: number,
 ): Promise<never> {
-  await job.moveToDelayed(Date.now() + delayMs, token)
+  const move = async (): Promise<void> => job.moveToDelayed(Date.now() + delayMs, token)
+  try {
+    await move().catch(move)
+  } catch (error) {
+    const problem = `could not requeue a job of the queue ${JSON.stringify(job.queueName)}`
+    const message = `${problem}, so the job waits for BullMQ's stalled check: ${String(error)}`
+    warn(requeue, 'QUORLOCK_JOBS_PUT_OFF', message)
+  }
   throw new DelayedError()
 }
