@@ -4,7 +4,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test, type TestContext } from 'node:test'
 
-import { DelayedError, Queue, Worker, type Job } from 'bullmq'
+import { DelayedError, FlowProducer, Queue, Worker, type Job } from 'bullmq'
+import { Redis } from 'ioredis'
 import { Client, Ticket, type Guard, type Once } from 'quorlock'
 import {
   addLocked,
@@ -19,7 +20,8 @@ import { memory, waitUntil } from './nodes.js'
 
 interface Step {
   readonly then?: string
-  readonly broker?: 'down'
+  readonly broker?: 'down' | 'rejects requeue'
+  readonly follow_up?: boolean
   readonly attempts?: number
   readonly ticket_ttl_ms?: number
   readonly ticket_ttl_max_ms?: number
@@ -54,13 +56,18 @@ const BROKER_DOWN = new Error('the broker is down')
 const DECLINED = new Error('declined')
 
 let broker: Server
+let redis: Redis
 let last = 0
 
 before(async () => {
   ;[broker] = await startServers(1)
+  redis = new Redis({ host: '127.0.0.1', port: broker.port })
 })
 
-after(() => broker.stop())
+after(async () => {
+  redis.disconnect()
+  await broker.stop()
+})
 
 /** Plays the steps of one row. Each public method is named after a step. */
 class Player {
@@ -68,6 +75,7 @@ class Player {
   readonly #connection = { host: '127.0.0.1', port: broker.port }
   readonly #queue = new Queue<Data>(`table-${++last}`, { connection: this.#connection })
   readonly #worker = new Worker<Data>(this.#queue.name, undefined, { connection: this.#connection })
+  readonly #receipts = new Queue(`${this.#queue.name}-receipts`, { connection: this.#connection })
   readonly #other = new Client(this.#nodes)
   readonly #guards = new Map<string, Guard>()
   readonly #warnings: string[] = []
@@ -76,6 +84,8 @@ class Player {
   #client!: Client
   /** The job that was published or delivered last. */
   #job: Job<Data> | undefined
+  /** The keys of both queues before the last delivery. */
+  #before: [key: string, value: Buffer][] = []
 
   constructor(t: TestContext, settings: Row['worker'] = {}) {
     this.#t = t
@@ -86,16 +96,21 @@ class Player {
     })
     t.after(() =>
       Promise.all(
-        [this.#worker, this.#queue, this.#other, this.#client].map((each) => each.close()),
+        [this.#worker, this.#queue, this.#receipts, this.#other, this.#client].map((each) =>
+          each.close(),
+        ),
       ),
     )
   }
 
-  async publish(
-    kind: string,
-    { attempts = 1, ticket_ttl_ms: ttlMs, ticket_ttl_max_ms: ticketTtlMaxMs, broker, then }: Step,
-  ): Promise<void> {
-    const job = { attempts, backoff: 60_000 }
+  async publish(kind: string, step: Step): Promise<void> {
+    const { ticket_ttl_ms: ttlMs, ticket_ttl_max_ms: ticketTtlMaxMs, broker, then } = step
+    const receipt = step.follow_up === true ? await this.#waitingReceipt() : undefined
+    const job = {
+      attempts: step.attempts ?? 1,
+      backoff: 60_000,
+      ...(receipt && { parent: receipt.parent }),
+    }
     const client = new Client(this.#nodes, { ticketTtlMaxMs })
     this.#t.after(() => client.close())
     const lock = kind === 'once' ? client.once(LOCK, RETENTION_MS) : client.mutex(LOCK)
@@ -107,6 +122,7 @@ class Player {
         ? this.#queue.add('pay', {} as Data, job)
         : addLocked(this.#queue, lock, 'pay', {}, { job, ttlMs, acquire }))
       this.#job = added ?? this.#job
+      await receipt?.placeholder.removeChildDependency()
       assert.equal(added === null ? 'duplicate' : 'queued', then)
     } catch (error) {
       if (error !== BROKER_DOWN || then !== 'error') throw error
@@ -126,7 +142,10 @@ class Player {
       return null
     }
     await this.#queue.promoteJobs()
+    await this.#dump()
     const job = (this.#job = await this.#worker.getNextJob('token'))
+    if (step.broker === 'rejects requeue')
+      this.#t.mock.method(job, 'moveToDelayed', () => Promise.reject(BROKER_DOWN), { times: 1 })
     try {
       await lockedProcessor(this.#client, work, this.#options())(job)
       await job.moveToCompleted(null, 'token', false)
@@ -147,6 +166,35 @@ class Player {
     const state = await this.#job?.getState()
     if (state === 'completed' || state === 'failed') await this.#job?.retry(state)
     await this.deliver(action, step)
+  }
+
+  async die(): Promise<void> {
+    await this.#queue.promoteJobs()
+    const job = await this.#worker.getNextJob('token')
+    const moveToDelayed = job.moveToDelayed.bind(job)
+    job.moveToDelayed = async (...args) => {
+      await this.#dump()
+      return moveToDelayed(...args)
+    }
+    const processor = lockedProcessor(this.#client, () => assert.fail(), this.#options())
+    await assert.rejects(processor(job), DelayedError)
+    await this.forget()
+    // This is what the check for stalled jobs does.
+    await job.moveToWait('token')
+  }
+
+  async forget(): Promise<void> {
+    await redis.del(await this.#keys())
+    for (const [key, value] of this.#before) await redis.restore(key, 0, value)
+  }
+
+  async remove(): Promise<void> {
+    assert.equal(await this.#queue.remove(this.#job?.id ?? ''), 1)
+    await this.expire(LOCK)
+  }
+
+  async follow_ups(count: number): Promise<void> {
+    assert.equal(await this.#receipts.getWaitingCount(), count)
   }
 
   async hold(name: string): Promise<void> {
@@ -193,6 +241,28 @@ class Player {
 
   warnings(kinds: string[]): void {
     assert.deepEqual(this.#warnings, kinds)
+  }
+
+  /** Adds a parent job. Its only child is a placeholder, because a flow needs a child. */
+  async #waitingReceipt(): Promise<{ parent: { id: string; queue: string }; placeholder: Job }> {
+    const flows = new FlowProducer({ connection: this.#connection })
+    this.#t.after(() => flows.close())
+    const { job, children } = await flows.add({
+      name: 'receipt',
+      queueName: this.#receipts.name,
+      children: [{ name: 'placeholder', queueName: 'placeholders' }],
+    })
+    const parent = { id: job.id ?? '', queue: job.queueQualifiedName }
+    return { parent, placeholder: children?.[0]?.job ?? assert.fail() }
+  }
+
+  #keys(): Promise<string[]> {
+    return redis.keys(`bull:${this.#queue.name}[-:]*`)
+  }
+
+  async #dump(): Promise<void> {
+    const keys = await this.#keys()
+    this.#before = await Promise.all(keys.map(async (key) => [key, await redis.dumpBuffer(key)]))
   }
 
   #options(): LockedProcessorOptions<number, string | Once> {

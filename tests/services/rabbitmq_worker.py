@@ -25,7 +25,6 @@ app.conf.update(
     ],
     task_default_queue=f"{NAME}-default",
     task_acks_late=True,
-    broker_transport_options={"confirm_publish": True},
     worker_enable_remote_control=False,
 )
 

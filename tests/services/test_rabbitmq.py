@@ -1,16 +1,29 @@
-"""Celery's requeues on a real RabbitMQ."""
+"""Requeues, retries and confirmations of Celery and Dramatiq on a real RabbitMQ."""
 
 from __future__ import annotations
 
 import sys
+import threading
+import uuid
 from importlib.metadata import version
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
+import dramatiq
 import pytest
 import redis
+from celery import Celery, signals
+from celery.exceptions import Reject
+from celery.worker.request import Request
+from dramatiq.brokers.rabbitmq import RabbitmqBroker
+from kombu import pools
+from kombu.entity import Queue
+from kombu.exceptions import OperationalError
 from polling import wait_until
 from processes import ROOT, TIMEOUT, program, running
 from quorlock import Client
+from quorlock.integrations.celery import locked_task
+from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked, send_locked_many
 from servers import Server, free_port
 
 if TYPE_CHECKING:
@@ -19,6 +32,8 @@ if TYPE_CHECKING:
 BACKLOG = 6
 # Each task is delayed several times, which RabbitMQ can mistake for a dead-letter cycle.
 DELIVERIES = 3
+# RabbitMQ rejects a message for a full queue, but reports that only to a publisher that has asked.
+ONE_MESSAGE = {"x-max-length": 1, "x-overflow": "reject-publish"}
 
 
 @pytest.fixture(scope="module")
@@ -82,3 +97,112 @@ def test_requeued_tasks_run_once_and_block_no_other_key(
         assert records.get("version") == celery
         assert sorted(records.lrange("done", 1, -1)) == [f"large {n}" for n in range(BACKLOG)]
         assert max(map(int, records.lrange("concurrency", 0, -1))) <= 2
+
+
+@pytest.fixture
+def client() -> Iterator[Client]:
+    with Client(f"memory://{uuid.uuid4()}") as client:
+        yield client
+
+
+class SmallQueue:
+    """A Celery application with default settings, whose queue has room for one task."""
+
+    def __init__(self, rabbitmq: str, client: Client) -> None:
+        name = str(uuid.uuid4())
+        self.app = Celery(broker=rabbitmq, set_as_current=False)
+        queue = Queue(name, name, name, queue_arguments=ONE_MESSAGE)  # type: ignore[no-untyped-call]
+        self.app.conf.update(task_queues=[queue], task_default_queue=name, task_acks_late=True)
+        self.connection = self.app.connection_for_read(transport_options={"confirm_publish": True})
+        self.queue: Any = self.app.amqp.queues[name](self.connection.default_channel)
+        self.runs = 0
+
+        def debit(task: Any, *, fails: bool = False) -> None:
+            self.runs += 1
+            if fails:
+                raise task.retry(countdown=1)
+
+        base = locked_task(client, key="account", busy_delay=0.05)
+        self.task = self.app.task(debit, name="debit", base=base, bind=True, shared=False, lazy=False)
+
+    def deliver_while_full(self, **kwargs: object) -> tuple[Request, mock.Mock]:
+        """Returns the request of a new task, after filling the queue. The mock records its outcome."""
+        self.task.apply_async(kwargs=kwargs, connection=self.connection)
+        message, outcome = self.queue.get(no_ack=True), mock.Mock()
+        self.task.apply_async(connection=self.connection)
+        return Request(message, app=self.app, task=self.task, on_ack=outcome.ack), outcome
+
+
+@pytest.fixture
+def small(rabbitmq: str, client: Client) -> Iterator[SmallQueue]:
+    small = SmallQueue(rabbitmq, client)
+    with small.app, small.connection:
+        yield small
+    pools.reset()  # type: ignore[no-untyped-call]
+
+
+def test_celery_reports_a_rejected_task_and_releases_its_lock(
+    small: SmallQueue, client: Client
+) -> None:
+    assert small.task.lock_and_apply("first")
+    with pytest.raises(OperationalError):
+        small.task.lock_and_apply("second")
+    with small.app.producer_or_acquire() as producer, pytest.raises(OperationalError):
+        small.task.lock_and_apply("second", producer=producer)
+    (row,) = small.task.lock_and_apply_many([("second", ())])
+    assert isinstance(row.error, OperationalError)
+    assert not client.mutex("second").locked()
+    # A task without a ticket keeps the application's settings.
+    small.task.delay()
+
+
+def test_celery_keeps_a_task_whose_requeue_is_rejected(
+    small: SmallQueue, client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    request, outcome = small.deliver_while_full()
+    worker = threading.Thread(target=request.execute)
+    with client.mutex("account"):
+        worker.start()
+        wait_until("the requeue is rejected", lambda: "could not be requeued" in caplog.text, TIMEOUT)
+        assert not outcome.mock_calls
+    worker.join(TIMEOUT)
+    assert (small.runs, outcome.ack.call_count) == (1, 1)
+
+
+def test_celery_returns_a_task_whose_retry_is_rejected(small: SmallQueue, client: Client) -> None:
+    request, _ = small.deliver_while_full(fails=True)
+    outcomes = []
+
+    def record(retval: object, **_: object) -> None:
+        outcomes.append(retval)
+
+    signals.task_postrun.connect(record, sender=small.task)
+    request.execute()
+    (rejection,) = outcomes
+    assert isinstance(rejection, Reject)
+    assert rejection.requeue
+    assert not client.mutex("account").locked()
+
+
+class FullBroker(RabbitmqBroker):
+    """A broker with default settings, whose queues have room for one message."""
+
+    def _build_queue_arguments(self, queue_name: str) -> dict[str, Any]:
+        return {**super()._build_queue_arguments(queue_name), **ONE_MESSAGE}  # type: ignore[no-untyped-call]
+
+
+@pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+def test_dramatiq_reports_a_rejected_message_and_releases_its_lock(
+    rabbitmq: str, client: Client
+) -> None:
+    broker = FullBroker(url=rabbitmq, middleware=[QuorlockMiddleware(client)])
+    actor = dramatiq.actor(broker=broker, actor_name="debit", queue_name="small")(print)
+    try:
+        assert send_locked(client, "first", actor.message(), broker=broker)
+        with pytest.raises(dramatiq.ConnectionClosed):
+            send_locked(client, "second", actor.message(), broker=broker)
+        (row,) = send_locked_many(client, [("second", actor.message())], broker=broker)
+        assert isinstance(row.error, dramatiq.ConnectionClosed)
+        assert not client.mutex("second").locked()
+    finally:
+        broker.close()

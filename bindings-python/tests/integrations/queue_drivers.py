@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import time
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any
 from unittest import mock
@@ -23,7 +24,7 @@ from arq.worker import func
 from celery import Celery, Task, signals
 from celery.worker.request import Request
 from dramatiq.brokers.stub import StubBroker
-from dramatiq.middleware import Retries
+from dramatiq.middleware import Pipelines, Retries
 from quorlock import AsyncClient, AsyncGuard, Client, Guard
 from quorlock.integrations import arq, celery, rq
 from quorlock.integrations.dramatiq import QuorlockMiddleware, give_back, send_locked
@@ -59,6 +60,8 @@ class Driver(ABC):
     client_class: Any = Client
     delay = 0.0
     """The delay in seconds of the next published job. RQ's `enqueue_locked` has no delay."""
+    has_follow_up = False
+    """Whether the next published job is followed by a job in the queue `receipts`."""
 
     def __init__(self, broker: str, nodes: list[str], options: dict[str, Any]) -> None:
         self.url, self.nodes, self.options = broker, nodes, options
@@ -103,13 +106,70 @@ class Driver(ABC):
             await work(guard)
 
         self.work = recorded
+        self.before = self._dump()
         outcome: str | None = self.wait_for(self._deliver(again))
         return outcome or ("completed" if has_run else "skipped")
+
+    def forget(self) -> None:
+        """Restores the broker's data from before the last delivery."""
+        self._restore(self.before)
+
+    def die_in_requeue(self, work: Work) -> None:
+        """Delivers the next job, and discards all writes from the one that requeues it."""
+        owner, name = self._requeuer()
+        write, dumps = getattr(owner, name), []
+
+        def dump_and_write(*args: Any, **options: Any) -> Any:
+            dumps.append(self._dump())
+            return write(*args, **options)
+
+        with mock.patch.object(owner, name, dump_and_write):
+            assert self.deliver(work) == "requeued"
+        self._restore(dumps[0])
+        self._recover()
+
+    def requeue_rejected(self) -> contextlib.AbstractContextManager[Any]:
+        """Rejects the adapter's first write for a requeue."""
+        owner, name = self._requeuer(is_own=True)
+        write, errors = getattr(owner, name), [BrokerDown()]
+
+        def reject_once(*args: Any, **options: Any) -> Any:
+            if errors:
+                raise errors.pop()
+            return write(*args, **options)
+
+        return mock.patch.object(owner, name, reject_once)
+
+    def follow_ups(self) -> int:
+        return int(self.redis.llen("receipts"))
+
+    def _dump(self) -> list[tuple[bytes, int, bytes | None]]:
+        return [
+            (key, max(self.redis.pttl(key), 0), self.redis.dump(key)) for key in self.redis.scan_iter()
+        ]
+
+    def _restore(self, dump: list[tuple[bytes, int, bytes | None]]) -> None:
+        self.redis.flushall()
+        for key, ttl_ms, value in dump:
+            if value is not None:
+                self.redis.restore(key, ttl_ms, value)
+
+    def _requeuer(self, *, is_own: bool = False) -> tuple[Any, str]:
+        """Returns the method that requeues a job. With `is_own`, one that the adapter itself calls."""
+        return self._sender()
+
+    @abstractmethod
+    def _recover(self) -> None:
+        """Does what the queue does with the job of a dead worker."""
+
+    @abstractmethod
+    def remove(self) -> None:
+        """Removes the queued job, and releases its lock if the guide requires a call for that."""
 
     def worker_options(self) -> dict[str, Any]:
         options: dict[str, Any] = {
             name: self.options[name]
-            for name in ("key", "expired", "unlocked", "when_held", "retry_ttl")
+            for name in ("key", "expired", "unlocked", "when_held", "retry_ttl", "release_key_on_retry")
             if name in self.options
         }
         if self.options.get("key_is_once"):
@@ -187,10 +247,20 @@ class CeleryDriver(Driver):
 
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         task = self._task(client)
+        link = task.app.signature("receipt", queue="receipts") if self.has_follow_up else None
         with task.app:
             if lock is None:
-                return task.delay(attempts)
-            return task.lock_and_apply(lock, (attempts,), ticket_ttl=ticket_ttl, countdown=self.delay)
+                return task.apply_async((attempts,), link=link)
+            return task.lock_and_apply(
+                lock, (attempts,), ticket_ttl=ticket_ttl, countdown=self.delay, link=link
+            )
+
+    def _recover(self) -> None:
+        self.redis.rpush("celery", self.redis.get("last"))
+
+    def remove(self) -> None:
+        with (task := self._task(self.client)).app:
+            assert celery.purge_locked(task.app) == 1
 
     def _deliver(self, again: bool) -> str | None:
         task, states = self._task(self.client, **self.worker_options()), []
@@ -234,8 +304,24 @@ class RqDriver(Driver):
         name: Any = "jobs.pay"
         retry = Retry(attempts - 1, RETRY_DELAY) if attempts > 1 else None
         if lock is None:
-            return queue.enqueue(name, retry=retry)
-        return rq.enqueue_locked(queue, client, lock, name, retry=retry, ticket_ttl=ticket_ttl)
+            job: Any = queue.enqueue(name, retry=retry)
+        else:
+            job = rq.enqueue_locked(queue, client, lock, name, retry=retry, ticket_ttl=ticket_ttl)
+        if self.has_follow_up:
+            Queue("receipts", connection=self.redis).enqueue(name, depends_on=job)
+        return job
+
+    def follow_ups(self) -> int:
+        return Queue("receipts", connection=self.redis).count
+
+    def _requeuer(self, *, is_own: bool = False) -> tuple[Any, str]:
+        return (Job, "save_meta") if is_own else (Queue, "schedule_job")
+
+    def _recover(self) -> None:
+        Queue(connection=self.redis).started_job_registry.cleanup(time.time() + 3600)
+
+    def remove(self) -> None:
+        Job.fetch(self.redis.get("last").decode(), connection=self.redis).delete()
 
     def _deliver(self, again: bool) -> str | None:
         queue = Queue(connection=self.redis)
@@ -289,6 +375,15 @@ class ArqDriver(Driver):
     def give_back(self) -> Awaitable[bool]:
         return arq.give_back(self.pool, self.client, self.sent)
 
+    def _requeuer(self, *, is_own: bool = False) -> tuple[Any, str]:
+        return ArqRedis, "decr"
+
+    def _recover(self) -> None:
+        """Arq keeps a job in its queue until the job has finished."""
+
+    def remove(self) -> None:
+        self.redis.delete("arq:queue")
+
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         if lock is None:
             return self.pool.enqueue_job("pay", attempts)
@@ -338,7 +433,7 @@ class _ListBroker(StubBroker):
         return message
 
     def push(self, message: Any) -> None:
-        self.redis.rpush("messages", message.encode())
+        self.redis.rpush("messages" if message.actor_name == "pay" else "receipts", message.encode())
 
 
 class DramatiqDriver(Driver):
@@ -346,7 +441,7 @@ class DramatiqDriver(Driver):
 
     def _actor(self, client: Client, **options: Any) -> Any:
         shared = {name: options.pop(name) for name in ("expired", "retry_ttl") if name in options}
-        broker = _ListBroker(middleware=[Retries(), QuorlockMiddleware(client, **shared)])
+        broker = _ListBroker(middleware=[Pipelines(), Retries(), QuorlockMiddleware(client, **shared)])
         broker.redis = self.redis
 
         def pay() -> None:
@@ -368,9 +463,17 @@ class DramatiqDriver(Driver):
     def give_back(self) -> bool:
         return give_back(self.client, self.sent)
 
+    def _recover(self) -> None:
+        self.redis.lpush("messages", self.redis.get("last"))
+
+    def remove(self) -> None:
+        assert give_back(self.client, self.redis.lpop("messages"))
+
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         actor = self._actor(client, unlocked="run")
         message = actor.message_with_options(max_retries=attempts - 1)
+        if self.has_follow_up:
+            message.options["pipe_target"] = actor.message().copy(actor_name="receipt").asdict()
         if lock is None:
             return actor.broker.enqueue(message)
         return send_locked(

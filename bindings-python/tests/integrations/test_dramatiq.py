@@ -21,8 +21,8 @@ from quorlock._holding import _scopes
 from quorlock.integrations.dramatiq import (
     NotLockedError,
     QuorlockMiddleware,
-    _limit_of,
     _redelivery,
+    _seconds_of,
     flush_locked,
     give_back,
     send_locked,
@@ -353,9 +353,11 @@ def test_a_long_actor_keeps_its_lock_for_as_long_as_it_may_run(client: Client) -
     broker = StubBroker(middleware=[TimeLimit(time_limit=1000), middleware])
     actor = dramatiq.actor(broker=broker, actor_name="long", time_limit=7_200_000)(print)
     other = dramatiq.actor(broker=broker, actor_name="endless", time_limit=float("inf"))(print)
-    assert _limit_of(broker, cast("Any", actor.message())) == 7200
-    assert _limit_of(broker, cast("Any", actor.message_with_options(time_limit=5000))) == 5
-    assert _limit_of(broker, cast("Any", other.message())) is None
+    assert _seconds_of("time_limit", TimeLimit, broker, actor.message()) == 7200
+    assert (
+        _seconds_of("time_limit", TimeLimit, broker, actor.message_with_options(time_limit=5000)) == 5
+    )
+    assert _seconds_of("time_limit", TimeLimit, broker, other.message()) is None
 
 
 def test_done_work_is_remembered_until_the_broker_cannot_bring_it_again() -> None:

@@ -63,6 +63,7 @@ class Player:
             None: contextlib.nullcontext,
             "down": self.driver.broker_down,
             "reply lost": self.driver.reply_lost,
+            "rejects requeue": self.driver.requeue_rejected,
         }
         with (
             faults[step.get("broker")](),
@@ -76,6 +77,7 @@ class Player:
     def publish(self, kind: str, step: dict[str, Any]) -> None:
         ttl = step["ticket_ttl_ms"] / 1000 if "ticket_ttl_ms" in step else None
         self.driver.delay = step.get("delay_ms", 0) / 1000
+        self.driver.has_follow_up = step.get("follow_up", False)
         ttl_max = step["ticket_ttl_max_ms"] / 1000 if "ticket_ttl_max_ms" in step else None
         try:
             is_queued = self.driver.publish(kind, step.get("attempts", 1), ttl, ticket_ttl_max=ttl_max)
@@ -111,6 +113,18 @@ class Player:
         assert {name: seen.get(name) for name in expected} == expected
 
     redeliver = deliver
+
+    def die(self, *_: object) -> None:
+        self.driver.die_in_requeue(mock.AsyncMock())
+
+    def forget(self, *_: object) -> None:
+        self.driver.forget()
+
+    def remove(self, *_: object) -> None:
+        self.driver.remove()
+
+    def follow_ups(self, count: int, _: object) -> None:
+        assert self.driver.follow_ups() == count
 
     async def _fence(self, guard: Guard | AsyncGuard) -> int:
         with contextlib.closing(sqlite3.connect(":memory:")) as db:
@@ -275,3 +289,16 @@ def test_a_waiting_job_takes_the_lock_when_it_passes_to_a_queued_copy(
         {"warnings": []},
     ]
     play(queue, {"worker": {"when_held": "wait", **key}, "steps": steps}, request)
+
+
+def test_arq_releases_a_removed_retry_whose_first_ticket_has_expired(
+    request: pytest.FixtureRequest,
+) -> None:
+    steps = [
+        {"publish": "once", "attempts": 2, "ticket_ttl_ms": 1000, "then": "queued"},
+        {"expire": LOCK},
+        {"deliver": "fail", "then": "retried"},
+        {"remove": "retry"},
+        {"publish": "once", "then": "queued"},
+    ]
+    play("arq", {"steps": steps}, request)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, Ticket
-from quorlock.integrations._jobs import REQUEUES
-from quorlock.integrations.rq import _requeue, _restore_retry_count, enqueue_locked, give_back
+from quorlock.integrations._jobs import REQUEUES, Policy
+from quorlock.integrations.rq import _Attempt, _finish_requeue, enqueue_locked, give_back
 from rq import Queue, Repeat, Retry, SimpleWorker
 from rq.job import Job
 from rq.scheduler import RQScheduler
@@ -120,18 +120,23 @@ def test_a_job_that_may_not_come_back_is_told(
 
 
 @pytest.mark.parametrize("counted", [0, 1], ids=["before 2.8", "from 2.8 on"])
-def test_a_job_may_be_put_off_as_often_as_it_takes(counted: int, own: Queue, jobs: Any) -> None:
+def test_a_job_may_be_put_off_as_often_as_it_takes(
+    counted: int, own: Queue, jobs: Any, client: Any
+) -> None:
     job = Job.create(jobs.report, connection=own.connection)
     for tries in (None, 2):
         job.number_of_retries = tries
         for _ in range(3):
-            asked = _requeue(job, 1)
+            attempt = _Attempt(job, client, Policy())
+            attempt.requeue({}, 1)
+            asked = attempt.requeued
+            assert asked is not None
             # What RQ decides by.
             assert (job.number_of_retries or 0) < asked.max
             job.number_of_retries = (job.number_of_retries or 0) + counted
             job.save()
             job.refresh()  # type: ignore[no-untyped-call]
-            _restore_retry_count(job)
+            _finish_requeue(job)
             assert job.number_of_retries == (tries or 0)
 
 

@@ -178,13 +178,13 @@ def test_a_job_that_cannot_be_requeued_sleeps_briefly_and_keeps_its_turn(
     patch = mock.patch.object
     batch = mock.Mock(is_eager=False, timelimit=None, delivery_info={})
     patches: dict[str, list[Any]] = {
-        "celery": [patch(_celery_messages.Message, "requeue", return_value=False)],
+        "celery": [patch(_celery_messages.Message, "requeue", side_effect=OSError)],
         "celery batch": [
             patch(celery, "batch_request", return_value=batch),
             patch(celery.LockedTask, "_is_message", return_value=False),
         ],
-        "arq": [patch(arq._Run, "retries", False)],
-        "dramatiq": [patch(dramatiq_adapter._Attempt, "requeue", return_value=False)],
+        "arq": [patch(arq._Attempt, "can_requeue", return_value=False)],
+        "dramatiq": [patch(dramatiq_adapter._Attempt, "requeue", side_effect=OSError)],
     }
     passed: list[int | None] = []
     turns, turn_options = [Turn(40, 240.0), Turn(41, 0.5)], Delivery.turn_options

@@ -24,9 +24,11 @@ All queues behave in the same way:
 | The job succeeds | The lock is released and the ticket is consumed, before any callbacks run. |
 | The job returns a future, thread or process | It keeps the lock, unless `inspect_result=False`. |
 | A job with a ticket will be retried | A new ticket keeps the lock, for `ticket_ttl` plus the delay. |
-| A job with only a key will be retried | Celery keeps the key. Other queues release it in between. |
+| A job with only a key will be retried | The key is released. Celery needs `release_key_on_retry`. |
 | The job fails permanently | The lock is released. |
-| A completed job is redelivered | The job does nothing, and its result is kept. |
+| A completed job is redelivered | It does not run. Its result is kept, and its callbacks are sent. |
+| The broker loses a retry | The previous message runs the job after the retry's ticket has expired. |
+| The broker rejects a requeue | The job waits for its lock in the worker. |
 | The job raises `AlreadyDoneError` for the name of its run-once lock | It succeeds. |
 | The job raises `AlreadyDoneError` for another ID | It succeeds, and an error is logged. |
 | A direct call raises `AlreadyDoneError` | The caller receives the error. |

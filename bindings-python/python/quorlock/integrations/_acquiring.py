@@ -15,23 +15,15 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 from quorlock._option_types import DEFAULT_TTL_SECONDS
-from quorlock._quorlock import seconds_of
+from quorlock._quorlock import seconds_of, verdict_of
 from quorlock._runtime._events import logger
 from quorlock.async_client import AsyncClient
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock
 from quorlock.async_once import AsyncOnce
-from quorlock.errors import (
-    ClientClosedError,
-    ConfigError,
-    InvalidArgumentError,
-    LockContendedError,
-    NotHeldError,
-    QuorlockError,
-    QuorumUnavailableError,
-)
+from quorlock.errors import ClientClosedError, LockContendedError, NotHeldError, QuorlockError
 from quorlock.guard import Guard
-from quorlock.integrations._jobs import FIELD, JobRejected, JobSkipped, LockHeld
+from quorlock.integrations._jobs import FIELD, JobDone, JobRejected, JobSkipped, LockHeld
 from quorlock.integrations._keys import Extent
 from quorlock.integrations._pairs import pair
 from quorlock.integrations._requeue import Turn
@@ -112,7 +104,7 @@ async def acquire(
         if ticket is None:
             assert key is not None
             return await _acquire_key(key, policy, delivery)
-        decoded = _decode(ticket, policy)
+        decoded = Ticket.decode(ticket)
         if key is None:
             return await _adopt(client, decoded, policy, delivery)
         carried, wanted = Extent.of_ticket(decoded), Extent.of_key(key)
@@ -139,14 +131,23 @@ async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = 
     ticket = Ticket.decode(text)
     try:
         guard: AnyGuard = await settled(client.adopt(ticket, wait=0))
-    except (NotHeldError, LockContendedError):
-        return False
+    except QuorlockError as error:
+        if _verdict(error) in ("done", "held", "expired"):
+            return False
+        raise
     try:
         if is_given_back:
             await record_given_back(client, ticket)
     finally:
         await _abandon_guard(guard)
     return True
+
+
+async def release_unrun(client: AnyClient, ticket: str | None) -> None:
+    """Releases the lock of a job that will not run. On an error, lets the ticket expire."""
+    if ticket is not None:
+        with contextlib.suppress(QuorlockError):
+            await abandon_ticket(client, ticket)
 
 
 def abandon(client: Client, text: str, *, is_given_back: bool = False) -> bool:
@@ -156,12 +157,17 @@ def abandon(client: Client, text: str, *, is_given_back: bool = False) -> bool:
 
 async def record_given_back(client: AnyClient, ticket: Ticket) -> None:
     """Makes a worker treat `ticket` as expired once its lock is gone. Logs an error from the nodes."""
+    await write_record(_given_back(client, ticket), 'the job may still run with expired="skip"')
+
+
+async def write_record(record: Once | AsyncOnce, consequence: str) -> None:
+    """Marks `record` as done. If the nodes fail, logs the error with its `consequence`."""
     try:
-        record: AnyGuard | None = await settled(_given_back(client, ticket).begin(wait=0))
-        if record is not None:
-            await settled(record.complete())
+        guard: AnyGuard | None = await settled(record.begin(wait=0))
+        if guard is not None:
+            await settled(guard.complete())
     except QuorlockError as error:
-        logger.warning('the job may still run with expired="skip": %s', error)
+        logger.warning("%s: %s", consequence, error)
 
 
 def _given_back(client: AnyClient, ticket: Ticket) -> Once | AsyncOnce:
@@ -176,15 +182,9 @@ async def _abandon_guard(guard: AnyGuard) -> None:
         guard.abandon()
 
 
-def _decode(text: str, policy: Policy) -> Ticket:
-    """Decodes a job's ticket. If the ticket is from a newer version, requests a requeue."""
-    try:
-        return Ticket.decode(text)
-    except InvalidArgumentError as error:
-        if error.ticket_state != "newer" or not policy.has_queue:
-            raise
-        logger.warning("requeued a job for a worker with a newer version of Quorlock: %s", error)
-        raise JobRejected(requeue=True) from error
+def _verdict(error: QuorlockError) -> str:
+    """Returns the engine's classification of an error from acquiring a job's lock."""
+    return verdict_of(error.code, error.ticket_state, bool(error.outcomes))
 
 
 async def _adopt_with_key(
@@ -198,8 +198,7 @@ async def _adopt_with_key(
             keyed = await _acquire_key(key, policy, delivery)
         except JobRejected as rejection:
             if not rejection.requeue:
-                with contextlib.suppress(QuorlockError):
-                    await abandon_ticket(client, ticket.encode())
+                await release_unrun(client, ticket.encode())
             raise
         try:
             adopted = await _adopt(client, ticket, impatient, delivery)
@@ -232,15 +231,12 @@ async def _adopt(
         if not is_overdue:
             try:
                 return await settled(client.adopt(ticket, **options))
-            except NotHeldError as error:
+            except QuorlockError as error:
                 _reject_unless_expired(error, policy)
                 await _apply_expired(client, ticket, error, policy)
         try:
             return await settled(client.adopt(ticket, wait=wait, relock=True, **options))
-        except LockContendedError as error:
-            _reject_held(error, policy)
-        except NotHeldError as error:
-            # Another delivery of the job adopted the ticket first.
+        except QuorlockError as error:
             _reject_unless_expired(error, policy)
             raise
 
@@ -273,15 +269,19 @@ def _lock_under(key: Key) -> Lock | AsyncLock:
     return key._client.mutex(key.name) if isinstance(key, (Once, AsyncOnce)) else key
 
 
-def _reject_unless_expired(error: NotHeldError, policy: Policy) -> None:
-    if error.ticket_state == "spent":
-        raise JobRejected(requeue=False) from error
-    if error.ticket_state == "adopted":
+def _reject_unless_expired(error: QuorlockError, policy: Policy) -> None:
+    """Raises the exception for an error from adopting a ticket. Returns if the ticket has expired."""
+    verdict = _verdict(error)
+    if verdict == "done":
+        raise JobDone(requeue=False) from error
+    if verdict == "held":
         _reject_held(error, policy)
+    if verdict != "expired":
+        raise error
 
 
 async def _apply_expired(
-    client: AnyClient, ticket: Ticket, error: NotHeldError, policy: Policy
+    client: AnyClient, ticket: Ticket, error: QuorlockError, policy: Policy
 ) -> None:
     """Applies the `expired` option to a ticket whose lock is gone. Returns if the job relocks."""
     if policy.has_started:
@@ -330,12 +330,12 @@ async def _acquire_key(key: Key, policy: Policy, delivery: Delivery) -> AnyGuard
                 guard = await _acquire_in_turn(key, delivery)
             else:
                 guard = await settled(key.acquire(**options))
-        except LockContendedError as error:
-            if policy.when_held == "wait":
+        except QuorlockError as error:
+            if _verdict(error) != "held" or policy.when_held == "wait":
                 raise
             _reject_held(error, policy)
         if guard is None:
-            raise JobRejected(requeue=False)
+            raise JobDone(requeue=False)
         return guard
 
     return await _outlast_dead_worker(attempt, _lock_under(key), policy)
@@ -369,22 +369,18 @@ def _reject_held(error: QuorlockError, policy: Policy) -> NoReturn:
 
 @contextlib.contextmanager
 def _requeue_on_outage(policy: Policy) -> Generator[None]:
-    """Requests a requeue if there is no quorum. Otherwise an outage could fail the job permanently.
-
-    Rejected credentials and ACL errors are treated alike, so that a mistake in a password rotation does
-    not fail every queued job. A closed client means that this worker is shutting down.
-    """
+    """Requests a requeue if only a later delivery can get the lock, for example after an outage."""
     try:
         yield
-    except ClientClosedError as error:
-        if not policy.has_queue:
+    except QuorlockError as error:
+        if _verdict(error) != "unavailable" or not policy.has_queue:
             raise
-        raise JobRejected(requeue=True) from error
-    except (QuorumUnavailableError, ConfigError) as error:
-        is_node_error = isinstance(error, QuorumUnavailableError) or bool(error.outcomes)
-        if not is_node_error or policy.when_held == "fail" or not policy.has_queue:
-            raise
-        logger.warning("requeued a job because the lock servers are unavailable: %s", error)
+        if error.ticket_state == "newer":
+            logger.warning("requeued a job for a worker with a newer version of Quorlock: %s", error)
+        elif not isinstance(error, ClientClosedError):
+            if policy.when_held == "fail":
+                raise
+            logger.warning("requeued a job because the lock servers are unavailable: %s", error)
         raise JobRejected(requeue=True) from error
 
 

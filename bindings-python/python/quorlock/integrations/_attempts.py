@@ -1,61 +1,118 @@
-"""One attempt of a queued job in a worker, and the questions that each adapter answers about it."""
+"""One attempt of a queued job in a worker: how it starts, and how it ends."""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
 from abc import ABC, abstractmethod
-from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Generic, TypeVar, cast
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast
 
+from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._runtime._events import logger
 from quorlock.async_guard import AsyncGuard
 from quorlock.errors import ClientClosedError, QuorlockError
 from quorlock.guard import Guard
-from quorlock.integrations._acquiring import abandon_ticket, acquire, pause, settled
-from quorlock.integrations._jobs import JobRejected
-from quorlock.integrations._requeue import requeue_delay, worker_pause
+from quorlock.integrations._acquiring import (
+    acquire,
+    pause,
+    release_unrun,
+    run_blocking,
+    settled,
+    write_record,
+)
+from quorlock.integrations._jobs import (
+    FIELD,
+    FIRST_TTL,
+    REQUEUES,
+    TRIED,
+    TURN,
+    JobDone,
+    JobRejected,
+    inspect_returned,
+    job_scope,
+)
+from quorlock.integrations._pairs import abandon_key_lock
+from quorlock.integrations._requeue import FIRST_SECONDS, requeue_count, requeue_delay, worker_pause
+from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Mapping
 
-    from quorlock.integrations._jobs import Delivery, Policy
+    from quorlock.async_once import AsyncOnce
+    from quorlock.integrations._jobs import Delivery, Fields, Policy
     from quorlock.integrations._keys import AnyClient, Key
     from quorlock.integrations._requeue import Turn
+    from quorlock.once import Once
 
 G = TypeVar("G", Guard, AsyncGuard)
+T = TypeVar("T")
 
 
-@dataclass
 class Attempt(ABC, Generic[G]):
     """One delivery of a job that has a ticket, a key, or both.
 
-    An adapter reads the ticket from where its queue stores it, and implements `requeue` and
-    `retries_failures`. A blocking adapter runs the coroutines with `run_blocking`.
+    `start` decides whether the job runs, and `end` decides what happens to its locks afterwards. An
+    adapter only describes its queue, and stores or sends the fields that it is given. A blocking
+    adapter runs the coroutines with `run_blocking`.
     """
 
-    client: AnyClient
-    ticket: str | None
-    policy: Policy
-    delivery: Delivery
-    busy_delay: float
-    has_returned: bool = field(default=False, init=False)
-    """Whether the job's function has returned. Its work is then done, and must not be requeued."""
+    broker_errors: ClassVar[tuple[type[Exception], ...]] = (Exception,)
+    """The errors of a failed write to the broker."""
+    decisions: ClassVar[tuple[type[BaseException], ...]] = ()
+    """The exceptions with which a job decides what happens to its message."""
+    first_requeue_delay: ClassVar[float] = FIRST_SECONDS
+    """The longest delay in seconds of a job's first requeue without a turn."""
+    can_fail_after_return: ClassVar[bool] = True
+    """Whether the queue fails a job that has returned if `end` raises."""
+
+    guard: G
+    has_follow_up = False
+    """Whether the queue sends further jobs after a success, but not after a skipped delivery."""
+    is_over = False
+    """Whether the job has returned, or its queue has seen its error. It can no longer be requeued."""
+
+    def __init__(
+        self,
+        client: AnyClient,
+        policy: Policy,
+        delivery: Delivery,
+        job_id: str | None,
+        fields: Mapping[str, Any],
+    ) -> None:
+        self.client, self.delivery, self.job_id = client, delivery, job_id
+        self.policy = policy.after_attempts(fields.get(TRIED) or 0)
+        self.ticket: str | None = fields.get(FIELD)
+        self.first_ttl: object = fields.get(FIRST_TTL)
+        self.requeues = requeue_count(fields.get(REQUEUES))
 
     @abstractmethod
-    def requeue(self, turn: Turn | None) -> Awaitable[bool] | bool:
-        """Returns the job to its queue without counting a retry. Returns `False` if that failed.
-
-        The job must keep `turn` and `policy.has_started` for its next delivery.
-        """
-
-    @abstractmethod
-    def retries_failures(self) -> bool:
-        """Returns whether the queue may retry the job if this attempt raises an ordinary error."""
+    def requeue(self, fields: Fields, delay: float) -> Awaitable[None] | None:
+        """Returns the job to its queue with `fields`, for `delay` seconds, without counting a retry."""
 
     def can_requeue(self) -> bool:
         """Returns `False` if the job must wait for its lock in the worker instead."""
         return True
+
+    def count_requeue(self) -> Awaitable[int] | int:
+        """Counts a requeue, and returns how many times in a row the job has been requeued."""
+        self.requeues += 1
+        return self.requeues
+
+    def retries_failures(self) -> bool:
+        """Returns whether the queue may retry the job if this attempt raises an ordinary error."""
+        return False
+
+    def next_delay(self, error: BaseException | None) -> float | None:
+        """Returns the seconds until the queue runs the job again after this outcome, or `None`.
+
+        A queue that sends a new message for a retry calls `pass_lock` or `offer` at that time instead.
+        """
+        return None
+
+    def store(self, fields: Fields) -> Awaitable[object] | object:
+        """Stores the `fields` for the attempt that `next_delay` has announced."""
+        return None
 
     async def start(self, key: Callable[[], Key] | None) -> G:
         """Returns the guard under which the job runs. `key` computes the job's key, if it has one.
@@ -70,20 +127,171 @@ class Attempt(ABC, Generic[G]):
         except Exception:
             if self.ticket is not None and key is not None and not self.retries_failures():
                 # The job failed on its key, and no other attempt will adopt the ticket.
-                with contextlib.suppress(QuorlockError):
-                    await abandon_ticket(self.client, self.ticket)
+                await release_unrun(self.client, self.ticket)
             raise
         guard._mark_queued_job()
-        return cast("G", guard)
+        self.guard = cast("G", guard)
+        return self.guard
 
-    async def requeue_if_closed(self, guard: G) -> bool:
+    def run(
+        self: Attempt[Guard], work: Callable[[], T], key: Callable[[], Key] | None, function: object
+    ) -> T:
+        """Starts the attempt, runs `work` and ends the attempt. `function` is the job's function."""
+        # This is not a coroutine, because that would turn the job's `StopIteration` into another error.
+        guard = run_blocking(self.start(key)).__enter__()
+        try:
+            with job_scope(guard, self.job_id):
+                result = work()
+        except BaseException as error:
+            run_blocking(self.end(error))
+            raise
+        run_blocking(self.end(None, result, function))
+        return result
+
+    async def run_async(
+        self: Attempt[AsyncGuard],
+        work: Callable[[], Awaitable[T]],
+        key: Callable[[], Key] | None,
+        function: object,
+    ) -> T:
+        """The asyncio version of `run`."""
+        guard = await (await self.start(key)).__aenter__()
+        try:
+            with job_scope(guard, self.job_id):
+                result = await work()
+        except BaseException as error:
+            await self.end(error)
+            raise
+        await self.end(None, result, function)
+        return result
+
+    async def end(
+        self, error: BaseException | None, result: object = None, function: object = None
+    ) -> None:
+        """Ends a job whose `function` has raised `error`, or has returned `result`.
+
+        | Outcome | Lock |
+        |---|---|
+        | An error after the client was closed | Already released. The job is requeued |
+        | The job has a ticket, and its queue runs it again | Passes to the next attempt |
+        | Any other error | Released, so that the work can run again |
+        | A result | Released when its work has finished, and the job is recorded as done |
+
+        Raises:
+            JobRejected: The job was requeued.
+            LeaseLostError: The job has returned, but had lost its lock.
+            InvalidArgumentError: The result shows that the job's body has not run.
+        """
+        guard, raised = self.guard, error
+        if error is None:
+            self.is_over = True
+            try:
+                inspect_returned(result, guard, self.policy, function)
+            except BaseException as unfinished:
+                error = unfinished
+        try:
+            if error is not None and await self.requeue_if_closed(error):
+                raise JobRejected(requeue=True)
+            if self.ticket is not None and (delay := self.next_delay(error)) is not None:
+                await self._store_next_attempt(delay)
+            elif error is None:
+                await self._prepare_completion()
+        finally:
+            outcome = (None, None, None) if error is None else (type(error), error, error.__traceback__)
+            if isinstance(guard, AsyncGuard):
+                await guard.__aexit__(*outcome)
+            else:
+                guard.__exit__(*outcome)
+        if error is not None and error is not raised:
+            raise error
+
+    async def pass_lock(self, delay: float, send: Callable[[Fields], Any]) -> Any:
+        """Returns the result of `send` for the fields of an attempt that is due in `delay` seconds.
+
+        The lock passes to that attempt once `send` has returned, and is released if `send` raises.
+        """
+        fields = self.offer(delay)
+        if fields[FIELD] == self.ticket:
+            return await settled(send(fields))
+        return await settled(self.guard._send(lambda _: send(fields)))
+
+    def offer(self, delay: float) -> Fields:
+        """Returns the fields of the next attempt. Then call `confirm_offer`, or abandon the guard.
+
+        If the lock does not pass on, it is released, and the fields contain the previous ticket. Never
+        raises `QuorlockError`, which would prevent the retry.
+        """
+        if self.ticket is not None or self.policy.keeps_key:
+            first = self._publishers_ttl()
+            ttl = self.policy.retry_ttl.after(max(first, self.policy.busy_delay), delay)
+            with contextlib.suppress(QuorlockError):
+                ticket = self.guard._offer(ttl, is_retry=True)
+                # The retry can start immediately, and must not find its key held by this attempt.
+                abandon_key_lock(self.guard)
+                return {FIELD: ticket.encode(), FIRST_TTL: first}
+        self.guard.abandon()
+        return {FIELD: self.ticket}
+
+    def confirm_offer(self: Attempt[Guard]) -> None:
+        """Records that the broker has the next attempt, with the fields from `offer`."""
+        if self.guard._is_detached:
+            self.guard._confirm_sent()
+        self.guard.abandon()
+
+    async def requeue_if_closed(self, error: BaseException) -> bool:
         """Requeues a job that raised after `close()` released its lock. Returns whether it did."""
-        if guard.loss != "closed" or self.has_returned:
+        is_failure = isinstance(error, Exception) and not isinstance(error, self.decisions)
+        if not is_failure or self.guard.loss != "closed" or self.is_over:
             return False
         if not self.policy.has_queue or not self.can_requeue():
             return False
         self.policy = self.policy.after_attempts(1)
         return await self._requeue(None, is_closed=True)
+
+    async def owes_follow_up(self, rejection: JobRejected) -> bool:
+        """Returns whether an earlier delivery completed this job, and may not have sent its next jobs.
+
+        Returns `False` for a copy whose run-once work another job has done.
+        """
+        if not self.has_follow_up or not isinstance(rejection, JobDone):
+            return False
+        # The engine reports a consumed ticket with an error. Only its own job consumes a mutex ticket.
+        is_spent = self.ticket is not None and rejection.__cause__ is not None
+        if is_spent and not Ticket.decode(cast("str", self.ticket)).is_once:
+            return True
+        try:
+            return bool(await settled(self._ran().is_done()))
+        except QuorlockError:
+            # Repeating the next jobs is what the queue would do without a lock.
+            return True
+
+    async def _prepare_completion(self) -> None:
+        guard, work = self.guard, self.guard._retention
+        if self.has_follow_up and guard.is_once and guard.loss != "closed":
+            await write_record(self._ran(), "a redelivery would not send this job's next jobs")
+        is_finished = work is None or work.has_succeeded()
+        if guard.loss is not None and is_finished and not self.can_fail_after_return:
+            # The queue counts the job as a success, so a redelivery must not run it again.
+            await settled(guard.release())
+
+    def _ran(self) -> Once | AsyncOnce:
+        """Returns the record that this job did the work, which a run-once lock does not store."""
+        retention = self.delivery.redelivery + TTL_MAX_SECONDS
+        return self.client.once(f"{FIELD}_ran:{self.job_id}", retention)
+
+    def _publishers_ttl(self) -> float:
+        """Returns the publisher's `ticket_ttl`. The ticket of a delayed job also includes the delay."""
+        if isinstance(self.first_ttl, (int, float)) and 0 <= self.first_ttl <= TTL_MAX_SECONDS:
+            return self.first_ttl
+        return 0.0 if self.ticket is None else Ticket.decode(self.ticket).ttl
+
+    async def _store_next_attempt(self, delay: float) -> None:
+        try:
+            await self.pass_lock(delay, lambda fields: self.store({**fields, TRIED: True}))
+        except self.broker_errors as failure:
+            # This error must not replace the job's own outcome. Both tickets belong to the same job.
+            text = "job %s could not store the ticket for its next attempt: %s"
+            logger.warning(text, self.job_id, failure)
 
     async def _acquire_or_requeue(self, key: Key | None) -> Guard | AsyncGuard:
         waits = itertools.count()
@@ -102,11 +310,25 @@ class Attempt(ABC, Generic[G]):
             # The job stays in this worker, so the time since `ready_at` is not a delay of its queue.
             number = None if turn is None else turn.number
             self.delivery = replace(self.delivery, turn=number, ready_at=None)
-            delay = requeue_delay(self.busy_delay, next(waits), turn)
-            await pause(self.client, worker_pause(self.busy_delay, delay))
+            delay = requeue_delay(self.policy.busy_delay, next(waits), turn)
+            await pause(self.client, worker_pause(self.policy.busy_delay, delay))
 
     async def _requeue(self, turn: Turn | None, *, is_closed: bool) -> bool:
-        is_requeued: bool = await settled(self.requeue(turn))
-        if is_requeued and is_closed:
+        """Returns `False` if the broker has not confirmed the requeue."""
+        fields = {
+            FIELD: self.ticket,
+            TURN: None if turn is None else turn.number,
+            TRIED: self.policy.has_started or None,
+        }
+        fields = {name: value for name, value in fields.items() if value is not None}
+        try:
+            count: int = await settled(self.count_requeue())
+            delay = requeue_delay(self.policy.busy_delay, count - 1, turn, self.first_requeue_delay)
+            await settled(self.requeue({**fields, REQUEUES: count}, delay))
+        except self.broker_errors as error:
+            text = "job %s could not be requeued and waits for its lock in the worker: %s"
+            logger.warning(text, self.job_id, error)
+            return False
+        if is_closed:
             logger.warning("requeued a job for another worker, because this worker's client is closed")
-        return is_requeued
+        return True

@@ -5,21 +5,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import traceback
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from quorlock._arguments._mistakes import warn_of_bare_guard
 from quorlock._holding import _holders, _scopes
 from quorlock._operations._base_guard import Holding
 from quorlock._results._deferred_results import follow
 from quorlock._runtime._loop import blocked_loops
+from quorlock.async_guard import AsyncGuard
+from quorlock.client import Client
 from quorlock.integrations._acquiring import acquire, run_blocking
-from quorlock.integrations._jobs import Delivery, JobRejected, Policy, job_scope
+from quorlock.integrations._jobs import Delivery, JobRejected, Policy, inspect_returned, job_scope
 from quorlock.integrations._pairs import covers
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Awaitable, Callable, Generator
 
-    from quorlock.async_guard import AsyncGuard
     from quorlock.guard import Guard
     from quorlock.integrations._acquiring import AnyGuard
     from quorlock.integrations._keys import Key
@@ -59,11 +60,6 @@ def acquire_for_call(lock: Key, policy: Policy, delivery: Delivery | None = None
     return cast("Guard | None", run_blocking(_acquire_for_call(lock, policy, delivery or Delivery())))
 
 
-async def acquire_for_call_async(lock: Key, policy: Policy) -> AsyncGuard | None:
-    """The asyncio version of `acquire_for_call`."""
-    return cast("AsyncGuard | None", await _acquire_for_call(lock, policy, Delivery()))
-
-
 async def _acquire_for_call(lock: Key, policy: Policy, delivery: Delivery) -> AnyGuard | None:
     if (reentered := reenter_enclosing(lock)) is not None:
         return reentered
@@ -87,13 +83,49 @@ def allow_blocking() -> Generator[None, None, None]:
 
 
 @allow_blocking()
-def call_locked(lock: Key, policy: Policy, call: Callable[[], T]) -> T | None:
-    """Runs `call` under `lock`. Returns `None` if the call is skipped."""
-    guard = acquire_for_call(lock, policy)
+def call_locked(
+    lock: Key,
+    policy: Policy,
+    call: Callable[[], T],
+    delivery: Delivery | None = None,
+    job_function: object = None,
+) -> T | None:
+    """Runs `call` under `lock`. Returns `None` if the call is skipped.
+
+    Pass `job_function` if a queue receives the result instead of a caller.
+    """
+    guard = acquire_for_call(lock, policy, delivery)
     if guard is None:
         return None
     with guard, job_scope(guard):
-        return for_caller(call(), guard, policy)
+        result = call()
+        if job_function is None:
+            return for_caller(result, guard, policy)
+        inspect_returned(result, guard, policy, job_function)
+        return result
+
+
+async def await_locked(lock: Key, policy: Policy, call: Callable[[], Awaitable[T]]) -> T | None:
+    """The asyncio version of `call_locked`. A blocking client's I/O runs outside the event loop."""
+    guard: Any
+    if isinstance(lock._client, Client):
+        guard = reenter_enclosing(lock) or await asyncio.to_thread(acquire_for_call, lock, policy)
+    else:
+        guard = await _acquire_for_call(lock, policy, Delivery())
+    if guard is None:
+        return None
+    if isinstance(guard, AsyncGuard):
+        async with guard:
+            with job_scope(guard):
+                return for_caller(await call(), guard, policy)
+    try:
+        with job_scope(guard):
+            result = for_caller(await call(), guard, policy)
+    except BaseException:
+        guard.abandon()
+        raise
+    await asyncio.to_thread(guard.__exit__, None, None, None)
+    return result
 
 
 def for_caller(result: T, guard: Guard | AsyncGuard, policy: Policy) -> T:

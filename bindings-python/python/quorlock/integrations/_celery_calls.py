@@ -15,8 +15,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from celery import Celery
+from celery.backends.base import Backend
 
 from quorlock.errors import invalid
+from quorlock.integrations._internals import require_locals
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping
@@ -33,8 +35,8 @@ class Call:
 
     request_id: str | None
     guard: Guard | None
-    message_guard: Guard | None
-    """The guard that `retry()` passes on to the next attempt."""
+    message: Any
+    """The `Message` whose lock `retry()` passes on to the next attempt, or `None`."""
     arguments: tuple[tuple[Any, ...], dict[str, Any]] | None
     """The arguments of `run`, or `None` if `__call__` has not reached `run` yet."""
 
@@ -137,10 +139,16 @@ def batch_request(task: Any) -> Any:
     return batch.request if signature.get("task") == task.name else None
 
 
+def check_celery() -> None:
+    """Raises if `is_error_callback` does not work with the installed Celery."""
+    require_locals("celery", Backend, "_call_task_errbacks", "errback")
+
+
 def is_error_callback(task: Any) -> bool:
     """Returns True if Celery calls `task` for `link_error`.
 
     Celery calls error callbacks inline and sets no state for them, so only the stack shows this.
+    The arguments do not, because an immutable signature gets none from Celery.
     """
     for frame, _ in traceback.walk_stack(sys._getframe()):
         if frame.f_code.co_name == "_call_task_errbacks":

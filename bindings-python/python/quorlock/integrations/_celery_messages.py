@@ -5,25 +5,28 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from celery import states
+from celery.exceptions import Ignore, TaskPredicate
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from quorlock._runtime._events import logger
 from quorlock.guard import Guard
+from quorlock.integrations._acquiring import run_blocking
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._celery_rabbitmq import has_quorum_queue, is_dead_letter_header, source_queue
-from quorlock.integrations._jobs import FIELD, REQUEUES, TRIED, TURN, Delivery
-from quorlock.integrations._requeue import requeue_count, requeue_delay, stored_turn
+from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, TRIED, TURN, Delivery, JobDone
+from quorlock.integrations._requeue import stored_turn
 
 if TYPE_CHECKING:
     from celery import Celery
     from celery.app.task import Context
 
-    from quorlock.integrations._requeue import Turn
+    from quorlock.integrations._jobs import Fields, JobRejected
     from quorlock.integrations.celery import LockedTask
 
 # The default time after which a broker redelivers an unacknowledged task. Redis takes an hour, SQS half
@@ -37,85 +40,98 @@ _RESTORE_INTERVAL_SECONDS, _RESTORE_THROTTLE = 10.0, 10.0
 _TURN_WAIT_SECONDS = 0.45
 
 
-@dataclass
 class Message(Attempt[Guard]):
     """The message of a task's current request."""
 
-    task: LockedTask
-    requeues: int
+    decisions = (TaskPredicate,)
 
-    @staticmethod
-    def of(task: LockedTask) -> Message:
+    def __init__(self, task: LockedTask) -> None:
         request: Any = task.request
         delivery = replace(delivery_of(task, request), turn=_pop_turn(request))
         if delivery.turn is not None and (due_in := _seconds_until(task.app, request.eta)) is not None:
             delivery = replace(delivery, ready_at=time.time() + due_in)
             if not has_quorum_queue(task.app):
                 delivery = replace(delivery, turn_wait=_TURN_WAIT_SECONDS)
-        requeues = requeue_count(header(request, REQUEUES))
+        fields = {name: header(request, name) for name in (TRIED, FIRST_TTL, REQUEUES)}
+        fields[FIELD] = ticket_of(request)
+        policy = replace(task.quorlock_policy, busy_delay=task.quorlock_busy_delay)
+        policy = policy.after_attempts(request.retries)
+        super().__init__(task.quorlock_client, policy, delivery, request.id, fields)
         # Neither a requeue nor `retry_on_worker_lost` keeps the broker's redelivery flag.
-        was_resent = requeues > 0 or (request.retries and getattr(task, "retry_on_worker_lost", False))
-        policy = task.quorlock_policy.after_attempts(request.retries or header(request, TRIED))
+        was_resent = self.requeues or (request.retries and getattr(task, "retry_on_worker_lost", False))
         if request.is_eager:
-            policy = policy.without_queue()
+            self.policy = self.policy.without_queue()
         else:
-            policy = policy.with_redelivery(is_redelivered(request) or bool(was_resent))
-        client, busy_delay = task.quorlock_client, task.quorlock_busy_delay
-        return Message(client, ticket_of(request), policy, delivery, busy_delay, task, requeues)
+            self.policy = self.policy.with_redelivery(is_redelivered(request) or bool(was_resent))
+        self.task, self.request = task, request
+        # Without a ticket, a task whose work is done always continues.
+        has_next = request.callbacks or request.chain or request.chord
+        self.has_follow_up = self.ticket is not None and bool(has_next)
 
-    def requeue(self, turn: Turn | None) -> bool:
-        app, request = self.task.app, self.task.request
-        delay, queue = requeue_delay(self.busy_delay, self.requeues, turn), None
-        if turn is not None:
+    def requeue(self, fields: Fields, delay: float) -> None:
+        app, request, queue = self.task.app, self.request, None
+        if TURN in fields:
             # The broker would deliver a second copy of a task that is delayed for longer.
             delay = min(delay, _visibility_timeout(app) / 2)
         if has_quorum_queue(app):
             # A turn should not be late, and `busy_delay` must not be shortened.
-            delay = math.ceil(delay) if turn is None else max(math.floor(delay), 1)
+            delay = max(math.floor(delay), 1) if TURN in fields else math.ceil(delay)
             queue = source_queue(app, request)
-        self.requeues += 1
-        changes = {
-            FIELD: self.ticket,
-            REQUEUES: self.requeues,
-            TURN: None if turn is None else turn.number,
-            TRIED: self.policy.has_started or None,
-        }
         same: Any = self.task.signature_from_request(
-            queue=queue,
-            countdown=delay,
-            retries=request.retries,
-            headers=headers_with(request, changes),
+            queue=queue, countdown=delay, retries=request.retries, headers=headers_with(request, fields)
         )
-        try:
-            same.apply_async()
-        except Exception as error:
-            text = "task %s could not be requeued and waits for its lock in the worker: %s"
-            logger.warning(text, request.id, error)
-            return False
-        return True
+        same.apply_async()
 
     def retries_failures(self) -> bool:
         # A task class can retry from its own `__call__`. If it does not, `task_failure` is signalled.
         return True
 
+    def skip(self, rejection: JobRejected) -> Any:
+        """Returns the result of a task that does not run now. Celery then sends the task's callbacks.
+
+        Raises:
+            Ignore: The task was requeued, or another delivery or task provides its result.
+        """
+        request, is_done = self.request, isinstance(rejection, JobDone)
+        if self.has_follow_up:
+            continues = run_blocking(self.owes_follow_up(rejection))
+        elif is_redelivered(request):
+            continues = is_done
+        else:
+            continues = self.ticket is None and not rejection.requeue
+        stored = self._stored_result() if continues and is_done else None
+        # Celery stores a result after it has sent the callbacks, but before it notifies a chord.
+        if not continues or (stored is not None and not request.chord):
+            raise Ignore from None
+        return None if stored is None else stored["result"]
+
+    def _stored_result(self) -> dict[str, Any] | None:
+        """Returns the result backend's entry if an earlier delivery has stored a success."""
+        backend: Any = self.task.backend
+        # A disabled backend raises, and reading from the RPC backend would consume the result.
+        with contextlib.suppress(Exception):
+            if backend.persistent and not self.request.is_eager:
+                entry: dict[str, Any] = backend.get_task_meta(self.job_id)
+                return entry if entry["status"] == states.SUCCESS else None
+        return None
+
 
 class BatchItem(Attempt[Guard]):
     """An item of `map`, `starmap` or a chunk. Requeueing the batch would repeat its completed items."""
 
-    @staticmethod
-    def of(task: LockedTask, batch: Context) -> BatchItem:
-        policy = task.quorlock_policy.with_redelivery(is_redelivered(batch))
-        delivery = delivery_of(task, batch)
-        return BatchItem(task.quorlock_client, None, policy, delivery, task.quorlock_busy_delay)
+    def __init__(self, task: LockedTask, batch: Context) -> None:
+        policy = replace(task.quorlock_policy, busy_delay=task.quorlock_busy_delay)
+        policy = policy.with_redelivery(is_redelivered(batch))
+        super().__init__(task.quorlock_client, policy, delivery_of(task, batch), batch.id, {})
 
     def can_requeue(self) -> bool:
         return False
 
-    def requeue(self, turn: Turn | None) -> bool:
-        return False
+    def requeue(self, fields: Fields, delay: float) -> None:
+        raise AssertionError("an item of a batch has no message")
 
-    def retries_failures(self) -> bool:
-        return False
+    def skip(self, rejection: JobRejected) -> None:
+        """Returns the result of an item that does not run."""
 
 
 def delivery_of(task: LockedTask, request: Context) -> Delivery:

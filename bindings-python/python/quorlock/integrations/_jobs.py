@@ -20,7 +20,7 @@ from quorlock._results._deferred_results import hold_for
 from quorlock.async_client import AsyncClient
 from quorlock.client import Client
 from quorlock.errors import NotHeldError, invalid
-from quorlock.integrations._requeue import Turn, takes_turns
+from quorlock.integrations._requeue import BACKOFF, RetryTtl, Turn, check_delay, takes_turns
 from quorlock.options import check_key_limit, flag_of
 
 if TYPE_CHECKING:
@@ -28,11 +28,15 @@ if TYPE_CHECKING:
 
     from quorlock.async_guard import AsyncGuard
     from quorlock.guard import Guard
+    from quorlock.options import Span
     from quorlock.ticket import Ticket
 
 WhenHeld: TypeAlias = Literal["retry", "skip", "wait", "fail"]
 Expired: TypeAlias = Literal["relock", "fail", "skip"]
 Unlocked: TypeAlias = Literal["fail", "run", "lock"]
+
+Fields: TypeAlias = dict[str, Any]
+"""Values for the job fields below."""
 
 FIELD = "quorlock_ticket"
 """The job field that contains the ticket."""
@@ -59,6 +63,8 @@ _TURN_WAIT_SHARE = 0.1
 _LONG_SECONDS = 3500.0
 _SHUTDOWN_SECONDS = 60.0
 
+_UNLIMITED = RetryTtl()
+
 
 @dataclass(frozen=True)
 class Policy:
@@ -81,6 +87,12 @@ class Policy:
     """Whether a direct call of the job's function acquires the job's key."""
     has_started: bool = False
     """Whether an earlier attempt has held the lock. Such a job always relocks an expired ticket."""
+    busy_delay: float = BACKOFF
+    """The validated `busy_delay` option, in seconds."""
+    retry_ttl: RetryTtl = _UNLIMITED
+    """The bounds of the TTL of a retry's ticket."""
+    keeps_key: bool = False
+    """Whether a job without a ticket passes its key to its retry."""
 
     @staticmethod
     def of(
@@ -91,7 +103,7 @@ class Policy:
         key: object = None,
         inspect_result: bool = True,
         limit: int | None = None,
-        busy_delay: float | None = None,
+        busy_delay: float = float(BACKOFF),
         lock_direct_calls: bool = True,
     ) -> Policy:
         """Validates an adapter's options. `busy` is a deprecated alias of `when_held`."""
@@ -121,7 +133,12 @@ class Policy:
             limit=limit,
             takes_turns=held == "retry" and takes_turns(busy_delay),
             lock_direct_calls=flag_of("lock_direct_calls", lock_direct_calls),
+            busy_delay=check_delay(busy_delay),
         )
+
+    def with_retry_ttl(self, retry_ttl: Span, *, is_minimum: bool) -> Policy:
+        """Returns the policy with an adapter's `retry_ttl` option. See `RetryTtl.of`."""
+        return replace(self, retry_ttl=RetryTtl.of(retry_ttl, is_minimum=is_minimum))
 
     def after_attempts(self, tries: int) -> Policy:
         """Returns the policy after `tries` attempts."""
@@ -170,6 +187,10 @@ class JobRejected(Exception):
 
 class LockHeld(JobRejected):
     """Another holder has the job's lock, and the job should be retried later."""
+
+
+class JobDone(JobRejected):
+    """The job's work is done, by this job or by another job with the same run-once lock."""
 
 
 class JobSkipped(JobRejected):
@@ -226,20 +247,20 @@ def inspect_returned(
     hold_for(result, guard, inspect_result=policy.inspect_result, function=function)
 
 
-_job: ContextVar[object] = ContextVar("quorlock_job", default=None)
+_jobs: ContextVar[tuple[object, ...]] = ContextVar("quorlock_jobs", default=())
 
 
 @contextlib.contextmanager
 def job_scope(guard: Guard | AsyncGuard, job: object = None) -> Generator[None, None, None]:
-    """Makes `guard` the current guard. If given, `job` becomes the current job."""
-    scope_token, job_before = _scopes.begin(guard), _job.set(_job.get() if job is None else job)
+    """Makes `guard` the current guard. If given, `job` becomes a current job."""
+    scope_token, jobs_before = _scopes.begin(guard), _jobs.set((*_jobs.get(), job))
     try:
         yield
     finally:
-        _job.reset(job_before)
+        _jobs.reset(jobs_before)
         _scopes.end(scope_token)
 
 
 def is_current_job(job: object) -> bool:
     """Returns whether the calling code runs inside `job`, which already holds its lock."""
-    return _job.get() == job
+    return job in _jobs.get()

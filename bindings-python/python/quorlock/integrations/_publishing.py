@@ -1,4 +1,4 @@
-"""Sends a job with its lock, for the first attempt and for retries.
+"""Sends a new job with its lock.
 
 The broker gets the job first, and the lock counts as queued only afterwards. A process that dies in
 between therefore never leaves a lock that claims a job which does not exist.
@@ -6,9 +6,7 @@ between therefore never leaves a lock that claims a job which does not exist.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeAlias, TypeVar, cast
 
 from quorlock._bulk._rows import NotSent
@@ -17,11 +15,10 @@ from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._quorlock import NativeLock, NativeOnce, seconds_of
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_once import AsyncOnce
-from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.errors import InvalidArgumentError, invalid
 from quorlock.guard import Guard
 from quorlock.integrations._acquiring import record_given_back, run_blocking
 from quorlock.integrations._jobs import FIRST_TTL
-from quorlock.integrations._pairs import abandon_key_lock
 from quorlock.once import Once
 from quorlock.ticket import Ticket
 
@@ -135,32 +132,6 @@ def clamped(delay: float, expires: float | None) -> tuple[float, float | None]:
     return clamp(delay), None if expires is None else clamp(expires)
 
 
-class _DefaultRetryTtl(float):
-    """Marks the default `retry_ttl`, which does not limit a retry's ticket."""
-
-
-RETRY_TTL: float = _DefaultRetryTtl(600)
-
-
-@dataclass(frozen=True)
-class RetryTtl:
-    """The bounds in seconds of how long a retry's ticket lasts."""
-
-    least: float = 0.0
-    most: float = math.inf
-
-    @staticmethod
-    def of(retry_ttl: Span, *, is_minimum: bool) -> RetryTtl:
-        """Validates a `retry_ttl` option. A value that the user has set is also the maximum."""
-        seconds = seconds_of("retry_ttl", retry_ttl)
-        most = math.inf if isinstance(retry_ttl, _DefaultRetryTtl) else seconds
-        return RetryTtl(seconds if is_minimum else 0.0, most)
-
-    def after(self, first_ttl: float, delay: float) -> float:
-        """Returns the TTL of the ticket for a retry that is due in `delay` seconds."""
-        return min(max(first_ttl + max(delay, 0.0), self.least), self.most, TTL_MAX_SECONDS)
-
-
 def delayed_job_fields(ticket: str, ttl: Span | None, delay: float) -> dict[str, float]:
     """Returns the `FIRST_TTL` field for a delayed job, whose retries must not inherit its delay."""
     if delay <= 0:
@@ -172,30 +143,3 @@ def delayed_job_fields(ticket: str, ttl: Span | None, delay: float) -> dict[str,
     except InvalidArgumentError:
         # The ticket comes from a mock client.
         return {}
-
-
-def first_ttl(stored: object, ticket: str | None) -> float:
-    """Returns the publisher's `ticket_ttl`, from the job's `FIRST_TTL` field or else from `ticket`.
-
-    Retries and delayed jobs store this value, because the TTL of their own ticket includes
-    their delay.
-    """
-    if isinstance(stored, (int, float)) and 0 <= stored <= TTL_MAX_SECONDS:
-        return stored
-    return 0.0 if ticket is None else Ticket.decode(ticket).ttl
-
-
-def offer_retry(guard: Guard | AsyncGuard, ttl: float) -> str | None:
-    """Returns the ticket for a job's next attempt. Send the retry inside `guard._send`.
-
-    Returns `None` if the lock cannot be passed on, and abandons it. The retry then reacquires the lock
-    with its previous ticket. Never raises `QuorlockError`, which would prevent the retry.
-    """
-    try:
-        ticket = guard._offer(ttl, is_retry=True)
-    except QuorlockError:
-        guard.abandon()
-        return None
-    # The retry can start immediately, and must not find its key held by this attempt.
-    abandon_key_lock(guard)
-    return ticket.encode()

@@ -1,4 +1,4 @@
-"""How long a job stays in its queue after it could not acquire its lock.
+"""How long a job stays in its queue after it could not acquire its lock, or until its retry.
 
 A job whose key is held gets a turn from the engine: a number in the key's line, and the delay until
 that number is due. The backoff is for the other causes, such as an outage or a ticket's held lock.
@@ -6,12 +6,18 @@ that number is due. The backoff is for the other causes, such as an outage or a 
 
 from __future__ import annotations
 
+import math
 import random
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._quorlock import seconds_of
 
-_FIRST_SECONDS = 0.2
+if TYPE_CHECKING:
+    from quorlock.options import Span
+
+FIRST_SECONDS = 0.2
 _GROWTH = 1.5
 # Keeps the power finite. The delay reaches its maximum much earlier.
 _REQUEUES_MAX = 64
@@ -51,7 +57,7 @@ def check_delay(busy_delay: float) -> float:
 
 
 def requeue_delay(
-    busy_delay: float, requeues: int, turn: Turn | None = None, first: float = _FIRST_SECONDS
+    busy_delay: float, requeues: int, turn: Turn | None = None, first: float = FIRST_SECONDS
 ) -> float:
     """Returns the delay in seconds for a job that was already requeued `requeues` times.
 
@@ -79,7 +85,7 @@ def requeue_count(stored: Any) -> int:
     return max(stored, 0) if isinstance(stored, int) else 0
 
 
-def takes_turns(busy_delay: float | None) -> bool:
+def takes_turns(busy_delay: float) -> bool:
     """Returns whether `busy_delay` is the default, with which jobs wait for their key in turn."""
     return isinstance(busy_delay, _Backoff)
 
@@ -87,3 +93,29 @@ def takes_turns(busy_delay: float | None) -> bool:
 def stored_turn(stored: Any) -> int | None:
     """Returns the turn that is stored in a job, or `None` if it is missing or invalid."""
     return stored if type(stored) is int and 0 <= stored < _TURN_END else None
+
+
+class _DefaultRetryTtl(float):
+    """Marks the default `retry_ttl`, which does not limit a retry's ticket."""
+
+
+RETRY_TTL: float = _DefaultRetryTtl(600)
+
+
+@dataclass(frozen=True)
+class RetryTtl:
+    """The bounds in seconds of how long a retry's ticket lasts."""
+
+    least: float = 0.0
+    most: float = math.inf
+
+    @staticmethod
+    def of(retry_ttl: Span, *, is_minimum: bool) -> RetryTtl:
+        """Validates a `retry_ttl` option. A value that the user has set is also the maximum."""
+        seconds = seconds_of("retry_ttl", retry_ttl)
+        most = math.inf if isinstance(retry_ttl, _DefaultRetryTtl) else seconds
+        return RetryTtl(seconds if is_minimum else 0.0, most)
+
+    def after(self, first_ttl: float, delay: float) -> float:
+        """Returns the TTL of the ticket for a retry that is due in `delay` seconds."""
+        return min(max(first_ttl + max(delay, 0.0), self.least), self.most, TTL_MAX_SECONDS)

@@ -27,7 +27,7 @@ import functools
 import math
 import sys
 import time
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from arq.constants import in_progress_key_prefix, job_key_prefix, retry_key_prefix
@@ -38,45 +38,35 @@ from redis.exceptions import RedisError
 from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._bulk._rows import NotSent
 from quorlock._quorlock import seconds_of
-from quorlock._runtime._events import logger
 from quorlock.async_client import AsyncClient
 from quorlock.async_guard import AsyncGuard
-from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
-from quorlock.integrations._acquiring import abandon_ticket
+from quorlock.errors import InvalidArgumentError, invalid
+from quorlock.integrations._acquiring import abandon_ticket, release_unrun
 from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._attempts import Attempt
-from quorlock.integrations._calls import acquire_for_call_async, explain_missing_guard, for_caller
+from quorlock.integrations._calls import await_locked, explain_missing_guard
+from quorlock.integrations._internals import require_locals
 from quorlock.integrations._jobs import (
     FIELD,
     FIRST_TTL,
     REQUEUES,
+    TRIED,
     TURN,
     Delivery,
-    Expired,
     JobRejected,
     Policy,
-    Unlocked,
-    WhenHeld,
     check_client,
-    inspect_returned,
     is_current_job,
-    job_scope,
 )
 from quorlock.integrations._keys import key_of, name_of
-from quorlock.integrations._publishing import (
-    RETRY_TTL,
-    RetryTtl,
-    delayed_job_fields,
-    first_ttl,
-    offer_retry,
-    publish_async,
-)
+from quorlock.integrations._misplaced import warn_of_misplaced_ticket
+from quorlock.integrations._publishing import delayed_job_fields, publish_async
 from quorlock.integrations._publishing_many import (
     publish_many_async,
     reject_row_options,
     with_arguments,
 )
-from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay, stored_turn
+from quorlock.integrations._requeue import BACKOFF, RETRY_TTL, stored_turn
 from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
 
@@ -88,10 +78,9 @@ if TYPE_CHECKING:
 
     from quorlock.async_lock import AsyncLock
     from quorlock.async_once import AsyncOnce
-    from quorlock.integrations._keys import Key
+    from quorlock.integrations._jobs import Expired, Fields, Unlocked, WhenHeld
     from quorlock.integrations._publishing import Outgoing
     from quorlock.integrations._publishing_many import Row
-    from quorlock.integrations._requeue import Turn
     from quorlock.options import Span
     from quorlock.publish_result import PublishResult
 
@@ -100,7 +89,7 @@ __all__ = ["enqueue_locked", "enqueue_locked_many", "give_back", "locked_job"]
 warn_of_old_version("arq", "0.25")
 
 # How long a retry's ticket is stored: as long as arq stores the job's retry count. The first ticket
-# reads as consumed once a newer one exists, so the newer one must be found even after it has expired.
+# reads as held while a newer one has the lock, so the job must find the newer one.
 _KEPT_SECONDS = 88_400
 
 # A job's requeue count expires this long after its last requeue.
@@ -241,7 +230,7 @@ async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool
     return stored is not None and await abandon_ticket(client, _text(stored), is_given_back=True)
 
 
-async def _store_ticket(redis: ArqRedis, job_id: str, text: str, queue: str | None = None) -> None:
+async def _store_ticket(redis: ArqRedis, job_id: str, text: str, queue: str | None) -> None:
     """Stores the ticket and the lock's job ID in separate keys, which survive the job's deletion."""
     ticket = Ticket.decode(text)
     ttl_ms = int(ticket.ttl * 1000) + 1
@@ -357,11 +346,10 @@ def locked_job(
             its caller's lock. If false, a direct call runs without a lock.
     """
     check_client(client, AsyncClient)
-    delay = check_delay(busy_delay)
-    retry_bounds = RetryTtl.of(retry_ttl, is_minimum=False)
+    require_locals("arq", Worker, "run_job", "self", "job_id", "job_try", "max_tries", "timeout_s")
     policy = Policy.of(
         when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay, lock_direct_calls
-    )
+    ).with_retry_ttl(retry_ttl, is_minimum=False)
 
     def decorated(
         function: Callable[..., Coroutine[Any, Any, Any]],
@@ -370,53 +358,45 @@ def locked_job(
             raise invalid("function", "must be a coroutine function for arq. Make it `async def`")
         lock = None if key is None else key_of(client, key, function, limit)
 
-        async def call_directly(ctx: Any, args: Any, kwargs: Any) -> Any:
-            """Runs a call that is not a worker's job: a hook, a test, or a call from another job."""
-            if lock is None or not policy.lock_direct_calls:
-                with explain_missing_guard(_TEST_ADVICE):
-                    return await function(ctx, *args, **kwargs)
-            guard = await acquire_for_call_async(lock((ctx, *args), kwargs), policy)
-            if guard is None:
-                return None
-            async with guard:
-                with job_scope(guard):
-                    return for_caller(await function(ctx, *args, **kwargs), guard, policy)
-
-        async def run_job(ctx: dict[str, Any], args: Any, kwargs: Any) -> Any:
-            """Runs a worker's job. If its work is already done, returns the job's earlier result."""
-            with SkipIfDone(getattr(function, "__qualname__", "job")):
-                return await function(ctx, *args, **kwargs)
-            return await _result_of(ctx)
-
         @functools.wraps(function)
         async def under_lock(ctx: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
-            first = kwargs.pop(FIELD, None)
-            job = (ctx or {}).get("job_id")
-            is_direct = job is None or is_current_job(job) or (lock is not None and "redis" not in ctx)
-            if first is None and is_direct:
-                return await call_directly(ctx, args, kwargs)
-            if first is None and lock is None:
-                policy.check_unlocked(
-                    "this job has no lock: publish it with enqueue_locked(), not enqueue_job(), "
-                    "or give locked_job() a key"
-                )
-                return await run_job(ctx, args, kwargs)
+            first, job = kwargs.pop(FIELD, None), (ctx or {}).get("job_id")
+            call = functools.partial(function, ctx, *args, **kwargs)
             job_key = None if lock is None else functools.partial(lock, (ctx, *args), kwargs)
 
-            async def run(guard: AsyncGuard) -> Any:
-                result = await run_job(ctx, args, kwargs)
-                inspect_returned(result, guard, policy, function)
-                return result
+            async def work() -> Any:
+                with SkipIfDone(getattr(function, "__qualname__", "job")):
+                    return await call()
+                return await _result_of(ctx)
 
+            if first is None:
+                if job is None or is_current_job(job) or (lock is not None and "redis" not in ctx):
+                    # A hook, a test or another job calls the function directly.
+                    if job_key is not None and policy.lock_direct_calls:
+                        return await await_locked(job_key(), policy, call)
+                    with explain_missing_guard(_TEST_ADVICE):
+                        return await call()
+                warn_of_misplaced_ticket(function, f"the keyword argument {FIELD}", None, args, kwargs)
+                if lock is None:
+                    policy.check_unlocked(
+                        "this job has no lock: publish it with enqueue_locked(), not enqueue_job(), "
+                        "or give locked_job() a key"
+                    )
+                    return await work()
             try:
-                attempt = await _Attempt.of(ctx, first, client, policy, delay, retry_bounds)
-                return await attempt.run(run, job_key)
+                attempt = await _Attempt.of(ctx, first, client, policy)
+                try:
+                    return await attempt.run_async(work, job_key, function)
+                except JobRejected as rejection:
+                    if rejection.requeue:
+                        raise Retry(defer=attempt.defer) from None
+                return await _result_of(ctx)
             except asyncio.CancelledError as error:
                 # A timeout or an abort can arrive before the ticket is adopted, or after the lock was
                 # passed to a retry. No guard releases the lock in those cases.
-                if first is not None and not _run_of(ctx).will_retry(error):
-                    with contextlib.suppress(QuorlockError, RedisError):
-                        await abandon_ticket(client, await _stored_ticket(ctx, first) or first)
+                if first is not None and not _Run(ctx).will_retry(error):
+                    with contextlib.suppress(RedisError):
+                        await release_unrun(client, await _stored_ticket(ctx, first) or first)
                 raise
 
         return under_lock
@@ -424,104 +404,75 @@ def locked_job(
     return decorated
 
 
-@dataclass
 class _Attempt(Attempt[AsyncGuard]):
     """One attempt of an arq job. Its arguments store the first ticket, and a Redis key later ones."""
 
+    broker_errors = (RedisError,)
+    decisions = (Retry, RetryJob)
     ctx: dict[str, Any]
-    first: str | None
-    retry_ttl: RetryTtl
-    defer: float = 0.0
-    """The delay in seconds that `requeue` has chosen."""
+    first: str
+    defer = 0.0
 
     @staticmethod
-    async def of(
-        ctx: dict[str, Any],
-        first: str | None,
-        client: AsyncClient,
-        policy: Policy,
-        busy_delay: float,
-        retry_ttl: RetryTtl,
-    ) -> _Attempt:
+    async def of(ctx: Any, first: str | None, client: AsyncClient, policy: Policy) -> _Attempt:
         delivery = await _delivery(ctx)
         if policy.unlocked == "lock" and policy.takes_turns:
-            delivery = replace(delivery, soft_limit=_run_of(ctx).timeout, turn=await _pop_turn(ctx))
+            delivery = replace(delivery, soft_limit=_Run(ctx).timeout, turn=await _pop_turn(ctx))
         stored = None if first is None else await _stored_ticket(ctx, first)
         # arq does not distinguish a redelivery from a retry.
-        tries = ctx.get("job_try", 1) - 1
-        policy = policy.with_redelivery(tries > 0).after_attempts(tries or stored is not None)
-        return _Attempt(client, stored or first, policy, delivery, busy_delay, ctx, first, retry_ttl)
+        is_again = ctx.get("job_try", 1) > 1
+        fields = {FIELD: stored or first, TRIED: is_again or stored is not None}
+        attempt = _Attempt(client, policy.with_redelivery(is_again), delivery, ctx["job_id"], fields)
+        attempt.ctx, attempt.first = ctx, first or ""
+        return attempt
 
     def can_requeue(self) -> bool:
-        return _run_of(self.ctx).retries
+        return _Run(self.ctx).retries
 
-    async def requeue(self, turn: Turn | None) -> bool:
-        ctx, redis = self.ctx, self.ctx["redis"]
-        self.defer = requeue_delay(self.busy_delay, await _count_requeue(ctx), turn)
-        if turn is not None:
-            await redis.set(_turn_key(ctx), turn.number, ex=int(self.defer) + _TURN_SECONDS)
-        if self.first is not None and self.policy.has_started:
+    async def count_requeue(self) -> int:
+        # arq cannot store the count in the job.
+        name = f"arq:{REQUEUES}:{self.job_id}"
+        async with self.ctx["redis"].pipeline(transaction=True) as pipe:
+            pipe.incr(name)
+            pipe.expire(name, _REQUEUES_SECONDS)
+            count, _ = await pipe.execute()
+        return int(count)
+
+    async def requeue(self, fields: Fields, delay: float) -> None:
+        ctx, redis, self.defer = self.ctx, self.ctx["redis"], delay
+        if TURN in fields:
+            await redis.set(_turn_key(ctx), fields[TURN], ex=int(delay) + _TURN_SECONDS)
+        if FIELD in fields and TRIED in fields:
             await redis.set(_retry_ticket_key(ctx, self.first), self.ticket, ex=_KEPT_SECONDS, nx=True)
         # A requeue must not consume the try that arq has counted.
         await redis.decr(retry_key_prefix + ctx["job_id"])
-        return True
 
-    def retries_failures(self) -> bool:
-        return False
+    def next_delay(self, error: BaseException | None) -> float | None:
+        is_request = isinstance(error, (Retry, RetryJob, asyncio.CancelledError))
+        if error is None or not is_request or not _Run(self.ctx).will_retry(error):
+            return None
+        return (getattr(error, "defer_score", None) or 0) / 1000
 
-    async def run(
-        self, call: Callable[[AsyncGuard], Awaitable[Any]], key: Callable[[], Key] | None
-    ) -> Any:
-        """Runs the job under its locks, and returns its result."""
+    async def pass_lock(self, delay: float, send: Callable[[Fields], Any]) -> None:
+        async def read_and_pass() -> None:
+            stored = await self.ctx["redis"].get(_first_ttl_key(self.ctx["job_id"], self.first))
+            is_stored = isinstance(stored, (bytes, str))
+            self.first_ttl = float(stored) if is_stored else Ticket.decode(self.first).ttl
+            await super(_Attempt, self).pass_lock(delay, send)
+
+        # A cancellation that arrives meanwhile is raised after the lock has passed.
+        task = asyncio.ensure_future(read_and_pass())
         try:
-            guard = await self.start(key)
-        except JobRejected as rejection:
-            if rejection.requeue:
-                raise Retry(defer=self.defer) from None
-            return await _result_of(self.ctx)
-        try:
-            async with guard:
-                with job_scope(guard, self.ctx["job_id"]):
-                    try:
-                        result = await call(guard)
-                    except (Retry, RetryJob, asyncio.CancelledError) as error:
-                        if self.first is not None and _run_of(self.ctx).will_retry(error):
-                            defer = (getattr(error, "defer_score", None) or 0) / 1000
-                            await _finish(self._keep_lock(guard, self.first, defer))
-                        raise
-                    self.has_returned = True
-                    return result
-        except (Retry, RetryJob):
-            raise
-        except Exception:
-            if await self.requeue_if_closed(guard):
-                raise Retry(defer=self.defer) from None
+            await asyncio.shield(task)
+        except asyncio.CancelledError:
+            await task
             raise
 
-    async def _keep_lock(self, guard: AsyncGuard, first: str, delay: float) -> None:
-        """Passes the lock to the job's next attempt, which starts after `delay` seconds."""
-        redis, job_id, name = self.ctx["redis"], self.ctx["job_id"], _retry_ticket_key(self.ctx, first)
-        try:
-            stored = await redis.get(_first_ttl_key(job_id, first))
-            seconds = first_ttl(float(stored) if isinstance(stored, (bytes, str)) else None, first)
-            ticket = offer_retry(guard, self.retry_ttl.after(max(seconds, self.busy_delay), delay))
-            if ticket is None:
-                return
-            await guard._send(lambda _: redis.set(name, ticket, ex=_KEPT_SECONDS))
-            await _store_ticket(redis, job_id, ticket)
-        except RedisError as error:
-            # This error must not replace the job's request for a retry. Both tickets are this job's.
-            logger.warning("job %s could not store the ticket for its next attempt: %s", job_id, error)
-
-
-async def _count_requeue(ctx: dict[str, Any]) -> int:
-    """Counts a requeue and returns the previous count. arq cannot store it in the job."""
-    name = f"arq:{REQUEUES}:{ctx['job_id']}"
-    async with ctx["redis"].pipeline(transaction=True) as pipe:
-        pipe.incr(name)
-        pipe.expire(name, _REQUEUES_SECONDS)
-        count, _ = await pipe.execute()
-    return int(count) - 1
+    async def store(self, fields: Fields) -> None:
+        ctx, ticket = self.ctx, fields[FIELD]
+        if ticket != self.ticket:
+            await ctx["redis"].set(_retry_ticket_key(ctx, self.first), ticket, ex=_KEPT_SECONDS)
+            await _store_ticket(ctx["redis"], ctx["job_id"], ticket, _Run(ctx).queue)
 
 
 def _turn_key(ctx: dict[str, Any]) -> str:
@@ -536,10 +487,7 @@ async def _pop_turn(ctx: dict[str, Any]) -> int | None:
     if not isinstance(stored, (bytes, str)):
         return None
     await _cancellable(ctx["redis"].delete(_turn_key(ctx)))
-    try:
-        return stored_turn(int(stored))
-    except ValueError:
-        return None
+    return stored_turn(int(stored)) if stored.isascii() and stored.isdigit() else None
 
 
 def _retry_ticket_key(ctx: dict[str, Any], first: str) -> str:
@@ -564,16 +512,6 @@ async def _cancellable(command: Awaitable[Any]) -> Any:
     return await asyncio.shield(command)
 
 
-async def _finish(step: Coroutine[Any, Any, None]) -> None:
-    """Runs `step` to completion. A cancellation that arrives meanwhile is raised afterwards."""
-    task = asyncio.ensure_future(step)
-    try:
-        await asyncio.shield(task)
-    except asyncio.CancelledError:
-        await task
-        raise
-
-
 async def _result_of(ctx: dict[str, Any]) -> Any:
     """Returns the result of the delivery that completed the job, so that a skipped one keeps it."""
     redis = ctx["redis"]
@@ -592,24 +530,20 @@ async def _delivery(ctx: dict[str, Any]) -> Delivery:
 
 
 class _Run:
-    """The worker's settings for one attempt. arq does not expose them to the job."""
+    """The worker's settings for one attempt. arq only has them in the variables of `Worker.run_job`."""
 
-    def __init__(self, job_id: str, variables: dict[str, Any], task: asyncio.Task[Any] | None) -> None:
-        self._job_id = job_id
-        self._task = task
+    def __init__(self, ctx: dict[str, Any]) -> None:
+        self._job_id = ctx["job_id"]
+        self._task, variables = _running_job(self._job_id)
         self._worker: Worker | None = variables.get("self")
-        self._tries_max: float = variables.get("max_tries", math.inf)
-        self._try: int = variables.get("job_try", 0)
+        self._is_last: bool = variables.get("job_try", 0) >= variables.get("max_tries", math.inf)
         self.timeout: float | None = variables.get("timeout_s")
-
-    @property
-    def retries(self) -> bool:
-        """Whether the worker retries jobs."""
-        return self._worker is None or self._worker.retry_jobs
+        self.queue: str | None = getattr(self._worker, "queue_name", None)
+        self.retries: bool = self._worker is None or self._worker.retry_jobs
 
     def will_retry(self, error: BaseException) -> bool:
         """Returns whether arq will retry the job. `error` is a retry request or a cancellation."""
-        if not self.retries or self._try >= self._tries_max:
+        if not self.retries or self._is_last:
             return False
         if not isinstance(error, asyncio.CancelledError) or self._worker is None or self._task is None:
             return True
@@ -637,12 +571,10 @@ def _has_timed_out(task: asyncio.Task[Any], worker: Worker) -> bool:
     return False
 
 
-def _run_of(ctx: dict[str, Any]) -> _Run:
-    """Finds the job's `Worker.run_job` call among the running tasks, and reads its local variables."""
+def _running_job(job_id: str) -> tuple[asyncio.Task[Any] | None, dict[str, Any]]:
+    """Returns the task and the variables of the job's `Worker.run_job` call."""
     for task in asyncio.all_tasks():
         frame = getattr(task.get_coro(), "cr_frame", None)
-        if frame is not None and frame.f_code is Worker.run_job.__code__:
-            variables = frame.f_locals
-            if variables.get("job_id") == ctx["job_id"]:
-                return _Run(ctx["job_id"], variables, task)
-    return _Run(ctx["job_id"], {}, None)
+        if frame and frame.f_code is Worker.run_job.__code__ and frame.f_locals.get("job_id") == job_id:
+            return task, frame.f_locals
+    return None, {}

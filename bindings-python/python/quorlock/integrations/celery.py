@@ -41,7 +41,7 @@ from weakref import WeakSet
 
 from celery import Task, signals, states
 from celery.backends.base import BaseKeyValueStoreBackend
-from celery.exceptions import Ignore, Retry, TaskPredicate
+from celery.exceptions import Retry
 from celery.result import EagerResult
 from celery.utils import uuid
 
@@ -49,21 +49,22 @@ from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._bulk._blocking import THREADS
 from quorlock._runtime._events import logger
 from quorlock.client import Client
-from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
-from quorlock.integrations._acquiring import abandon, run_blocking
+from quorlock.errors import AlreadyDoneError, invalid
+from quorlock.guard import Guard
+from quorlock.integrations._acquiring import abandon, release_unrun, run_blocking
 from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._calls import (
-    acquire_for_call,
     allow_blocking,
+    call_locked,
     enclosing_guard,
     explain_missing_guard,
-    for_caller,
 )
 from quorlock.integrations._celery_beat import PersistentScheduler, Scheduler
 from quorlock.integrations._celery_calls import (
     Call,
     batch_request,
     calling,
+    check_celery,
     class_run,
     current_call,
     inherit_app_task_class,
@@ -77,36 +78,19 @@ from quorlock.integrations._celery_messages import (
     delay_of,
     delivery_of,
     expires_after,
-    header,
     headers_with,
-    is_redelivered,
     ticket_of,
 )
-from quorlock.integrations._jobs import (
-    FIELD,
-    FIRST_TTL,
-    REQUEUES,
-    Expired,
-    JobRejected,
-    Policy,
-    Unlocked,
-    WhenHeld,
-    check_client,
-    inspect_returned,
-    job_scope,
-)
+from quorlock.integrations._confirms import celery_producer, requeue_if_unsent
+from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, JobRejected, Policy, check_client
 from quorlock.integrations._keys import key_of
+from quorlock.integrations._misplaced import warn_of_misplaced_ticket
 from quorlock.integrations._pairs import covers, is_pair
-from quorlock.integrations._publishing import (
-    RetryTtl,
-    delayed_job_fields,
-    first_ttl,
-    offer_retry,
-    publish,
-)
+from quorlock.integrations._publishing import delayed_job_fields, publish
 from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
-from quorlock.integrations._requeue import BACKOFF, check_delay
+from quorlock.integrations._requeue import BACKOFF
 from quorlock.once import Once
+from quorlock.options import flag_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -114,7 +98,7 @@ if TYPE_CHECKING:
     from celery import Celery
     from celery.result import AsyncResult
 
-    from quorlock.guard import Guard
+    from quorlock.integrations._jobs import Expired, Fields, Unlocked, WhenHeld
     from quorlock.integrations._keys import Key, KeyOfCall
     from quorlock.integrations._publishing import Outgoing
     from quorlock.integrations._publishing_many import OutgoingOf, Row
@@ -327,10 +311,15 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     def apply_async(self, *args: Any, **options: Any) -> Any:
         """Sends the task, like Celery's `apply_async`.
 
-        With `task_always_eager`, the task fails in the same cases as it would in a worker.
+        With `task_always_eager`, the task fails in the same cases as it would in a worker. A task with
+        a ticket, a retry and a requeued task wait for RabbitMQ's confirmation.
         """
+        headers = options.get("headers") or {}
         if self.app.conf.task_always_eager:
-            options["headers"] = {**(options.get("headers") or {}), _SENT: True}
+            options["headers"] = {**headers, _SENT: True}
+        elif FIELD in headers or REQUEUES in headers or options.get("retries"):
+            with celery_producer(self.app, options) as confirmed:
+                return super().apply_async(*args, **confirmed)
         return super().apply_async(*args, **options)
 
     def apply(self, *args: Any, lock_key: str | Once | None = None, **options: Any) -> Any:
@@ -392,52 +381,42 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         """Acquires the lock for one call of the task, and runs `body`."""
         request, outer, is_message = self.request, current_call(self), self._is_message()
         needs_lock = is_message or self.quorlock_policy.lock_direct_calls or self._is_called_by_celery()
-        has_key = needs_lock and self.quorlock_key is not None
-        lock = self._lock_for(args, kwargs) if has_key else None
-        guard = message = None
+        lock = self._lock_for(args, kwargs) if needs_lock and self.quorlock_key is not None else None
         has_ticket = is_message and ticket_of(request) is not None
-        if lock is None and not has_ticket:
-            self._check_unlocked(is_message)
-        else:
-            is_nested = request.is_eager and lock is not None and enclosing_guard(lock) is not None
-            if lock is None or has_ticket or (is_message and not is_nested):
-                message = Message.of(self)
-                guard = self._start(message, lock)
-            else:
-                guard = self._acquire_for_call(lock)
-            if guard is None:
-                return None
-        if is_message:
-            _started.add(request)
-        inherited = None if is_message or outer is None else outer.message_guard
-        message_guard = inherited if message is None else guard
-        call = Call(request.id, guard, message_guard, (args, kwargs) if is_run else None)
-        is_job = is_message or (outer is None and batch_request(self) is not None)
+        batch = batch_request(self) if outer is None else None
+        is_job = is_message or batch is not None
+        message = None if is_message or outer is None else outer.message
 
-        def run() -> Any:
-            with SkipIfDone(str(self.name)) if is_job else contextlib.nullcontext():
+        def run(*, is_locked: bool = True) -> Any:
+            if is_message:
+                _started.add(request)
+            guard = Guard.current() if is_locked else None
+            with (
+                calling(self, Call(request.id, guard, message, (args, kwargs) if is_run else None)),
+                SkipIfDone(str(self.name)) if is_job else contextlib.nullcontext(),
+            ):
                 return body(*args, **kwargs)
             return None
 
-        if guard is None:
-            with calling(self, call), explain_missing_guard(_TEST_ADVICE):
-                return run()
+        if is_message and not has_ticket:
+            warn_of_misplaced_ticket(self.name, f"the header {FIELD}", request.headers, args, kwargs)
+        if lock is None and not has_ticket:
+            self._check_unlocked(is_message)
+            with explain_missing_guard(_TEST_ADVICE):
+                return run(is_locked=False)
+        attempt: Message | BatchItem
+        is_nested = request.is_eager and lock is not None and enclosing_guard(lock) is not None
+        if lock is None or has_ticket or (is_message and not is_nested):
+            attempt = message = Message(self)
+        elif batch is not None and not batch.is_eager:
+            attempt = BatchItem(self, batch)
+        else:
+            delivery, function = delivery_of(self, request), self.run if is_job else None
+            return call_locked(lock, self.quorlock_policy, run, delivery, function)
         try:
-            with guard, job_scope(guard), calling(self, call):
-                result = run()
-                if message is not None:
-                    message.has_returned = True
-                if not is_job:
-                    return for_caller(result, guard, self.quorlock_policy)
-                inspect_returned(result, guard, self.quorlock_policy, self.run)
-                return result
-        except TaskPredicate:
-            # The task has already decided what happens to its message, for example by a retry.
-            raise
-        except Exception:
-            if message is not None and run_blocking(message.requeue_if_closed(guard)):
-                raise Ignore from None
-            raise
+            return attempt.run(run, None if lock is None else lambda: lock, self.run)
+        except JobRejected as rejection:
+            return attempt.skip(rejection)
 
     def _is_called_by_celery(self) -> bool:
         """Returns True for an item of a batch and for an error callback, which have no message."""
@@ -459,69 +438,44 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 "lock to a task. Give locked_task() a key, so that the worker acquires the lock"
             )
 
-    def _acquire_for_call(self, lock: Key) -> Guard | None:
-        """Returns the guard for a call that has no message, or `None` to skip the call."""
-        batch = batch_request(self) if current_call(self) is None else None
-        if batch is None or batch.is_eager:
-            return acquire_for_call(lock, self.quorlock_policy, delivery_of(self, self.request))
-        try:
-            return run_blocking(BatchItem.of(self, batch).start(lambda: lock))
-        except JobRejected:
-            return None
-
-    def _start(self, message: Message, lock: Key | None) -> Guard | None:
-        """Returns the guard for the current request, or `None` to skip the task.
-
-        Raises:
-            Ignore: The task was requeued, or another delivery provides its result.
-        """
-        try:
-            return run_blocking(message.start(None if lock is None else lambda: lock))
-        except JobRejected as rejection:
-            if rejection.requeue or message.ticket is not None or is_redelivered(self.request):
-                raise Ignore from None
-            return None
-
     def retry(self, *args: Any, **options: Any) -> Any:
         """Retries the task, and keeps the lock for the next attempt.
 
         If new `args` or `kwargs` change the task's key, the next attempt acquires its own lock.
-        A permit, or a key in addition to the ticket's lock, is released until the next attempt.
+        A permit, a key in addition to the ticket's lock, and a key with `release_key_on_retry` are
+        released until the next attempt.
         If `exc` is an `AlreadyDoneError`, raises that error instead of retrying.
         """
         call, request = current_call(self), self.request
-        guard = None if call is None else call.message_guard
+        message: Message | None = None if call is None else call.message
         given = {**dict(zip(_RETRY_PARAMETERS, args, strict=False)), **options}
         if isinstance(given.get("exc"), AlreadyDoneError):
             raise given["exc"]
         limit = self.max_retries if given.get("max_retries") is None else given["max_retries"]
         is_last = limit is not None and request.retries >= limit
-        if guard is None or not guard.is_held or is_last or request.called_directly:
+        if message is None or is_last or request.called_directly:
             return super().retry(*args, **options)
         retry = super().retry
 
-        def send(changes: dict[str, Any]) -> Any:
-            changes = {**(options.get("headers") or {}), **changes, REQUEUES: None}
-            return retry(*args, **{**options, "headers": headers_with(request, changes)})
-
-        if not self._keeps_lock(guard, given.get("args"), given.get("kwargs")):
-            return send({FIELD: None, FIRST_TTL: None})
-        has_delay = given.get("eta") or given.get("countdown") is not None
-        delay = delay_of(self.app, given) if has_delay else self.default_retry_delay
-        first = first_ttl(header(request, FIRST_TTL), ticket_of(request))
-        ticket = offer_retry(guard, RetryTtl().after(max(first, self.quorlock_busy_delay), delay))
-        if ticket is None:
-            return send({FIELD: ticket_of(request)})
-
-        def send_with_ticket(_: object) -> tuple[Retry, bool]:
-            self._store_ticket(request, ticket)
+        def send(fields: Fields) -> tuple[Any, bool]:
+            if fields.get(FIELD) not in (None, message.ticket):
+                self._store_ticket(request, fields[FIELD])
+            changes = {**(options.get("headers") or {}), **fields, REQUEUES: None}
             try:
-                return send({FIELD: ticket, FIRST_TTL: first}), False
-            except Retry as sent:
+                with requeue_if_unsent():
+                    return retry(*args, **{**options, "headers": headers_with(request, changes)}), False
+            except Retry as accepted:
                 # Celery reports a retry that the broker has accepted by raising it.
-                return sent, True
+                return accepted, True
 
-        sent, is_raised = guard._send(send_with_ticket)
+        if not message.guard.is_held:
+            sent, is_raised = send({})
+        elif not self._keeps_lock(message.guard, given.get("args"), given.get("kwargs")):
+            sent, is_raised = send({FIELD: None, FIRST_TTL: None})
+        else:
+            has_delay = given.get("eta") or given.get("countdown") is not None
+            delay = delay_of(self.app, given) if has_delay else self.default_retry_delay
+            sent, is_raised = run_blocking(message.pass_lock(delay, send))
         if is_raised:
             raise sent
         return sent
@@ -556,6 +510,7 @@ def locked_task(
     busy_delay: float = BACKOFF,
     inspect_result: bool = True,
     lock_direct_calls: bool = True,
+    release_key_on_retry: bool = False,
 ) -> type[LockedTask]:
     """Returns a `base` for tasks that lock with `client`.
 
@@ -584,23 +539,20 @@ def locked_task(
             lock until it finishes. See `docs/guides/return-values.md`.
         lock_direct_calls: If true (default), a direct call of the function acquires `key`, or shares
             its caller's lock. If false, a direct call runs without a lock.
+        release_key_on_retry: If true, a task without a ticket releases `key` until its retry starts, so
+            other tasks with that key can run in between. By default, the retry keeps the key.
     """
     check_client(client, Client)
+    check_celery()
+    policy = Policy.of(
+        when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay, lock_direct_calls
+    )
+    keeps_key = not flag_of("release_key_on_retry", release_key_on_retry)
     settings = {
         "abstract": True,
         "quorlock_client": client,
-        "quorlock_policy": Policy.of(
-            when_held,
-            busy,
-            expired,
-            unlocked,
-            key,
-            inspect_result,
-            limit,
-            busy_delay,
-            lock_direct_calls,
-        ),
-        "quorlock_busy_delay": check_delay(busy_delay),
+        "quorlock_policy": replace(policy, keeps_key=keeps_key),
+        "quorlock_busy_delay": policy.busy_delay,
         # Without `staticmethod`, a function in a class would become a method.
         "quorlock_key": staticmethod(key) if callable(key) else key,
     }
@@ -645,7 +597,5 @@ signals.task_failure.connect(_failed)
 
 
 def _release_unrun(task: Any, ticket: str | None) -> None:
-    """Releases the lock of a task that will not run. On an error, lets the ticket expire."""
-    if isinstance(task, LockedTask) and ticket is not None:
-        with contextlib.suppress(QuorlockError):
-            abandon(task.quorlock_client, ticket)
+    if isinstance(task, LockedTask):
+        run_blocking(release_unrun(task.quorlock_client, ticket))

@@ -31,81 +31,61 @@ Examples:
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import gc
 import inspect
 import math
 import time
-from dataclasses import dataclass
+from dataclasses import replace
 from threading import get_ident
 from typing import TYPE_CHECKING, Any, NoReturn
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakSet
 
 import dramatiq
-from dramatiq import GenericActor, Message
+from dramatiq import GenericActor, Message, middleware
 from dramatiq.common import dq_name
-from dramatiq.middleware import (
-    AgeLimit,
-    Middleware,
-    MiddlewareError,
-    Retries,
-    SkipMessage,
-    TimeLimit,
-)
+from dramatiq.middleware import AgeLimit, Middleware, MiddlewareError, Retries, SkipMessage, TimeLimit
+from dramatiq.results import ResultError, Results
 
 from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._bulk._blocking import THREADS
 from quorlock._holding import _scopes
 from quorlock._runtime._events import logger
 from quorlock.client import Client
-from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.errors import InvalidArgumentError, invalid
 from quorlock.guard import Guard
-from quorlock.integrations._acquiring import abandon, run_blocking
+from quorlock.integrations._acquiring import abandon, release_unrun, run_blocking
 from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._calls import call_locked
+from quorlock.integrations._confirms import confirm_pika_channel
 from quorlock.integrations._jobs import (
     FIELD,
-    FIRST_TTL,
     REQUEUES,
     TRIED,
     TURN,
     Delivery,
-    Expired,
     JobRejected,
     Policy,
-    WhenHeld,
     check_client,
-    inspect_returned,
 )
 from quorlock.integrations._keys import key_of
+from quorlock.integrations._misplaced import warn_of_misplaced_ticket
 from quorlock.integrations._pairs import abandon_key, covers
-from quorlock.integrations._publishing import (
-    RETRY_TTL,
-    RetryTtl,
-    delayed_job_fields,
-    first_ttl,
-    offer_retry,
-    publish,
-)
+from quorlock.integrations._publishing import delayed_job_fields, publish
 from quorlock.integrations._publishing_many import publish_many
-from quorlock.integrations._requeue import (
-    BACKOFF,
-    check_delay,
-    requeue_count,
-    requeue_delay,
-    stored_turn,
-)
+from quorlock.integrations._requeue import BACKOFF, RETRY_TTL, stored_turn
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-    from contextvars import Token
 
     from dramatiq import Actor, Broker
     from dramatiq.broker import MessageProxy
 
+    from quorlock.integrations._jobs import Expired, Fields, WhenHeld
+    from quorlock.integrations._keys import KeyOfCall
     from quorlock.integrations._publishing import Outgoing
-    from quorlock.integrations._requeue import Turn
     from quorlock.once import Once
     from quorlock.options import Span
     from quorlock.publish_result import PublishResult
@@ -132,6 +112,13 @@ _READY_AT = f"{FIELD}_ready_at"
 
 # The attribute of an actor's wrapper that holds the original function.
 _BODY = "quorlock_body"
+
+# The options that send further messages after a success, and the middleware that sends them.
+_FOLLOW_UPS = {
+    "pipe_target": middleware.Pipelines,
+    "on_success": middleware.Callbacks,
+    "group_completion_callbacks": middleware.GroupCallbacks,
+}
 
 # RabbitMQ redelivers a message that a worker has not acknowledged within this time.
 _ACK_TIMEOUT_SECONDS = 1800.0
@@ -212,16 +199,15 @@ def _outgoing(
             "has no QuorlockMiddleware, so no worker would adopt the lock. "
             "Call broker.add_middleware(QuorlockMiddleware(client), after=Retries)",
         )
-    actor = target.actors.get(message.actor_name)
-    if actor is not None and actor.options.get("lock_key") is not None:
+    if lock_for := _key_of(client, target.actors.get(message.actor_name)):
         # Report arguments that produce no valid key here, and not in the worker.
-        key_of(client, actor.options["lock_key"], _body(actor))(message.args, message.kwargs)
+        lock_for(message.args, message.kwargs)
 
     def send(ticket: str) -> Message[Any]:
         fields = {FIELD: ticket, **delayed_job_fields(ticket, ticket_ttl, (delay or 0) / 1000)}
         return target.enqueue(message.copy(options=fields), delay=delay)
 
-    return send, (delay or 0) / 1000, _expires_after(target, message)
+    return send, (delay or 0) / 1000, _seconds_of("max_age", AgeLimit, target, message)
 
 
 def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> bool:
@@ -262,7 +248,7 @@ def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:
         consumer = broker.consume(name, timeout=100)
         try:
             while (message := next(consumer)) is not None:
-                _release_unrun(client, message)
+                run_blocking(release_unrun(client, message.options.get(FIELD)))
                 consumer.ack(message)
                 count += 1
         finally:
@@ -324,16 +310,12 @@ class QuorlockMiddleware(Middleware):
         check_client(client, Client)
         self._client = client
         self._policy = Policy.of(
-            when_held, busy, expired, inspect_result=inspect_result, lock_direct_calls=lock_direct_calls
-        )
-        self._busy_delay = check_delay(busy_delay)
-        self._retry_ttl = RetryTtl.of(retry_ttl, is_minimum=True)
-        # The key includes the thread, because a message can be redelivered while it is running.
-        self._running: dict[tuple[int, str], tuple[Guard, Token[Any]]] = {}
-        # Each message that has its guard, until the actor's function is called.
-        self._starting: WeakKeyDictionary[Guard, _Attempt] = WeakKeyDictionary()
-        # The guards of failed messages, until `Retries` has sent their retry or has decided against it.
-        self._failed: dict[tuple[int, str], Guard] = {}
+            when_held, busy, expired, None, None, inspect_result, None, busy_delay, lock_direct_calls
+        ).with_retry_ttl(retry_ttl, is_minimum=True)
+        # The keys include the thread, because a message can be redelivered while it is running.
+        self._running: dict[tuple[int, str], _Attempt] = {}
+        # Failed messages, until `Retries` has sent their retry or has decided against it.
+        self._failed: dict[tuple[int, str], _Attempt] = {}
 
     @property
     def actor_options(self) -> set[str]:
@@ -355,8 +337,7 @@ class QuorlockMiddleware(Middleware):
         """Checks the options of an actor."""
         try:
             self._policy_of(actor)
-            if actor.options.get("lock_key") is not None:
-                key_of(self._client, actor.options["lock_key"], _body(actor))
+            _key_of(self._client, actor)
         except InvalidArgumentError as error:
             field = "lock_key" if error.field == "key" else error.field
             text = f"{field}: {error.message}"
@@ -366,43 +347,32 @@ class QuorlockMiddleware(Middleware):
         """Remembers the actor's broker, and makes direct calls of the actor acquire its lock."""
         _brokers.add(broker)
         if actor.options.get("lock_key") is not None:
-            self._lock_body(actor)
+            self._wrap_body(actor)
             if actor.options.get("limit") != _key_limit(actor):
                 text = "actor %s runs one message at a time for each lock_key, because its limit "
                 logger.warning(text + "option belongs to another middleware", actor.actor_name)
 
-    def _lock_body(self, actor: Actor[..., Any]) -> None:
+    def _wrap_body(self, actor: Actor[..., Any]) -> None:
         """Wraps the actor's function, so that no call runs without the lock for its arguments."""
         body, policy = _body(actor), self._policy_of(actor)
-        lock_for = key_of(self._client, actor.options["lock_key"], body, policy.limit)
-
-        def locked_body(*args: Any, **kwargs: Any) -> Any:
-            guard, lock = _scopes.current(), lock_for(args, kwargs)
-            is_message = any(guard is running for running, _ in list(self._running.values()))
-            if guard is not None and is_message and covers(guard, lock):
-                return body(*args, **kwargs)
-            return call_locked(lock, policy, functools.partial(body, *args, **kwargs))
-
-        self._wrap_body(actor, locked_body, locked_body if policy.lock_direct_calls else body)
-
-    def _wrap_body(self, actor: Actor[..., Any], for_message: Any, for_direct_call: Any) -> None:
-        """Wraps the actor's function, to distinguish messages from direct calls."""
-        body = _body(actor)
+        lock_for = _key_of(self._client, actor, policy.limit)
 
         @functools.wraps(body)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            guard = _scopes.current()
-            attempt = None if guard is None else self._starting.get(guard)
-            if guard is None or attempt is None or attempt.message.actor_name != actor.actor_name:
-                return for_direct_call(*args, **kwargs)
-            del self._starting[guard]
+            guard, call = _scopes.current(), functools.partial(body, *args, **kwargs)
+            attempt = next((each for each in list(self._running.values()) if each.guard is guard), None)
+            is_message = attempt is not None and attempt.enters(actor)
+            if lock_for is not None and (is_message or policy.lock_direct_calls):
+                lock = lock_for(args, kwargs)
+                if attempt is None or not covers(attempt.guard, lock):
+                    call = functools.partial(call_locked, lock, policy, call)
+            if attempt is None or not is_message:
+                return call()
             try:
                 with SkipIfDone(actor.actor_name):
-                    return for_message(*args, **kwargs)
-            except SkipMessage:
-                raise
-            except Exception:
-                if run_blocking(attempt.requeue_if_closed(guard)):
+                    return call()
+            except Exception as error:
+                if run_blocking(attempt.requeue_if_closed(error)):
                     _skip(attempt.message)
                 raise
             return None
@@ -422,75 +392,68 @@ class QuorlockMiddleware(Middleware):
         # Dramatiq enqueues a delayed message again when its delay has ended.
         if TURN in message.options and delay is None:
             message.options[_READY_AT] = time.time()
-        guard = self._failed.get((get_ident(), message.message_id))
+        attempt = self._failed.get((get_ident(), message.message_id))
         # The RabbitMQ broker calls this hook again if it has to reconnect.
-        if guard is not None and not guard._is_detached and FIELD in message.options:
-            first = first_ttl(message.options.get(FIRST_TTL), message.options[FIELD])
-            ticket = offer_retry(guard, self._retry_ttl.after(first, (delay or 0) / 1000))
-            if ticket is not None:
-                message.options.update({FIELD: ticket, FIRST_TTL: first})
+        if attempt is not None and attempt.had_failed is None:
+            attempt.had_failed = attempt.message.failed
+            # Dramatiq only logs an error from sending a retry, and would acknowledge the message.
+            attempt.message.fail()
+            if attempt.ticket is not None:
+                message.options.update(attempt.offer((delay or 0) / 1000))
+        if attempt is not None or FIELD in message.options or REQUEUES in message.options:
+            confirm_pika_channel(broker)
 
     def after_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
         """Passes the lock of a failed message to its retry, which the broker now has."""
-        guard = self._failed.pop((get_ident(), message.message_id), None)
-        if guard is not None and guard._is_detached:
-            guard._confirm_sent()
-        elif guard is not None:
-            guard.abandon()
+        if (attempt := self._failed.pop((get_ident(), message.message_id), None)) is not None:
+            attempt.message.failed = bool(attempt.had_failed)
+            attempt.confirm_offer()
 
     def before_process_message(self, broker: Broker, message: MessageProxy) -> None:
         """Adopts or acquires the message's lock. Requeues or skips the message if it must not run."""
-        actor = broker.actors.get(message.actor_name)
-        if FIELD not in message.options and (actor is None or actor.options.get("lock_key") is None):
-            # Check again, because the publisher's broker may not have this middleware.
-            _check_unlocked(broker, message.actor_name)
-            return
-        if actor is not None and actor.options.get("lock_key") is None:
+        name, options = message.actor_name, message.options
+        actor = broker.actors.get(name)
+        has_key = actor is not None and actor.options.get("lock_key") is not None
+        if FIELD not in options:
+            warn_of_misplaced_ticket(name, f"the option {FIELD}", options, message.args, message.kwargs)
+            if not has_key:
+                # Check again, because the publisher's broker may not have this middleware.
+                _check_unlocked(broker, name)
+                return
+        try:
             # A middleware cannot turn an exception into a success, so `SkipIfDone` needs a wrapper.
             # Wrapping only now leaves actors that never receive a lock unchanged. A callable object,
             # such as a mock, would lose its methods.
-            body = _body(actor)
-            if body == _function(actor) and inspect.isroutine(body):
-                self._wrap_body(actor, body, body)
-        try:
-            attempt = _Attempt.of(
-                broker, message, self._client, self._policy_of(actor), self._busy_delay
-            )
-            key = None
-            if actor is not None and actor.options.get("lock_key") is not None:
-                limit = attempt.policy.limit
-                lock_for = key_of(self._client, actor.options["lock_key"], _body(actor), limit)
-                key = functools.partial(lock_for, message.args, message.kwargs)
-            guard = run_blocking(attempt.start(key))
+            is_bare = actor and not has_key and _body(actor) == _function(actor)
+            if actor and is_bare and inspect.isroutine(_body(actor)):
+                self._wrap_body(actor)
+            attempt = _Attempt(broker, message, self._client, self._policy_of(actor))
+            attempt.begin(_key_of(self._client, actor, attempt.policy.limit))
         except JobRejected:
             _skip(message)
         except Exception as error:
             # Dramatiq logs any other exception from this hook and runs the message anyway.
             raise NotLockedError(str(error)) from error
-        message.options.pop(REQUEUES, None)
-        self._starting[guard] = attempt
-        self._running[get_ident(), message.message_id] = (guard, _scopes.begin(guard))
+        self._running[get_ident(), message.message_id] = attempt
 
     def _policy_of(self, actor: Actor[..., Any] | None) -> Policy:
         """Returns the middleware's policy, overridden by the actor's options."""
+        own = self._policy
         if actor is None:
-            return self._policy
-        key, unlocked = actor.options.get("lock_key"), actor.options.get("unlocked")
-        when_held = actor.options.get("when_held") or self._policy.when_held
-        inspect_result = actor.options.get("inspect_result", self._policy.inspect_result)
-        lock_direct_calls = actor.options.get("lock_direct_calls", self._policy.lock_direct_calls)
-        expired, limit = self._policy.expired, _key_limit(actor)
-        return Policy.of(
-            when_held,
+            return own
+        option = actor.options.get
+        policy = Policy.of(
+            option("when_held") or own.when_held,
             None,
-            expired,
-            unlocked,
-            key,
-            inspect_result,
-            limit,
-            self._busy_delay,
-            lock_direct_calls,
+            own.expired,
+            option("unlocked"),
+            option("lock_key"),
+            option("inspect_result", own.inspect_result),
+            _key_limit(actor),
+            own.busy_delay,
+            option("lock_direct_calls", own.lock_direct_calls),
         )
+        return replace(policy, retry_ttl=own.retry_ttl)
 
     def after_process_message(
         self,
@@ -501,55 +464,41 @@ class QuorlockMiddleware(Middleware):
         exception: BaseException | None = None,
     ) -> None:
         """Releases the lock, or keeps it for the next attempt if the message failed."""
-        guard = self._end_scope(message)
-        if guard is None:
+        if (attempt := self._end_scope(message)) is None:
             return
-        if exception is None:
-            # This raises if the lock was lost. The message has run, so Dramatiq only logs that error.
-            self._complete(guard, broker.actors.get(message.actor_name), message, result)
-        elif FIELD in message.options and _has(broker, Retries):
+        if exception is not None and attempt.retries_failures():
             # `Retries` decides after this hook. The message is then enqueued, acknowledged or rejected.
-            message.options[TRIED] = True
-            self._failed[get_ident(), message.message_id] = guard
-            abandon_key(guard)
-        else:
-            guard.abandon()
-
-    def _complete(
-        self, guard: Guard, actor: Actor[..., Any] | None, message: MessageProxy, result: Any
-    ) -> None:
-        """Releases the lock after the actor has returned, or after its unfinished work."""
-        with guard:
-            try:
-                inspect_returned(result, guard, self._policy_of(actor), actor and _body(actor))
-            except InvalidArgumentError:
-                # Dramatiq only logs an error from this hook, and would acknowledge the message.
-                message.fail()
-                raise
-            work = guard._retention
-            if guard.loss is not None and (work is None or work.has_succeeded()):
-                # The message has run and can no longer fail, so a redelivery must not run it again.
-                guard.release()
+            self._failed[get_ident(), message.message_id] = attempt
+            if attempt.ticket is not None:
+                message.options[TRIED] = True
+                abandon_key(attempt.guard)
+                return
+        actor = broker.actors.get(message.actor_name)
+        try:
+            # This raises if the lock was lost. The message has run, so Dramatiq only logs that error.
+            run_blocking(attempt.end(exception, result, actor and _body(actor)))
+        except InvalidArgumentError:
+            message.fail()
+            raise
 
     def after_skip_message(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a message that another middleware has skipped."""
-        guard = self._end_scope(message)
-        if guard is not None:
-            guard.abandon()
+        if (attempt := self._end_scope(message)) is not None:
+            run_blocking(attempt.end(SkipMessage()))
         elif _SKIPPED not in message.options:
-            _release_unrun(self._client, message)
+            run_blocking(release_unrun(self._client, message.options.get(FIELD)))
 
-    def _end_scope(self, message: MessageProxy) -> Guard | None:
-        """Ends the message's scope on this thread. Returns its guard, if it had one."""
-        guard, scope_token = self._running.pop((get_ident(), message.message_id), (None, None))
-        if scope_token is not None:
-            _scopes.end(scope_token)
-        return guard
+    def _end_scope(self, message: MessageProxy) -> _Attempt | None:
+        """Ends the message's scope on this thread. Returns its attempt, if it had one."""
+        if (attempt := self._running.pop((get_ident(), message.message_id), None)) is not None:
+            attempt.is_over = True
+            _scopes.end(attempt.scope)
+        return attempt
 
     def before_ack(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a failed message whose retry the broker did not accept."""
-        if (guard := self._failed.pop((get_ident(), message.message_id), None)) is not None:
-            guard.abandon()
+        if (attempt := self._failed.pop((get_ident(), message.message_id), None)) is not None:
+            attempt.guard.abandon()
 
     def before_nack(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a message that has run and failed permanently."""
@@ -557,50 +506,66 @@ class QuorlockMiddleware(Middleware):
 
     def after_nack(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a message that has failed permanently before it could run."""
-        _release_unrun(self._client, message)
+        run_blocking(release_unrun(self._client, message.options.get(FIELD)))
 
 
-@dataclass
 class _Attempt(Attempt[Guard]):
     """One attempt of a message. The message's options store its ticket."""
 
-    broker: Broker
-    message: MessageProxy
+    decisions = (SkipMessage,)
+    can_fail_after_return = False
+    has_entered = False
+    had_failed: bool | None = None
 
-    @staticmethod
-    def of(
-        broker: Broker, message: MessageProxy, client: Client, policy: Policy, busy_delay: float
-    ) -> _Attempt:
-        options = message.options
+    def __init__(self, broker: Broker, message: MessageProxy, client: Client, policy: Policy) -> None:
+        self.broker, self.message, options = broker, message, message.options
         # Only RabbitMQ flags a redelivery, and a requeue drops the flag. Redis redelivers after its
         # heartbeat timeout, when the dead worker's lease has normally expired.
-        is_redelivery = getattr(message, "redelivered", False) or REQUEUES in options
-        policy = policy.with_redelivery(is_redelivery).after_attempts(options.get(TRIED, 0))
+        policy = policy.with_redelivery(getattr(message, "redelivered", False) or REQUEUES in options)
         # Remove the turn, so that a retry does not inherit it.
         turn, stored = stored_turn(options.pop(TURN, None)), options.pop(_READY_AT, None)
         ready_at = stored if isinstance(stored, float) else None
-        limit = _limit_of(broker, message)
+        limit = _seconds_of("time_limit", TimeLimit, broker, message)
         delivery = Delivery(_redelivery(broker), limit, turn=turn, ready_at=ready_at)
-        return _Attempt(client, options.get(FIELD), policy, delivery, busy_delay, broker, message)
+        super().__init__(client, policy, delivery, message.message_id, options)
+        declared = getattr(broker.actors.get(message.actor_name), "options", {})
+        self.has_follow_up = any(options.get(name) or declared.get(name) for name in _FOLLOW_UPS)
 
-    def requeue(self, turn: Turn | None) -> bool:
-        options = self.message.options
-        requeues = requeue_count(options.get(REQUEUES))
-        options[REQUEUES] = requeues + 1
-        if self.policy.has_started:
-            options[TRIED] = True
-        same = self.message.copy(options={} if turn is None else {TURN: turn.number})
+    def begin(self, lock_for: KeyOfCall | None) -> None:
+        """Starts the attempt, and makes its guard the current guard."""
+        message = self.message
         try:
-            self.broker.enqueue(same, delay=int(requeue_delay(self.busy_delay, requeues, turn) * 1000))
-        except Exception as error:
-            text = "message %s could not be requeued and waits for its lock in the worker: %s"
-            logger.warning(text, self.message.message_id, error)
-            return False
-        return True
+            key = lock_for and functools.partial(lock_for, message.args, message.kwargs)
+            self.scope = _scopes.begin(run_blocking(self.start(key)))
+        except JobRejected as rejection:
+            if run_blocking(self.owes_follow_up(rejection)):
+                self._follow_up()
+            raise
+        message.options.pop(REQUEUES, None)
+
+    def enters(self, actor: Actor[..., Any]) -> bool:
+        """Returns `True` for the first call of the message's actor, which is the worker's call."""
+        is_first = not self.has_entered and self.message.actor_name == actor.actor_name
+        self.has_entered |= is_first
+        return is_first
+
+    def requeue(self, fields: Fields, delay: float) -> None:
+        self.broker.enqueue(self.message.copy(options=fields), delay=int(delay * 1000))
 
     def retries_failures(self) -> bool:
         # `Retries` decides later. If it does not retry, `after_nack` releases the lock.
         return _has(self.broker, Retries)
+
+    def _follow_up(self) -> None:
+        """Sends the messages that follow a success, with the stored result if there is one."""
+        result = None
+        for each in self.broker.middleware:
+            if isinstance(each, Results):
+                with contextlib.suppress(ResultError):
+                    result = each.backend.get_result(self.message)
+        for each in reversed(self.broker.middleware):
+            if isinstance(each, tuple(_FOLLOW_UPS.values())):
+                each.after_process_message(self.broker, self.message, result=result)
 
 
 def _skip(message: MessageProxy) -> NoReturn:
@@ -611,14 +576,10 @@ def _skip(message: MessageProxy) -> NoReturn:
     raise SkipMessage from None
 
 
-def _release_unrun(client: Client, message: MessageProxy) -> None:
-    """Releases the lock of a message that will not run. On an error, lets the ticket expire."""
-    ticket = message.options.get(FIELD)
-    if ticket is not None:
-        try:
-            abandon(client, ticket)
-        except QuorlockError:
-            return
+def _key_of(client: Client, actor: Any, limit: int | None = None) -> KeyOfCall | None:
+    """Returns the function that computes the actor's lock, if the actor has a `lock_key`."""
+    key = None if actor is None else actor.options.get("lock_key")
+    return None if actor is None or key is None else key_of(client, key, _body(actor), limit)
 
 
 def _function(actor: Actor[..., Any]) -> Any:
@@ -665,16 +626,6 @@ def _broker_of(message: Message[Any]) -> Broker:
     if len(found) > 1:
         raise invalid("broker", f"is required: several brokers have an actor {message.actor_name!r}")
     return found[0]
-
-
-def _expires_after(broker: Broker, message: Message[Any]) -> float | None:
-    """Returns the seconds after which `AgeLimit` drops the message."""
-    return _seconds_of("max_age", AgeLimit, broker, message)
-
-
-def _limit_of(broker: Broker, message: MessageProxy) -> float | None:
-    """Returns the seconds after which `TimeLimit` interrupts the actor."""
-    return _seconds_of("time_limit", TimeLimit, broker, message)
 
 
 def _seconds_of(option: str, kind: type[Middleware], broker: Broker, message: Any) -> float | None:

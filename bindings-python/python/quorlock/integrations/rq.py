@@ -29,7 +29,7 @@ import contextlib
 import functools
 import inspect
 import math
-from dataclasses import dataclass
+import time
 from datetime import timezone
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
@@ -37,6 +37,7 @@ from redis.exceptions import RedisError
 from rq import Retry, get_current_job
 from rq.exceptions import NoSuchJobError
 from rq.job import Job, JobStatus
+from rq.registry import ScheduledJobRegistry
 from rq.scheduler import RQScheduler
 from rq.utils import parse_timeout
 
@@ -47,62 +48,38 @@ from quorlock._runtime._process import flush_events
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, invalid
 from quorlock.guard import Guard
-from quorlock.integrations._acquiring import abandon, run_blocking
+from quorlock.integrations._acquiring import abandon
 from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._attempts import Attempt
-from quorlock.integrations._calls import (
-    acquire_for_call,
-    call_locked,
-    explain_missing_guard,
-    for_caller,
-    reenter_enclosing,
-)
+from quorlock.integrations._calls import await_locked, call_locked, explain_missing_guard
 from quorlock.integrations._jobs import (
     FIELD,
-    FIRST_TTL,
     REQUEUES,
-    TRIED,
     TURN,
     Delivery,
-    Expired,
     JobRejected,
     Policy,
-    Unlocked,
-    WhenHeld,
     check_client,
-    inspect_returned,
     is_current_job,
-    job_scope,
 )
 from quorlock.integrations._keys import key_of, name_of
-from quorlock.integrations._publishing import (
-    RETRY_TTL,
-    RetryTtl,
-    first_ttl,
-    offer_retry,
-    publish,
-)
+from quorlock.integrations._misplaced import warn_of_misplaced_ticket
+from quorlock.integrations._publishing import publish
 from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
-from quorlock.integrations._requeue import (
-    BACKOFF_WHOLE_SECONDS,
-    check_delay,
-    requeue_count,
-    requeue_delay,
-    stored_turn,
-)
+from quorlock.integrations._requeue import BACKOFF_WHOLE_SECONDS, RETRY_TTL, stored_turn
 from quorlock.once import Once
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
     from redis import Redis
     from rq import Queue
 
+    from quorlock.integrations._jobs import Expired, Fields, Unlocked, WhenHeld
     from quorlock.integrations._keys import Key, KeyOfCall
     from quorlock.integrations._publishing import Outgoing
     from quorlock.integrations._publishing_many import OutgoingOf, Row
-    from quorlock.integrations._requeue import Turn
     from quorlock.lock import Lock
     from quorlock.options import Span
     from quorlock.publish_result import PublishResult
@@ -131,9 +108,6 @@ _ENDED = (JobStatus.FINISHED, JobStatus.FAILED, JobStatus.STOPPED, JobStatus.CAN
 
 # RQ considers a job abandoned after up to 90 s without a heartbeat, and checks every 10 minutes.
 _ABANDONED_SECONDS = 900
-
-# RQ schedules in whole seconds. With jitter, this makes the first delay 1 or 2 s.
-_FIRST_DELAY_SECONDS = 1.5
 
 _TEST_ADVICE = (
     "Publish the job with enqueue_locked(), or give locked_job() a key. "
@@ -360,11 +334,9 @@ def locked_job(
             its caller's lock. If false, a direct call runs without a lock.
     """
     check_client(client, Client)
-    delay = check_delay(busy_delay)
     declared = Policy.of(
         when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay, lock_direct_calls
-    )
-    retry_bounds = RetryTtl.of(retry_ttl, is_minimum=True)
+    ).with_retry_ttl(retry_ttl, is_minimum=True)
 
     def decorated(function: Callable[P, R]) -> Callable[P, R | Retry | None]:
         lock: KeyOfCall | None = None if key is None else key_of(client, key, function, limit)
@@ -382,28 +354,28 @@ def locked_job(
                 with explain_missing_guard(_TEST_ADVICE):
                     return call()
             if inspect.iscoroutinefunction(function):
-                return _await_locked(lock(args, kwargs), declared, call)
+                return await_locked(lock(args, kwargs), declared, cast("Any", call))
             return call_locked(lock(args, kwargs), declared, call)
 
         @functools.wraps(function)
         def under_lock(*args: P.args, **kwargs: P.kwargs) -> R | Retry | None:
             job = get_current_job()
-            if job is None or is_current_job(job.id):
+            ticket = None if job is None else job.meta.get(FIELD)
+            # The current job's function, or its class, can also call this function.
+            if job is None or is_current_job(job.id) or not (ticket or _is_job_of(job, function)):
                 return cast("R | None", call_directly(args, kwargs))
-            ticket = job.meta.get(FIELD)
-            if ticket is None and not _is_job_of(job, function):
-                # The job's function, or its class, calls this function.
-                return cast("R | None", call_directly(args, kwargs))
-            _restore_retry_count(job)
+            _finish_requeue(job)
             call = functools.partial(function, *args, **kwargs)
+            if ticket is None:
+                warn_of_misplaced_ticket(function, f'meta["{FIELD}"]', job.meta, args, kwargs)
             if ticket is None and lock is None:
                 declared.check_unlocked(
                     "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
                     "or give locked_job() a key"
                 )
                 return _unless_done(job, function, call)
-            attempt = _Attempt.of(job, client, declared, delay, retry_bounds)
-            return attempt.run(call, None if lock is None else functools.partial(lock, args, kwargs))
+            job_key = None if lock is None else functools.partial(lock, args, kwargs)
+            return _Attempt(job, client, declared).perform(call, job_key)
 
         setattr(under_lock, _LOCKED, function)
         setattr(under_lock, _LOCK_FOR, lock)
@@ -412,136 +384,105 @@ def locked_job(
     return decorated
 
 
-@dataclass
+class _RetryReturned(Exception):
+    """Carries the `Retry` that a job has returned, because its work has not succeeded."""
+
+
 class _Attempt(Attempt[Guard]):
     """One attempt of an RQ job. The job's `meta` stores its ticket."""
 
-    job: Job
-    first_ttl: object
-    retry_ttl: RetryTtl
+    broker_errors = (RedisError,)
+    # RQ schedules in whole seconds. With jitter, this makes the first delay 1 or 2 s.
+    first_requeue_delay = 1.5
     requeued: Retry | None = None
-    """The value that the job must return, after `requeue`."""
 
-    @staticmethod
-    def of(
-        job: Job, client: Client, policy: Policy, busy_delay: float, retry_ttl: RetryTtl
-    ) -> _Attempt:
+    def __init__(self, job: Job, client: Client, policy: Policy) -> None:
         # A queue with is_async=False runs each job inline, and cannot requeue it.
         if getattr(job, "worker_name", None) == "sync":
             policy = policy.without_queue()
-        meta = job.meta
-        policy = policy.with_redelivery(meta.get(_BEGUN, False)).after_attempts(meta.get(TRIED, 0))
-        delivery = _delivery(job, _pop_turn(job))
-        ticket, stored_ttl = meta.get(FIELD), meta.get(FIRST_TTL)
-        return _Attempt(client, ticket, policy, delivery, busy_delay, job, stored_ttl, retry_ttl)
+        policy = policy.with_redelivery(job.meta.get(_BEGUN, False))
+        super().__init__(client, policy, _delivery(job), job.id, job.meta)
+        self.job = job
 
-    def requeue(self, turn: Turn | None) -> bool:
-        if self.ticket is not None and self.policy.has_started:
-            # The job's own code may have overwritten `job.meta`.
-            self.job.meta.update({TRIED: True, FIELD: self.ticket})
-        self.requeued = _requeue(self.job, self.busy_delay, turn)
-        return True
+    def perform(self, call: functools.partial[R], key: Callable[[], Key] | None) -> R | Retry | None:
+        """Runs the job under its locks, and returns the value for RQ."""
+        try:
+            work = functools.partial(_unless_done, self.job, call.func, lambda: self._work(call))
+            return self.run(work, key, call.func)
+        except _RetryReturned as returned:
+            return cast("Retry", returned.args[0])
+        except JobRejected as rejection:
+            # RQ stores the return value, so keep the result of the delivery that completed the job.
+            return self.requeued if rejection.requeue else cast("R | None", self.job.return_value())
+        finally:
+            # RQ's child process exits with `os._exit`.
+            flush_events()
+
+    def _work(self, call: functools.partial[R]) -> R:
+        if self.job.meta.pop(REQUEUES, None) is not None:
+            _save(self.job, {})
+        if self.policy.when_held == "skip" and not self.policy.is_redelivery:
+            _save(self.job, {_BEGUN: True})
+        result: Any = call()
+        # RQ would run a coroutine without the lock, and before Python 3.12 also a generator.
+        if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(inspect.unwrap(call.func)):
+            result = asyncio.run(result)
+        if isinstance(result, Retry):
+            raise _RetryReturned(result)
+        return cast("R", result)
 
     def retries_failures(self) -> bool:
         return self.policy.has_queue and bool(self.job.retries_left)
 
-    def run(self, call: functools.partial[R], key: Callable[[], Key] | None) -> R | Retry | None:
-        """Runs the job under its locks, and returns the value for RQ."""
-        try:
-            guard = run_blocking(self.start(key))
-        except JobRejected as rejection:
-            # RQ stores the return value, so keep the result of the delivery that completed the job.
-            return self.requeued if rejection.requeue else cast("R | None", self.job.return_value())
-        try:
-            with _flushing_metrics(), guard, job_scope(guard, self.job.id):
-                return self._run_locked(call, guard)
-        except Exception:
-            if run_blocking(self.requeue_if_closed(guard)):
-                return self.requeued
-            raise
-
-    def _run_locked(self, call: functools.partial[R], guard: Guard) -> R | None:
-        job, policy = self.job, self.policy
-        if job.meta.pop(REQUEUES, None) is not None:
-            job.save_meta()  # type: ignore[no-untyped-call]
-        if policy.when_held == "skip" and not policy.is_redelivery:
-            job.meta[_BEGUN] = True
-            job.save_meta()  # type: ignore[no-untyped-call]
-        try:
-            result = _unless_done(
-                job, call.func, lambda: _final_result(call(), guard, policy, call.func)
-            )
-        except Exception:
-            if job.retries_left:
-                self._keep_lock(guard, getattr(job, "retry_intervals", None))
-            raise
-        self.has_returned = not isinstance(result, Retry)
-        if isinstance(result, Retry):
-            if (job.number_of_retries or 0) < result.max:
-                self._keep_lock(guard, result.intervals)
-            else:
-                # The retries are exhausted, so RQ fails the job.
-                guard.abandon()
-        elif getattr(job, "repeats_left", None) and self.ticket is not None:
+    def next_delay(self, error: BaseException | None) -> float | None:
+        job: Any = self.job
+        if error is None:
             # Each repetition needs a new ticket, or it would be skipped as a redelivery.
-            self._keep_lock(guard, job.repeat_intervals)
-        return result
+            return max(job.repeat_intervals or [0]) if getattr(job, "repeats_left", None) else None
+        if isinstance(error, _RetryReturned):
+            retry = error.args[0]
+            return max(retry.intervals or [0]) if (job.number_of_retries or 0) < retry.max else None
+        is_retried = isinstance(error, Exception) and job.retries_left
+        return max(getattr(job, "retry_intervals", None) or [0]) if is_retried else None
 
-    def _keep_lock(self, guard: Guard, intervals: Iterable[int] | None) -> None:
-        """Passes the lock to the job's next attempt, which starts after one of the `intervals`."""
-        job = self.job
-        if self.ticket is None:
-            # The next attempt acquires the key again, and must not find a run-once key done.
-            guard.abandon()
-            return
-        first = first_ttl(self.first_ttl, self.ticket)
-        offered = offer_retry(guard, self.retry_ttl.after(first, max(intervals or [0])))
+    def store(self, fields: Fields) -> None:
+        _save(self.job, fields)
+        if fields[FIELD] != self.ticket:
+            _store_ticket(self.job.connection, self.job.id, fields[FIELD])
 
-        def store(ticket: str | None) -> None:
-            # The job's own code may have overwritten `job.meta`, so set every field.
-            job.meta.update({TRIED: True, FIELD: ticket, FIRST_TTL: first})
-            job.save_meta()  # type: ignore[no-untyped-call]
+    def requeue(self, fields: Fields, delay: float) -> None:
+        job, seconds = self.job, math.ceil(delay)
+        text = "job %s was delayed by %s s because its lock could not be acquired"
+        if job.connection.exists(RQScheduler.get_locking_key(job.origin)):
+            logger.info(text, job.id, seconds)
+        else:
+            text += ". No worker runs with --with-scheduler, "
+            text += "so the job stays delayed until you start one"
+            logger.warning(text, job.id, seconds)
+        # Since version 2.8, RQ counts a returned `Retry`. Save the count, so that it can be restored.
+        tries = job.number_of_retries or 0
+        _save(job, {**fields, _TRIES: tries})
+        if seconds:
+            # RQ sets the status before it schedules the job, so a crash in between would lose the job.
+            # RQ then replaces this time, which is too late to start a second copy before that.
+            with job.connection.pipeline() as pipe:
+                pipe.zadd(
+                    _scheduled(job).key, {job.id: int(time.time()) + seconds + _ABANDONED_SECONDS}
+                )
+                job.set_status(JobStatus.SCHEDULED, pipeline=pipe)
+                pipe.execute()
+        self.requeued = Retry(tries + 1, seconds)
 
-        try:
-            if offered is None:
-                store(self.ticket)
-            else:
-                guard._send(lambda _: store(offered))
-                _store_ticket(job.connection, job.id, offered)
-        except RedisError as error:
-            # This error must not replace the job's own outcome. Both tickets belong to the same job.
-            logger.warning("job %s could not store the ticket for its next attempt: %s", job.id, error)
 
-
-@contextlib.contextmanager
-def _flushing_metrics() -> Iterator[None]:
-    """Records the queued events after a job, because RQ's child process exits with `os._exit`."""
-    try:
-        yield
-    finally:
-        flush_events()
+def _save(job: Job, fields: Fields) -> None:
+    job.meta.update(fields)
+    job.save_meta()  # type: ignore[no-untyped-call]
 
 
 def _is_job_of(job: Job, function: Any) -> bool:
     """Returns True if `job` was enqueued for `function`, possibly under other decorators."""
     name = f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', '')}"
     return getattr(job, "func_name", None) == name or getattr(job.func, _LOCKED, None) is function
-
-
-async def _await_locked(lock: Key, policy: Policy, call: Callable[[], Any]) -> Any:
-    """Awaits `call` under `lock`. The blocking client's I/O runs outside the event loop."""
-    reentered = cast("Guard | None", reenter_enclosing(lock))
-    guard = reentered or await asyncio.to_thread(acquire_for_call, lock, policy)
-    if guard is None:
-        return None
-    try:
-        with job_scope(guard):
-            result = for_caller(await call(), guard, policy)
-    except BaseException:
-        guard.abandon()
-        raise
-    await asyncio.to_thread(guard.__exit__, None, None, None)
-    return result
 
 
 def _unless_done(job: Job, function: object, run: Callable[[], R]) -> R | None:
@@ -552,58 +493,27 @@ def _unless_done(job: Job, function: object, run: Callable[[], R]) -> R | None:
     return earlier
 
 
-def _final_result(result: R, guard: Guard, policy: Policy, function: Any) -> R:
-    """Returns a job's final result. Runs a coroutine now, because RQ would run it without the lock."""
-    # Before Python 3.12, `iscoroutine` is also true for generators, so RQ runs those too.
-    if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(inspect.unwrap(function)):
-        result = cast("R", asyncio.run(result))
-    inspect_returned(result, guard, policy, function)
-    return result
-
-
-def _pop_turn(job: Job) -> int | None:
-    """Returns the job's turn and removes it, so that a retry does not inherit it."""
-    stored = job.meta.pop(TURN, None)
-    if stored is not None:
-        job.save_meta()  # type: ignore[no-untyped-call]
-    return stored_turn(stored)
-
-
-def _delivery(job: Job, turn: int | None) -> Delivery:
-    """Returns the time within which RQ redelivers a dead worker's job, and the job's time limit."""
+def _delivery(job: Job) -> Delivery:
+    """Returns the job's timing. Removes the job's turn, so that a retry does not inherit it."""
+    if (turn := job.meta.pop(TURN, None)) is not None:
+        _save(job, {})
     # A test's mock of the job may not have these attributes.
     limit = max(getattr(job, "timeout", None) or 0, 0)
     intervals = getattr(job, "retry_intervals", None) or [0]
     ready_at = None
     if turn is not None and job.enqueued_at is not None:
         ready_at = job.enqueued_at.replace(tzinfo=timezone.utc).timestamp()
-    return Delivery(
-        limit + max(intervals) + _ABANDONED_SECONDS, limit or None, turn=turn, ready_at=ready_at
-    )
+    redelivery = limit + max(intervals) + _ABANDONED_SECONDS
+    return Delivery(redelivery, limit or None, turn=stored_turn(turn), ready_at=ready_at)
 
 
-def _requeue(job: Job, busy_delay: float, turn: Turn | None = None) -> Retry:
-    """Requeues a job whose lock is held, without consuming one of the job's retries."""
-    requeues = requeue_count(job.meta.get(REQUEUES))
-    job.meta[REQUEUES] = requeues + 1
-    if turn is not None:
-        job.meta[TURN] = turn.number
-    delay = math.ceil(requeue_delay(busy_delay, requeues, turn, _FIRST_DELAY_SECONDS))
-    text = "job %s was delayed by %s s because its lock could not be acquired"
-    if job.connection.exists(RQScheduler.get_locking_key(job.origin)):
-        logger.info(text, job.id, delay)
-    else:
-        text += ". No worker runs with --with-scheduler, so the job stays delayed until you start one"
-        logger.warning(text, job.id, delay)
-    # Since version 2.8, RQ counts a returned `Retry`. Save the count, so that it can be restored.
-    tries = job.number_of_retries or 0
-    job.meta[_TRIES] = tries
-    job.save_meta()  # type: ignore[no-untyped-call]
-    return Retry(tries + 1, delay)
+def _scheduled(job: Job) -> ScheduledJobRegistry:
+    return ScheduledJobRegistry(job.origin, job.connection, serializer=job.serializer)
 
 
-def _restore_retry_count(job: Job) -> None:
-    """Restores the retry count that a job had before it was requeued for its lock."""
+def _finish_requeue(job: Job) -> None:
+    """Restores the retry count of a requeued job, and removes an entry that a crash has left."""
     if _TRIES in job.meta:
         job.number_of_retries = job.meta.pop(_TRIES)
-        job.save_meta()  # type: ignore[no-untyped-call]
+        job.connection.zrem(_scheduled(job).key, job.id)
+        _save(job, {})
