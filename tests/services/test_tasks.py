@@ -80,6 +80,30 @@ def test_debits_do_not_overlap_or_repeat(app: Application, postgresql: Database)
     assert app.most_concurrent() == 1
 
 
+def test_a_failing_debit_does_not_block_its_account(app: Application, postgresql: Database) -> None:
+    # Order 1 always fails, and its retry waits for longer than this test does.
+    changes = {
+        "python": {
+            "    try:\n": "    assert order != 1\n    try:\n",
+            '"retry_backoff": True': '"retry_backoff": 600',
+            "time.sleep(3)": "pass",
+            "print(": "str.format(",
+        },
+        "js": {
+            "  const tx =": "  if (order === 1) throw new Error('declined')\n  const tx =",
+            "delay: 1_000": "delay: 600_000",
+            "await sleep(3_000)": "",
+            "console.log(": "String(",
+        },
+    }
+    app.write("prevent-overlap.md", changes[app.language])
+    database = app.create_tables("prevent-overlap.md", postgresql, f"failing_{app.language}")
+    app.run("publish")
+    app.serve("worker")
+    balance = "SELECT balance FROM accounts"
+    app.wait_until("the other debits have committed", lambda: database.query(balance) == [(80,)])
+
+
 def test_each_firing_finishes_on_one_surviving_replica(app: Application) -> None:
     app.write("run-on-one-replica.md")
     app.serve("timer", "timer")
