@@ -59,14 +59,10 @@ pub(super) async fn take_over(
         let Ok(mut acquired) = adopt(&nodes, keys, &queued, &options, token).await else {
             return Ok(Takeover::Undecided);
         };
-        // A retry must retire this worker's ticket, and leave the queued ticket usable.
-        let retired = match bugs.has(InjectedBug::TakeoverSpendsTicket) {
-            false => ticket,
-            true => &queued,
-        };
+        // The worker runs its own job, and leaves the queued ticket usable until that job is complete.
         acquired.held.ticket = Some(SpentTicket {
             from: queued.token.clone(),
-            ..completion_marks(bugs, retired, &options, true)
+            ..completion_marks(bugs, ticket, &options, true)
         });
         let options = LeaseOptions {
             is_takeover: true,

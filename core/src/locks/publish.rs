@@ -107,7 +107,7 @@ impl Guard {
     ///
     /// A worker uses this to retry its job, or to pass the lock to a following job. The previous ticket stays usable
     /// until `send` has succeeded, so a redelivery can still run its job. A run-once lock has only one completion, so
-    /// the first job that completes makes all others skip.
+    /// its previous ticket stays usable until a job completes, which makes all others skip.
     ///
     /// For a new job, prefer [`Lock::publish`]. Other publishers cannot tell that this guard is publishing, so they
     /// report a duplicate even if `send` fails later.

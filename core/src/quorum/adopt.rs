@@ -8,7 +8,7 @@
 //! Each attempt uses a new owner token. An attempt without a majority is rolled back, so that the next attempt or
 //! another adopter finds the publisher's token again.
 //!
-//! A ticket must have one worker at a time, even if it expired and its lock was reacquired. A mutex ensures that
+//! A job must have one worker at a time, even if its ticket expired and its lock was reacquired. A mutex ensures that
 //! anyway. A semaphore or a read/write lock admits several holders, so its ticket has a *worker lock*: a mutex that the
 //! worker acquires, renews and releases together with its lease. See "Tickets" in `docs/internals/proofs.md`.
 

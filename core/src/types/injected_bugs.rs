@@ -292,11 +292,9 @@ injected_bugs! {
     TakeoverOfAnyHolder,
     /// The worker of an expired run-once ticket also takes the lock from a retry that awaits its backoff.
     TakeoverOfRetry,
-    /// A retry after a takeover spends the queued job's ticket.
-    TakeoverSpendsTicket,
     /// A takeover resets the TTL of the following ticket.
     TakeoverResetsExpiries,
-    /// A run-once ticket that lost its lock early is reported as expired.
+    /// A ticket that lost its lock early is reported as expired.
     DisplacedTicketExpires,
     /// A run-once ticket that expired in the queue is followed by a ticket with the same TTL.
     TicketNeverGrows,
@@ -339,9 +337,7 @@ impl InjectedBug {
             InjectedBug::AdoptWithoutCompare => {
                 &[("elseif value ~= ARGV[1] then", "elseif false then")]
             }
-            InjectedBug::WorkerLockIgnored => {
-                &[("if worker and worker ~= owner then", "if false then")]
-            }
+            InjectedBug::WorkerLockIgnored => &[("worker ~= owner and worker ~= old", "false")],
             InjectedBug::TicketAdoptedTwice => &[("'taken', 'PX'", "'seen', 'PX'")],
             InjectedBug::MarkerForgetsTooEarly => &[("if now >= ends then", "if true then")],
             InjectedBug::MarkerNeverForgets => &[("if now >= ends then", "if false then")],

@@ -2,12 +2,14 @@
 //!
 //! The broker and the callers of the publishers run in the process that never fails. A caller repeats its call in a
 //! random process until it gets a job or "duplicate". The broker redelivers a message until a worker acknowledges it.
+//! It can also lose a retry and restore the previous message, as after a restart from older data.
 //!
 //! With a [`BacklogScenario`](crate::scenario::BacklogScenario), every message waits for longer than the first ticket
 //! lasts, a rejected job goes to the back of the queue, and a caller publishes its payment until it is paid.
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorlock::testing::owner_of;
@@ -43,6 +45,9 @@ const IN_STEPS: u64 = 500;
 /// The chance, in thousandths, that a publisher does so through a bulk call. It is part of [`IN_STEPS`].
 const IN_BULK: u64 = 300;
 
+/// The chance, in thousandths, that a worker with `relock` calls the steps of `Client::handle`.
+const BY_HANDLE: u64 = 300;
+
 /// The lock that the jobs of a payment take.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LockType {
@@ -72,7 +77,8 @@ type Sending = Pin<Box<dyn Future<Output = Result<String, PublishError>> + Send>
 
 /// Another attempt of a job.
 struct Retry {
-    job: usize,
+    /// The message whose attempt has failed.
+    previous: Message,
     /// The owner of the lock that the worker passes on.
     owner: OwnerToken,
     backoff: Duration,
@@ -470,9 +476,10 @@ impl Actor {
     fn receive(&mut self, ticket: &Ticket, owner: String, retry: Option<Retry>) {
         let world = Arc::clone(&self.user.stage.world);
         let (job, backoff) = match &retry {
-            Some(retry) => (retry.job, retry.backoff),
+            Some(retry) => (retry.previous.job, retry.backoff),
             None => (world.judge().job_published(), Duration::ZERO),
         };
+        let (is_lost, mut last_copy) = (Arc::new(AtomicBool::new(false)), None);
         for copy in 0..self.user.rng.within(world.plan.scenario.deliveries) {
             let keeps_order = copy == 0 && self.scenario.backlog.is_some();
             let spread = match keeps_order || self.user.rng.chance(world.plan.scenario.together) {
@@ -490,16 +497,58 @@ impl Actor {
             world
                 .judge()
                 .message_stored(world.now(), &message, retry.is_some());
+            last_copy = Some(message.clone());
+            let is_lost = Arc::clone(&is_lost);
             self.broker().start(move |mut broker| async move {
                 sleep(Duration::from_micros(delay)).await;
-                broker.deliver(message).await;
+                broker.deliver(message, is_lost).await;
             });
+        }
+        if let Some((retry, message)) = retry.zip(last_copy)
+            && self.user.rng.chance(self.scenario.lost_retry)
+        {
+            let ttl = ticket.ttl();
+            self.broker()
+                .start(move |broker| broker.lose_retry((message, ttl), retry.previous, is_lost));
         }
     }
 
-    async fn deliver(&mut self, message: Message) {
+    /// Discards every copy of `retry`, whose ticket lasts for `ttl`, and delivers `previous` again. That can happen
+    /// before, during or after the deliveries of the retry.
+    async fn lose_retry(
+        mut self,
+        (retry, ttl): (Message, Duration),
+        previous: Message,
+        is_lost: Arc<AtomicBool>,
+    ) {
+        let world = Arc::clone(&self.user.stage.world);
+        let delay = self
+            .user
+            .rng
+            .below(2 * retry.due.saturating_sub(world.now()));
+        sleep(Duration::from_micros(delay)).await;
+        is_lost.store(true, Ordering::Relaxed);
+        let now = world.now();
+        let previous = Message {
+            due: now + micros(world.plan.queue_wait),
+            ..previous
+        };
+        // The ticket's TTL starts with the confirmation, which can follow a slow reply from the broker.
+        let expires_at = now + micros(world.plan.ttl * 3 / 2 + ttl * 102 / 100);
+        world.judge().retry_lost(now, &retry, expires_at);
+        world.judge().message_stored(now, &previous, true);
+        sleep(world.plan.queue_wait).await;
+        self.deliver(previous, Arc::default()).await;
+    }
+
+    async fn deliver(&mut self, message: Message, is_lost: Arc<AtomicBool>) {
         let (world, copy) = (Arc::clone(&self.user.stage.world), message.clone());
-        let process = move |worker: Actor| worker.process(copy);
+        let process = move |worker: Actor| async move {
+            match is_lost.load(Ordering::Relaxed) {
+                true => Some(Response::Acknowledge),
+                false => worker.process(copy).await,
+            }
+        };
         let mut response = self.repeat(process.clone()).await;
         while response == Some(Response::Requeue) {
             world.judge().count(Count::DeliveryRequeued);
@@ -525,15 +574,25 @@ impl Actor {
         let options = AcquireOptions::new().wait(wait).relock(relock);
         self.maybe_crash();
         let delivery = world.judge().delivery_began(world.now(), client, &message);
-        let adopting = stage.clients[client].adopt_with(&ticket, options);
+        let by_handle = relock && self.user.rng.chance(BY_HANDLE);
+        let adopting = async {
+            let client = &stage.clients[client];
+            if by_handle {
+                return client.start_job(&ticket, options).await;
+            }
+            match client.adopt_with(&ticket, options).await {
+                Err(error) if error.ticket_state() == Some(TicketState::Spent) => Ok(None),
+                adopted => adopted.map(Some),
+            }
+        };
         let limit = 2 * RELOCK_WAIT + Duration::from_millis(400);
         let response = match self.user.call("relock", limit, None, adopting).await? {
-            Ok(guard) => {
+            Ok(Some(guard)) => {
                 world.net().old_owners.replace(ticket.id());
-                let is_acknowledged = self.run(&message, Arc::new(guard)).await;
+                let is_acknowledged = self.run(&message, Arc::new(guard), by_handle).await;
                 is_acknowledged.then_some(Response::Acknowledge)
             }
-            Err(error) if error.ticket_state() == Some(TicketState::Spent) => {
+            Ok(None) => {
                 world.judge().count(Count::DeliverySkipped);
                 Some(Response::Acknowledge)
             }
@@ -573,7 +632,7 @@ impl Actor {
     }
 
     /// Runs a job, which completes, is retried or fails permanently. Returns true to acknowledge its message.
-    async fn run(&mut self, message: &Message, guard: Arc<Guard>) -> bool {
+    async fn run(&mut self, message: &Message, guard: Arc<Guard>, by_handle: bool) -> bool {
         let stage = Arc::clone(&self.user.stage);
         let (world, client) = (&stage.world, self.user.client);
         let number = self.user.watch(&places_of(&stage.names, &guard), &guard);
@@ -598,6 +657,11 @@ impl Actor {
         }
         let ended = world.now();
         world.judge().work_done(message);
+        if by_handle {
+            let ending = guard.start_end_job(true);
+            let ended = self.user.call("complete", world.plan.ttl, None, ending);
+            return matches!(ended.await, Some(Ok(())));
+        }
         let completing = guard.complete();
         let completed = self.user.call("complete", world.plan.ttl, None, completing);
         if let Some(Ok(())) = completed.await {
@@ -616,7 +680,7 @@ impl Actor {
             None => Duration::ZERO,
         };
         let retry = Retry {
-            job: message.job,
+            previous: message.clone(),
             owner: owner_of(guard),
             backoff,
         };

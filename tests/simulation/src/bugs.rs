@@ -22,7 +22,6 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | FiringMarkExpiresEarly
         | TimedOutRunRepeated
         | MinorityKeyIsDuplicate
-        | RetrySpendsTicket
         | RetireBeforeSend => 1,
         NoDrift
         | RenewFirstOfMulti
@@ -33,27 +32,24 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         GuardedNodeRenewsMissingKey
         | VotesByClientClock
         | BreakLeavesNoTombstone
-        | StrandedTicketKept => 3,
-        UnchangedCounterCounts | OwnKeyCountsAsHeld => 4,
+        | MarkPerAttempt => 3,
+        UnchangedCounterCounts | OwnKeyCountsAsHeld | SendingPublisherRenews => 4,
         RelockChecksTooEarly | UnansweredCountsAsUnsent | DisplacedTicketExpires => 5,
         StartAfterSend
         | ReleaseFirstOfMulti
         | PositionIgnoresLatency
         | HolderTtlNotCounted
-        | NoMarkBeforeStart
-        | TakeoverOfRetry
-        | TakeoverSpendsTicket
-        | SendingPublisherRenews => 6,
+        | NoMarkBeforeStart => 6,
         WorkerLockNotRenewed => 7,
         WaitersOfHeldLockHidden
         | SentinelFailoverIgnored
         | FiringsInAnyOrder
         | RaiseWithoutCounting => 8,
-        LossNeverSignalled | MarkPerAttempt => 9,
+        LossNeverSignalled => 9,
         OvertakenFiringHidden => 10,
-        ShortenedTooLate => 11,
-        FirstWaiterNeverPolls => 14,
-        SuccessSentOnce => 16,
+        ShortenedTooLate | StrandedTicketKept => 11,
+        FirstWaiterNeverPolls | TakeoverOfRetry => 14,
+        SuccessSentOnce | RetrySpendsTicket => 16,
         BlankByMajority => 17,
         SlotsPickedPerNode | NotVotingAnswersCount => 19,
         OldConnectionNotKilled => 24,
@@ -330,7 +326,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             unfenced: 1000,
             ..Scenario::declined_backlog()
         },
-        TakeoverOfRetry | TakeoverSpendsTicket | SendingPublisherRenews => Scenario::calm_backlog(),
+        TakeoverOfRetry | SendingPublisherRenews => Scenario::calm_backlog(),
         OverdueTicketKept => Scenario::publishing_with_failed_node(),
         StrandedTicketKept => Scenario::backlog_with_failed_node(),
         // The swap must reach one node long before the others.

@@ -72,6 +72,7 @@ counts! {
     SendFailed = "sends that failed",
     SendUnanswered = "sends that arrived without a reply",
     Retried = "retries of a job",
+    RetryLost = "retries that the broker lost",
     JobCompleted = "jobs completed",
     JobFailed = "jobs that failed permanently",
     DeliverySkipped = "deliveries of a spent ticket",

@@ -176,6 +176,16 @@ impl Judge {
         }
     }
 
+    /// Records that the broker has lost the retry `message`. Unless a worker has used its ticket, the previous message
+    /// waits until that ticket expires, which is at `expires_at`.
+    pub(crate) fn retry_lost(&mut self, now: u64, message: &Message, expires_at: u64) {
+        self.count(Count::RetryLost);
+        self.note_message(now, "lost", message);
+        if self.publishing.tickets[&message.owner].taken_at.is_none() {
+            self.expect_delay(message.payment, expires_at);
+        }
+    }
+
     /// Checks that a job has an outcome when its last message is acknowledged. The broker also removes a message if
     /// no worker can use a majority any more.
     pub(crate) fn message_removed(&mut self, now: u64, message: &Message, is_acknowledged: bool) {

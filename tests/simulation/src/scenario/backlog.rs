@@ -35,6 +35,7 @@ const SCHEDULERS: PublishScenario = PublishScenario {
     failed_send: 100,
     slow_send: 80,
     retry: 300,
+    lost_retry: 250,
     fail: 400,
     kill: 15,
     freeze: 15,

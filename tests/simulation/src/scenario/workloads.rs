@@ -73,6 +73,8 @@ pub struct PublishScenario {
     pub slow_send: u64,
     /// The chance that a worker publishes a retry instead of doing the work.
     pub retry: u64,
+    /// The chance that the broker later loses a retry, and restores the previous message.
+    pub lost_retry: u64,
     /// The chance that a job fails permanently.
     pub fail: u64,
     /// The chance that a process is killed while it publishes, adopts, retries or completes a job.
@@ -90,6 +92,7 @@ pub(super) const PUBLISHING: PublishScenario = PublishScenario {
     failed_send: 250,
     slow_send: 150,
     retry: 350,
+    lost_retry: 250,
     fail: 200,
     kill: 80,
     freeze: 80,

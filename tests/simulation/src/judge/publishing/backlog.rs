@@ -37,6 +37,8 @@ struct OfferLog {
     /// When the call that sent the ticket succeeded.
     confirmed_at: Option<u64>,
     deliveries: u32,
+    /// When the ticket's TTL last started: after the send, or with the rollback of a failed adoption.
+    renewed_at: u64,
 }
 
 impl OfferLog {
@@ -81,6 +83,7 @@ impl Judge {
             self.count(Count::TicketGrown);
         }
         let log = OfferLog {
+            renewed_at: offer.send_ends_at,
             offer,
             confirmed_at: None,
             deliveries: 0,
@@ -180,6 +183,12 @@ impl Judge {
         last_fault: u64,
     ) {
         let began = self.publishing.backlog.deliveries[number].began;
+        if let Some(log) = self.publishing.backlog.offers.get_mut(&message.owner)
+            && error.ticket_state().is_none()
+            && began < log.renewed_at + micros(log.offer.ttl)
+        {
+            log.renewed_at = log.renewed_at.max(now);
+        }
         // While a node is down, a call without a wait can split the vote with a publisher. Stuck limits that delay.
         let is_node_error = error.kind() == ErrorKind::QuorumUnavailable;
         let is_checked = self.publishing.payments[message.payment].is_once
@@ -222,7 +231,8 @@ impl Judge {
             let overlaps = delivery.ended.map_or(is_alive, |ended| ended >= since);
             other != number && delivery.payment == payment && overlaps
         };
-        let has_lock = |(owner, OfferLog { offer, .. }): (&String, &OfferLog)| {
+        let has_lock = |(owner, log): (&String, &OfferLog)| {
+            let offer = &log.offer;
             let taken_at = self
                 .publishing
                 .tickets
@@ -232,7 +242,10 @@ impl Judge {
                 return false;
             }
             let lease_ends = offer.sent_at + micros(plan.ttl) * 102 / 100;
-            offer.is_retry && since < offer.send_ends_at + micros(offer.ttl) * 102 / 100
+            // A fault can delay the confirmation or the rollback for as long as the keys exist.
+            let delayed_until = last_fault.min(log.renewed_at + key_lifetime(plan));
+            let ticket_starts = log.renewed_at.max(delayed_until);
+            offer.is_retry && since < ticket_starts + micros(offer.ttl) * 102 / 100
                 || offer.is_slow && since < offer.send_ends_at.min(lease_ends)
         };
         backlog.deliveries.iter().enumerate().any(is_other_worker)
