@@ -30,10 +30,20 @@ use crate::types::{FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl};
 /// [`Guard::fencing_token`] with every write.
 ///
 /// Dropping the guard releases the lock in the background. For an adopted ticket or a [`Once`](crate::Once) job,
-/// dropping does not mark the job as done. Call [`Guard::release`] or [`Guard::complete`] for that.
+/// dropping does not mark the job as done. Call [`Guard::release`] or [`Guard::complete`] for that. The compiler warns
+/// if you discard a guard, because that releases the lock immediately:
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// async fn lock(mutex: quorlock::Mutex) -> quorlock::Result<()> {
+///     mutex.acquire(()).await?;
+///     Ok(())
+/// }
+/// ```
 ///
 /// All methods can be called from any thread. In a forked child, an inherited guard is not held, and cannot extend or
 /// release the parent's lock.
+#[must_use = "dropping the guard releases the lock immediately. Bind it to a variable, such as `_guard`"]
 pub struct Guard {
     engine: Arc<Engine>,
     share: Share,

@@ -11,7 +11,18 @@ use crate::sql::{Dialect, Fence, FenceOptions};
 use crate::types::{FencingToken, Mode, Ticket};
 
 /// A held lock. Blocking version of [`crate::Guard`]. Dropping it releases the lock in the background.
+///
+/// The compiler warns if you discard a guard:
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// fn lock(mutex: quorlock::blocking::Mutex) -> quorlock::Result<()> {
+///     mutex.acquire(())?;
+///     Ok(())
+/// }
+/// ```
 #[derive(Debug)]
+#[must_use = "dropping the guard releases the lock immediately. Bind it to a variable, such as `_guard`"]
 pub struct Guard {
     inner: crate::guard::Guard,
 }

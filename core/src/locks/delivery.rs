@@ -24,7 +24,7 @@ pub enum Verdict {
     Expired,
     /// This worker cannot acquire the lock now, but a later delivery can. Have the message redelivered.
     Unavailable,
-    /// Every delivery would get this error. Fail the job.
+    /// The error has another cause, such as an invalid option or a cancelled call. Fail the job.
     Failed,
 }
 
@@ -37,7 +37,7 @@ impl Verdict {
                 Verdict::Held
             }
             (_, Some(TicketState::Expired)) => Verdict::Expired,
-            (ErrorKind::QuorumUnavailable | ErrorKind::Closed, _)
+            (ErrorKind::QuorumUnavailable | ErrorKind::Closed | ErrorKind::Protocol, _)
             | (_, Some(TicketState::Newer)) => Verdict::Unavailable,
             // A mistake in a password rotation must not fail every queued job.
             (ErrorKind::Config, _) if has_outcomes => Verdict::Unavailable,
@@ -83,8 +83,11 @@ impl Client {
     /// **Acknowledge the message if this call returns `Ok`. After an error, have the message redelivered.**
     ///
     /// If the ticket has expired, the call acquires its lock again. It does not wait for a held lock, unless `options`
-    /// sets `wait`. If `work` fails, the lock is released so that the next delivery can run the job. Losing the lock
-    /// cancels `work` (its future is dropped).
+    /// sets `wait`. It never waits for the worker that has adopted this ticket. If `work` fails, the lock is released so
+    /// that the next delivery can run the job. Losing the lock cancels `work` (its future is dropped).
+    ///
+    /// The call cannot inspect the error of `work`. If a [fence](Guard::fence_error) reports `AlreadyDone`, return `Ok` from
+    /// `work`. Otherwise every redelivery fails in the same way.
     ///
     /// ```
     /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -120,8 +123,10 @@ impl Client {
             return Ok(None);
         };
         let result = while_held(&guard, "handle", work).await?;
-        guard.start_end_job(result.is_ok()).await?;
-        result.map(Some)
+        let ended = guard.start_end_job(result.is_ok()).await;
+        let value = result?;
+        ended?;
+        Ok(Some(value))
     }
 
     /// Acquires the lock for [`Client::handle`]. Returns `None` if the job is done. After the work, call

@@ -57,7 +57,8 @@ impl Client {
     /// `Closed` if the client is closed. All other errors are results of single jobs.
     pub async fn publish_many<D, T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
-        jobs: impl IntoIterator<Item = (impl Into<JobLock>, D)>,
+        // Naming the iterator lets the compiler prove that the future is `Send` if a closure in `jobs` borrows.
+        jobs: impl IntoIterator<IntoIter = impl Iterator<Item = (impl Into<JobLock>, D)>>,
         options: impl Into<PublishOptions>,
         mut send: impl FnMut(Ticket, D) -> F,
     ) -> Result<Vec<PublishResult<T, E>>> {

@@ -315,6 +315,9 @@ impl Schedule {
     /// when a replica starts, after starting its timer. Without it, a deployment that replaces all replicas during a
     /// run leaves that firing unfinished.
     ///
+    /// Inside `tokio::spawn`, pass an `async move` closure that owns its data, for example through an `Arc`. If the
+    /// closure borrows, the compiler reports that "implementation of `Send` is not general enough".
+    ///
     /// # Errors
     /// Returns the error of [`Schedule::unfinished`]. Otherwise tries all firings, and returns the first error of
     /// [`Schedule::run`].

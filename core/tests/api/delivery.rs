@@ -130,15 +130,16 @@ async fn relock_cannot_be_turned_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn handle_compiles_inside_a_spawned_task() {
-    let client = Servers::start().healthy_client();
+async fn work_that_closes_the_client_is_redelivered() {
+    let servers = Servers::start();
+    let client = servers.healthy_client();
     let ticket = publish(&client).await;
-    let consumer = tokio::spawn(async move {
-        let provider = String::from("bank");
-        let work = async |guard: &Guard| guard.check().map(|()| provider.len());
-        client.handle(&ticket, (), work).await
-    });
-    assert_eq!(consumer.await.unwrap().unwrap(), Some(4));
+    let close = async |_: &Guard| client.close(Duration::from_secs(1)).await;
+    let error = client.handle(&ticket, (), close).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::LeaseLost);
+    sleep(Duration::from_secs(1)).await;
+    let other = servers.healthy_client();
+    assert_eq!(other.handle(&ticket, (), pay).await.unwrap(), Some("paid"));
 }
 
 #[test]
@@ -168,6 +169,7 @@ fn verdict_redelivers_after_a_node_error_and_fails_after_an_invalid_setting() {
         ("QUORLOCK_TIMEOUT", None, true, "held"),
         ("QUORLOCK_QUORUM_UNAVAILABLE", None, false, "unavailable"),
         ("QUORLOCK_CLOSED", None, false, "unavailable"),
+        ("QUORLOCK_PROTOCOL", None, true, "unavailable"),
         ("QUORLOCK_INVALID_CONFIG", None, true, "unavailable"),
         ("QUORLOCK_INVALID_CONFIG", None, false, "failed"),
         (

@@ -60,7 +60,7 @@ async fn dropping_and_closing_hand_over_as_well() {
     let second = two.elect("crown", ()).expect("open");
     drop(first);
     assert!(!tenure.is_held());
-    second.won_within(SOON).await.expect("handed over");
+    drop(second.won_within(SOON).await.expect("handed over"));
     let third = three.elect("crown", ()).expect("open");
     assert!(two.close(SOON).await.expect("closes"), "the campaign ends");
     assert!(!second.is_leader());
@@ -68,7 +68,7 @@ async fn dropping_and_closing_hand_over_as_well() {
         second.won().await.expect_err("closed").kind(),
         ErrorKind::Closed
     );
-    third.won_within(SOON).await.expect("handed over");
+    drop(third.won_within(SOON).await.expect("handed over"));
     let error = two.elect("crown", ()).expect_err("closed");
     assert_eq!(
         (error.kind(), error.operation()),
@@ -80,7 +80,7 @@ async fn dropping_and_closing_hand_over_as_well() {
 async fn a_candidate_that_resigns_while_it_waits_leaves_the_queue() {
     let (ours, theirs) = (client("waits"), client("waits"));
     let leader = ours.elect("crown", ()).expect("open");
-    leader.won().await.expect("free");
+    drop(leader.won().await.expect("free"));
     let waiting = theirs.elect("crown", ()).expect("open");
     let waiters = async || {
         let seen = ours.inspect("crown").await.expect("open");
@@ -155,7 +155,7 @@ async fn a_dead_locked_process_does_not_win_again_before_it_answers() {
     assert_eq!(tenure.lost().await, Loss::HostSilent);
     // Somebody who answers can be elected meanwhile.
     let theirs = client("silent").elect("crown", ()).expect("open");
-    theirs.won_within(SOON).await.expect("free again");
+    drop(theirs.won_within(SOON).await.expect("free again"));
     drop(theirs);
     let error = election.won_within(silence * 2).await.expect_err("silent");
     assert_eq!(error.kind(), ErrorKind::Timeout);
@@ -166,7 +166,7 @@ async fn a_dead_locked_process_does_not_win_again_before_it_answers() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
-    election.won_within(SOON).await.expect("it answers");
+    drop(election.won_within(SOON).await.expect("it answers"));
     beating.abort();
 }
 
@@ -174,11 +174,11 @@ async fn a_dead_locked_process_does_not_win_again_before_it_answers() {
 async fn everybody_sees_who_leads() {
     let ours = built("label", |builder| builder.owner("number one"));
     let theirs = client("label").elect("crown", ()).expect("open");
-    theirs.won().await.expect("free");
+    drop(theirs.won().await.expect("free"));
     theirs.resign().await.expect("ours");
     assert_eq!(theirs.leader().await.expect("answered"), None);
     let election = ours.elect("crown", ()).expect("open");
-    election.won().await.expect("free");
+    drop(election.won().await.expect("free"));
     let seen = theirs.leader().await.expect("answered").expect("somebody");
     assert!(seen.ends_with("/rust/number one"), "{seen}");
     assert!(election.trouble().is_none());
@@ -247,10 +247,10 @@ async fn to_wait_for_another_leader_is_no_failure() {
         builder.wait(Duration::from_millis(100))
     });
     let first = ours.elect("crown", ()).expect("open");
-    first.won().await.expect("free");
+    drop(first.won().await.expect("free"));
     let second = theirs.elect("crown", ()).expect("open");
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(theirs.stats().expect("open").failed, 0);
     first.resign().await.expect("ours");
-    second.won_within(SOON).await.expect("handed over");
+    drop(second.won_within(SOON).await.expect("handed over"));
 }

@@ -233,7 +233,7 @@ async fn waiter_with_a_higher_limit_passes_a_first_waiter_that_cannot_see_its_sl
     let waiter = tokio::spawn(async move { semaphore.acquire(()).await });
     sleep(ms(500)).await;
     drop(others);
-    waiter.await.expect("no panic").expect("two slots are free");
+    drop(waiter.await.expect("no panic").expect("two slots are free"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -362,6 +362,6 @@ async fn burst_with_a_short_wait_gets_the_free_permits_of_a_large_semaphore() {
     let callers: Vec<_> = (0..120).map(distant).collect();
     let options = || AcquireOptions::new().wait(ms(50));
     for result in join_all(callers.iter().map(|caller| caller.acquire(options()))).await {
-        result.expect("a free permit");
+        drop(result.expect("a free permit"));
     }
 }

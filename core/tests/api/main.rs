@@ -33,6 +33,7 @@ mod publishing_round_trips;
 mod reenter;
 mod refusals;
 mod relisting;
+mod retries;
 mod runtimes;
 mod rwlock;
 #[cfg(feature = "testing")]
@@ -43,6 +44,7 @@ mod semaphore;
 #[cfg(feature = "testing")]
 mod setting_warnings;
 mod slow_nodes;
+mod spawning;
 #[cfg(feature = "testing")]
 mod sql;
 #[cfg(feature = "testing")]

@@ -275,7 +275,7 @@ async fn completing_one_attempt_spends_the_other() {
         guard.complete().await.expect(kind);
         assert_spent(relock(&client, &tickets[1 - winner]).await);
         let next_job = publish(&client, kind).await.expect("free");
-        client.adopt(&next_job).await.expect(kind);
+        drop(client.adopt(&next_job).await.expect(kind));
     }
 }
 
@@ -287,7 +287,7 @@ async fn completing_a_job_does_not_spend_the_job_that_it_has_published() {
     let following = publish_without_reply(&guard, options()).await;
     let redelivered = relock(&client, &first).await.expect("not retired");
     redelivered.complete().await.expect("held");
-    relock(&client, &following).await.expect("other work");
+    drop(relock(&client, &following).await.expect("other work"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -57,7 +57,7 @@ fn dropping_the_last_guard_gives_the_lock_back() {
     assert!(!is_free(&theirs));
     drop(inner);
     let soon = AcquireOptions::new().wait(Duration::from_secs(5));
-    theirs.mutex("a").acquire(soon).expect("given back");
+    drop(theirs.mutex("a").acquire(soon).expect("given back"));
 }
 
 #[test]

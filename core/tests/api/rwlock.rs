@@ -41,7 +41,7 @@ async fn which_modes_go_together() {
             drop(beside);
             assert_eq!(guard.release().await.expect("ours"), Released::Released);
             let alone = other.rwlock(&name).write().acquire(waiting(5000)).await;
-            alone.expect("nothing is left");
+            drop(alone.expect("nothing is left"));
         }
     }
 }
@@ -106,7 +106,7 @@ async fn a_waiting_writer_keeps_new_readers_out_and_gets_in() {
     let writer = writer.await.expect("no panic").expect("its turn");
     assert!(!late.is_finished());
     writer.release().await.expect("ours");
-    late.await.expect("no panic").expect("its turn");
+    drop(late.await.expect("no panic").expect("its turn"));
 }
 
 #[tokio::test]
@@ -146,12 +146,12 @@ async fn a_writer_that_gives_up_lets_the_readers_in() {
     assert_eq!(error.expect_err("read").kind(), ErrorKind::Timeout);
     // Well before its intent would have run out.
     let soon = reading.rwlock("a").read().acquire(waiting(450)).await;
-    soon.expect("nobody waits to write");
+    drop(soon.expect("nobody waits to write"));
     let acquiring = writing.rwlock("a").write();
     let cancelled = timeout(Duration::from_millis(300), acquiring.acquire(())).await;
     assert!(cancelled.is_err());
     let soon = reading.rwlock("a").read().acquire(waiting(450)).await;
-    soon.expect("nobody waits to write");
+    drop(soon.expect("nobody waits to write"));
 }
 
 #[tokio::test]
@@ -268,7 +268,7 @@ async fn a_cancelled_upgrade_changes_nothing() {
     let given_up = timeout(Duration::from_millis(250), guard.upgrade(waiting(10_000))).await;
     assert!(given_up.is_err());
     let beside = other.rwlock("a").read().acquire(waiting(2000)).await;
-    beside.expect("the intent is taken back");
+    drop(beside.expect("the intent is taken back"));
     assert_eq!(guard.mode(), Some(Mode::Upgradeable));
     guard.extend().await.expect("still held");
 }
@@ -302,7 +302,7 @@ async fn every_mode_is_handed_over() {
         let error = one.adopt(&ticket).await.expect_err("used up");
         assert!(error.to_string().contains("its work is done"), "{error}");
         let free = one.rwlock(name).write().try_acquire(()).await;
-        free.expect("the nodes answer").expect("nothing is left");
+        drop(free.expect("the nodes answer").expect("nothing is left"));
     }
 }
 
@@ -338,7 +338,7 @@ async fn the_dead_free_their_places_by_their_own_time() {
     living_reader.extend().await.expect("still held");
     living_reader.release().await.expect("ours");
     let writer = living.rwlock("a").write().acquire(waiting(5000)).await;
-    writer.expect("nobody is left");
+    drop(writer.expect("nobody is left"));
 }
 
 #[tokio::test]

@@ -529,7 +529,7 @@ async fn required_fencing_is_a_config_error_only_if_a_majority_denies_it() {
 async fn leader_is_unknown_while_a_majority_is_guarded() {
     let mut servers = Servers::start();
     let leader = servers.healthy_client().elect("a", ()).expect("valid");
-    leader.wait_until_leader().await.expect("free");
+    drop(leader.wait_until_leader().await.expect("free"));
     servers.guarded = &[0];
     let follower = servers.healthy_client().elect("a", ()).expect("valid");
     assert!(follower.leader().await.expect("two nodes vote").is_some());

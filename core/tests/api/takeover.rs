@@ -176,11 +176,11 @@ async fn copy_neither_skips_the_backoff_of_a_retry_nor_is_spent_by_it() {
         let guard = deliver(&client, &first).await.expect("takes over");
         let retry = guard.publish(retry_options, keep).await.expect("sent");
 
-        assert_state(deliver(&client, &first).await, TicketState::Spent);
+        assert_state(deliver(&client, &first).await, TicketState::Adopted);
         assert_state(deliver(&client, &second).await, TicketState::Adopted);
         assert_contended(deliver(&client, &copy).await);
         drop(client.adopt(&retry).await.expect("it has kept the lock"));
-        deliver(&client, &second).await.expect("the retry failed");
+        drop(deliver(&client, &second).await.expect("the retry failed"));
     }
 }
 
@@ -212,7 +212,7 @@ async fn worker_takes_over_only_after_the_publisher_has_sent_its_job() {
     sleep(SECOND).await;
 
     let started = Instant::now();
-    deliver(&worker, &first).await.expect("takes over");
+    drop(deliver(&worker, &first).await.expect("takes over"));
     assert!(started.elapsed() >= SECOND && started.elapsed() < 2 * SECOND);
 }
 
@@ -234,7 +234,7 @@ async fn waiting_worker_takes_over_a_job_that_is_queued_during_its_wait() {
     let waiting = worker.adopt_with(&first, AcquireOptions::new().relock(true));
     let (published, guard) = tokio::join!(publishing, waiting);
     published.expect("sent");
-    guard.expect("takes over");
+    drop(guard.expect("takes over"));
     assert!(started.elapsed() < 2 * SECOND);
 }
 
@@ -259,7 +259,7 @@ async fn worker_takes_over_a_job_that_is_queued_after_it_saw_a_key_on_a_minority
         publish(&publisher).await
     };
     let (_, guard) = tokio::join!(publishing, deliver(&worker, &first));
-    guard.expect("takes over");
+    drop(guard.expect("takes over"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -192,7 +192,7 @@ fn a_newcomer_cannot_overtake_by_winning_without_the_queue_node() {
             fleet.of_newcomer[home].pass();
             let overtook = newcomer.join().expect("no panic").is_some();
             fleet.pass();
-            waiter.join().expect("no panic");
+            drop(waiter.join().expect("no panic"));
             match overtook {
                 true => Err("the newcomer got the lock".to_owned()),
                 false => Ok(()),
@@ -248,7 +248,7 @@ fn a_loop_of_attempts_neither_overtakes_nor_starves_a_waiter() {
                 attempts += 1;
                 overtook |= kind.try_acquire(&fleet.newcomer).is_some();
             }
-            waiter.join().expect("no panic");
+            drop(waiter.join().expect("no panic"));
             match overtook || attempts == 200 {
                 true => Err(format!("overtook: {overtook}, attempts: {attempts}")),
                 false => Ok(()),

@@ -111,7 +111,7 @@ fn distant_servers_need_no_option() {
             });
             let released = held.expect("free").release().expect("held");
             assert_eq!(released, Released::Released);
-            waiter.join().expect("no panic").expect("its turn");
+            drop(waiter.join().expect("no panic").expect("its turn"));
         });
         every_call_succeeds(&client, || {}, || {});
     }

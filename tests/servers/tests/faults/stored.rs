@@ -121,5 +121,5 @@ fn what_the_first_release_stored_is_honoured() {
 
     // The writer that waited when the servers were left gives no sign of life any more.
     let reader = readers.read().acquire(within(10_000));
-    reader.expect("a reader beside readers");
+    drop(reader.expect("a reader beside readers"));
 }

@@ -1,0 +1,180 @@
+//! The ticket before a retry, which returns if the worker dies before its acknowledgement or the broker loses the retry.
+//! Time is virtual.
+
+use std::time::Duration;
+
+use quorlock::{
+    AcquireOptions, Client, Guard, Lock, PublishOptions, Result, Ticket, TicketState, Verdict,
+};
+use tokio::time::sleep;
+
+use crate::slow_nodes::Servers;
+
+const SECOND: Duration = Duration::from_secs(1);
+const TICKET_TTL: Duration = Duration::from_secs(600);
+const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+const EXCLUSIVE: [&str; 5] = ["mutex", "once", "multi", "permit", "write"];
+const SHARED: [&str; 2] = ["permits", "read"];
+
+fn all_kinds() -> impl Iterator<Item = &'static str> {
+    EXCLUSIVE.into_iter().chain(SHARED)
+}
+
+fn options() -> PublishOptions {
+    PublishOptions::new().ticket_ttl(TICKET_TTL)
+}
+
+async fn keep(ticket: Ticket) -> Result<Ticket> {
+    Ok(ticket)
+}
+
+/// Returns a new client, and the ticket of a job that it has published.
+async fn start(kind: &str) -> (Client, Ticket) {
+    let client = Servers::start().healthy_client();
+    let lock: Lock = match kind {
+        "mutex" | "once" => client.mutex(kind).into_any(),
+        "multi" => client.multi([kind, "second"]).into_any(),
+        "permit" => client.semaphore(kind, 1).into_any(),
+        "permits" => client.semaphore(kind, 3).into_any(),
+        "read" => client.rwlock(kind).read().into_any(),
+        _ => client.rwlock(kind).write().into_any(),
+    };
+    let published = match kind {
+        "once" => client.once(kind, WEEK).publish(options(), keep).await,
+        _ => lock.publish(options(), keep).await,
+    };
+    (client, published.expect(kind).expect("free"))
+}
+
+/// Adopts `ticket` without `relock`, and returns the ticket of its retry.
+async fn fail_once(client: &Client, ticket: &Ticket) -> Ticket {
+    let guard = client.adopt(ticket).await.expect("usable");
+    let retry = guard.publish(options().retry(true), keep).await;
+    retry.expect("held")
+}
+
+/// Returns the verdict for `ticket`, which must be the same with and without `relock`.
+async fn verdict(client: &Client, ticket: &Ticket) -> Verdict {
+    let mut verdicts = Vec::new();
+    for relock in [false, true] {
+        let options = AcquireOptions::new().relock(relock).wait(Duration::ZERO);
+        let adopted = client.adopt_with(ticket, options).await;
+        verdicts.push(Verdict::of_error(&adopted.expect_err("must not run")));
+    }
+    assert_eq!(verdicts[0], verdicts[1]);
+    verdicts[0]
+}
+
+async fn complete(adopted: Result<Guard>) {
+    adopted.expect("usable").complete().await.expect("held");
+}
+
+#[tokio::test(start_paused = true)]
+async fn previous_ticket_waits_for_a_lost_retry_and_then_runs_without_relock() {
+    for kind in EXCLUSIVE {
+        let (client, first) = start(kind).await;
+        let retry = fail_once(&client, &first).await;
+        sleep(TICKET_TTL - SECOND).await;
+        assert_eq!(verdict(&client, &first).await, Verdict::Held, "{kind}");
+        sleep(2 * SECOND).await;
+        complete(client.adopt(&first).await).await;
+        assert_eq!(verdict(&client, &retry).await, Verdict::Done, "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn earlier_tickets_are_held_while_a_retry_runs_and_spent_afterwards() {
+    for kind in all_kinds() {
+        let (client, first) = start(kind).await;
+        let second = fail_once(&client, &first).await;
+        let third = fail_once(&client, &second).await;
+        let running = client.adopt(&third).await;
+        // The worker lock is renewed with the lease.
+        sleep(60 * SECOND).await;
+        for earlier in [&first, &second] {
+            assert_eq!(verdict(&client, earlier).await, Verdict::Held, "{kind}");
+        }
+        complete(running).await;
+        for earlier in [&first, &second] {
+            assert_eq!(verdict(&client, earlier).await, Verdict::Done, "{kind}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_is_held_while_the_previous_ticket_runs() {
+    for kind in all_kinds() {
+        let (client, first) = start(kind).await;
+        let retry = fail_once(&client, &first).await;
+        sleep(TICKET_TTL + SECOND).await;
+        let _running = client.adopt(&first).await.expect(kind);
+        let options = AcquireOptions::new().relock(true).wait(Duration::ZERO);
+        let error = client.adopt_with(&retry, options).await.expect_err(kind);
+        assert_eq!(Verdict::of_error(&error), Verdict::Held, "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_can_be_adopted_before_its_send_returns() {
+    for kind in all_kinds() {
+        let (client, first) = start(kind).await;
+        let guard = client.adopt(&first).await.expect(kind);
+        let adopt = async |ticket| client.adopt(&ticket).await;
+        let running = guard.publish(options().retry(true), adopt).await;
+        sleep(60 * SECOND).await;
+        complete(running).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn previous_ticket_runs_after_the_retry_has_failed() {
+    for kind in all_kinds() {
+        let (client, first) = start(kind).await;
+        let retry = fail_once(&client, &first).await;
+        let failing = client.adopt(&retry).await.expect(kind);
+        failing.start_abandon().await.expect(kind);
+        complete(client.adopt(&first).await).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn passing_the_lock_to_other_work_spends_every_attempt() {
+    let kinds = all_kinds().filter(|kind| *kind != "once");
+    for (kind, detaches) in kinds.flat_map(|kind| [(kind, false), (kind, true)]) {
+        let (client, first) = start(kind).await;
+        let retry = fail_once(&client, &first).await;
+        let guard = client.adopt(&retry).await.expect(kind);
+        let following = match detaches {
+            true => guard.detach_for(TICKET_TTL).await,
+            false => guard.publish(options(), keep).await,
+        };
+        complete(client.adopt(&following.expect(kind)).await).await;
+        for ticket in [first, retry] {
+            assert_eq!(verdict(&client, &ticket).await, Verdict::Done, "{kind}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_once_ticket_stays_usable_after_it_has_published_a_following_job() {
+    let (client, first) = start("once").await;
+    let guard = client.adopt(&first).await.expect("unused");
+    drop(guard.publish(options(), keep).await.expect("held"));
+    sleep(TICKET_TTL + SECOND).await;
+    complete(client.adopt(&first).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn previous_ticket_stays_spent_after_a_short_retention() {
+    let client = Servers::start().healthy_client();
+    let once = client.once("payment", 10 * SECOND);
+    let first = once.publish((), keep).await.expect("free").expect("due");
+    let retry = fail_once(&client, &first).await;
+    complete(client.adopt(&retry).await).await;
+    sleep(60 * SECOND).await;
+    let error = client.adopt(&first).await.expect_err("complete");
+    assert_eq!(error.ticket_state(), Some(TicketState::Spent), "{error}");
+    let next = once.publish((), keep).await.expect("free").expect("due");
+    complete(client.adopt(&next).await).await;
+}
