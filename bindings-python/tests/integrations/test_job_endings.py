@@ -20,7 +20,7 @@ from quorlock import AsyncClient, Client, ConfigError
 from quorlock.integrations import _misplaced, arq, rq
 from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.celery import locked_task
-from quorlock.integrations.dramatiq import QuorlockMiddleware
+from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -157,6 +157,21 @@ def test_dramatiq_does_not_acknowledge_a_message_whose_retry_was_not_sent(
         process(broker, actor.message().copy(options={FIELD: ticket} if has_ticket else {}))
     assert len(broker.dead_letters) == 1
     assert not client.mutex(key or "payment").locked()
+
+
+def test_dramatiq_does_not_send_a_message_that_rabbitmq_cannot_confirm(client: Client) -> None:
+    class Broker(StubBroker):
+        confirm_delivery = False
+        channel, connection = mock.Mock(), property(fdel=lambda _: None)
+
+    broker = Broker(middleware=[QuorlockMiddleware(client)])
+    message = dramatiq.actor(broker=broker)(pay).message()
+    broker.channel.confirm_delivery.side_effect = [OSError, OSError, OSError, None]
+    with pytest.raises(dramatiq.ConnectionClosed):
+        send_locked(client, "payment", message, broker=broker)
+    assert broker.queues["default"].empty()
+    # A dropped idle connection is replaced.
+    assert send_locked(client, "payment", message, broker=broker)
 
 
 def test_a_library_that_has_changed_its_internals_is_rejected(

@@ -272,7 +272,7 @@ class Attempt(ABC, Generic[G]):
         is_finished = work is None or work.has_succeeded()
         if guard.loss is not None and is_finished and not self.can_fail_after_return:
             # The queue counts the job as a success, so a redelivery must not run it again.
-            await settled(guard.release())
+            await settled(cast("object", guard.release()))
 
     def _ran(self) -> Once | AsyncOnce:
         """Returns the record that this job did the work, which a run-once lock does not store."""

@@ -59,7 +59,7 @@ def requeue_if_unsent() -> Generator[None]:
 
     Celery would discard the task. Without `acks_late`, the task is already acknowledged.
     """
-    from amqp.exceptions import MessageNacked
+    from amqp.exceptions import MessageNacked  # type: ignore[import-untyped]
     from celery.exceptions import Reject
     from kombu.exceptions import OperationalError
 
@@ -96,6 +96,5 @@ def _not_sent(cause: Exception) -> Exception:
     from dramatiq import ConnectionClosed
     from dramatiq.middleware import MiddlewareError
 
-    class NotSentError(ConnectionClosed, MiddlewareError): ...
-
-    return NotSentError(cause)
+    error: Exception = type("NotSentError", (ConnectionClosed, MiddlewareError), {})(cause)
+    return error

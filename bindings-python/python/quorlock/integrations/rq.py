@@ -419,6 +419,9 @@ class _Attempt(Attempt[Guard]):
             flush_events()
 
     def _work(self, call: functools.partial[R]) -> R:
+        # The job has waited in this worker if the broker did not confirm its requeue.
+        self.job.meta.pop(TURN, None)
+        _finish_requeue(self.job)
         if self.job.meta.pop(REQUEUES, None) is not None:
             _save(self.job, {})
         if self.policy.when_held == "skip" and not self.policy.is_redelivery:
