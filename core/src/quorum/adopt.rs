@@ -113,6 +113,7 @@ pub async fn adopt(
         ticket_ttl: Some(ticket.ttl),
         is_once: ticket.is_once(),
         claimed: 0,
+        is_given_up: false,
         won: false,
     };
     for node in 0..nodes.size() {
@@ -165,6 +166,8 @@ struct Adoption<'a> {
     is_once: bool,
     /// The nodes that had no key and were asked to grant the free lock, one bit for each.
     claimed: u32,
+    /// True if the rollback must also delete the ticket's keys on the nodes that are unreachable now.
+    is_given_up: bool,
     won: bool,
 }
 
@@ -293,6 +296,7 @@ impl Adoption<'_> {
             // The remaining keys would only block the lock, and every further delivery would renew them.
             self.ticket_ttl = None;
         }
+        self.is_given_up = matches!(reason, AdoptFailReason::Stranded);
         AdoptFailure {
             reason,
             outcomes: self.ballot.round.outcomes(),
@@ -314,10 +318,13 @@ impl Drop for Adoption<'_> {
             return;
         }
         self.ballot.round.cancel_flag().set();
-        let held = &self.ballot.held;
+        let (held, mut sent) = (&self.ballot.held, self.ballot.round.sent());
+        if self.is_given_up {
+            sent.iter_mut().for_each(Sent::require_cleanup);
+        }
         drop(Cleanup::start(
             self.ballot.nodes,
-            &self.ballot.round.sent(),
+            &sent,
             held.ttl,
             None,
             held.wrap_command(Command::Unadopt {

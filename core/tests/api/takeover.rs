@@ -263,6 +263,26 @@ async fn worker_takes_over_a_job_that_is_queued_after_it_saw_a_key_on_a_minority
 }
 
 #[tokio::test(start_paused = true)]
+async fn ticket_that_a_worker_gave_up_is_deleted_on_a_node_that_returns() {
+    let servers = Servers::start();
+    let without = |down, until: Duration| {
+        let returns_at = Instant::now() + until;
+        servers.client(
+            move |node, _| match node == down && Instant::now() < returns_at {
+                true => Delivery::Stalled,
+                false => Delivery::Normal,
+            },
+        )
+    };
+    let ticket = publish(&without(0, 60 * MINUTE)).await;
+    let worker = without(1, MINUTE / 2);
+    drop(worker.adopt(&ticket).await.expect("a majority responds"));
+    sleep(MINUTE).await;
+    let locks = servers.each_store(|store, now| store.dump(now).len());
+    assert_eq!(locks, [0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn job_runs_while_a_ticket_is_on_one_of_two_reachable_nodes() {
     for is_own_ticket in [true, false] {
         let servers = Servers::start();

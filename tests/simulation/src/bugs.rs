@@ -33,7 +33,10 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | VotesByClientClock
         | BreakLeavesNoTombstone
         | MarkPerAttempt => 3,
-        UnchangedCounterCounts | OwnKeyCountsAsHeld | SendingPublisherRenews => 4,
+        UnchangedCounterCounts
+        | OwnKeyCountsAsHeld
+        | SendingPublisherRenews
+        | OnceTicketNotRecorded => 4,
         RelockChecksTooEarly | UnansweredCountsAsUnsent | DisplacedTicketExpires => 5,
         StartAfterSend
         | ReleaseFirstOfMulti
@@ -78,7 +81,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         FenceFromGrantsOnly => 290,
         FiringStartsAfterLoss => 315,
         AdoptWithOneToken => 317,
-        AdoptFirstOfMulti => 330,
+        AdoptFirstOfMulti => 336,
         MultiWithoutRollBack => 343,
         NoValidityCheck => 358,
         CountBeforeSet => 521,
@@ -89,7 +92,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         RenewalShortens => 1029,
         ExtendBySet => 1267,
         LateRenewalShortens => 3093,
-        TicketAdoptedTwice => 1750,
+        TicketAdoptedTwice => 2611,
         ChangedBeforeMigration => 2268,
         TokensNotReserved => 2278,
         TtlNotRecorded => 4252,
