@@ -237,6 +237,8 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * const worker = new Worker('payments', processor, { connection })
  * ```
  *
+ * The processor supports only BullMQ. For classic Bull (the package `bull`), use `client.handle()`.
+ *
  * Before `work` runs:
  *
  * - If an earlier delivery completed the job, or its run-once lock is done, `work` is skipped and the job's log records
@@ -325,7 +327,7 @@ export interface LockedQueue<T> {
  *
  * @returns the job, or `null` if nothing was published. That happens if the lock is held or done, or if BullMQ already
  *   has a job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their
- *   ids also prevent a new job from being added.
+ *   ids also prevent a new job from being added. A `deduplication` id with a `ttl` does so even after its job is removed.
  * @throws {LockTimeoutError | LockContendedError} if another publisher is still adding its job after `acquire.waitMs`
  * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
@@ -411,8 +413,15 @@ export declare function giveBack(client: Client, job: {
  * Releases a ticket's lock without marking its work as complete. Returns false if the ticket no longer holds the lock.
  */
 export declare function releaseTicket(client: Client, ticket: Ticket | string): Promise<boolean>;
+/** A job that this process published. */
+interface Publication {
+    readonly client: Client;
+    readonly ticket: Ticket;
+    /** The value of `job.data.quorlock.publication`. */
+    readonly publication: string;
+}
 /** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
-export declare function trackPublished(queue: object, id: string, client: Client, ticket: Ticket): void;
+export declare function trackPublished(queue: object, id: string, job: Publication): void;
 /**
  * Watches the jobs that this process publishes to `queue`, and releases a job's lock when any process removes the job.
  * For example, a user can remove a job in a dashboard. BullMQ also removes jobs when it removes their flow.
@@ -424,6 +433,7 @@ export declare function trackPublished(queue: object, id: string, client: Client
  * @throws {InvalidArgumentError} if `queue` or `events` is not a BullMQ object of that type
  */
 export declare function giveBackRemoved(queue: object, events: QueueEvents): void;
+export {};
 
 // client.d.ts
 /**
@@ -434,6 +444,8 @@ export declare function giveBackRemoved(queue: object, events: QueueEvents): voi
  */
 import { Election, type ElectOptions } from './election.js';
 import { type Guard } from './guard.js';
+import { type HandleOptions } from './handling.js';
+import { type Work } from './lock.js';
 import { Multi } from './multi.js';
 import { Mutex } from './mutex.js';
 import { Once } from './once.js';
@@ -557,8 +569,32 @@ export declare class Client {
     publishMany<D, T>(jobs: Iterable<PublishJob<D>> | AsyncIterable<PublishJob<D>>, send: SendMany<D, T>): Promise<PublishResult<T>[]>;
     publishMany<D, T>(jobs: Iterable<PublishJob<D>> | AsyncIterable<PublishJob<D>>, options: PublishingOptions | undefined, send: SendMany<D, T>): Promise<PublishResult<T>[]>;
     /**
+     * Runs `work` under the lock of a job's ticket, and records the job as done if `work` succeeds.
+     *
+     * **If this call resolves, acknowledge the message. If it rejects, have the message redelivered.**
+     *
+     * An expired ticket's lock is acquired again. If `work` throws, the lock is released and the next delivery runs the
+     * job. `AlreadyDoneError` from `work` counts as success. The call waits for an Observable, a child process or other
+     * running work that `work` returns.
+     *
+     * ```ts
+     * queue.process((job) => client.handle(job.data.ticket, (guard, signal) => charge(job.data.invoice, signal)))
+     * ```
+     *
+     * @param ticket the job's ticket, or the string from {@link Ticket.encode}
+     * @returns the result of `work`, or `null` if the job is already done
+     * @throws {LockContendedError} if another worker or job holds the lock, and `waitMs` is 0
+     * @throws {LockTimeoutError} if the lock is still held after `waitMs`
+     * @throws {LeaseLostError} if the lock was lost before `work` had finished
+     * @throws {InvalidArgumentError} if an argument is invalid, or `work` returned code that has not run, such as a
+     *   generator. For an invalid ticket, `field` is `ticket`.
+     * @throws {QuorumUnavailableError | AbortError | ConfigError | ClientClosedError}
+     */
+    handle<T>(ticket: Ticket | string, work: Work<T>): Promise<T | null>;
+    handle<T>(ticket: Ticket | string, options: HandleOptions | undefined, work: Work<T>): Promise<T | null>;
+    /**
      * Takes over the lock of a ticket from {@link Lock.publish} or {@link Guard.detach}. If several callers adopt the same
-     * ticket, only one succeeds.
+     * ticket, only one succeeds. To run a queued job, prefer {@link Client.handle}.
      *
      * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
      * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.
@@ -1209,7 +1245,7 @@ export declare class Guard {
      * {@link Lock.publish}. This guard is no longer valid once `send` is called. If `send` throws, the lock is released.
      *
      * A worker can use this to retry its job, or to pass the lock to a following job. Its previous ticket stays usable
-     * until `send` has finished.
+     * until `send` has finished. For a run-once lock, that ticket can still run the job if the retry is lost.
      *
      * Other publishers cannot detect that this guard is about to publish. They get `null` even if `send` fails later, so
      * prefer {@link Lock.publish} for a new job.
@@ -1249,6 +1285,21 @@ export declare function guardsWithSignalOf(client: Client): Guard[];
 /** Allows the guards of a closing client to be garbage-collected. */
 export declare function unpinGuardsOf(client: Client): void;
 
+// handling.d.ts
+/**
+ * Runs and ends the job of `Client.handle`. The engine has decided that the job must run.
+ *
+ * The caller acknowledges its message if `handle` resolves. It therefore resolves only after all of the job's work has
+ * succeeded, and does not reject for a release that fails afterwards.
+ */
+import { type InspectOptions } from './lock.js';
+import type { AdoptOptions } from './options.js';
+/** Options of {@link Client.handle}. */
+export interface HandleOptions extends Omit<AdoptOptions, 'relock' | 'waitMs'>, InspectOptions {
+    /** The maximum time to wait for a held lock, in milliseconds. Default: 0. */
+    readonly waitMs?: number | undefined;
+}
+
 // index.d.ts
 /**
  * Distributed locks over independent Redis or Valkey servers. Start with {@link Client}.
@@ -1261,6 +1312,7 @@ export { Election, type ElectOptions, type WonOptions } from './election.js';
 export { AbortError, AlreadyDoneError, ClientClosedError, ConfigError, InternalError, InvalidArgumentError, LeaseLostError, LockContendedError, LockTimeoutError, NotHeldError, ProtocolError, QuorlockError, QuorumUnavailableError, type ErrorCode, } from './errors.js';
 export type { FenceOptions } from './fence.js';
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js';
+export type { HandleOptions } from './handling.js';
 export { Lock, type InspectOptions, type Work } from './lock.js';
 export { Multi } from './multi.js';
 export { Mutex } from './mutex.js';
@@ -1347,8 +1399,8 @@ export declare abstract class Lock<Options extends AcquireOptions> {
     using<T>(work: Work<T>): Promise<T>;
     using<T>(options: (Options & InspectOptions) | undefined, work: Work<T>): Promise<T>;
     /**
-     * Acquires the lock, and calls `send` to publish a job that carries the lock to a worker. The worker takes over the
-     * lock with {@link Client.adopt}.
+     * Acquires the lock, and calls `send` to publish a job that carries the lock to a worker. The worker runs the job
+     * with {@link Client.handle}.
      *
      * The lock gets the ticket's TTL only after `send` has finished. If this process crashes earlier, the lock expires
      * after its ordinary TTL, and the job can be published again. If `send` throws, the lock is released and the error is
@@ -2390,7 +2442,12 @@ export interface PublishingOptions<Options = AcquireOptions> extends TicketOptio
     /** The options for acquiring the lock. `waitMs` limits only the wait for another publisher that is still sending. */
     readonly acquire?: Options | undefined;
 }
-/** A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job. */
+/**
+ * A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job.
+ *
+ * If it returns an RxJS Observable, `publish` subscribes and waits until the Observable completes. A returned generator
+ * or async function has sent nothing, so `publish` throws `InvalidArgumentError`.
+ */
 export type Send<T> = (ticket: Ticket) => T | PromiseLike<T>;
 /** One job of {@link Client.publishMany}. */
 export interface PublishJob<D> {

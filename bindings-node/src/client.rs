@@ -209,6 +209,13 @@ impl NativeClient {
         self.link.begin_checked(&env, id, begin(), Answer::maybe);
     }
 
+    /// Adopts the ticket of a job that will not run. Never acquires the lock again.
+    #[napi]
+    pub fn reclaim(&self, env: Env, id: i64, ticket: String) {
+        let begun = Ticket::decode(&ticket).map(|ticket| self.client.start_reclaim(&ticket));
+        self.link.begin_checked(&env, id, begun, Answer::Guard);
+    }
+
     #[napi]
     pub fn begin_once(
         &self,

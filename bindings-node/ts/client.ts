@@ -394,6 +394,19 @@ export class Client {
     return guardOf(guard, this, decoded.resource)
   }
 
+  /** @internal Adopts `ticket` only if it still has its lock. `adopt` could take the lock from another job. */
+  async reclaim(ticket: string): Promise<Guard> {
+    const { resource } = Ticket.decode(ticket)
+    const guard = await callToAcquire<NativeGuard>(
+      this,
+      (id) => {
+        this.#native.reclaim(id, ticket)
+      },
+      { signal: undefined, operation: 'adopt', resource },
+    )
+    return guardOf(guard, this, resource)
+  }
+
   /**
    * Returns the holders of the mutex and the read/write lock called `name`, as each node sees them. It changes nothing.
    * An unreachable node is reported in the result, not as an error. For a semaphore, use {@link Semaphore.inspect}.

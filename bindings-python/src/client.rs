@@ -196,6 +196,11 @@ impl NativeClient {
         ))
     }
 
+    /// Starts to adopt the ticket of a job that will not run. Never acquires the lock again.
+    fn reclaim(&self, ticket: &NativeTicket) -> NativeCall {
+        NativeCall::new(self.client.start_reclaim(&ticket.ticket))
+    }
+
     /// Starts to inspect the lock `name`, or the semaphore of that name if `limit` is given.
     #[pyo3(signature = (name, limit=None))]
     fn inspect(

@@ -12,7 +12,7 @@
 
 import { Client } from '../client.js'
 import { runToCompletion } from '../deferred-results.js'
-import { describeSkippedJob, repeatsNameOf } from '../done-ids.js'
+import { repeatsNameOf, warnOfSkippedJob } from '../done-ids.js'
 import { AlreadyDoneError, ClientClosedError, InvalidArgumentError, invalid } from '../errors.js'
 import { hasUnawaitedFence } from '../fence.js'
 import type { Guard } from '../guard.js'
@@ -422,13 +422,8 @@ export class JobRules<T, R> {
         return await work(guard, signal)
       } catch (error) {
         if (!(error instanceof AlreadyDoneError)) throw error
-        if (!repeatsNameOf(error, guard) && !repeatsNameOf(error, second)) {
-          // Each job needs its own warning, because it may have skipped work.
-          process.emitWarning(describeSkippedJob(queued.fullName, error), {
-            type: 'QuorlockWarning',
-            code: 'QUORLOCK_ALREADY_DONE',
-          })
-        }
+        if (!repeatsNameOf(error, guard) && !repeatsNameOf(error, second))
+          warnOfSkippedJob(queued.fullName, error)
         return queued.skip(`the job's work is already done: ${error.message}`)
       }
     }

@@ -36,12 +36,10 @@ import { verdictOf } from './verdict.js'
 export async function giveBack(client: Client, job: { readonly data: unknown }): Promise<boolean> {
   checkClient(client)
   if (!isLocked(job.data) || isCopied(job)) return false
-  const { ticket = null, publication, failed } = (job.data.quorlock as JobLock | null) ?? {}
+  const { ticket = null, publication } = (job.data.quorlock as JobLock | null) ?? {}
   const retry = await loadRetryTicket(workerOf(job as Job), publication)
   if (retry !== null && (await releaseTicket(client, retry))) return true
-  // A first ticket that a retry has replaced could take the lock from a newer job of the same run-once name.
-  const isReplaced = retry !== null && failed !== true
-  return ticket !== null && !isReplaced && releaseTicket(client, ticket)
+  return ticket !== null && releaseTicket(client, ticket)
 }
 
 /**
@@ -49,7 +47,11 @@ export async function giveBack(client: Client, job: { readonly data: unknown }):
  */
 export async function releaseTicket(client: Client, ticket: Ticket | string): Promise<boolean> {
   try {
-    const guard = await client.adopt(ticket, { waitMs: 0, renew: false })
+    // An older copy of this package has only `adopt`.
+    const guard =
+      typeof Reflect.get(client, 'reclaim') === 'function'
+        ? await client.reclaim(typeof ticket === 'string' ? ticket : ticket.encode())
+        : await client.adopt(ticket, { waitMs: 0, renew: false })
     await guard[Symbol.asyncDispose]()
     return true
   } catch (error) {
@@ -76,20 +78,16 @@ const PUBLICATIONS_MAX = 10_000
 
 /** The latest jobs that this process published to one queue, oldest first. A retry can outlast the first ticket. */
 class Publications {
-  readonly #jobs = new Map<string, Publication & { readonly expiresAt: number }>()
-  /** The ID of the newest job of each run-once name. */
-  readonly #newest = new Map<string, string>()
+  readonly #jobs = new Map<string, Publication>()
 
   constructor(private readonly queue: object) {}
 
   add(id: string, job: Publication): void {
-    const { ttlMs, isOnce, resource } = job.ticket
-    this.#delete(id)
-    this.#jobs.set(id, { ...job, expiresAt: Date.now() + ttlMs })
-    if (isOnce) this.#newest.set(resource, id)
+    this.#jobs.delete(id)
+    this.#jobs.set(id, job)
     if (this.#jobs.size <= PUBLICATIONS_MAX) return
     const [oldest = id] = this.#jobs.keys()
-    this.#delete(oldest)
+    this.#jobs.delete(oldest)
   }
 
   /** Releases the lock of a removed job. If that fails, the lock expires with its ticket. */
@@ -100,23 +98,13 @@ class Publications {
   async #release(id: string, data: unknown): Promise<void> {
     const job = this.#jobs.get(id)
     if (job === undefined) return
-    const { client, ticket: first, publication, expiresAt } = job
-    // An outdated first ticket could take the lock from a newer job of the same run-once name.
-    const isOutdated =
-      Date.now() >= expiresAt || (first.isOnce && this.#newest.get(first.resource) !== id)
-    this.#delete(id)
-    const ticket = isLocked(data) ? data.quorlock.ticket : first.encode()
-    const isUsable = ticket !== null && !(isOutdated && ticket === first.encode())
+    const { client, ticket: first, publication } = job
+    this.#jobs.delete(id)
+    const ticket = isLocked(data) ? data.quorlock.ticket : first
     // Start without awaiting the queue, because the caller may close the client right after the removal.
-    if (isUsable && (await releaseTicket(client, ticket))) return
+    if (ticket !== null && (await releaseTicket(client, ticket))) return
     const retry = await loadRetryTicket(this.queue, publication)
     if (retry !== null) await releaseTicket(client, retry)
-  }
-
-  #delete(id: string): void {
-    const resource = this.#jobs.get(id)?.ticket.resource ?? ''
-    if (this.#newest.get(resource) === id) this.#newest.delete(resource)
-    this.#jobs.delete(id)
   }
 }
 

@@ -32,14 +32,25 @@ const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How many times a run-once job starts over if a lock that looked free is held, usually by a new publisher.
 const LOST_RACES_MAX: u32 = 3;
 
-/// Takes over the lock of `ticket`. With `relock`, acquires the lock again if the ticket has expired.
+/// The tickets for which an adoption acquires the lock again if they no longer have it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Relock {
+    /// Every ticket.
+    Always,
+    /// A displaced ticket. This is the default.
+    IfDisplaced,
+    /// No ticket. The caller only releases the lock, and must not take it from another job.
+    Never,
+}
+
+/// Takes over the lock of `ticket`.
 pub(crate) async fn adopt(
     engine: Arc<Engine>,
     (keys, mut options): (Keys, LeaseOptions),
     ticket: Ticket,
-    relock: bool,
+    mode: Relock,
 ) -> Result<Share> {
-    let nodes = &engine.membership;
+    let (nodes, relock) = (&engine.membership, mode == Relock::Always);
     let started = nodes.env.clock.now();
     let deadline = match relock {
         true => Instant::now() + options.wait,
@@ -113,7 +124,7 @@ pub(crate) async fn adopt(
             mark_displaced(&list, &keys, &ticket);
         }
         let is_gone = failure.reason.is_lock_gone();
-        if is_gone && !relock && !was_displaced {
+        if is_gone && mode == Relock::IfDisplaced && !was_displaced {
             was_displaced = Box::pin(is_displaced(&list, &keys, &ticket)).await;
             // The caller does not expect a wait for the lock.
             options.wait = Duration::ZERO;

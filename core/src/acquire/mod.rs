@@ -30,7 +30,7 @@ mod without_waiting;
 mod write_intents;
 
 pub(crate) use acquisition::{LockRequest, acquire, upgrade};
-pub(crate) use adopt::adopt;
+pub(crate) use adopt::{Relock, adopt};
 pub(crate) use break_lock::{break_lock, locks_named};
 pub(crate) use publisher::acquire_for_publishing;
 pub(crate) use upgrade::downgrade;

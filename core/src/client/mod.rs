@@ -14,6 +14,7 @@ mod operator;
 
 pub use builder::ClientBuilder;
 
+use std::convert::identity;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +24,7 @@ use arc_swap::ArcSwap;
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::Instant;
 
+use crate::acquire::Relock;
 use crate::config::{
     AcquireOptions, NodeAddress, Settings, node_change_wait, parse_nodes, retention_ms,
 };
@@ -159,19 +161,21 @@ impl Client {
 
     /// Starts [`Client::adopt_with`] and returns its [`Pending`] result.
     pub fn start_adopt(&self, ticket: &Ticket, options: &AcquireOptions) -> Pending<Guard> {
-        self.start_adopt_and(ticket, Ok(options.clone()), |adopted| adopted)
+        self.start_adopt_and(ticket, Ok(options.clone()), Relock::IfDisplaced, identity)
     }
 
-    /// Starts an adoption whose result passes through `convert`.
+    /// Starts an adoption whose result passes through `convert`. The `relock` option overrides `relock`.
     pub(crate) fn start_adopt_and<T: Send + 'static>(
         &self,
         ticket: &Ticket,
         options: Result<AcquireOptions>,
+        relock: Relock,
         convert: fn(Result<Guard>) -> Result<T>,
     ) -> Pending<T> {
         let ready = || {
             let keys = ticket.keys(&self.settings().key_prefix)?;
-            let (mut lease_options, relock) = options?.resolve_for_adopt(self.settings())?;
+            let (mut lease_options, always) = options?.resolve_for_adopt(self.settings())?;
+            let relock = if always { Relock::Always } else { relock };
             let retention = ticket.once_retention_ms().map(Duration::from_millis);
             lease_options.once_retention_ms = retention.map(retention_ms).transpose()?;
             Ok(((keys, lease_options), ticket.clone(), relock))

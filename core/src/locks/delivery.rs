@@ -3,8 +3,12 @@
 //! A message may be acknowledged only if its work has succeeded, in this delivery or in an earlier one. The queue
 //! adapters of the bindings have their own options, so they use [`Verdict`] and not [`Client::handle`].
 
+use std::convert::identity;
+use std::time::Duration;
+
 use futures_util::FutureExt;
 
+use crate::acquire::Relock;
 use crate::client::Client;
 use crate::config::AcquireOptions;
 use crate::error::{Error, ErrorKind, Result, TicketState, words};
@@ -133,14 +137,27 @@ impl Client {
     /// [`Guard::start_end_job`].
     #[doc(hidden)]
     pub fn start_job(&self, ticket: &Ticket, options: AcquireOptions) -> Pending<Option<Guard>> {
-        self.start_adopt_and(ticket, options.for_delivery(), |adopted| match adopted {
-            Ok(guard) => Ok(Some(guard)),
-            Err(error) if Verdict::of_error(&error) == Verdict::Done => Ok(None),
-            Err(error) if error.ticket_state() == Some(TicketState::Adopted) => {
-                Err(error.with_kind(ErrorKind::Contended))
-            }
-            Err(error) => Err(error),
-        })
+        self.start_adopt_and(
+            ticket,
+            options.for_delivery(),
+            Relock::Always,
+            |adopted| match adopted {
+                Ok(guard) => Ok(Some(guard)),
+                Err(error) if Verdict::of_error(&error) == Verdict::Done => Ok(None),
+                Err(error) if error.ticket_state() == Some(TicketState::Adopted) => {
+                    Err(error.with_kind(ErrorKind::Contended))
+                }
+                Err(error) => Err(error),
+            },
+        )
+    }
+
+    /// Adopts the ticket of a job that will not run, so that the caller can abandon its lock. Unlike
+    /// [`Client::adopt`], never acquires a lock that the ticket no longer has.
+    #[doc(hidden)]
+    pub fn start_reclaim(&self, ticket: &Ticket) -> Pending<Guard> {
+        let options = AcquireOptions::new().wait(Duration::ZERO);
+        self.start_adopt_and(ticket, Ok(options), Relock::Never, identity)
     }
 }
 

@@ -316,7 +316,9 @@ impl Schedule {
     /// run leaves that firing unfinished.
     ///
     /// Inside `tokio::spawn`, pass an `async move` closure that owns its data, for example through an `Arc`. If the
-    /// closure borrows, the compiler reports that "implementation of `Send` is not general enough".
+    /// closure borrows, the compiler reports that "implementation of `Send` is not general enough"
+    /// ([rust-lang/rust#139475](https://github.com/rust-lang/rust/issues/139475)). To borrow there, call
+    /// [`Schedule::run`] with `Some(firing.due())` for each firing of [`Schedule::unfinished`].
     ///
     /// # Errors
     /// Returns the error of [`Schedule::unfinished`]. Otherwise tries all firings, and returns the first error of

@@ -115,6 +115,20 @@ async fn work_can_pass_its_lock_to_a_following_job() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reclaiming_a_displaced_ticket_leaves_the_lock_of_a_newer_job() {
+    let client = Servers::start().healthy_client();
+    let first = publish(&client).await;
+    let guard = client.adopt(&first).await.unwrap();
+    let retry = guard.publish((), keep).await.unwrap();
+    let reclaimed = client.start_reclaim(&retry).await.unwrap();
+    reclaimed.start_abandon().await.unwrap();
+    let newer = publish(&client).await;
+    let error = client.start_reclaim(&first).await.unwrap_err();
+    assert_eq!(Verdict::of_error(&error), Verdict::Expired);
+    assert!(client.adopt(&newer).await.unwrap().is_adopted());
+}
+
+#[tokio::test(start_paused = true)]
 async fn relock_cannot_be_turned_off() {
     let client = Servers::start().healthy_client();
     let ticket = publish(&client).await;

@@ -102,6 +102,12 @@ async fn scheduled_work_can_borrow() {
         drop(report.firing(None)?.begin(()).await?);
         let resuming = report.resume((), async move |_, _| record(&mut vec![], &entry).await);
         assert_eq!(resuming.await?, 1);
+        let audit = client.schedule("audit").window(DAY);
+        drop(audit.firing(None)?.begin(()).await?);
+        for firing in audit.unfinished(()).await? {
+            let work = async |_: &Guard, _| record(&mut log, "unfinished").await;
+            audit.run(Some(firing.due()), (), work).await?;
+        }
         report
             .run_now((), async |_, _| record(&mut log, "now").await)
             .await?;
@@ -111,7 +117,7 @@ async fn scheduled_work_can_borrow() {
             .await?;
         Ok(log)
     });
-    assert_eq!(log.await, ["now", "due"]);
+    assert_eq!(log.await, ["unfinished", "now", "due"]);
 }
 
 #[tokio::test(start_paused = true)]

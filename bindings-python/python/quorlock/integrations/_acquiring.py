@@ -130,7 +130,7 @@ async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = 
     """
     ticket = Ticket.decode(text)
     try:
-        guard: AnyGuard = await settled(client.adopt(ticket, wait=0))
+        guard = await _reclaim(client, ticket)
     except QuorlockError as error:
         if _verdict(error) in ("done", "held", "expired"):
             return False
@@ -141,6 +141,15 @@ async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = 
     finally:
         await _abandon_guard(guard)
     return True
+
+
+async def _reclaim(client: AnyClient, ticket: Ticket) -> AnyGuard:
+    """Adopts `ticket` only if it still has its lock. `adopt` could take the lock from another job."""
+    begin = client._native.reclaim
+    if isinstance(client, AsyncClient):
+        bridge = client._ready()
+        return AsyncGuard(client, await bridge.run(begin(ticket._native), client._tracer, ticket))
+    return Guard(client, client._run(begin, ticket._native, subject=ticket))
 
 
 async def release_unrun(client: AnyClient, ticket: str | None) -> None:
