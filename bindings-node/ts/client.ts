@@ -319,7 +319,7 @@ export class Client {
    *
    * An expired ticket's lock is acquired again. If `work` throws, the lock is released and the next delivery runs the
    * job. `AlreadyDoneError` from `work` counts as success. The call waits for an Observable, a child process or other
-   * running work that `work` returns.
+   * running work that `work` returns. Inside `work`, releasing, completing or disposing the guard leaves the lock held.
    *
    * ```ts
    * queue.process((job) => client.handle(job.data.ticket, (guard, signal) => charge(job.data.invoice, signal)))
@@ -345,6 +345,8 @@ export class Client {
     first: HandleOptions | Work<T> | undefined,
     second?: Work<T>,
   ): Promise<T | null> {
+    if (typeof ticket === 'function')
+      throw invalid(WORK_FIELD, 'must be the last argument. Pass the ticket first.')
     const [given, work] = input.workOf<HandleOptions, Work<T>>(WORK_FIELD, first, second)
     rejectGeneratorFunction(WORK_FIELD, work)
     const [options, inspectResult] = splitInspectOption('handle', given)

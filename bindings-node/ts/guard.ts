@@ -132,6 +132,8 @@ let make: (native: NativeGuard, client: Client, resource: string, owner?: object
 export class Guard {
   /** The name of the locked resource. */
   readonly resource: string
+  /** @internal True while the work of `Client.handle` runs. That work cannot record the job as done. */
+  isLent = false
   readonly #native: TracedGuard
   /** Keeps the client and its event listener alive while the guard exists. */
   readonly #client: Client
@@ -442,6 +444,8 @@ export class Guard {
    * @throws {NotHeldError} if the lock was detached
    */
   release(): Promise<Released> {
+    if (this.#isLeftToHandle())
+      return Promise.resolve({ result: this.loss ? 'already_expired' : 'still_held', nodes: [] })
     return this.#releaseBy<Released | undefined>((id) => {
       if (this.#native.release(bridge, id)) resolveNow(id)
     }).then(releasedOf)
@@ -456,6 +460,7 @@ export class Guard {
    * @throws {NotHeldError} if the lock was detached
    */
   complete(): Promise<void> {
+    if (this.#isLeftToHandle()) return Promise.resolve().then(this.check.bind(this))
     return this.#releaseBy((id) => {
       this.#native.complete(bridge, id)
     })
@@ -541,6 +546,7 @@ export class Guard {
    * that, call {@link Guard.release} before the block ends.
    */
   async [Symbol.asyncDispose](): Promise<void> {
+    if (this.#isLeftToHandle()) return
     this.#isAbandoned ||= !this.#isEnded
     await this.#releaseBy((id) => {
       if (this.#native.giveUp(bridge, id)) resolveNow(id)
@@ -670,6 +676,7 @@ export class Guard {
     try {
       result = await sendJob(send, ticketOf(offered))
     } catch (error) {
+      this.isLent = false
       await this[Symbol.asyncDispose]().catch(() => undefined)
       throw error
     }
@@ -695,6 +702,10 @@ export class Guard {
     if (remainingMs === 0 && this.loss !== null) this.handleEvent()
     else this.#native.watch(bridge, listen(this))
     return this.#reporter
+  }
+
+  #isLeftToHandle(): boolean {
+    return this.isLent && (this.remainingMs > 0 || this.loss !== null)
   }
 
   #fencedLocks(): NativeGuard[] {

@@ -39,7 +39,10 @@ export function runJob<T>(guard: Guard, work: Work<T>, inspectResult = true): Pr
   const call = async (): Promise<T> => {
     const result = await work(guard, guard.signal)
     hasReturned = true
-    return inspectResult ? runUnstarted(WORK_FIELD, result, NOT_DONE) : result
+    if (!inspectResult) return result
+    if (typeof result === 'function')
+      throw invalid(WORK_FIELD, `returned a function that has not run, ${NOT_DONE}`)
+    return runUnstarted(WORK_FIELD, result, NOT_DONE)
   }
   const run = async (): Promise<T | null> => {
     try {
@@ -58,5 +61,18 @@ export function runJob<T>(guard: Guard, work: Work<T>, inspectResult = true): Pr
       throw error
     }
   }
-  return hold(guard, run, { inspectResult: false, onLateLoss: () => undefined })
+  const lend = async (): Promise<T | null> => {
+    guard.isLent = true
+    try {
+      const result = await run()
+      guard.isLent = false
+      return result
+    } catch (error) {
+      // Abandon in the same tick, before a part of the work that is still running can release the guard.
+      guard.isLent = false
+      await guard[Symbol.asyncDispose]()
+      throw error
+    }
+  }
+  return hold(guard, lend, { inspectResult: false, onLateLoss: () => undefined })
 }

@@ -77,7 +77,11 @@ export function workOf<O extends object, W extends (...args: never[]) => unknown
   first: O | W | undefined,
   second: W | undefined,
 ): [O | undefined, W] {
-  if (typeof first !== 'function') return [first, callable(field, second)]
+  if (second === undefined && first instanceof Promise)
+    throw invalid(field, 'must be a function, but is a promise. Pass () => work(), not work().')
+  // Only an object can be the options, so any other value was meant as the function.
+  if (typeof first !== 'function')
+    return [first, callable(field, typeof first === 'object' ? second : (second ?? first))]
   if (second !== undefined)
     throw invalid(field, 'must be the last argument. Pass the options before it.')
   return [undefined, first]

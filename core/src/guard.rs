@@ -47,12 +47,24 @@ use crate::types::{FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl};
 pub struct Guard {
     engine: Arc<Engine>,
     share: Share,
+    /// True for the guard of [`Client::handle`](crate::Client::handle), whose work cannot record the job as done.
+    is_lent: bool,
 }
 
 impl Guard {
     pub(crate) fn new(engine: &Arc<Engine>, share: Share) -> Self {
         let engine = Arc::clone(engine);
-        Guard { engine, share }
+        Guard {
+            engine,
+            share,
+            is_lent: false,
+        }
+    }
+
+    /// Returns this guard for the work of a job. Only [`Guard::start_end_job`] can then record the job as done.
+    pub(crate) fn lend(mut self) -> Self {
+        self.is_lent = true;
+        self
     }
 
     pub(crate) fn lease(&self) -> &Arc<Lease> {
@@ -284,6 +296,7 @@ impl Guard {
     /// For an adopted ticket or a [`Once`](crate::Once) job, this also marks the job as done, so that duplicates are
     /// rejected, even if the lock was lost. A schedule's firing is not marked after a loss. If the lock has other
     /// guards ([`Guard::reenter`]), the lock stays held for those guards, and the result is [`Released::StillHeld`].
+    /// The same applies inside the work of [`Client::handle`](crate::Client::handle), which releases the lock itself.
     ///
     /// Calling it again returns the same result. Once started, the release continues even if the future is dropped.
     ///
@@ -306,8 +319,21 @@ impl Guard {
         !self.is_stale() && self.share.was_handed_over()
     }
 
-    /// Starts the release. With `confirm_first`, a job's lease is verified on the nodes before it is marked as done.
+    /// Starts the release, unless the guard is lent to work that may still fail.
     fn begin_release(&self, confirm_first: bool, style: CallStyle) -> Pending<Released> {
+        if self.is_lent {
+            match self.check().map_err(|error| error.kind()) {
+                Ok(()) => return Pending::ready(Ok(Released::StillHeld)),
+                Err(ErrorKind::LeaseLost) => return Pending::ready(Ok(Released::AlreadyExpired)),
+                // The work has abandoned the lock, or has passed it to another job.
+                Err(_) => {}
+            }
+        }
+        self.release_share(confirm_first, style)
+    }
+
+    /// Starts the release. With `confirm_first`, a job's lease is verified on the nodes before it is marked as done.
+    pub(crate) fn release_share(&self, confirm_first: bool, style: CallStyle) -> Pending<Released> {
         if self.is_stale() {
             return Pending::ready(Err(forked_error()));
         }

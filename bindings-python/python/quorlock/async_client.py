@@ -314,7 +314,7 @@ class AsyncClient(_Closable):
 
     async def handle(
         self,
-        ticket: Ticket | str,
+        ticket: Ticket | str | bytes,
         work: Callable[[AsyncGuard], Awaitable[R]],
         *,
         wait: Span | None = None,

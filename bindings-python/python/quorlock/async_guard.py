@@ -171,6 +171,8 @@ class AsyncGuard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        if (released := self._lent_release()) is not None:
+            return released
         self._mark_ending()
         return Released._from_native(await self._end_by(self._native.release()))
 
@@ -185,6 +187,9 @@ class AsyncGuard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        if self._lent_release() is not None:
+            self.check()
+            return
         self._mark_ending()
         await self._end_by(self._native.complete())
 
@@ -363,6 +368,11 @@ class AsyncGuard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        if self._is_lent:
+            self._is_in_block = False
+            if error is None and self._must_raise_loss():
+                raise lost_in_block(self)
+            return
         self._holder, self._is_in_block = None, False
         if self._is_detached or self._defer_exit(error):
             return

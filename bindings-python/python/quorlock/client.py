@@ -360,7 +360,7 @@ class Client(_Blocking, _Closable):
 
     def handle(
         self,
-        ticket: Ticket | str,
+        ticket: Ticket | str | bytes,
         work: Callable[[Guard], R],
         *,
         wait: Span | None = None,
@@ -377,10 +377,11 @@ class Client(_Blocking, _Closable):
 
         An expired ticket's lock is acquired again. If `work` raises, the lock is released and the next
         delivery runs the job. `AlreadyDoneError` from `work` counts as success. The call waits for a
-        future, thread or process that `work` returns.
+        future, thread or process that `work` returns. Inside `work`, `release`, `complete` and
+        `with guard:` leave the lock held.
 
         Args:
-            ticket: The job's ticket, or the string from `Ticket.encode`.
+            ticket: The job's ticket, or the string from `Ticket.encode`, which can also be bytes.
             work: Does the job's work. Inside it, `Guard.current` returns the guard.
             wait: The maximum time in seconds to wait for a held lock. Default: 0.
             ttl: How long the lease lasts without renewal, in seconds.
@@ -399,7 +400,7 @@ class Client(_Blocking, _Closable):
             LeaseLostError: The lock was lost before `work` had finished.
             QuorumUnavailableError: Too few nodes responded.
             InvalidArgumentError: An argument is invalid, or `work` returned code that has not run, such
-                as a coroutine or a generator. For an invalid ticket, `field` is `ticket`.
+                as a function or a generator. For an invalid ticket, `field` is `ticket`.
             ClientClosedError: The client was closed.
         """
         ticket = check_delivery(ticket, work, ttl, on_lost, inspect_result)

@@ -170,6 +170,8 @@ class Guard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        if (released := self._lent_release()) is not None:
+            return released
         self._mark_ending()
         return Released._from_native(self._release_by(self._native.release))
 
@@ -184,6 +186,9 @@ class Guard(Holding):
             NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
+        if self._lent_release() is not None:
+            self.check()
+            return
         self._mark_ending()
         self._release_by(self._native.complete)
 
@@ -315,6 +320,11 @@ class Guard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        if self._is_lent:
+            self._is_in_block = False
+            if error is None and self._must_raise_loss():
+                raise lost_in_block(self)
+            return
         self._holder, self._is_in_block = None, False
         if self._is_detached or self._defer_exit(error):
             return

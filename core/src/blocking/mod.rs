@@ -143,7 +143,7 @@ impl Client {
         work: impl FnOnce(&Guard) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
         let guard = start_and_wait(|| self.inner.start_job(ticket, options.into()))?;
-        let Some(guard) = guard.map(Guard::new) else {
+        let Some(guard) = guard.map(|guard| Guard::new(guard.lend())) else {
             return Ok(None);
         };
         let result = work(&guard);

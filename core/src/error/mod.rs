@@ -105,6 +105,12 @@ impl Error {
         self
     }
 
+    /// Appends the sentence `advice` to the message.
+    pub(crate) fn with_advice(mut self, advice: &str) -> Self {
+        self.0.message = format!("{}. {advice}", self.0.message).into();
+        self
+    }
+
     pub(crate) fn with_resource(mut self, resource: &str) -> Self {
         self.0.resource.get_or_insert_with(|| resource.to_owned());
         self

@@ -14,8 +14,11 @@ use crate::config::AcquireOptions;
 use crate::error::{Error, ErrorKind, Result, TicketState, words};
 use crate::guard::Guard;
 use crate::locks::lock::while_held;
-use crate::runtime::Pending;
+use crate::runtime::{CallStyle, Pending};
 use crate::types::Ticket;
+
+const REDELIVER: &str =
+    "Have the message redelivered. If a worker has crashed, its lock expires after its TTL";
 
 /// What an error from acquiring a job's lock means for the job's message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +92,7 @@ impl Client {
     /// If the ticket has expired, the call acquires its lock again. It does not wait for a held lock, unless `options`
     /// sets `wait`. It never waits for the worker that has adopted this ticket. If `work` fails, the lock is released so
     /// that the next delivery can run the job. Losing the lock cancels `work` (its future is dropped).
+    /// Only the result of `work` ends the job: inside `work`, releasing or completing the guard leaves the lock held.
     ///
     /// The call cannot inspect the error of `work`. If a [fence](Guard::fence_error) reports `AlreadyDone`, return `Ok` from
     /// `work`. Otherwise every redelivery fails in the same way.
@@ -123,7 +127,8 @@ impl Client {
         options: impl Into<AcquireOptions>,
         work: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
-        let Some(guard) = self.start_job(ticket, options.into()).await? else {
+        let guard = self.start_job(ticket, options.into()).await?;
+        let Some(guard) = guard.map(Guard::lend) else {
             return Ok(None);
         };
         let result = while_held(&guard, "handle", work).await?;
@@ -145,7 +150,10 @@ impl Client {
                 Ok(guard) => Ok(Some(guard)),
                 Err(error) if Verdict::of_error(&error) == Verdict::Done => Ok(None),
                 Err(error) if error.ticket_state() == Some(TicketState::Adopted) => {
-                    Err(error.with_kind(ErrorKind::Contended))
+                    Err(error.with_kind(ErrorKind::Contended).with_advice(REDELIVER))
+                }
+                Err(error) if Verdict::of_error(&error) == Verdict::Held => {
+                    Err(error.with_advice(REDELIVER))
                 }
                 Err(error) => Err(error),
             },
@@ -172,10 +180,10 @@ impl Guard {
         let ending = match checked {
             _ if !has_succeeded => return self.start_abandon(),
             Ok(()) => self
-                .start_release()
+                .release_share(false, CallStyle::Start)
                 .map(|released| released.map(drop))
                 .boxed(),
-            // The work has released the lock, or has passed it to another job.
+            // The work has abandoned the lock, or has passed it to another job.
             Err(error) if error.kind() == ErrorKind::NotHeld => return Pending::ready(Ok(())),
             Err(error) if self.is_stale() => return Pending::ready(Err(error)),
             Err(error) => self.start_abandon().map(|_| Err(error)).boxed(),

@@ -4,7 +4,9 @@
 use std::future::pending;
 use std::time::Duration;
 
-use quorlock::{AcquireOptions, Client, Error, ErrorKind, Guard, Result, Ticket, Verdict};
+use quorlock::{
+    AcquireOptions, Client, Error, ErrorKind, Guard, Released, Result, Ticket, Verdict,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::slow_nodes::Servers;
@@ -51,6 +53,30 @@ async fn failed_work_runs_again_in_an_immediate_redelivery() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn release_inside_the_work_does_not_end_the_job() {
+    let client = Servers::start().healthy_client();
+    let ticket = publish(&client).await;
+    let release = async |guard: &Guard| {
+        assert_eq!(guard.reenter()?.release().await?, Released::StillHeld);
+        assert_eq!(guard.release().await?, Released::StillHeld);
+        guard.complete().await?;
+        guard.complete_for(WEEK).await?;
+        pay(guard).await
+    };
+    let fail = async |guard: &Guard| {
+        release(guard).await?;
+        Err::<(), _>(Error::invalid("card", "was declined"))
+    };
+    let error = client.handle(&ticket, (), fail).await.unwrap_err();
+    assert_eq!(error.field(), Some("card"));
+    assert_eq!(
+        client.handle(&ticket, (), release).await.unwrap(),
+        Some("paid")
+    );
+    assert!(client.once("payment", WEEK).is_done().await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
 async fn delivery_of_a_running_job_is_contended_without_a_wait() {
     let client = Servers::start().healthy_client();
     let ticket = publish(&client).await;
@@ -59,6 +85,7 @@ async fn delivery_of_a_running_job_is_contended_without_a_wait() {
     let error = client.handle(&ticket, (), must_not_run).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Contended);
     assert_eq!(Verdict::of_error(&error), Verdict::Held);
+    assert!(error.message().contains("Have the message redelivered"));
     assert!(started.elapsed() < Duration::from_secs(1));
 }
 
@@ -72,6 +99,7 @@ async fn expired_ticket_does_not_wait_for_another_holder() {
     let started = Instant::now();
     let error = client.handle(&ticket, (), must_not_run).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Contended);
+    assert!(error.message().contains("expires after its TTL"));
     assert!(started.elapsed() < Duration::from_secs(1));
     holder.release().await.unwrap();
     assert_eq!(client.handle(&ticket, (), pay).await.unwrap(), Some("paid"));
@@ -168,7 +196,7 @@ fn blocking_work_that_outlasts_its_lock_is_not_recorded() {
         while guard.is_held() {
             std::thread::sleep(Duration::from_millis(20));
         }
-        Ok::<_, Error>(())
+        guard.release()
     });
     assert_eq!(error.unwrap_err().kind(), ErrorKind::LeaseLost);
     assert!(!client.once("payment", WEEK).is_done().unwrap());

@@ -15,6 +15,7 @@ from quorlock._holding._retention import Hold, Retention
 from quorlock._operations._sending import naming_ticket_ttl
 from quorlock._runtime._events import logger, register_listener, run_callback
 from quorlock.errors import invalid
+from quorlock.reports import Released
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
@@ -49,6 +50,8 @@ class Holding:
     _is_releasing = False
     _unawaited_fences = 0
     _is_queued_job = False
+    # The guard belongs to `handle`, whose work cannot record the job as done.
+    _is_lent = False
     # The guard was released or abandoned before any loss was known.
     _ended_before_loss = False
 
@@ -232,6 +235,15 @@ class Holding:
         """Records that the release begins, so that a loss which the release finds can be recognized."""
         if self._native.loss() is None:
             self._ended_before_loss = True
+
+    def _lent_release(self) -> Released | None:
+        """Returns the result of a release that is left to `handle`, or `None` for a real release."""
+        if not self._is_lent:
+            return None
+        if self.is_held:
+            return Released("still_held", ())
+        # Without a loss, the work has abandoned the lock or has passed it to another job.
+        return None if self.loss is None else Released("already_expired", ())
 
     def _must_raise_loss(self) -> bool:
         """Returns whether the block must raise. A finished job or firing only logs a late loss."""

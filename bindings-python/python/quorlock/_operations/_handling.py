@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import inspect
 import time
+from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from quorlock._arguments._mistakes import warn_of_milliseconds
@@ -43,10 +44,13 @@ def check_delivery(
 ) -> Ticket:
     """Checks the arguments of `handle`, and returns the decoded ticket."""
     if not callable(work):
-        raise invalid("work", f"must be a function that does the job, but is a {type(work).__name__}")
+        problem = f"must be a function that does the job, but is a {type(work).__name__}"
+        raise invalid("work", f"{problem}. Pass the ticket first" if callable(ticket) else problem)
     warn_of_milliseconds(ttl)
     callback_of("on_lost", on_lost)
     flag_of("inspect_result", inspect_result)
+    if isinstance(ticket, bytes):
+        ticket = ticket.decode(errors="replace")
     if isinstance(ticket, str):
         return Ticket.decode(ticket)
     if isinstance(ticket, Ticket):
@@ -77,6 +81,7 @@ def run_job(guard: Guard, work: Callable[[Guard], R], inspect_result: bool) -> R
     except BaseException:
         guard.abandon()
         raise
+    guard._is_lent = False
     with contextlib.suppress(QuorlockError):
         guard.release()
     return result
@@ -96,6 +101,7 @@ async def run_job_async(
     except BaseException:
         await guard._abandon_and_wait()
         raise
+    guard._is_lent = False
     with contextlib.suppress(QuorlockError):
         await guard.release()
     if guard._unawaited_fences:
@@ -108,6 +114,7 @@ async def run_job_async(
 def _job(guard: Holding) -> Generator[None]:
     """Makes `guard` current, treats `AlreadyDoneError` as success, and raises if the lock was lost."""
     guard._mark_queued_job()
+    guard._is_lent = True
     scope = _scopes.begin(guard)
     try:
         yield
@@ -126,6 +133,8 @@ def _pauses_until_finished(
     """Yields times to sleep while the job's background work is running. Raises if that work fails."""
     if inspect_result:
         advice = "so the job is not done. Run it inside the function, or pass inspect_result=False"
+        if type(result) in (FunctionType, MethodType, BuiltinFunctionType):
+            raise invalid("work", f"returned a function that has not run, {advice}")
         reject_unstarted("work", result, advice)
     hold_for(result, guard, inspect_result=inspect_result, function=work)
     retention = guard._retention
