@@ -11,17 +11,23 @@ use crate::input::unquote;
 use crate::locked_command::Outcome;
 use crate::os::child::exit_code_for;
 use crate::output;
+use crate::settings::TICKET;
 
-/// Decodes `--ticket`. If KEY is also given, checks that the ticket is for that lock.
+/// Decodes `--ticket`. If KEY is also given, checks that the ticket is for that lock. Rejects a ticket as KEY.
 pub(crate) fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
+    let key = arguments.lock.key.as_deref().unwrap_or_default();
+    if Ticket::decode(unquote(key)).is_ok() {
+        let message = "KEY: is a ticket, not the name of a lock. To run its job, set QUORLOCK_TICKET to the ticket and use \
+                       `quorlock run --relock -- COMMAND`";
+        return Err(Failure::new(exit::USAGE, message));
+    }
     let Some(text) = &arguments.lock.ticket else {
-        let message = "--relock: needs a ticket. Set QUORLOCK_TICKET, or remove --relock";
-        return match arguments.relock {
-            true => Err(Failure::new(exit::USAGE, message)),
-            false => Ok(None),
-        };
+        return check_missing_ticket(arguments).map(|()| None);
     };
-    let ticket = Ticket::decode(unquote(text))?;
+    let ticket = Ticket::decode(unquote(text)).map_err(|error| {
+        let source = "the string from `quorlock publish` or `quorlock ticket`";
+        Failure::from(error).replace_text("the string from ticket.encode()", source)
+    })?;
     if arguments.detach && ticket.is_once() {
         let message = "--ticket: the ticket of a run-once job cannot be turned into a new ticket. Pass the ticket on \
                        unchanged, or run a command with it";
@@ -37,6 +43,21 @@ pub(crate) fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> 
         }
         _ => Ok(Some(ticket)),
     }
+}
+
+/// Rejects `--relock` without a ticket. Warns about an empty variable, which can mean that a message had no ticket.
+fn check_missing_ticket(arguments: &Run) -> Result<(), Failure> {
+    if arguments.relock {
+        let message = "--relock: needs a ticket, but QUORLOCK_TICKET is empty or not set. Set it to the job's ticket";
+        return Err(Failure::new(exit::USAGE, message));
+    }
+    let is_empty = std::env::var_os(TICKET).is_some_and(|text| text.is_empty());
+    if is_empty && !arguments.is_publisher && !arguments.lock.quiet {
+        output::log(
+            "warning: QUORLOCK_TICKET is empty, so KEY is locked without a ticket. Set the variable to the job's ticket, or unset it",
+        );
+    }
+    Ok(())
 }
 
 /// Acquires the lock of `ticket`. An expired ticket is relocked with `--relock`, or if it belongs to a run-once job.

@@ -24,6 +24,7 @@ use crate::output;
 
 const KEY_PREFIX: &str = "QUORLOCK_KEY_PREFIX";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
+pub(crate) const TICKET: &str = "QUORLOCK_TICKET";
 
 /// Variables that are not settings of the command. The Node.js package reads the first, and `run` sets the others.
 const NOT_SETTINGS: [&str; 4] = [
@@ -48,12 +49,12 @@ pub(crate) struct Settings {
     pub(crate) origins: Origins,
 }
 
-/// The flags whose values came from the file, each with its place in the file.
+/// The flags whose values came from a variable, each with the variable's name or its place in the file.
 #[derive(Default)]
 pub(crate) struct Origins(Vec<(String, String)>);
 
 impl Origins {
-    /// Makes an error about a flag name the variable in the file instead.
+    /// Makes an error about a flag name the variable instead.
     pub(crate) fn locate(&self, failure: Failure) -> Failure {
         let origins = self.0.iter();
         origins.fold(failure, |failure, (flag, place)| {
@@ -65,6 +66,14 @@ impl Origins {
 /// Parses the arguments, the environment and the nodes file. Prints help and usage errors itself.
 pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
     let strict = without_empty(help::format(Arguments::command()));
+    // `run --relock` reports its missing ticket, instead of a missing KEY.
+    let strict = strict.mut_subcommands(|subcommand| match subcommand.get_name() {
+        "run" => subcommand.mut_args(|arg| match arg.get_id() == "key" {
+            true => arg.required_unless_present("relock"),
+            false => arg,
+        }),
+        _ => subcommand,
+    });
     let typed = argv.clone();
     let printed = |error| {
         let error = help::add_flock_tip(error, typed.get(1).map(OsString::as_os_str));
@@ -101,6 +110,11 @@ pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
         urls = Some(file.urls);
     }
     let matches = matches_of(&strict, &argv).map_err(printed)?;
+    if let Some(("run" | "ticket", parsed)) = matches.subcommand()
+        && parsed.value_source("ticket") == Some(ValueSource::EnvVariable)
+    {
+        origins.0.push(("--ticket".to_owned(), TICKET.to_owned()));
+    }
     let mut command = Arguments::from_arg_matches(&matches)
         .map_err(printed)?
         .command;

@@ -242,7 +242,55 @@ fn relock_does_not_wait_for_another_job() {
 
 #[test]
 fn relock_needs_a_ticket() {
-    let ran = adopt("", &["run", "tickets:none", "--relock", "--", "echo", "no"]);
+    let without_key = ["run", "--relock", "--", "echo", "no"];
+    for ran in [
+        adopt("", &["run", "tickets:none", "--relock", "--", "echo", "no"]),
+        adopt("", &without_key),
+        run(&without_key),
+    ] {
+        assert_eq!((ran.code, &ran.out[..]), (Some(2), ""), "{ran:?}");
+        assert!(ran.err.contains("--relock: needs a ticket"), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_ticket_is_rejected_as_key_and_not_printed() {
+    let ticket = detach("tickets:as-key", &[]);
+    let args = ["run", &ticket, "--", "echo", "no"];
+    for ran in [
+        run(&args),
+        adopt(&ticket, &args),
+        run(&["ticket", &ticket]),
+        run(&["publish", &ticket, "--", "echo", "no"]),
+    ] {
+        assert_eq!((ran.code, &ran.out[..]), (Some(2), ""), "{ran:?}");
+        assert!(
+            ran.err.contains("KEY: is a ticket") && !ran.err.contains("qlt"),
+            "{ran:?}"
+        );
+    }
+}
+
+#[test]
+fn an_empty_ticket_variable_causes_a_warning() {
+    let ran = adopt("", &["run", "tickets:empty", "--", "echo", "yes"]);
+    assert_eq!((ran.code, &ran.out[..]), (Some(0), "yes\n"), "{ran:?}");
+    assert!(
+        ran.err.contains("warning: QUORLOCK_TICKET is empty"),
+        "{ran:?}"
+    );
+    let ran = adopt("", &["publish", "tickets:empty-publish", "--", "true"]);
+    assert_eq!((ran.code, &ran.err[..]), (Some(0), ""), "{ran:?}");
+}
+
+#[test]
+fn an_invalid_ticket_variable_is_named() {
+    let ran = adopt("null", &["run", "--relock", "--", "echo", "no"]);
     assert_eq!((ran.code, &ran.out[..]), (Some(2), ""), "{ran:?}");
-    assert!(ran.err.contains("--relock: needs a ticket"), "{ran:?}");
+    assert!(
+        ran.err
+            .contains("QUORLOCK_TICKET: is not a Quorlock ticket"),
+        "{ran:?}"
+    );
+    assert!(!ran.err.contains("encode()"), "{ran:?}");
 }

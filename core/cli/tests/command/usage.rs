@@ -220,7 +220,11 @@ fn a_wrong_environment_is_named_too() {
         ("QUORLOCK_WAIT", "ten", "--wait"),
         ("QUORLOCK_KEY_PREFIX", "{", "--key-prefix"),
         ("QUORLOCK_NODE_TIMEOUT", "hunter", "--node-timeout"),
-        ("QUORLOCK_TICKET", "qlt1:hunter2", "--ticket"),
+        (
+            "QUORLOCK_TICKET",
+            "qlt1:hunter2",
+            "QUORLOCK_TICKET: is truncated",
+        ),
         ("QUORLOCK_TLS_CA_FILE", "/no/such", "--tls-ca-file"),
         ("QUORLOCK_CA_FILE", "/no/such", "--tls-ca-file"),
         ("QUORLOCK_NODES_FILE", "/no/such", "QUORLOCK_NODES_FILE"),
