@@ -15,7 +15,7 @@ from celery.backends.cache import CacheBackend
 from celery.contrib.testing.worker import start_worker
 from holders import held_elsewhere
 from polling import wait_until
-from quorlock import Client, Guard, LockTimeoutError, NotHeldError
+from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
 from quorlock.integrations.celery import locked_task
 
 if TYPE_CHECKING:
@@ -401,3 +401,17 @@ def test_run_can_be_mocked(locks: Client) -> None:
         assert task(account="7") == "mocked"
         task.run.assert_called_once_with(account="7")
     assert task.run("7") == "account:7"
+
+
+@pytest.mark.parametrize("key", [None, KEY])
+def test_lock_and_apply_names_a_misplaced_argument(client: Client, key: str | None) -> None:
+    task = new_app().task(base=locked_task(client, key=key), shared=False)(debit)
+    once = client.once("payment", 60)
+    for field, arguments in [
+        ("key", (("a",), once)),
+        ("args", (once, "a", 9)),
+        ("kwargs", (once, ("a",), 9)),
+    ]:
+        with pytest.raises(InvalidArgumentError, match=f"^{field}: must be"):
+            task.lock_and_apply(*arguments)
+    assert task.lock_and_apply(once, ["a"]) is not None

@@ -206,8 +206,13 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             LockTimeoutError: Another publisher was still sending this task after the client's `wait`.
             QuorumUnavailableError: Too few nodes responded. The task was not sent.
         """
-        job = self._outgoing(ticket_ttl, options)(key, args, kwargs)
-        return publish(self.quorlock_client, key, ticket_ttl, *job)
+        try:
+            job = self._outgoing(ticket_ttl, options)(key, args, kwargs)
+            return publish(self.quorlock_client, key, ticket_ttl, *job)
+        except TypeError:
+            # Check only after a failure, because eager mode and custom tasks accept other types.
+            _reject_misplaced(key, args, kwargs)
+            raise
 
     def lock_and_apply_many(
         self,
@@ -599,3 +604,16 @@ signals.task_failure.connect(_failed)
 def _release_unrun(task: Any, ticket: str | None) -> None:
     if isinstance(task, LockedTask):
         run_blocking(release_unrun(task.quorlock_client, ticket))
+
+
+def _reject_misplaced(key: object, args: object, kwargs: object) -> None:
+    """Raises an error that names the first argument of `lock_and_apply` that has an invalid type."""
+    if isinstance(key, (tuple, list)):
+        field, expected = "key", "a run-once lock or the name of a mutex"
+    elif args and not isinstance(args, (tuple, list)):
+        field, expected = "args", "a tuple or a list"
+    elif kwargs and not isinstance(kwargs, Mapping):
+        field, expected = "kwargs", "a dict"
+    else:
+        return
+    raise invalid(field, f"must be {expected}. Call lock_and_apply(lock, (first, second))")
