@@ -424,6 +424,8 @@ class _ListBroker(StubBroker):
     """Sends messages to a Redis list, so that its worker gets only those that a test delivers."""
 
     redis: Any
+    client: Any
+    namespace = "dramatiq"
 
     def enqueue(self, message: Any, *, delay: int | None = None) -> Any:
         message = message.copy()
@@ -442,7 +444,7 @@ class DramatiqDriver(Driver):
     def _actor(self, client: Client, **options: Any) -> Any:
         shared = {name: options.pop(name) for name in ("expired", "retry_ttl") if name in options}
         broker = _ListBroker(middleware=[Pipelines(), Retries(), QuorlockMiddleware(client, **shared)])
-        broker.redis = self.redis
+        broker.redis = broker.client = self.redis
 
         def pay() -> None:
             try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -10,14 +11,16 @@ import dramatiq
 import pytest
 from arq.worker import Worker
 from celery import Celery
+from celery.app.trace import trace_task
 from celery.backends.base import Backend
 from celery.exceptions import Ignore
 from dramatiq.brokers.stub import StubBroker
-from dramatiq.middleware import Callbacks, Retries
+from dramatiq.middleware import Callbacks, GroupCallbacks, Retries
+from dramatiq.rate_limits.backends import StubBackend as Barriers
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 from quorlock import AsyncClient, Client, ConfigError
-from quorlock.integrations import _misplaced, arq, rq
+from quorlock.integrations import _follow_ups, _misplaced, arq, rq
 from quorlock.integrations._jobs import FIELD
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
@@ -25,7 +28,7 @@ from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-WARNING = "is not recorded as done"
+WARNING = "Unless your code adopts that ticket"
 
 
 @pytest.fixture
@@ -142,8 +145,58 @@ def test_dramatiq_passes_the_stored_result_to_a_repeated_callback(client: Client
     actor = dramatiq.actor(broker=broker, actor_name="pay", store_results=True)(lambda: work())
     dramatiq.actor(broker=broker, actor_name="receipt")(lambda _, result: received.append(result))
     message = actor.message_with_options(on_success="receipt").copy(options={FIELD: ticket})
+    # The first worker dies before it records the callback.
+    with mock.patch.object(_follow_ups.FollowUp, "record_sent"):
+        process(broker, message)
     process(broker, message, message)
     assert (work.call_count, received) == (1, ["paid", "paid"])
+
+
+@pytest.mark.parametrize("first_worker", ["current", "dies", "without records"])
+@pytest.mark.parametrize("has_ticket", [True, False])
+def test_celery_sends_a_follow_up_again_only_after_a_crash(
+    client: Client, ticket: str, has_ticket: bool, first_worker: str
+) -> None:
+    app, received = Celery(broker="memory://", set_as_current=False), []
+    base = locked_task(client, key=None if has_ticket else client.once("report", 60))
+    task = app.task(pay, base=base, shared=False, lazy=False)
+
+    def deliver() -> None:
+        request = {
+            "id": "1",
+            "headers": {FIELD: ticket} if has_ticket else {},
+            "callbacks": [app.signature("receipt")],
+            "delivery_info": {"redelivered": True},
+        }
+        with mock.patch.object(app, "send_task", lambda _, args, *__, **___: received.extend(args)):
+            trace_task(task, "1", (), {}, request, app=app)
+
+    with contextlib.ExitStack() as stack:
+        if first_worker != "current":
+            stack.enter_context(mock.patch.object(_follow_ups.FollowUp, "record_sent"))
+        if first_worker == "without records":
+            stack.enter_context(mock.patch.object(_follow_ups.FollowUp, "record_ran"))
+        deliver()
+    deliver()
+    deliver()
+    assert received == (["paid", None] if first_worker == "dies" else ["paid"])
+
+
+def test_dramatiq_counts_a_redelivered_part_of_a_group_once(client: Client, ticket: str) -> None:
+    barriers = GroupCallbacks(Barriers())  # type: ignore[no-untyped-call]
+    broker, finished = StubBroker(middleware=[QuorlockMiddleware(client), barriers]), mock.Mock()
+    part = dramatiq.actor(broker=broker, actor_name="part")(lambda: None)
+    callback = dramatiq.actor(broker=broker, actor_name="callback")(lambda: finished())
+    parts = [part.message().copy(options={FIELD: ticket}), part.message()]
+    group: Any = dramatiq.group(parts, broker=broker)  # type: ignore[no-untyped-call]
+    group.add_completion_callback(callback.message())
+    with mock.patch.object(broker, "enqueue") as enqueue:
+        group.run()
+    first, second = (call.args[0] for call in enqueue.call_args_list)
+    process(broker, first, first)
+    assert finished.call_count == 0
+    process(broker, second)
+    assert finished.call_count == 1
 
 
 @pytest.mark.parametrize("has_ticket", [True, False])

@@ -19,7 +19,6 @@ from quorlock.integrations._acquiring import (
     release_unrun,
     run_blocking,
     settled,
-    write_record,
 )
 from quorlock.integrations._jobs import (
     FIELD,
@@ -27,7 +26,6 @@ from quorlock.integrations._jobs import (
     REQUEUES,
     TRIED,
     TURN,
-    JobDone,
     JobRejected,
     inspect_returned,
     job_scope,
@@ -39,11 +37,10 @@ from quorlock.ticket import Ticket
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from quorlock.async_once import AsyncOnce
+    from quorlock.integrations._follow_ups import FollowUp
     from quorlock.integrations._jobs import Delivery, Fields, Policy
     from quorlock.integrations._keys import AnyClient, Key
     from quorlock.integrations._requeue import Turn
-    from quorlock.once import Once
 
 G = TypeVar("G", Guard, AsyncGuard)
 T = TypeVar("T")
@@ -67,8 +64,10 @@ class Attempt(ABC, Generic[G]):
     """Whether the queue fails a job that has returned if `end` raises."""
 
     guard: G
-    has_follow_up = False
-    """Whether the queue sends further jobs after a success, but not after a skipped delivery."""
+    follow_up: FollowUp | None = None
+    """Set if a blocking queue sends further jobs after a success, but not after a skipped delivery."""
+    is_sending = False
+    """Whether the adapter must call `follow_up.record_sent` once its queue has sent those jobs."""
     is_over = False
     """Whether the job has returned, or its queue has seen its error. It can no longer be requeued."""
 
@@ -248,36 +247,16 @@ class Attempt(ABC, Generic[G]):
         self.policy = self.policy.after_attempts(1)
         return await self._requeue(None, is_closed=True)
 
-    async def owes_follow_up(self, rejection: JobRejected) -> bool:
-        """Returns whether an earlier delivery completed this job, and may not have sent its next jobs.
-
-        Returns `False` for a copy whose run-once work another job has done.
-        """
-        if not self.has_follow_up or not isinstance(rejection, JobDone):
-            return False
-        # The engine reports a consumed ticket with an error. Only its own job consumes a mutex ticket.
-        is_spent = self.ticket is not None and rejection.__cause__ is not None
-        if is_spent and not Ticket.decode(cast("str", self.ticket)).is_once:
-            return True
-        try:
-            return bool(await settled(self._ran().is_done()))
-        except QuorlockError:
-            # Repeating the next jobs is what the queue would do without a lock.
-            return True
-
     async def _prepare_completion(self) -> None:
         guard, work = self.guard, self.guard._retention
-        if self.has_follow_up and guard.is_once and guard.loss != "closed":
-            await write_record(self._ran(), "a redelivery would not send this job's next jobs")
+        is_recorded = (self.ticket is not None or guard.is_once) and guard.loss != "closed"
+        if self.follow_up is not None and is_recorded:
+            self.follow_up.record_ran()
+            self.is_sending = True
         is_finished = work is None or work.has_succeeded()
         if guard.loss is not None and is_finished and not self.can_fail_after_return:
             # The queue counts the job as a success, so a redelivery must not run it again.
             await settled(cast("object", guard.release()))
-
-    def _ran(self) -> Once | AsyncOnce:
-        """Returns the record that this job did the work, which a run-once lock does not store."""
-        retention = self.delivery.redelivery + TTL_MAX_SECONDS
-        return self.client.once(f"{FIELD}_ran:{self.job_id}", retention)
 
     def _publishers_ttl(self) -> float:
         """Returns the publisher's `ticket_ttl`. The ticket of a delayed job also includes the delay."""

@@ -6,19 +6,21 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
-from celery import states
+from celery import signals, states
 from celery.exceptions import Ignore, TaskPredicate
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from quorlock.guard import Guard
-from quorlock.integrations._acquiring import run_blocking
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._celery_rabbitmq import has_quorum_queue, is_dead_letter_header, source_queue
+from quorlock.integrations._follow_ups import FollowUp
 from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, TRIED, TURN, Delivery, JobDone
 from quorlock.integrations._requeue import stored_turn
 
@@ -38,6 +40,9 @@ _RESTORE_INTERVAL_SECONDS, _RESTORE_THROTTLE = 10.0, 10.0
 # Without quorum queues, a worker keeps the delayed tasks that it has fetched and times them precisely.
 # A longer wait for a turn would only hold up tasks that an idle worker could run.
 _TURN_WAIT_SECONDS = 0.45
+
+# The requests whose callbacks Celery is about to send.
+_sending: WeakKeyDictionary[Context, FollowUp] = WeakKeyDictionary()
 
 
 class Message(Attempt[Guard]):
@@ -64,9 +69,15 @@ class Message(Attempt[Guard]):
         else:
             self.policy = self.policy.with_redelivery(is_redelivered(request) or bool(was_resent))
         self.task, self.request = task, request
-        # Without a ticket, a task whose work is done always continues.
-        has_next = request.callbacks or request.chain or request.chord
-        self.has_follow_up = self.ticket is not None and bool(has_next)
+        if (request.callbacks or request.chain or request.chord) and not request.is_eager:
+            is_redis = task.app.pool.connection.transport.driver_type == "redis"
+            broker_set = functools.partial(_broker_set, task.app) if is_redis else None
+            self.follow_up = FollowUp(task.quorlock_client, request.id, delivery.redelivery, broker_set)
+
+    async def _prepare_completion(self) -> None:
+        await super()._prepare_completion()
+        if self.follow_up is not None and self.is_sending:
+            _sending[self.request] = self.follow_up
 
     def requeue(self, fields: Fields, delay: float) -> None:
         app, request, queue = self.task.app, self.request, None
@@ -93,8 +104,11 @@ class Message(Attempt[Guard]):
             Ignore: The task was requeued, or another delivery or task provides its result.
         """
         request, is_done = self.request, isinstance(rejection, JobDone)
-        if self.has_follow_up:
-            continues = run_blocking(self.owes_follow_up(rejection))
+        follow_up = self.follow_up if is_done else None
+        if follow_up is not None:
+            # A new task without a ticket continues its chain even if another task did the work.
+            is_new = self.ticket is None and not is_redelivered(request)
+            continues = follow_up.is_owed(by_any_copy=is_new)
         elif is_redelivered(request):
             continues = is_done
         else:
@@ -103,6 +117,8 @@ class Message(Attempt[Guard]):
         # Celery stores a result after it has sent the callbacks, but before it notifies a chord.
         if not continues or (stored is not None and not request.chord):
             raise Ignore from None
+        if follow_up is not None:
+            _sending[request] = follow_up
         return None if stored is None else stored["result"]
 
     def _stored_result(self) -> dict[str, Any] | None:
@@ -132,6 +148,20 @@ class BatchItem(Attempt[Guard]):
 
     def skip(self, rejection: JobRejected) -> None:
         """Returns the result of an item that does not run."""
+
+
+def _record_sent(sender: Any = None, **_: object) -> None:
+    """Records that Celery has sent a successful task's callbacks and has notified its chord."""
+    if (follow_up := _sending.pop(sender.request, None)) is not None:
+        follow_up.record_sent()
+
+
+signals.task_success.connect(_record_sent)
+
+
+def _broker_set(app: Any, *args: Any, **options: Any) -> Any:
+    with app.producer_or_acquire() as producer:
+        return producer.channel.client.set(*args, **options)
 
 
 def delivery_of(task: LockedTask, request: Context) -> Delivery:

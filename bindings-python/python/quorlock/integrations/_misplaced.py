@@ -35,8 +35,12 @@ def warn_of_misplaced_ticket(
     name = str(getattr(job, "__qualname__", job))
     if found and name not in _warned:
         _warned.add(name)
-        text = "job %s has a ticket in the field %r, so its lock is not adopted and the job is not "
-        logger.warning(text + "recorded as done. Put the ticket in %s", name, found[0], place)
+        text = (
+            "job %s has a ticket in the field %r, which the worker does not read. Unless your code "
+            "adopts that ticket, its lock is not released and the job is not recorded as done. "
+            "Put the ticket in %s"
+        )
+        logger.warning(text, name, found[0], place)
 
 
 def _items(value: object) -> list[tuple[object, object]]:

@@ -31,7 +31,6 @@ Examples:
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import gc
 import inspect
@@ -43,10 +42,9 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from weakref import WeakSet
 
 import dramatiq
-from dramatiq import GenericActor, Message, middleware
+from dramatiq import GenericActor, Message
 from dramatiq.common import dq_name
 from dramatiq.middleware import AgeLimit, Middleware, MiddlewareError, Retries, SkipMessage, TimeLimit
-from dramatiq.results import ResultError, Results
 
 from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._bulk._blocking import THREADS
@@ -60,12 +58,14 @@ from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._calls import call_locked
 from quorlock.integrations._confirms import confirm_pika_channel
+from quorlock.integrations._dramatiq_follow_ups import follow_up_of, send_follow_up
 from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
     TRIED,
     TURN,
     Delivery,
+    JobDone,
     JobRejected,
     Policy,
     check_client,
@@ -112,13 +112,6 @@ _READY_AT = f"{FIELD}_ready_at"
 
 # The attribute of an actor's wrapper that holds the original function.
 _BODY = "quorlock_body"
-
-# The options that send further messages after a success, and the middleware that sends them.
-_FOLLOW_UPS = {
-    "pipe_target": middleware.Pipelines,
-    "on_success": middleware.Callbacks,
-    "group_completion_callbacks": middleware.GroupCallbacks,
-}
 
 # RabbitMQ redelivers a message that a worker has not acknowledged within this time.
 _ACK_TIMEOUT_SECONDS = 1800.0
@@ -316,6 +309,8 @@ class QuorlockMiddleware(Middleware):
         self._running: dict[tuple[int, str], _Attempt] = {}
         # Failed messages, until `Retries` has sent their retry or has decided against it.
         self._failed: dict[tuple[int, str], _Attempt] = {}
+        # Successful messages, until the other middleware has sent their follow-up.
+        self._succeeded: dict[tuple[int, str], _Attempt] = {}
 
     @property
     def actor_options(self) -> set[str]:
@@ -474,6 +469,8 @@ class QuorlockMiddleware(Middleware):
                 abandon_key(attempt.guard)
                 return
         actor = broker.actors.get(message.actor_name)
+        if exception is None and attempt.follow_up is not None:
+            self._succeeded[get_ident(), message.message_id] = attempt
         try:
             # This raises if the lock was lost. The message has run, so Dramatiq only logs that error.
             run_blocking(attempt.end(exception, result, actor and _body(actor)))
@@ -496,7 +493,10 @@ class QuorlockMiddleware(Middleware):
         return attempt
 
     def before_ack(self, broker: Broker, message: MessageProxy) -> None:
-        """Releases the lock of a failed message whose retry the broker did not accept."""
+        """Records a sent follow-up, or releases the lock if the broker did not accept a retry."""
+        done = self._succeeded.pop((get_ident(), message.message_id), None)
+        if done is not None and done.follow_up is not None and done.is_sending and not message.failed:
+            done.follow_up.record_sent()
         if (attempt := self._failed.pop((get_ident(), message.message_id), None)) is not None:
             attempt.guard.abandon()
 
@@ -528,8 +528,7 @@ class _Attempt(Attempt[Guard]):
         limit = _seconds_of("time_limit", TimeLimit, broker, message)
         delivery = Delivery(_redelivery(broker), limit, turn=turn, ready_at=ready_at)
         super().__init__(client, policy, delivery, message.message_id, options)
-        declared = getattr(broker.actors.get(message.actor_name), "options", {})
-        self.has_follow_up = any(options.get(name) or declared.get(name) for name in _FOLLOW_UPS)
+        self.follow_up = follow_up_of(client, broker, message, delivery.redelivery)
 
     def begin(self, lock_for: KeyOfCall | None) -> None:
         """Starts the attempt, and makes its guard the current guard."""
@@ -537,9 +536,10 @@ class _Attempt(Attempt[Guard]):
         try:
             key = lock_for and functools.partial(lock_for, message.args, message.kwargs)
             self.scope = _scopes.begin(run_blocking(self.start(key)))
-        except JobRejected as rejection:
-            if run_blocking(self.owes_follow_up(rejection)):
-                self._follow_up()
+        except JobDone:
+            if self.follow_up is not None and self.follow_up.is_owed():
+                send_follow_up(self.broker, message)
+                self.follow_up.record_sent()
             raise
         message.options.pop(REQUEUES, None)
 
@@ -555,17 +555,6 @@ class _Attempt(Attempt[Guard]):
     def retries_failures(self) -> bool:
         # `Retries` decides later. If it does not retry, `after_nack` releases the lock.
         return _has(self.broker, Retries)
-
-    def _follow_up(self) -> None:
-        """Sends the messages that follow a success, with the stored result if there is one."""
-        result = None
-        for each in self.broker.middleware:
-            if isinstance(each, Results):
-                with contextlib.suppress(ResultError):
-                    result = each.backend.get_result(self.message)
-        for each in reversed(self.broker.middleware):
-            if isinstance(each, tuple(_FOLLOW_UPS.values())):
-                each.after_process_message(self.broker, self.message, result=result)
 
 
 def _skip(message: MessageProxy) -> NoReturn:
