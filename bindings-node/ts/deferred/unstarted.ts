@@ -8,7 +8,10 @@ import { has, tagOf } from './progress.js'
 /** How many levels of nested arrays are inspected. */
 export const DEPTH_MAX = 3
 
-type Kind = 'a generator' | 'an iterator' | 'an Observable'
+/** How many operators of an Observable are inspected. */
+const SOURCES_MAX = 100
+
+type Kind = 'a function' | 'a generator' | 'an iterator' | 'an Observable'
 
 interface Observer {
   next(value: unknown): void
@@ -37,18 +40,30 @@ export function isLazyObservable(value: object): boolean {
  * An Observable cannot be rejected like a generator, because it may have started: NestJS's `emit()` sends immediately,
  * and its `send()` does not.
  *
+ * With `onUncertain`, values that finished work can also return are accepted. It is called for a function or an iterator,
+ * such as a cancel handle. An Observable of a Subject is returned unchanged, because it may never complete.
+ *
  * @throws {InvalidArgumentError} naming `field`, if `result` has other code that has not run, such as a generator
  */
-export async function runUnstarted<T>(field: string, result: T, advice: string): Promise<T> {
+export async function runUnstarted<T>(
+  field: string,
+  result: T,
+  advice: string,
+  onUncertain?: (kind: Kind) => void,
+): Promise<T> {
+  const report = (kind: Kind): void => {
+    if (onUncertain === undefined || kind === 'a generator')
+      throw invalid(field, `returned ${kind} that has not run, ${advice}`)
+    onUncertain(kind)
+  }
   // A function inside an array can be the data of a job that was sent.
-  if (types.isAsyncFunction(result) || types.isGeneratorFunction(result))
-    throw invalid(field, `returned a function that has not run, ${advice}`)
+  if (types.isAsyncFunction(result) || types.isGeneratorFunction(result)) report('a function')
   const observables = new Set<Observable>()
   for (const part of partsOf(result, DEPTH_MAX)) {
     const kind = unstartedKind(part)
-    if (kind === 'an Observable') observables.add(part as Observable)
-    else if (kind !== undefined)
-      throw invalid(field, `returned ${kind} that has not run, ${advice}`)
+    if (kind === undefined) continue
+    if (kind !== 'an Observable') report(kind)
+    else if (onUncertain === undefined || !readsSubject(part)) observables.add(part as Observable)
   }
   if (observables.size === 0) return result
   const finished = new Map<unknown, object>()
@@ -77,6 +92,17 @@ function unstartedKind(part: object): Kind | undefined {
     // A getter that throws must not fail the completed function.
     return undefined
   }
+}
+
+/** Returns true for `subject.asObservable()` or `subject.pipe()`. The result of NestJS's `emit()` has no `source`. */
+function readsSubject(observable: object): boolean {
+  let part: unknown = observable
+  for (let count = 0; count < SOURCES_MAX; count++) {
+    part = (part as { source?: unknown }).source
+    if (typeof part !== 'object' || part === null) return false
+    if (has(part, 'subscribe') && has(part, 'next')) return true
+  }
+  return false
 }
 
 async function runObservable(observable: Observable): Promise<object> {

@@ -6,7 +6,7 @@ import contextlib
 import inspect
 from typing import TYPE_CHECKING
 
-from quorlock._results._unstarted import reject_unstarted
+from quorlock._results._unstarted import reject_certainly_unstarted
 from quorlock._runtime._events import logger
 from quorlock.errors import InvalidArgumentError, invalid
 
@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
     from quorlock.errors import QuorlockError
+
+_warned: set[str] = set()
 
 
 def check_send(send: object) -> None:
@@ -36,8 +38,16 @@ def reject_awaitable(result: object) -> None:
 
 
 def reject_unsent(result: object) -> None:
-    """Rejects a result of `send` that would send the job only if it were read, called or awaited."""
-    reject_unstarted("send", result, "so the job may not have been sent. Run it inside the function")
+    """Rejects a result of `send` that has not run. Warns once per type if that is uncertain."""
+    advice = "so the job may not have been sent. Run it inside the function"
+    kind = reject_certainly_unstarted("send", result, advice)
+    if kind is not None and kind not in _warned:
+        _warned.add(kind)
+        logger.warning(
+            "send returned an object of type %s, which publish does not run. The job counts as sent. "
+            "If that object sends the job, run it inside the function",
+            kind,
+        )
 
 
 def warn_of_short_ticket(error: QuorlockError) -> None:

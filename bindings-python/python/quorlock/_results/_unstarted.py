@@ -27,14 +27,43 @@ async def awaited(result: Any) -> Any:
 
 
 def reject_unstarted(field: str, result: object, advice: str) -> None:
-    """Raises `InvalidArgumentError` if the function `field` has returned code that has not run."""
+    """Raises `InvalidArgumentError` if the function `field` has returned code that may not have run."""
+    _reject(field, _unstarted_parts(result), advice)
+
+
+def reject_certainly_unstarted(field: str, result: object, advice: str) -> str | None:
+    """Like `reject_unstarted`, but returns the type name of a value that may follow finished work.
+
+    For example, a function can cancel a job that was sent, and a `map` can read finished results.
+    """
+    parts = _unstarted_parts(result)
+    _reject(field, list(filter(_is_certainly_unstarted, parts)), advice)
+    return type(parts[0]).__name__ if parts else None
+
+
+def _unstarted_parts(result: object) -> list[object]:
     # A function inside a container can be the data of a job that was sent.
-    unstarted = [result] if _is_deferred_call(result) else list(filter(_is_unstarted, parts_of(result)))
+    return [result] if _is_deferred_call(result) else list(filter(_is_unstarted, parts_of(result)))
+
+
+def _reject(field: str, unstarted: list[object], advice: str) -> None:
     for coroutine in filter(_is_new_coroutine, unstarted):
         cast("Any", coroutine).close()
     if unstarted:
         kind = type(unstarted[0]).__name__
         raise invalid(field, f"returned an object of type {kind} that has not run, {advice}")
+
+
+def _is_certainly_unstarted(part: Any) -> bool:
+    kind: type[Any] = type(cast("object", part))
+    if issubclass(kind, contextlib._GeneratorContextManagerBase):
+        return _is_certainly_unstarted(part.gen)
+    if issubclass(kind, WRAPPERS):
+        return reads_lazy_source(part, _is_certainly_unstarted)
+    if kind is AsyncGeneratorType:
+        # Python reports a suspended asynchronous generator since version 3.12.
+        return part.ag_frame is not None and not getattr(part, "ag_suspended", False)
+    return kind in (GeneratorType, CoroutineType) and _is_unstarted(part)
 
 
 def _is_deferred_call(value: object) -> bool:
