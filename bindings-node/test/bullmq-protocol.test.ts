@@ -222,7 +222,10 @@ test('removing a failed job keeps the lock of the job that replaced it', async (
     await bench.deliver(decline)
     await bench.publish(bench[kind])
     assert.equal(await giveBack(bench.client, failed), false)
-    const { mock } = t.mock.method(bench.client, 'reclaim')
+    const { mock } = t.mock.method(
+      bench.client as unknown as { reclaim(): Promise<unknown> },
+      'reclaim',
+    )
     await failed.remove()
     await waitUntil('the removal has tried a ticket', () => mock.callCount() > 0)
     await assert.rejects(mock.calls[0]?.result ?? assert.fail())
