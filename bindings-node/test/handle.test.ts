@@ -12,7 +12,7 @@ import {
   Ticket,
   type Guard,
 } from 'quorlock'
-import { connectable, defer, lastValueFrom, Subject } from 'rxjs'
+import { connectable, defer, lastValueFrom, map, Subject } from 'rxjs'
 
 import { memory } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
@@ -33,11 +33,8 @@ function* generator(): Generator<number> {
 async function* asyncGenerator(): AsyncGenerator<number> {
   yield await Promise.resolve(1)
 }
-const UNSTARTED: (() => unknown)[] = [
-  () => generator(),
-  () => [[asyncGenerator()]],
-  () => async () => setImmediate(),
-]
+const UNSTARTED: (() => unknown)[] = [() => generator(), () => [[asyncGenerator()]]]
+const returnFunction = () => async () => setImmediate()
 
 test('a job runs once, with its guard and signal', async (t) => {
   const { client, ticket } = await open(t)
@@ -60,6 +57,36 @@ test('the next delivery runs a job that has failed or lost its lock', async (t) 
   assert.equal(await client.handle(ticket, { waitMs: 5_000 }, pay), 'paid')
 })
 
+test('a release inside the work does not end the job', async (t) => {
+  const { client, ticket } = await open(t)
+  const release = async (guard: Guard): Promise<boolean> => {
+    await guard.reenter().release()
+    assert.equal((await guard.release()).result, 'still_held')
+    await guard.complete()
+    await guard[Symbol.asyncDispose]()
+    return guard.isHeld
+  }
+  const failures = [
+    (guard: Guard) => release(guard).then(fail),
+    (guard: Guard) => guard.publish(fail).finally(() => guard.release()),
+    async (guard: Guard) => {
+      await client.simulateLoss('job')
+      return fail().finally(() => guard.release())
+    },
+  ]
+  for (const work of failures)
+    await assert.rejects(client.handle(ticket, work), /the service is down/)
+  assert.equal(await client.handle(ticket, { waitMs: 5_000 }, release), true)
+  assert.equal(await client.handle(ticket, fail), null)
+})
+
+test('misplaced arguments are explained', async (t) => {
+  const { client, ticket } = await open(t)
+  await assert.rejects(client.handle(pay as never, ticket as never), /Pass the ticket first/)
+  await assert.rejects(client.handle(ticket, setImmediate() as never), /is a promise/)
+  await assert.rejects(client.handle(ticket, pay() as never), /is of type string/)
+})
+
 test('a running job is reported as held', async (t) => {
   const { client, ticket } = await open(t)
   await client.handle(ticket, () => assert.rejects(client.handle(ticket, fail), LockContendedError))
@@ -74,7 +101,13 @@ test('a missing or invalid ticket is rejected', async (t) => {
 
 test('work that has not run is not done', async (t) => {
   const { client, ticket } = await open(t)
-  for (const work of [...UNSTARTED, generator, () => Readable.from(generator())])
+  for (const work of [
+    ...UNSTARTED,
+    returnFunction,
+    generator,
+    () => pay,
+    () => Readable.from(generator()),
+  ])
     await assert.rejects(client.handle(ticket, work), { field: 'handle.work' })
   const result = await client.handle(ticket, { inspectResult: false }, () => generator())
   assert.deepEqual([...(result ?? [])], [1])
@@ -128,6 +161,28 @@ test('publish sends an Observable once, whether or not it has started', async (t
   })
   await client.publishMany([{ lock: client.mutex('bulk'), data: 1 }], () => [defer(send)])
   assert.equal(send.mock.callCount(), 3)
+})
+
+test('publish does not wait for an Observable of a Subject', async (t) => {
+  const { client } = await open(t)
+  const progress = new Subject<number>()
+  const subscribe = t.mock.method(progress, 'subscribe', () => assert.fail('subscribed'))
+  for (const [name, result] of [
+    progress.asObservable(),
+    progress.pipe(map((done) => done + 1)),
+  ].entries())
+    assert.equal(await client.mutex(`progress:${String(name)}`).publish(() => result), result)
+  assert.equal(subscribe.mock.callCount(), 0)
+})
+
+test('publish only warns of a function that send returns', async (t) => {
+  const { client } = await open(t)
+  const warnings = captureWarnings(t, 'QUORLOCK_SEND_NOT_RUN')
+  for (const name of ['first', 'second']) {
+    assert.equal(typeof (await client.mutex(name).publish(returnFunction)), 'function')
+    assert.equal(await client.mutex(name).publish(fail), null)
+  }
+  assert.equal(warnings().length, 1)
 })
 
 test('publish releases the lock if the result of send fails or has not run', async (t) => {

@@ -25,6 +25,7 @@ from quorlock import (
     LockContendedError,
     Ticket,
 )
+from quorlock._operations import _sending
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -86,8 +87,77 @@ def test_the_next_delivery_runs_a_failed_job(handle: Any, ticket: str) -> None:
     assert handle(ticket, lambda _: "paid") == "paid"
 
 
+def test_release_inside_the_work_does_not_end_the_job(client: Client, ticket: str) -> None:
+    def work(guard: Guard, charge: Callable[[], str]) -> str:
+        with contextlib.suppress(OSError), guard:
+            raise OSError
+        with guard, guard.reenter():
+            guard.complete()
+        assert guard.release().result == "still_held"
+        guard.check()
+        return charge()
+
+    with pytest.raises(OSError, match="bank"):
+        client.handle(ticket, lambda guard: work(guard, Mock(side_effect=OSError("bank"))))
+    assert client.handle(ticket, lambda guard: work(guard, lambda: "paid")) == "paid"
+    assert client.once("job", 60).is_done()
+
+
+def test_release_inside_async_work_does_not_end_the_job(async_client: AsyncClient, ticket: str) -> None:
+    async def work(guard: AsyncGuard, charge: Callable[[], str]) -> str:
+        async with guard, guard.reenter():
+            await guard.complete()
+        assert (await guard.release()).result == "still_held"
+        guard.check()
+        return charge()
+
+    def deliver(charge: Callable[[], str]) -> str | None:
+        return asyncio.run(async_client.handle(ticket, lambda guard: work(guard, charge)))
+
+    with pytest.raises(OSError, match="bank"):
+        deliver(Mock(side_effect=OSError("bank")))
+    assert [deliver(lambda: "paid"), deliver(lambda: "paid")] == ["paid", None]
+
+
+@pytest.mark.parametrize("cause", ["loss", "abandon", "failed send"])
+def test_release_without_the_lock_does_not_record_the_job(
+    client: Client, ticket: str, cause: str
+) -> None:
+    def work(guard: Guard) -> None:
+        try:
+            if cause == "loss":
+                client.simulate_loss("job")
+            elif cause == "abandon":
+                guard.abandon()
+            else:
+                guard.publish(Mock(side_effect=OSError("down")))
+            raise OSError("down")
+        finally:
+            guard.release()
+
+    with pytest.raises(OSError, match="down"):
+        client.handle(ticket, work)
+    assert client.handle(ticket, lambda _: "paid", wait=5) == "paid"
+
+
+def test_a_ticket_can_be_bytes(handle: Any, ticket: str) -> None:
+    assert handle(ticket.encode(), lambda _: "paid") == "paid"
+
+
+def test_swapped_arguments_are_explained(handle: Any, ticket: str) -> None:
+    with pytest.raises(InvalidArgumentError, match="Pass the ticket first"):
+        handle(pytest.fail, ticket)
+
+
+@pytest.mark.parametrize("charge", [lambda: None, threading.Event().set, print])
+def test_work_that_returns_a_function_is_not_done(handle: Any, ticket: str, charge: Any) -> None:
+    with pytest.raises(InvalidArgumentError, match="function that has not run"):
+        handle(ticket, lambda _: charge)
+    assert handle(ticket, lambda _: charge, inspect_result=False) is charge
+
+
 def test_a_running_job_is_reported_as_held(handle: Any, client: Client, ticket: str) -> None:
-    with client.adopt(Ticket.decode(ticket)), pytest.raises(LockContendedError):
+    with client.adopt(Ticket.decode(ticket)), pytest.raises(LockContendedError, match="redelivered"):
         handle(ticket, pytest.fail)
 
 
@@ -98,7 +168,8 @@ def test_a_job_that_lost_its_lock_is_not_done(handle: Any, ticket: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "message"), [(None, "is missing"), (b"x", "not bytes"), ({}, "not dict"), ("x", "ticket")]
+    ("given", "message"),
+    [(None, "is missing"), (b"\xff", "not a Quorlock"), ({}, "not dict"), ("x", "ticket")],
 )
 def test_an_invalid_ticket_is_rejected(handle: Any, given: object, message: str) -> None:
     with pytest.raises(InvalidArgumentError, match=message) as raised:
@@ -206,11 +277,25 @@ def test_work_can_pass_its_lock_to_a_retry(client: Client, ticket: str) -> None:
     assert client.handle(retry, lambda guard: guard.is_adopted)
 
 
-@each_unstarted
-def test_publish_rejects_a_send_that_has_not_run(
-    client: Client, async_client: AsyncClient, function: Any
+UNCERTAIN = ("map", "partial", "async function")
+
+
+@pytest.mark.parametrize("name", UNCERTAIN)
+def test_publish_only_warns_of_a_result_that_can_follow_a_sent_job(
+    client: Client, async_client: AsyncClient, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    once = client.once("job", 60)
+    _sending._warned.clear()
+    assert client.once("job", 60).publish(UNSTARTED[name]) is not None
+    assert asyncio.run(async_client.once("other", 60).publish(UNSTARTED[name])) is not None
+    assert client.mutex("job").locked()
+    assert caplog.text.count("which publish does not run") == 1
+
+
+@pytest.mark.parametrize("name", [name for name in UNSTARTED if name not in UNCERTAIN])
+def test_publish_rejects_a_send_that_has_not_run(
+    client: Client, async_client: AsyncClient, name: str
+) -> None:
+    once, function = client.once("job", 60), UNSTARTED[name]
     with pytest.raises(InvalidArgumentError, match="has not run"):
         once.publish(function)
     with pytest.raises(InvalidArgumentError, match="has not run"):
