@@ -160,16 +160,17 @@ def test_celery_sends_a_follow_up_again_only_after_a_crash(
     app, received = Celery(broker="memory://", set_as_current=False), []
     base = locked_task(client, key=None if has_ticket else client.once("report", 60))
     task = app.task(pay, base=base, shared=False, lazy=False)
+    # Looking up a task by name would finalize the app, with the shared tasks of other tests.
+    receipt = mock.Mock(apply_async=lambda args, *_, **__: received.extend(args))
 
     def deliver() -> None:
         request = {
             "id": "1",
             "headers": {FIELD: ticket} if has_ticket else {},
-            "callbacks": [app.signature("receipt")],
+            "callbacks": [app.signature(receipt)],
             "delivery_info": {"redelivered": True},
         }
-        with mock.patch.object(app, "send_task", lambda _, args, *__, **___: received.extend(args)):
-            trace_task(task, "1", (), {}, request, app=app)
+        trace_task(task, "1", (), {}, request, app=app)
 
     with contextlib.ExitStack() as stack:
         if first_worker != "current":

@@ -67,6 +67,7 @@ from quorlock.integrations._celery_calls import (
     check_celery,
     class_run,
     current_call,
+    explain_misplaced,
     inherit_app_task_class,
     intercepted,
     is_error_callback,
@@ -206,13 +207,9 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             LockTimeoutError: Another publisher was still sending this task after the client's `wait`.
             QuorumUnavailableError: Too few nodes responded. The task was not sent.
         """
-        try:
+        with explain_misplaced(key, args, kwargs):
             job = self._outgoing(ticket_ttl, options)(key, args, kwargs)
             return publish(self.quorlock_client, key, ticket_ttl, *job)
-        except TypeError:
-            # Check only after a failure, because eager mode and custom tasks accept other types.
-            _reject_misplaced(key, args, kwargs)
-            raise
 
     def lock_and_apply_many(
         self,
@@ -586,34 +583,19 @@ def purge_locked(app: Celery, *queues: str) -> int:
     return count
 
 
+@signals.task_revoked.connect  # type: ignore[untyped-decorator]
 def _revoked(sender: Any = None, request: Any = None, **_: object) -> None:
     """Releases the lock of a revoked or expired task that a worker has discarded."""
     _release_unrun(sender, ticket_of(request))
 
 
+@signals.task_failure.connect  # type: ignore[untyped-decorator]
 def _failed(sender: Any = None, **_: object) -> None:
     """Releases the lock of a task that failed before it adopted its ticket, as in `before_start`."""
     if isinstance(sender, LockedTask) and sender.request not in _started:
         _release_unrun(sender, ticket_of(sender.request))
 
 
-signals.task_revoked.connect(_revoked)
-signals.task_failure.connect(_failed)
-
-
 def _release_unrun(task: Any, ticket: str | None) -> None:
     if isinstance(task, LockedTask):
         run_blocking(release_unrun(task.quorlock_client, ticket))
-
-
-def _reject_misplaced(key: object, args: object, kwargs: object) -> None:
-    """Raises an error that names the first argument of `lock_and_apply` that has an invalid type."""
-    if isinstance(key, (tuple, list)):
-        field, expected = "key", "a run-once lock or the name of a mutex"
-    elif args and not isinstance(args, (tuple, list)):
-        field, expected = "args", "a tuple or a list"
-    elif kwargs and not isinstance(kwargs, Mapping):
-        field, expected = "kwargs", "a dict"
-    else:
-        return
-    raise invalid(field, f"must be {expected}. Call lock_and_apply(lock, (first, second))")
