@@ -575,7 +575,7 @@ export declare class Client {
      *
      * An expired ticket's lock is acquired again. If `work` throws, the lock is released and the next delivery runs the
      * job. `AlreadyDoneError` from `work` counts as success. The call waits for an Observable, a child process or other
-     * running work that `work` returns.
+     * running work that `work` returns. Inside `work`, releasing, completing or disposing the guard leaves the lock held.
      *
      * ```ts
      * queue.process((job) => client.handle(job.data.ticket, (guard, signal) => charge(job.data.invoice, signal)))
@@ -2445,8 +2445,9 @@ export interface PublishingOptions<Options = AcquireOptions> extends TicketOptio
 /**
  * A function that puts a job with `ticket.encode()` into a queue. It must finish only when the queue has the job.
  *
- * If it returns an RxJS Observable, `publish` subscribes and waits until the Observable completes. A returned generator
- * or async function has sent nothing, so `publish` throws `InvalidArgumentError`.
+ * If it returns an RxJS Observable that does not come from a Subject, `publish` subscribes and waits until the Observable
+ * completes. A returned generator has sent nothing, so `publish` throws `InvalidArgumentError`. For a returned async
+ * function or lazy iterator, `publish` succeeds and emits the warning `QUORLOCK_SEND_NOT_RUN` once.
  */
 export type Send<T> = (ticket: Ticket) => T | PromiseLike<T>;
 /** One job of {@link Client.publishMany}. */
