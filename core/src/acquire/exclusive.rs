@@ -46,7 +46,17 @@ impl Acquisition {
                 Err(failure) => last = Some(self.check_retryable(failure)?),
             }
         }
-        let source = boxed(|| self.wait_with_handover(&local_waiter, last)).await;
+        boxed(|| self.acquire_contended(local_waiter, turn, last)).await
+    }
+
+    /// Continues after a failed first attempt. It is separate to keep the uncontended call's stack frame small.
+    async fn acquire_contended(
+        &mut self,
+        local_waiter: LocalWaiter,
+        turn: impl Sized,
+        last: Option<ClaimFailure>,
+    ) -> Result<Share> {
+        let source = self.wait_with_handover(&local_waiter, last).await;
         // The next local caller can join the queue on the nodes while this one holds the lock.
         drop(turn);
         match source? {
