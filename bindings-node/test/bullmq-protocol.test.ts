@@ -344,6 +344,13 @@ test('the stored ticket of a failing job is usable at each of its updates', asyn
   }
 })
 
+test("a delivery that read a retired ticket runs with the retry's ticket", async (t) => {
+  const bench = new Bench(t)
+  const stale = await bench.publish(bench.mutex, { attempts: 2 })
+  await bench.deliver(decline)
+  assert.equal(await lockedProcessor(bench.client, resourceOf)(stale), 'payment')
+})
+
 test('a delivery with the previous ticket is requeued while the retry has the lock', async (t) => {
   for (const kind of ['mutex', 'once'] as const) {
     const bench = new Bench(t)

@@ -280,14 +280,18 @@ export class JobRules<T, R> {
       guard = await this.#adopt(ticket)
     } catch (error) {
       const verdict = verdictOf(error)
-      if (verdict === 'held') return 'busy'
+      // A stalled worker may have failed and stored a retry's ticket after this delivery read the job.
+      if (verdict === 'held') {
+        const isReplaced = await queued.loadNewerTicket().catch(() => false)
+        return isReplaced ? this.#tryPublishedLock(once) : 'busy'
+      }
       if (verdict === 'expired') {
         const note = this.#shouldBeValid(ticket) ? `. Note that ${UNKNOWN_LOCK_ADVICE}` : ''
         // A retry would find the same expired ticket.
         throw queued.permanent(error, EXPIRED_ADVICE + note)
       }
       if (verdict !== 'done') throw error
-      // An older version spends the previous ticket of a retry, possibly after this delivery read the job.
+      // An older version spends the previous ticket of a retry.
       if (await queued.loadNewerTicket()) return this.#tryPublishedLock(once)
       // Only another job can have spent a new job's ticket, unless its run-once lock is done.
       if (lock.queue === undefined && queued.isFirstDelivery && !ticket.isOnce)
