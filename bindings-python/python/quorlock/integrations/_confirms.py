@@ -40,7 +40,8 @@ def celery_producer(app: Any, options: dict[str, Any]) -> Generator[dict[str, An
     if given:
         settings = {**given.transport_options, "confirm_publish": True}
         # `clone()` fails for a pooled connection, and nothing would send a pool's heartbeats.
-        confirming = Connection(**{**given.info(), "transport_options": settings, "heartbeat": 0})
+        options = {**given.info(), "transport_options": settings, "heartbeat": 0}
+        confirming = Connection(**options)  # type: ignore[no-untyped-call]
     else:
         confirming = app.connection_for_write(transport_options={"confirm_publish": True})
     timeout = app.conf.get("broker_pool_acquire_timeout")

@@ -525,7 +525,7 @@ class _Attempt(Attempt[Guard]):
         # Remove the turn, so that a retry does not inherit it.
         turn, stored = stored_turn(options.pop(TURN, None)), options.pop(_READY_AT, None)
         ready_at = stored if isinstance(stored, float) else None
-        limit = _seconds_of("time_limit", TimeLimit, broker, message)
+        limit = _limit_of(broker, message)
         delivery = Delivery(_redelivery(broker), limit, turn=turn, ready_at=ready_at)
         super().__init__(client, policy, delivery, message.message_id, options)
         self.follow_up = follow_up_of(client, broker, message, delivery.redelivery)
@@ -563,6 +563,11 @@ def _skip(message: MessageProxy) -> NoReturn:
     # Otherwise `Results` would overwrite the result of another delivery with `None`.
     message.options["store_results"] = False
     raise SkipMessage from None
+
+
+def _limit_of(broker: Broker, message: MessageProxy) -> float | None:
+    """Returns the seconds after which `TimeLimit` interrupts the actor."""
+    return _seconds_of("time_limit", TimeLimit, broker, message)
 
 
 def _key_of(client: Client, actor: Any, limit: int | None = None) -> KeyOfCall | None:

@@ -511,7 +511,7 @@ def _delivery(job: Job) -> Delivery:
 
 
 def _scheduled(job: Job) -> ScheduledJobRegistry:
-    return ScheduledJobRegistry(job.origin, job.connection, serializer=job.serializer)
+    return ScheduledJobRegistry(job.origin, job.connection, serializer=job.serializer)  # type: ignore[no-untyped-call]
 
 
 def _finish_requeue(job: Job) -> None:
