@@ -211,7 +211,12 @@ impl Adoption<'_> {
             }
             self.claim_missing(command);
             // Continue even if the vote is lost: a single node can still report that the ticket is spent and not just
-            // expired.
+            // expired. If faults alone have lost it, wait only briefly, because those nodes may already work again.
+            if self.ballot.tally.count(Vote::Faulted) >= self.refusals.blocking_count() {
+                let settings = &self.ballot.nodes.env.settings;
+                let timeout = settings.minority_timeout(settings.ttl);
+                self.ballot.round.shorten(timeout);
+            }
         }
         self.ballot.tally.close(|_| false);
         let failure = self.refusals.no_quorum(&self.ballot.tally);

@@ -9,7 +9,7 @@ use quorlock::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::slow_nodes::Servers;
+use crate::slow_nodes::{Delivery, Servers};
 
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
@@ -154,6 +154,21 @@ async fn reclaiming_a_displaced_ticket_leaves_the_lock_of_a_newer_job() {
     let error = client.start_reclaim(&first).await.unwrap_err();
     assert_eq!(Verdict::of_error(&error), Verdict::Expired);
     assert!(client.adopt(&newer).await.unwrap().is_adopted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn adoption_retries_a_stalled_majority_without_waiting_for_a_hung_node() {
+    let servers = Servers::start();
+    let ticket = publish(&servers.healthy_client()).await;
+    let started = Instant::now();
+    let worker = servers.client(move |node, _| match node {
+        0 => Delivery::Lost,
+        _ if started.elapsed() < Duration::from_millis(10) => Delivery::Stalled,
+        _ => Delivery::Normal,
+    });
+    let guard = worker.adopt(&ticket).await.unwrap();
+    assert!(guard.is_adopted());
+    assert!(started.elapsed() < Duration::from_secs(1));
 }
 
 #[tokio::test(start_paused = true)]
