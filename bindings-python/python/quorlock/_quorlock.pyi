@@ -32,6 +32,7 @@ __all__ = [
     "leave",
     "run_command",
     "seconds_of",
+    "verdict_of",
 ]
 
 __version__: str

@@ -40,7 +40,7 @@ _POLL_SECONDS = 0.01
 
 
 def check_delivery(
-    ticket: object, work: object, ttl: Span | None, on_lost: object, inspect_result: bool
+    ticket: Any, work: Any, ttl: Span | None, on_lost: object, inspect_result: bool
 ) -> Ticket:
     """Checks the arguments of `handle`, and returns the decoded ticket."""
     if not callable(work):
