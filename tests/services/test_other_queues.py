@@ -74,10 +74,10 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Type-checks and compiles the NestJS recipes. Returns their parent directory."""
     directory = tmp_path_factory.mktemp("other-queues")
     root = directory / "programs"
-    for recipe, texts in BLOCKS.items():
+    for recipe, markers in BLOCKS.items():
         (root / recipe).mkdir(parents=True)
         (root / recipe / "billing.ts").write_text(BILLING_TS)
-        for name, text in zip(("publisher.ts", "worker.ts"), texts, strict=True):
+        for name, text in zip(("publisher.ts", "worker.ts"), markers, strict=True):
             code = block(PAGE, "ts", text)
             for old, new in REPLACEMENTS.items():
                 code = code.replace(old, new)
