@@ -22,21 +22,25 @@ before(async () => {
 
 after(() => server.stop())
 
-/** Forwards to the server. Counts the writes that mention `name`, and holds all replies after more than `limit`. */
+/**
+ * Forwards to the server, and allows a fixed series of round trips. A round trip is identified by its last command,
+ * because the number of writes that carry its commands depends on scheduling.
+ */
 class Proxy {
-  writes = 0
-  limit = Infinity
+  /** The commands that mention the name, and that follow the last complete round trip. */
+  unanswered = ''
+  #lastCommands: RegExp[] | null = null
   readonly #held: (() => void)[] = []
 
   async listen(t: TestContext, name: string): Promise<number> {
     const listener = createServer({ noDelay: true }, (near) => {
       const far = connect({ port: server.port, host: '127.0.0.1', noDelay: true })
       near.on('data', (chunk) => {
-        if (chunk.includes(name)) this.writes++
+        if (chunk.includes(name)) this.#record(chunk.toString('latin1'))
         far.write(chunk)
       })
       far.on('data', (chunk) => {
-        if (this.writes > this.limit) this.#held.push(() => near.write(chunk))
+        if (this.#lastCommands && this.unanswered) this.#held.push(() => near.write(chunk))
         else near.write(chunk)
       })
       near.on('error', () => undefined).on('close', () => far.destroy())
@@ -47,16 +51,30 @@ class Proxy {
     return (listener.address() as AddressInfo).port
   }
 
-  /** Runs `action`, which gets the replies to its first `limit` writes and no others. */
-  async allow<T>(limit: number, action: () => Promise<T>): Promise<T> {
-    this.writes = 0
-    this.limit = limit
+  /** Runs `action`, which gets the replies of each round trip after its last command, and no later replies. */
+  async allow<T>(lastCommands: RegExp[], action: () => Promise<T>): Promise<T> {
+    this.unanswered = ''
+    this.#lastCommands = [...lastCommands]
     try {
-      return await action()
+      const result = await action()
+      assert.deepEqual(this.#lastCommands, [])
+      return result
     } finally {
-      this.limit = Infinity
-      for (const forward of this.#held.splice(0)) forward()
+      this.#lastCommands = null
+      this.#forwardReplies()
     }
+  }
+
+  #record(commands: string): void {
+    this.unanswered += commands
+    if (!this.#lastCommands?.[0]?.test(this.unanswered)) return
+    this.#lastCommands.shift()
+    this.unanswered = ''
+    this.#forwardReplies()
+  }
+
+  #forwardReplies(): void {
+    for (const forward of this.#held.splice(0)) forward()
   }
 }
 
@@ -73,11 +91,18 @@ test('addLocked waits for two round trips, for a new job and for a duplicate', a
   await publish('first')
   await publish('first')
 
-  // WebAssembly cannot see when its host has written the confirmation, so it also waits for that reply.
-  const roundTrips = process.env.QUORLOCK_ENGINE === 'webassembly' ? 3 : 2
-  assert.ok(await proxy.allow(roundTrips, () => publish('counted')))
-  await waitUntil('the claim, the job and the confirmation are written', () => proxy.writes === 3)
-  assert.equal(await proxy.allow(2, () => publish('counted')), null)
+  const claim = /PTTL\s+\S+\s+\S+:expir/
+  const job = /bull:trips/
+  const confirmation = /:ticket.*EVAL/s
+  const ticketNote = /GET\s+\S+\s+\S+:ticket/
+  if (process.env.QUORLOCK_ENGINE === 'webassembly') {
+    // WebAssembly cannot see when its host has written the confirmation, so it also waits for that reply.
+    assert.ok(await proxy.allow([claim, job, confirmation], () => publish('counted')))
+  } else {
+    assert.ok(await proxy.allow([claim, job], () => publish('counted')))
+    await waitUntil('the confirmation is written', () => confirmation.test(proxy.unanswered))
+  }
+  assert.equal(await proxy.allow([claim, ticketNote], () => publish('counted')), null)
   assert.deepEqual(warnings(), [])
 })
 
