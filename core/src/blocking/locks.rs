@@ -253,6 +253,15 @@ impl Once {
     pub fn is_done(&self) -> Result<bool> {
         start_and_wait(|| self.inner.start_is_done())
     }
+
+    /// Removes the job's completion record, so that the job can run again. Returns false if there was no record.
+    ///
+    /// # Errors
+    /// Same as [`crate::Once::forget`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
+    pub fn forget(&self) -> Result<bool> {
+        start_and_wait(|| self.inner.start_forget(AcquireOptions::new()))
+    }
 }
 
 /// A candidate in a leader election. Blocking version of [`crate::Election`]. Dropping it resigns in the background.

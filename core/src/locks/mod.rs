@@ -9,6 +9,7 @@ mod election;
 mod firing;
 mod firing_plan;
 mod firing_start;
+mod forget;
 mod lock;
 mod once;
 mod publish;

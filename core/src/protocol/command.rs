@@ -169,6 +169,15 @@ pub enum Command {
         /// The mark's TTL in milliseconds.
         ms: u64,
     },
+    /// Replaces the completion mark of a run-once job with one that expires soon.
+    ExpireMark {
+        /// The job's lock.
+        keys: Keys,
+        /// If set, the node returns a refusal unless this owner holds the lock there.
+        owner: Option<OwnerToken>,
+        /// The mark's TTL in milliseconds. 0 deletes the mark.
+        ms: u64,
+    },
     /// Deletes a mark.
     DeleteMark {
         /// The job's lock.
@@ -594,7 +603,7 @@ impl Command {
                 leaves_state: true,
                 votes: true,
             },
-            Command::MarkDone { keys, .. } => Properties {
+            Command::MarkDone { keys, .. } | Command::ExpireMark { keys, .. } => Properties {
                 leaves_state: true,
                 votes: true,
                 ..defaults(Some(keys))

@@ -24,7 +24,7 @@ use crate::protocol::command::{
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::resp::Encoded;
 use crate::protocol::{plain, read_many, rwlock, scan, script, trial};
-use crate::types::{Keys, RunState};
+use crate::types::{Keys, RunState, TicketId};
 
 /// A run history with this many entries accepts no more waiting firings.
 const WAITING_FIRINGS_MAX: u64 = 250;
@@ -198,6 +198,12 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
         }
         Command::MarkDone { keys, mark, ms } => {
             out.command(&["SET", &keys.ticket_mark(mark), "spent", "NX", "PX"]);
+            out.number(*ms);
+        }
+        Command::ExpireMark { keys, owner, ms } => {
+            let mark = keys.ticket_mark(&TicketId::once());
+            out.call_script(&script::FORGET, [keys.lock(), &mark].into_iter());
+            out.arg(owner.as_ref().map_or(&[], |owner| owner.as_bytes()));
             out.number(*ms);
         }
         Command::DeleteMark { keys, mark } => out.command(&["DEL", &keys.ticket_mark(mark)]),

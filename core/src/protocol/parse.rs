@@ -135,6 +135,10 @@ fn parse_main(
             | Command::StoreTicketNote { .. },
             RespValue::Okay | RespValue::Nil,
         ) => Ok(Reply::Stored),
+        (Command::ExpireMark { .. }, RespValue::Int(1)) => Ok(Reply::Stored),
+        (Command::ExpireMark { .. }, RespValue::Int(0)) => {
+            Ok(Reply::Refused(Refusal::new(RefusalKind::Missing)))
+        }
         (Command::DeleteMark { .. } | Command::Expiries { .. }, _) => Ok(Reply::Stored),
         (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
         (Command::ReadBacklog { .. }, RespValue::Nil) => Ok(Reply::Backlog(0)),

@@ -76,6 +76,8 @@ scripts! {
     UNADOPT = "scripts/unadopt.lua" alone;
     /// Stores the expiry record of a run-once lock.
     EXPIRIES = "scripts/expiries.lua" alone;
+    /// Makes the completion mark of a run-once job expire.
+    FORGET = "scripts/forget.lua" alone;
     /// Reads the state of a mutex or semaphore.
     INSPECT = "scripts/inspect.lua" alone;
     /// Replaces the owner of a mutex or a semaphore slot with a placeholder.

@@ -18,6 +18,7 @@
 //! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
 //! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt, and resending missed writes |
 //! | `once`, `queued` | Checking whether a run-once job is done, and hints about its queued tickets |
+//! | `forget` | Removing the completion mark of a run-once job from every node |
 //! | `duplicates` | Finding the jobs that a publisher can drop without acquiring their locks |
 //! | `holders`, `breaking` | Reading who holds a lock, and taking it from its holder |
 //! | `restart_guard` | Keeping a node that lost its data from voting |
@@ -38,6 +39,7 @@ mod duplicates;
 mod environment;
 mod failure;
 mod fencing;
+mod forget;
 mod holders;
 mod lease;
 mod node_set;
@@ -74,6 +76,7 @@ pub use environment::{
 };
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
+pub use forget::{expire_mark, has_mark_anywhere};
 pub use holders::{
     Holder, LockReading, ask_all, failures, has_sent_job, is_used_ticket, nodes_with_mark,
     read_lock, read_longest_wait, read_ticket_note,

@@ -306,6 +306,12 @@ injected_bugs! {
     DuplicateWithoutNote,
     /// A bulk call drops a job because of a key on a minority of the nodes.
     MinorityKeyIsDuplicate,
+    /// `forget` releases the job's lock before it removes the completion mark.
+    ForgetWithoutLock,
+    /// `forget` succeeds if a majority of the nodes responds.
+    ForgetOnMajority,
+    /// `forget` deletes the completion mark on several nodes, instead of letting it expire.
+    ForgetDeletes,
 }
 
 #[cfg(feature = "testing")]

@@ -190,6 +190,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         AdoptWithoutRollBack => Scenario::calm_hand_over(),
         LeaderByFlag | ResignLeavesGuards => Scenario::leaders(),
         OnceChecksTooEarly => Scenario::jobs(),
+        ForgetWithoutLock | ForgetOnMajority | ForgetDeletes => Scenario::jobs(),
         RelockChecksTooEarly => Scenario::relocking(),
         WorkerLockIgnored | WorkerLockNotRenewed => Scenario::relocking_shared(),
         RelockAsksAnyMajority => Scenario::relocking_permits(),

@@ -253,6 +253,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::Runs { keys, .. }
         | Command::Break { keys, .. }
         | Command::StoreTicketNote { keys, .. }
+        | Command::ExpireMark { keys, .. }
         | Command::DeleteMark { keys, .. }
         | Command::Expiries { keys, .. }
         | Command::MarkDone { keys, .. } => Some(keys),

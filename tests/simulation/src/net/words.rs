@@ -34,6 +34,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::ReadAddresses { .. } => "read-addresses",
         Command::Runs { .. } => "runs",
         Command::Break { .. } => "break",
+        Command::ExpireMark { .. } => "expire-mark",
         Command::DeleteMark { .. } => "delete-mark",
         Command::Expiries { .. } => "expiries",
         Command::StoreTicketNote { .. } => "store-note",
