@@ -65,6 +65,8 @@ pub use crate::config::{
 };
 #[doc(hidden)]
 pub use crate::config::{CredentialsReply, due_from_ms};
+#[doc(hidden)]
+pub use crate::error::excerpt;
 pub use crate::guard::Guard;
 #[doc(hidden)]
 pub use crate::locks::{BulkPublisher, Progress, Step, Verdict};
@@ -77,6 +79,8 @@ pub use crate::report::{
     Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockKind, LockState, NodeHealth,
     NodeView, RunOutcome, ScheduleRun, SharerView, Stats, UnfinishedFiring, Warning,
 };
+#[doc(hidden)]
+pub use crate::report::{Matches, QueuedTicket};
 pub use crate::runtime::{Canceller, Pending, Process, Pulse};
 #[doc(hidden)]
 pub use crate::runtime::{enable_fd_guard, lose_engine, start_batched};

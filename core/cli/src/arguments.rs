@@ -42,6 +42,10 @@ pub(crate) enum Command {
     Inspect(Inspect),
     /// Discard an unfinished firing of a schedule, so that it never runs
     Discard(Discard),
+    /// Remove the record that a run-once job is done, so that the job can run again
+    Forget(Forget),
+    /// Free the locks of jobs that a queue has lost, so that they can be published again
+    FreeQueued(FreeQueued),
     /// Check that the nodes are reachable and safely configured
     Health(Health),
     /// Let a node that restarted without its data vote immediately
@@ -65,6 +69,8 @@ impl Command {
             | Command::Break(Break { nodes, .. })
             | Command::Inspect(Inspect { nodes, .. })
             | Command::Discard(Discard { nodes, .. })
+            | Command::Forget(Forget { nodes, .. })
+            | Command::FreeQueued(FreeQueued { nodes, .. })
             | Command::Health(Health { nodes, .. })
             | Command::Admit(Admit { nodes, .. })
             | Command::Watch(Watch { nodes, .. })
@@ -414,6 +420,46 @@ pub(crate) struct Discard {
     pub(crate) wait: Duration,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
+}
+
+/// Arguments of `forget`.
+#[derive(Args, Debug)]
+#[command(after_help = help::FORGET_HELP, override_usage = help::FORGET_USAGE)]
+pub(crate) struct Forget {
+    /// Names of the run-once jobs
+    #[arg(value_name = "NAME", required_unless_present = "prefix")]
+    pub(crate) names: Vec<String>,
+    /// Forget all jobs whose names start with this text. It is not a pattern, and does not include --key-prefix
+    #[arg(long, value_name = "PREFIX", conflicts_with = "names")]
+    pub(crate) prefix: Option<String>,
+    #[command(flatten)]
+    pub(crate) repair: RepairArguments,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+/// Arguments of `free-queued`.
+#[derive(Args, Debug)]
+#[command(after_help = help::FREE_QUEUED_HELP)]
+pub(crate) struct FreeQueued {
+    /// Free the tickets whose names start with this text. It is not a pattern, and does not include --key-prefix
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) prefix: String,
+    #[command(flatten)]
+    pub(crate) repair: RepairArguments,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+/// The arguments that `forget` and `free-queued` share.
+#[derive(Args, Debug)]
+pub(crate) struct RepairArguments {
+    /// Do not ask for confirmation. --prefix requires this flag if there is no terminal
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// Arguments of `break`.

@@ -7,6 +7,8 @@
 pub(crate) const OK: u8 = 0;
 /// The command exited with 77, which would be mistaken for [`DUPLICATE`].
 pub(crate) const COMMAND_FAILED: u8 = 1;
+/// The user did not confirm the change.
+pub(crate) const NOT_CONFIRMED: u8 = 1;
 /// An argument or the configuration is invalid. Nothing was locked.
 pub(crate) const USAGE: u8 = 2;
 /// Fewer than a majority of nodes could be used.
@@ -17,12 +19,16 @@ pub(crate) const INTERNAL: u8 = 70;
 pub(crate) const NOT_ACQUIRED: u8 = 75;
 /// `break` took the lock from its holder, but the lock was not free when `--wait` expired.
 pub(crate) const NOT_FREE_YET: u8 = NOT_ACQUIRED;
+/// `forget` or `free-queued` could not change some names.
+pub(crate) const NAMES_LEFT: u8 = NOT_ACQUIRED;
 /// The lock is not held as expected.
 pub(crate) const NOT_HELD: u8 = 77;
 /// `break` found no matching holder.
 pub(crate) const NOTHING_TO_BREAK: u8 = NOT_HELD;
 /// `discard` found no such unfinished firing.
 pub(crate) const NOTHING_TO_DISCARD: u8 = NOT_HELD;
+/// None of the names that `forget` was given is recorded as done.
+pub(crate) const NOTHING_TO_FORGET: u8 = NOT_HELD;
 /// The caller can drop the job. For `run`, the ticket's job is completed. For `publish`, it may also be queued or running.
 pub(crate) const DUPLICATE: u8 = NOT_HELD;
 /// The ticket has expired or its command failed. The job can run with `--relock`.

@@ -36,9 +36,10 @@ Exit codes:
   70     unexpected failure
   75     lock not acquired: another client held it until --wait expired, or another worker has the
          ticket's job. Try again later
-         (`break`: the lock is broken, but not free yet)
+         (`break`: the lock is broken, but not free yet. `forget`, `free-queued`: names are left)
   77     the ticket's job is already completed (`publish`: the job is a duplicate)
-         (`break`: the lock was not held. `discard`: the firing is not unfinished)
+         (`break`: the lock was not held. `discard`: the firing is not unfinished.
+         `forget`: no job was recorded as done)
   78     the ticket has expired or its command failed: run the job with --relock
   79     the scheduled firing was skipped, because it has already run and did not succeed
   80     the lock was lost while the command ran
@@ -160,6 +161,49 @@ Exit codes:
   69  no quorum: too few nodes are available. Run the command again
   75  a run was still in progress when --wait expired. Nothing was changed
   77  the schedule has no unfinished firing with this due time. Nothing was changed";
+
+pub(crate) const FORGET_USAGE: &str = "\
+quorlock forget [OPTIONS] NAME...
+       quorlock forget [OPTIONS] --prefix PREFIX";
+
+pub(crate) const FORGET_HELP: &str = "\
+Examples:
+  quorlock forget payment:42           # the next publication runs the job
+  quorlock forget --prefix payment:    # shows the matches, and asks for confirmation
+
+Each record is removed under the job's lock, and all nodes must respond. The command does not change
+your database or your provider, which may also remember the job.
+
+--prefix scans all keys, which needs the ACL rule +scan. One run changes at most 1,000,000 names.
+You can interrupt the command and run it again.
+
+Exit codes:
+  0   no matching job is recorded as done any more
+  1   the change was not confirmed. Nothing was changed
+  2   invalid argument, or --prefix has neither a terminal nor --yes
+  69  a node did not confirm the change. Run the command again when that node is available
+  75  names are left, for example because their jobs are being sent, queued or running
+  77  no NAME was recorded as done. Nothing was changed";
+
+pub(crate) const FREE_QUEUED_HELP: &str = "\
+Example:
+  quorlock free-queued --prefix payment:    # shows the matches, and asks for confirmation
+
+Frees the locks that `quorlock ls` marks as [ticket], including those of delayed jobs and retries.
+Never affects a running job, a publisher that is still sending, or any other holder.
+
+If the queue still has a freed job, its worker acquires the lock again. The job can then be queued
+twice. Only a run-once lock ensures that the second copy is skipped.
+
+The command scans all keys, which needs the ACL rules +scan +getrange. One run checks at most
+1,000,000 locks. You can interrupt the command and run it again.
+
+Exit codes:
+  0   no matching ticket is left
+  1   the change was not confirmed. Nothing was changed
+  2   invalid argument, or there is neither a terminal nor --yes
+  69  no quorum: too few nodes are available. Run the command again
+  75  names are left, for example because an older version of Quorlock holds their locks";
 
 pub(crate) const HEALTH_HELP: &str = "\
 Exits with 0 if a quorum of nodes can grant locks, or with --all if every node can. Otherwise exits

@@ -30,7 +30,9 @@ mod nodes;
 mod nodes_file;
 mod output;
 mod password_command;
+mod progress;
 mod publish;
+mod repair;
 mod run;
 mod schedule;
 mod settings;
@@ -72,6 +74,8 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
                 Command::Break(arguments) => interruptible(break_lock::run(arguments)).await,
                 Command::Inspect(arguments) => interruptible(inspect::run(arguments)).await,
                 Command::Discard(arguments) => interruptible(discard::run(arguments)).await,
+                Command::Forget(arguments) => repair::forget(arguments).await,
+                Command::FreeQueued(arguments) => repair::free_queued(arguments).await,
                 Command::Health(arguments) => interruptible(health::run(arguments)).await,
                 Command::Admit(arguments) => interruptible(admit::run(arguments)).await,
                 Command::Watch(arguments) => interruptible(watch::run(arguments)).await,

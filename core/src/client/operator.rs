@@ -1,4 +1,4 @@
-//! The calls with which an operator lists and breaks locks, and with which a test simulates a lost lock.
+//! The calls with which an operator lists, breaks and frees locks, and with which a test simulates a lost lock.
 
 use std::sync::Arc;
 
@@ -6,7 +6,10 @@ use crate::acquire::{break_lock, locks_named};
 use crate::client::Client;
 use crate::config::{BreakOptions, ListOptions, check_name_prefix};
 use crate::error::{Error, ErrorKind, Result};
-use crate::report::{BreakReport, Listing, list_locks};
+use crate::quorum::expire_ticket;
+use crate::report::{
+    BreakReport, Listing, Matches, QueuedTicket, find_done, find_queued, list_locks,
+};
 use crate::runtime::Pending;
 
 impl Client {
@@ -45,6 +48,57 @@ impl Client {
                 };
                 let result = engine.calls.unless_closed(listing).await;
                 result.map_err(|error| error.with_operation("locks"))
+            })
+        })
+    }
+
+    /// Finds at most `limit` run-once jobs whose names start with `prefix`, and that any node has recorded as done.
+    /// Fails unless all nodes can be scanned. Only the `quorlock` command needs this method.
+    #[doc(hidden)]
+    pub fn start_find_done(
+        &self,
+        prefix: &str,
+        limit: usize,
+        options: ListOptions,
+    ) -> Pending<Matches<String>> {
+        let ready = check_name_prefix(prefix).map(|()| prefix.to_owned());
+        self.start_call(("locks", None), ready, |engine, prefix| {
+            Arc::clone(&engine.calls).run(async move {
+                let readers = engine.dedicated_connections(&engine.membership.current())?;
+                let finding = find_done(&readers, (&prefix, limit), &options);
+                engine.calls.unless_closed(finding).await
+            })
+        })
+    }
+
+    /// Finds the queued tickets among at most `limit` locks whose names start with `prefix`. Fails unless a majority
+    /// of the nodes can be scanned. Only the `quorlock` command needs this method.
+    #[doc(hidden)]
+    pub fn start_find_queued(
+        &self,
+        prefix: &str,
+        limit: usize,
+        options: ListOptions,
+    ) -> Pending<Matches<QueuedTicket>> {
+        let ready = check_name_prefix(prefix).map(|()| prefix.to_owned());
+        self.start_call(("locks", None), ready, |engine, prefix| {
+            Arc::clone(&engine.calls).run(async move {
+                let readers = engine.dedicated_connections(&engine.membership.current())?;
+                let finding = find_queued(&readers, (&prefix, limit), &options);
+                engine.calls.unless_closed(finding).await
+            })
+        })
+    }
+
+    /// Frees the lock of a ticket from [`Client::start_find_queued`]. Returns false if the ticket no longer had its
+    /// lock. Never affects another holder, or a worker that has adopted the ticket.
+    #[doc(hidden)]
+    pub fn start_free_queued(&self, queued: QueuedTicket) -> Pending<bool> {
+        self.start_call(("break_lock", None), Ok(queued), |engine, queued| {
+            Arc::clone(&engine.calls).run(async move {
+                let nodes = engine.membership.current();
+                let freeing = expire_ticket(&nodes, &queued.lock, &queued.ticket);
+                engine.calls.unless_closed(freeing).await
             })
         })
     }

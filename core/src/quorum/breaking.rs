@@ -17,14 +17,16 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::config::LeaseOptions;
-use crate::error::{NodeOutcome, NodeStatus};
+use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::node::{CancelFlag, Mailbox};
 use crate::protocol::{Command, Request};
 use crate::quorum::adopt::adopt;
 use crate::quorum::cleanup::Cleanup;
-use crate::quorum::holders::{Holder, ask_all, read_lock};
+use crate::quorum::failure::no_quorum_message;
+use crate::quorum::holders::{Holder, LockReading, ask_all, failures, read_lock};
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{Membership, NodeSet};
+use crate::quorum::queued::{clear_expiries, mark_displaced};
 use crate::quorum::release::start_release;
 use crate::quorum::round::Sent;
 use crate::types::{
@@ -146,6 +148,56 @@ pub async fn free_ticket(
     held.leave_job_undone();
     drop(start_release(&nodes, held));
     Vec::new()
+}
+
+/// Makes the queued `ticket` expire now, but lets its job acquire the lock again. `lock` is one of the ticket's locks.
+/// Returns false if the ticket no longer had that lock.
+///
+/// Only the ticket's own token is deleted, and no work runs under that token. Unlike with [`free_ticket`], the ticket's
+/// worker never finds another adopter, which it could take for a reason to drop its job.
+pub async fn expire_ticket(nodes: &Arc<NodeSet>, lock: &Keys, ticket: &Ticket) -> Result<bool> {
+    let settings = &nodes.env.settings;
+    let keys = ticket.keys(&settings.key_prefix)?;
+    let read = || read_lock(nodes, lock, settings.node_timeout(settings.ttl));
+    let holder_in = |reading: &LockReading| {
+        let mut holders = reading.holders.iter();
+        holders
+            .find(|holder| holder.owner() == Some(&ticket.token))
+            .cloned()
+    };
+    let is_majority = |bits: u32| bits.count_ones() as usize >= nodes.quorum();
+    let unavailable = |outcomes: Vec<NodeOutcome>| {
+        let message = no_quorum_message("free the ticket", nodes.size(), &outcomes);
+        Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(failures(outcomes))
+    };
+    let before = read().await;
+    if !is_majority(before.replied) {
+        return Err(unavailable(before.outcomes));
+    }
+    let Some(holder) = holder_in(&before) else {
+        return Ok(false);
+    };
+    // The hints precede the deletion on each connection.
+    mark_displaced(nodes, &keys, ticket);
+    if ticket.is_once() {
+        clear_expiries(nodes, &keys);
+    }
+    let failed = delete_holder(nodes, &Holder { keys, ..holder }, &before.sent).await;
+    let mut after = read().await;
+    let remaining = holder_in(&after).map_or(0, |holder| holder.nodes());
+    if is_majority(after.replied & !remaining) {
+        return Ok(true);
+    }
+    for failure in failed {
+        if let Some(outcome) = after
+            .outcomes
+            .iter_mut()
+            .find(|one| one.node == failure.node)
+        {
+            *outcome = failure;
+        }
+    }
+    Err(unavailable(after.outcomes))
 }
 
 /// Stores the note of `ticket` on all nodes. Call this only after the publisher's guard has ended. For a job that is

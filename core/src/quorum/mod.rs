@@ -64,8 +64,8 @@ pub use adopt::{
 pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
 pub use ballot::{Acquired, FailReason, VoteFailure, reserve_tokens};
 pub use breaking::{
-    delete_holder, find_break_notice, free_ticket, release_placeholders, store_ticket_note,
-    swap_owner,
+    delete_holder, expire_ticket, find_break_notice, free_ticket, release_placeholders,
+    store_ticket_note, swap_owner,
 };
 pub use claim::{ClaimTarget, Strategy, claim};
 pub use claim_failure::{ClaimFailure, Evidence};

@@ -19,7 +19,7 @@ use crate::quorum::{
     read_longest_wait,
 };
 use crate::report::listed::{ListedHolder, ListedLock, ListedNode, Listing, LockKind};
-use crate::report::scan::scan;
+use crate::report::scan::{Target, scan};
 use crate::types::{Keys, is_newer_format};
 
 /// The number of locks that are read concurrently. Other tasks of the engine thread run between two batches.
@@ -35,7 +35,7 @@ pub(crate) async fn list_locks(
     prefix: &str,
     options: &ListOptions,
 ) -> Result<Listing> {
-    let scanned = scan(readers, prefix, options).await;
+    let scanned = scan(readers, (Target::Locks, prefix, usize::MAX), options).await;
     if !options.partial_clusters || scanned.nodes_reached < nodes.quorum() {
         check_scanned(nodes, &scanned.faults)?;
     }
@@ -77,7 +77,7 @@ pub(crate) async fn list_locks(
 }
 
 /// Returns an error unless a majority was scanned completely. Only then has every held lock been found.
-fn check_scanned(nodes: &NodeSet, faults: &[Option<Fault>]) -> Result<()> {
+pub(super) fn check_scanned(nodes: &NodeSet, faults: &[Option<Fault>]) -> Result<()> {
     if faults.iter().filter(|fault| fault.is_none()).count() >= nodes.quorum() {
         return Ok(());
     }

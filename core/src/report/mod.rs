@@ -11,6 +11,7 @@ mod inspection;
 mod last_run;
 mod listed;
 mod listing;
+mod matches;
 mod node_events;
 mod scan;
 mod schedule_run;
@@ -31,6 +32,8 @@ pub use listed::{
     BreakOutcome, BreakReport, HolderState, ListedHolder, ListedLock, ListedNode, Listing, LockKind,
 };
 pub(crate) use listing::list_locks;
+pub use matches::{Matches, QueuedTicket};
+pub(crate) use matches::{find_done, find_queued};
 pub(crate) use node_events::{warn_on_first_connect, watch_nodes};
 pub use schedule_run::{RunOutcome, ScheduleRun, UnfinishedFiring};
 pub use schema::{Field, Fields, Kind, Report, Schema, Value};

@@ -1,7 +1,7 @@
-//! Finds the names of all locks by scanning the keys of every server.
+//! Finds the names of locks, or of completed run-once jobs, by scanning the keys of every server.
 //!
 //! There is no index of locks, because it would add a command to every acquire and miss the locks of older clients.
-//! Each page of keys is discarded after it was checked, so memory use depends only on the number of locks.
+//! Each page of keys is discarded after it was checked, so memory use depends only on the number of names.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -15,15 +15,26 @@ use crate::node::{CancelFlag, ConnectionState, Mailbox, Node, Responder, Submiss
 use crate::protocol::{Command, Reply, Scan, scan_count};
 use crate::quorum::NodeSet;
 use crate::runtime::{locked, run_user_callback};
-use crate::types::{Keys, Storage, StoredKey, scan_pattern};
+use crate::types::{Keys, Storage, StoredKey, completed_job, completion_pattern, scan_pattern};
 
 /// The number of keys whose values are checked in one round trip.
 const FILTER_BATCH: usize = 256;
+
+/// The keys that a scan searches for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Target {
+    /// The keys of holders and waiters.
+    Locks,
+    /// The completion records of run-once jobs.
+    CompletionRecords,
+}
 
 /// The result of scanning all nodes.
 pub(super) struct Scanned {
     /// The locks that have a key on at least one node.
     pub(super) locks: Vec<Keys>,
+    /// True if the scan has omitted locks because it had reached its limit.
+    pub(super) has_more: bool,
     /// For each node, the fault that prevented a complete scan.
     pub(super) faults: Vec<Option<Fault>>,
     /// The number of nodes on which at least one server or shard was scanned completely.
@@ -32,15 +43,26 @@ pub(super) struct Scanned {
     pub(super) other_key_prefix: Option<String>,
 }
 
-/// Scans all `nodes` concurrently for locks whose names start with `name_prefix`.
-pub(super) async fn scan(nodes: &NodeSet, name_prefix: &str, options: &ListOptions) -> Scanned {
+/// Scans all `nodes` concurrently for at most `limit` locks whose names start with `name_prefix`.
+pub(super) async fn scan(
+    nodes: &NodeSet,
+    (target, name_prefix, limit): (Target, &str, usize),
+    options: &ListOptions,
+) -> Scanned {
     let key_prefix = &nodes.env.settings.key_prefix;
     let scanner = Scanner {
         nodes,
         name_prefix,
         options,
-        pattern: scan_pattern(key_prefix, name_prefix),
-        found: Mutex::default(),
+        target,
+        pattern: match target {
+            Target::Locks => scan_pattern(key_prefix, name_prefix),
+            Target::CompletionRecords => completion_pattern(key_prefix, name_prefix),
+        },
+        found: Mutex::new(Found {
+            limit,
+            ..Found::default()
+        }),
     };
     let results = join_all(nodes.all.iter().map(|node| scanner.scan_node(node))).await;
     let found = std::mem::take(&mut *locked(&scanner.found));
@@ -53,6 +75,7 @@ pub(super) async fn scan(nodes: &NodeSet, name_prefix: &str, options: &ListOptio
     Scanned {
         other_key_prefix: found.most_used_prefix(key_prefix),
         nodes_reached: found.nodes_reached,
+        has_more: found.has_more,
         locks: found.locks.into_iter().filter_map(keys).collect(),
         faults: results.into_iter().map(Result::err).collect(),
     }
@@ -62,6 +85,7 @@ struct Scanner<'a> {
     nodes: &'a NodeSet,
     name_prefix: &'a str,
     options: &'a ListOptions,
+    target: Target,
     pattern: String,
     found: Mutex<Found>,
 }
@@ -70,6 +94,9 @@ struct Scanner<'a> {
 struct Found {
     /// The name and type of each lock, with the highest semaphore slot that was seen.
     locks: BTreeMap<(String, Storage), u32>,
+    /// The maximum size of `locks`.
+    limit: usize,
+    has_more: bool,
     /// The number of internal keys under each other key prefix.
     other_prefixes: BTreeMap<String, usize>,
     nodes_reached: usize,
@@ -78,7 +105,12 @@ struct Found {
 
 impl Found {
     fn add(&mut self, name: &str, storage: Storage, slot: u32) {
-        let highest = self.locks.entry((name.to_owned(), storage)).or_default();
+        let lock = (name.to_owned(), storage);
+        if self.locks.len() >= self.limit && !self.locks.contains_key(&lock) {
+            self.has_more = true;
+            return;
+        }
+        let highest = self.locks.entry(lock).or_default();
         *highest = slot.max(*highest);
     }
 
@@ -154,7 +186,15 @@ impl Scanner<'_> {
 
     /// Records the lock that `key` belongs to. Returns true if only the key's value can show whether it is a lock.
     fn record(&self, key: &str) -> bool {
-        match StoredKey::parse(&self.nodes.env.settings.key_prefix, key) {
+        let key_prefix = &self.nodes.env.settings.key_prefix;
+        if self.target == Target::CompletionRecords {
+            let name = completed_job(key_prefix, key);
+            if let Some(name) = name.filter(|name| name.starts_with(self.name_prefix)) {
+                locked(&self.found).add(name, Storage::Mutex, 0);
+            }
+            return false;
+        }
+        match StoredKey::parse(key_prefix, key) {
             Some(StoredKey::MaybeMutex(name)) => return name.starts_with(self.name_prefix),
             Some(StoredKey::Part {
                 name,

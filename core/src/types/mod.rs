@@ -19,7 +19,7 @@ pub use keys::{
 pub use placeholder::{BreakNotice, placeholder_id};
 pub use runs::{RunEntry, RunHistory, RunState};
 pub use rw_state::{Mode, RwState};
-pub use stored_key::{Storage, StoredKey, scan_pattern};
+pub use stored_key::{Storage, StoredKey, completed_job, completion_pattern, scan_pattern};
 pub use ticket::Ticket;
 pub use time::{BootTime, Clock, Entropy, Ttl, deadline, quorum, ttl_covering};
 pub(crate) use token::random_hex;

@@ -7,6 +7,9 @@ const LOCK_DATA: [&str; 4] = ["{", "=", "%", "fence"];
 /// What can follow it in a key that describes only a server.
 const CLIENT_DATA: [&str; 4] = ["marker", "trial", "identity:", "addresses"];
 
+/// The end of the key that records that a run-once job is done.
+const COMPLETION_RECORD: &str = ":spent:once";
+
 /// The way in which a lock is stored. Each name of a multi-resource lock is stored like a mutex.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Storage {
@@ -84,15 +87,42 @@ pub fn scan_pattern(key_prefix: &str, name_prefix: &str) -> String {
     let mut pattern = String::new();
     // In a companion key, the name does not directly follow the key prefix.
     for literal in [key_prefix, name_prefix] {
-        for character in literal.chars() {
-            if "*?[]\\".contains(character) {
-                pattern.push('\\');
-            }
-            pattern.push(character);
-        }
+        pattern.push_str(&escape(literal));
         if !literal.is_empty() || pattern.is_empty() {
             pattern.push('*');
         }
+    }
+    pattern
+}
+
+/// Returns a `SCAN` pattern for the completion records of the run-once jobs whose names start with `name_prefix`.
+pub fn completion_pattern(key_prefix: &str, name_prefix: &str) -> String {
+    let (key_prefix, name_prefix) = (escape(key_prefix), escape(name_prefix));
+    format!("{key_prefix}{RESERVED_PREFIX}?{key_prefix}{name_prefix}*{COMPLETION_RECORD}")
+}
+
+/// Returns the name of the run-once job whose completion record is `key`, or `None` for any other key.
+pub fn completed_job<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
+    let companion = key.strip_prefix(prefix)?.strip_prefix(RESERVED_PREFIX)?;
+    let lock = match companion
+        .strip_suffix(COMPLETION_RECORD)?
+        .split_at_checked(1)?
+    {
+        ("=", lock) => lock,
+        ("{", rest) => rest.strip_suffix('}')?,
+        _ => return None,
+    };
+    lock.strip_prefix(prefix)
+}
+
+/// Returns a `SCAN` pattern that matches only `literal`.
+fn escape(literal: &str) -> String {
+    let mut pattern = String::new();
+    for character in literal.chars() {
+        if "*?[]\\".contains(character) {
+            pattern.push('\\');
+        }
+        pattern.push(character);
     }
     pattern
 }
@@ -137,7 +167,10 @@ mod tests {
                 (semaphore.ticket_mark(&TicketId::firing(5)), None),
             ] {
                 assert_eq!(StoredKey::parse(prefix, &key), expected, "{key}");
+                assert_eq!(completed_job(prefix, &key), None, "{key}");
             }
+            let record = mutex.ticket_mark(&TicketId::once());
+            assert_eq!(completed_job(prefix, &record), Some(name));
         }
     }
 

@@ -7,12 +7,10 @@ pub(crate) mod table;
 mod watch;
 
 use std::cmp::Reverse;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use quorlock::{Client, ListOptions, ListProgress, Listing};
-use tokio::time::{Instant, sleep_until};
 
 use crate::arguments::{Ls, Sort};
 use crate::exit;
@@ -21,11 +19,6 @@ use crate::output;
 
 /// The default of `--limit` for a table on a terminal. In a longer table, the most contended locks scroll out of view.
 const TERMINAL_LIMIT: usize = 20;
-
-/// The time after which a scan starts to show its progress.
-const PROGRESS_DELAY: Duration = Duration::from_millis(500);
-
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 const INCOMPLETE: &str =
     "the list is incomplete: it omits the locks on cluster shards that could not be scanned";
@@ -120,36 +113,16 @@ async fn scan(
 /// Like [`scan`], but shows the progress of a long scan if standard error is a terminal.
 async fn scan_with_progress(client: &Client, arguments: &Ls) -> Result<Listing, Failure> {
     let progress = Progress::default();
-    let mut scanning = std::pin::pin!(scan(client, arguments, progress.recorder()));
-    if !output::can_redraw(&io::stderr()) {
-        return scanning.await;
-    }
-    // The line is overwritten with spaces, because a Windows console may not interpret escape sequences.
-    let mut width = 0;
-    let mut next_update = Instant::now() + PROGRESS_DELAY;
-    let result = loop {
-        tokio::select! {
-            result = &mut scanning => break result,
-            () = sleep_until(next_update) => {
-                let line = progress.describe();
-                width = line.len().max(width);
-                let _ = write!(io::stderr(), "\r{line:width$}");
-                next_update = Instant::now() + PROGRESS_INTERVAL;
-            }
-        }
-    };
-    if width > 0 {
-        let _ = write!(io::stderr(), "\r{:width$}\r", "");
-    }
-    result
+    let scanning = scan(client, arguments, progress.recorder());
+    crate::progress::on_terminal(scanning, || progress.describe()).await
 }
 
 /// The latest progress of a scan. The engine's thread only stores it, so a slow terminal cannot block the engine.
 #[derive(Default)]
-struct Progress(Arc<Mutex<Option<ListProgress>>>);
+pub(crate) struct Progress(Arc<Mutex<Option<ListProgress>>>);
 
 impl Progress {
-    fn recorder(&self) -> impl Fn(ListProgress) + Send + Sync + 'static {
+    pub(crate) fn recorder(&self) -> impl Fn(ListProgress) + Send + Sync + 'static {
         let latest = Arc::clone(&self.0);
         move |progress| {
             if let Ok(mut latest) = latest.lock() {
@@ -158,7 +131,7 @@ impl Progress {
         }
     }
 
-    fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.0.lock().as_deref() {
             Ok(Some(progress)) => format!(
                 "scanning: about {} keys read, {} locks found",

@@ -13,8 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::json::ListingJson;
 use super::{
-    INCOMPLETE, PROGRESS_DELAY, PROGRESS_INTERVAL, Progress, is_complete, limit, print_table,
-    report_if_incomplete, scan, table,
+    INCOMPLETE, Progress, is_complete, limit, print_table, report_if_incomplete, scan, table,
 };
 use crate::arguments::Ls;
 use crate::failure::Failure;
@@ -22,6 +21,7 @@ use crate::frame::{self, ScreenEvent, Size};
 use crate::os::child::exit_code_for;
 use crate::os::screen::{EXIT_KEYS, Screen};
 use crate::os::signals::reraise;
+use crate::progress::{PROGRESS_DELAY, PROGRESS_INTERVAL};
 use crate::{escape, exit, output, password_command};
 
 /// The width that a name leaves for the other columns, and the width that it gets even in a narrow window.

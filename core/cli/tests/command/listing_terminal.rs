@@ -17,9 +17,9 @@ const ALTERNATE_SCREEN: &str = "\x1b[?1049h";
 const RESTORE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
 /// The command on a terminal. The command is killed when this value is dropped.
-struct Session {
-    child: Child,
-    keyboard: File,
+pub(crate) struct Session {
+    pub(crate) child: Child,
+    pub(crate) keyboard: File,
     device: File,
     initial_mode: Termios,
     output: Arc<Mutex<Vec<u8>>>,
@@ -35,7 +35,7 @@ fn size(columns: u16, rows: u16) -> Winsize {
 }
 
 impl Session {
-    fn start(args: &[&str]) -> Session {
+    pub(crate) fn start(args: &[&str]) -> Session {
         let terminal = openpty(&size(120, 12), None).expect("a terminal");
         // Duplicates are closed on exec, so that the processes of other tests do not inherit them.
         let duplicate = |descriptor: &std::os::fd::OwnedFd| {
@@ -63,7 +63,7 @@ impl Session {
         }
     }
 
-    fn output(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         String::from_utf8_lossy(&self.output.lock().expect("not poisoned")).into_owned()
     }
 
@@ -77,7 +77,7 @@ impl Session {
     }
 
     #[track_caller]
-    fn wait_until(&self, condition: impl Fn(&Session) -> bool) {
+    pub(crate) fn wait_until(&self, condition: impl Fn(&Session) -> bool) {
         assert!(
             holds_within(LONG, || condition(self)),
             "{:#?}",
@@ -103,7 +103,7 @@ impl Session {
         signal(self.child.id(), "WINCH");
     }
 
-    fn wait_for_exit(&mut self) -> std::process::ExitStatus {
+    pub(crate) fn wait_for_exit(&mut self) -> std::process::ExitStatus {
         eventually(LONG, "the exit", || {
             self.child.try_wait().expect("a status").is_some()
         });

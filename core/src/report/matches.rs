@@ -1,0 +1,127 @@
+//! Finds the completion records and the queued tickets that the `quorlock` command shows before it changes them.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, stream};
+
+use crate::config::ListOptions;
+use crate::error::{Error, ErrorKind, Result};
+use crate::quorum::{NodeSet, failures, no_quorum_message, read_lock};
+use crate::report::listing::check_scanned;
+use crate::report::scan::{Target, scan};
+use crate::types::{Keys, Ticket};
+
+/// The number of locks that are read concurrently.
+const READS_MAX: usize = 256;
+
+/// The result of a search by name prefix.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Matches<T> {
+    /// The matches, sorted by name.
+    pub found: Vec<T>,
+    /// The locks of versions that write no ticket notes. Each may be a queued ticket or a running holder.
+    pub undecided: Vec<String>,
+    /// True if the search has omitted names because it had reached its limit.
+    pub has_more: bool,
+}
+
+/// A ticket that had its lock when it was found.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct QueuedTicket {
+    pub(crate) ticket: Ticket,
+    /// The lock under which the ticket was found. For a multi-resource lock, this is one of its names.
+    pub(crate) lock: Keys,
+}
+
+impl QueuedTicket {
+    /// Returns the name of the ticket's lock.
+    pub fn resource(&self) -> &str {
+        self.ticket.resource()
+    }
+}
+
+/// Returns the names that start with `prefix` and have a completion record on at least one of `nodes`.
+pub(crate) async fn find_done(
+    nodes: &NodeSet,
+    (prefix, limit): (&str, usize),
+    options: &ListOptions,
+) -> Result<Matches<String>> {
+    let scanned = scan(nodes, (Target::CompletionRecords, prefix, limit), options).await;
+    check_scanned(nodes, &scanned.faults)?;
+    // One node's record is enough to skip a job.
+    for (node, fault) in nodes.all.iter().zip(&scanned.faults) {
+        if let Some(fault) = fault {
+            let message = format!(
+                "cannot scan {}: {fault}. Any node can have a completion record, so all nodes must respond",
+                node.address()
+            );
+            return Err(Error::new(ErrorKind::QuorumUnavailable, message));
+        }
+    }
+    let names = scanned.locks.into_iter();
+    Ok(Matches {
+        found: names.map(|keys| keys.name().to_owned()).collect(),
+        undecided: Vec::new(),
+        has_more: scanned.has_more,
+    })
+}
+
+/// Returns the tickets that have a lock whose name starts with `prefix`, on at least one of `nodes`.
+pub(crate) async fn find_queued(
+    nodes: &NodeSet,
+    (prefix, limit): (&str, usize),
+    options: &ListOptions,
+) -> Result<Matches<QueuedTicket>> {
+    let scanned = scan(nodes, (Target::Locks, prefix, limit), options).await;
+    check_scanned(nodes, &scanned.faults)?;
+    let mut matches = Matches {
+        found: Vec::new(),
+        undecided: Vec::new(),
+        has_more: scanned.has_more,
+    };
+    let mut seen = BTreeSet::new();
+    let reads = stream::iter(scanned.locks).map(|lock| read_tickets(nodes, lock));
+    let mut reads = reads.buffered(READS_MAX);
+    while let Some(read) = reads.next().await {
+        let (lock, tickets, is_undecided) = read?;
+        if is_undecided {
+            matches.undecided.push(lock.name().to_owned());
+        }
+        // A ticket is found once for each of its names or permits.
+        for ticket in tickets {
+            if seen.insert(ticket.token.clone()) {
+                let lock = lock.clone();
+                matches.found.push(QueuedTicket { ticket, lock });
+            }
+        }
+    }
+    Ok(matches)
+}
+
+/// Returns `lock` with its tickets, and whether it has a holder that may be a ticket without a note.
+async fn read_tickets(nodes: &NodeSet, lock: Keys) -> Result<(Keys, Vec<Ticket>, bool)> {
+    let settings = &nodes.env.settings;
+    let limit = settings.node_timeout(settings.ttl);
+    let reading = read_lock(nodes, &lock, limit.max(settings.connect_timeout)).await;
+    if (reading.replied.count_ones() as usize) < nodes.quorum() {
+        let message = no_quorum_message("list the locks", nodes.size(), &reading.outcomes);
+        let error = Error::new(ErrorKind::QuorumUnavailable, message);
+        return Err(error.with_outcomes(failures(reading.outcomes)));
+    }
+    let (mut tickets, mut is_undecided) = (Vec::new(), false);
+    let now = nodes.env.clock.wall_micros();
+    for holder in &reading.holders {
+        let ticket = holder.ticket(nodes).await;
+        // Owner tokens have had a time for as long as tickets have had notes.
+        let is_old = holder.owner().is_some_and(|owner| owner.age(now).is_none());
+        is_undecided |= ticket.is_none() && is_old && holder.notice().is_none();
+        // A key that the ticket's worker has missed on a minority blocks no publisher.
+        let has_worker = reading.holders.iter().any(|other| {
+            lock.is_mutex() && !other.is(holder) && other.entries.len() >= nodes.quorum()
+        });
+        tickets.extend(ticket.filter(|_| !has_worker));
+    }
+    Ok((lock, tickets, is_undecided))
+}
