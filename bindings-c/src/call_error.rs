@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::ffi::CString;
 use std::time::Duration;
 
-use engine::{Error, ErrorKind, NodeOutcome, NodeStatus};
+use engine::{Error, ErrorKind, NodeOutcome, NodeStatus, excerpt};
 
 use crate::c_string::to_c_string;
 use crate::status::Status;
@@ -89,7 +89,8 @@ impl CallError {
     pub(crate) fn with_subject(mut self: Box<Self>, operation: &str, resource: &str) -> Box<Self> {
         if self.resource.is_none() && self.field.is_none() {
             let text = format!(
-                "{operation} {resource:?}: {}",
+                "{operation} {:?}: {}",
+                excerpt(resource),
                 self.message.to_string_lossy()
             );
             self.text = to_c_string(&text);
@@ -166,6 +167,14 @@ impl From<&NodeOutcome> for OwnedOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_oversized_name_is_whole_only_in_its_field() {
+        let name = "ü".repeat(100_000);
+        let error = CallError::cancelled().with_subject("acquire", &name);
+        assert!(error.text.count_bytes() < 200);
+        assert_eq!(error.resource, Some(to_c_string(&name)));
+    }
 
     #[test]
     fn engine_messages_use_c_option_names() {

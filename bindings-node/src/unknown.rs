@@ -16,6 +16,9 @@ const SYNONYMS: [(&str, &str); 4] = [
     ("token", "password"),
 ];
 
+/// The longest key that gets a suggestion, in bytes. Comparing a key takes time in proportion to its length.
+const TYPED_BYTES_MAX: usize = 100;
+
 /// Returns the error for the unknown key `typed` in the options object `field`. `known` lists the valid keys.
 #[napi]
 pub fn unknown_option(field: String, typed: String, known: Vec<String>) -> Failure {
@@ -37,6 +40,9 @@ fn as_typed(field: &str) -> String {
 
 /// Returns the known option that differs from `typed` only in its case, separators, unit, or a small typo.
 fn suggestion<'a>(typed: &str, known: &'a [String]) -> Option<&'a String> {
+    if typed.len() > TYPED_BYTES_MAX {
+        return None;
+    }
     let mut wanted = normalize(typed);
     if let Some((_, name)) = SYNONYMS.iter().find(|(other, _)| *other == wanted) {
         wanted = (*name).to_owned();

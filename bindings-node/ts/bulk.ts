@@ -12,6 +12,7 @@ import type { Failure, NativeBulkPublisher, NativeJob, NativeGuard } from '../na
 import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { aborted, errorOf, invalid } from './errors.js'
+import { excerpt } from './excerpt.js'
 import { guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { Mutex } from './mutex.js'
@@ -131,7 +132,8 @@ export class Bulk<J extends Job, T> {
       name = lock.name
       const { keys } = this.#sender
       for (const key in job)
-        if (!keys.includes(key)) throw this.#invalid(index, `has the unknown property ${key}`)
+        if (!keys.includes(key))
+          throw this.#invalid(index, `has the unknown property ${excerpt(key)}`)
       const { ttlMs, delayMs } = this.#sender.prepare(job)
       const retentionMs = lock instanceof Once ? lock.retentionMs : undefined
       this.#rows.push({ index, name, retentionMs, ttlMs, delayMs })
@@ -254,7 +256,7 @@ export class Bulk<J extends Job, T> {
     if (failed[0] === undefined) return
     const { name, error } = failed[0]
     const first =
-      name === null ? 'The first error' : `The first error, for ${JSON.stringify(name)},`
+      name === null ? 'The first error' : `The first error, for ${JSON.stringify(excerpt(name))},`
     const message = `${failed.length} of ${this.#results.length} jobs could not be published. ${first} is: ${describe(error)}`
     const code = 'QUORLOCK_PUBLISH_FAILED'
     if (this.#client === undefined) process.emitWarning(message, { type: 'QuorlockWarning', code })

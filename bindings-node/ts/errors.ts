@@ -2,6 +2,7 @@
 
 import { invalidArgument, type Failure } from '../native/index.js'
 import type { Abortable } from './bridge.js'
+import { excerpt } from './excerpt.js'
 import type { LossReason, NodeOutcome } from './reports.js'
 
 /**
@@ -261,7 +262,8 @@ export function aborted({ operation, resource, signal }: Abortable): AbortError 
     resource: resource ?? null,
     cause: signal?.reason,
   }
-  const call = resource === undefined ? operation : `${operation} ${JSON.stringify(resource)}`
+  const call =
+    resource === undefined ? operation : `${operation} ${JSON.stringify(excerpt(resource))}`
   const message = `${call}: the operation was aborted`
   return new AbortError(message, details)
 }

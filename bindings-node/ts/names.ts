@@ -6,6 +6,7 @@
  */
 
 import { invalid } from './errors.js'
+import { excerpt } from './excerpt.js'
 import { string, strings } from './input.js'
 
 /** A suspicious pattern, with its description and the advice for the error message. */
@@ -103,5 +104,5 @@ function findMatch(rules: readonly Rule[], name: string): Rule | undefined {
 }
 
 function describe({ problem, advice }: Rule, name: string): string {
-  return `${JSON.stringify(name)} contains ${problem}. ${advice}`
+  return `${JSON.stringify(excerpt(name))} contains ${problem}. ${advice}`
 }

@@ -6,6 +6,9 @@ import { readTicket, type TicketReport } from '../native/index.js'
 import { errorOf, invalid } from './errors.js'
 import { string } from './input.js'
 
+/** @internal The engine's limit for an encoded ticket. */
+export const TICKET_LENGTH_MAX = 256 * 1024
+
 let make: (report: TicketReport) => Ticket
 
 let isWarned = false
@@ -35,14 +38,17 @@ export class Ticket {
   /**
    * Parses a string from {@link Ticket.encode}. Does no I/O.
    *
-   * @throws {InvalidArgumentError} if the string is not a ticket, or was truncated or modified
+   * @throws {InvalidArgumentError} if the string is not a ticket, was truncated or modified, or is longer than 256 KiB
    */
   static decode(text: string): Ticket {
     const given: unknown = text
     if (typeof given === 'object' && given !== null) {
       throw invalid('ticket', 'must be the string from ticket.encode(), but is an object')
     }
-    const report = readTicket(string('ticket', text))
+    // The engine needs only the start of an oversized string to reject it.
+    const isOversized = typeof given === 'string' && given.length > TICKET_LENGTH_MAX
+    const start = isOversized ? given.slice(0, TICKET_LENGTH_MAX + 1).toWellFormed() : text
+    const report = readTicket(string('ticket', start))
     if ('code' in report) throw errorOf(report)
     return new Ticket(report)
   }

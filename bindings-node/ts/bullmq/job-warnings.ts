@@ -2,6 +2,7 @@
 
 import type { Client } from '../client.js'
 import { InvalidArgumentError } from '../errors.js'
+import { excerpt } from '../excerpt.js'
 import { warnOnce } from '../warnings.js'
 import { warn } from './log.js'
 
@@ -40,7 +41,7 @@ export function warnOfRequeue(client: Client, error: Error): void {
 
 /** Warns that `key` returned an invalid name for a job that has the lock `resource`. Returns the message. */
 export function warnOfInvalidKey(client: Client, resource: string, error: Error): string {
-  const message = `the job runs only under its published lock ${JSON.stringify(resource)}. ${error.message}`
+  const message = `the job runs only under its published lock ${JSON.stringify(excerpt(resource))}. ${error.message}`
   warn(client, 'QUORLOCK_KEY_MISMATCH', message)
   return message
 }

@@ -4,6 +4,7 @@ import { UnrecoverableError, type Job } from 'bullmq'
 
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
+import { excerpt } from '../excerpt.js'
 import * as input from '../input.js'
 import type { JobLock } from './locked-data.js'
 import { giveBack } from './removed-jobs.js'
@@ -57,7 +58,7 @@ export async function rejectPublishedPermit(client: Client, job: Job, name: stri
   if (lock?.permits === undefined || lock.resource !== name) return
   await giveBack(client, job).catch(() => false)
   throw new UnrecoverableError(
-    `the job was published with a permit of ${JSON.stringify(name)}, and the processor's limit needs a second permit ` +
+    `the job was published with a permit of ${JSON.stringify(excerpt(name))}, and the processor's limit needs a second permit ` +
       'of the same semaphore. Publish the job with queue.add(), or remove limit from the processor.',
   )
 }

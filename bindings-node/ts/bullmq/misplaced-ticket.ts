@@ -2,6 +2,9 @@
 
 import type { Job } from 'bullmq'
 
+import { excerpt } from '../excerpt.js'
+import { TICKET_LENGTH_MAX } from '../ticket.js'
+
 /** Matches a whole encoded ticket of any version, without verifying its checksum. */
 const TICKET = /^qlt\d+:[\da-f]{24}:\S+:[\da-f]{8}$/
 
@@ -16,7 +19,8 @@ export const FORMAT_ADVICE =
 export function findTicket(data: unknown): string | undefined {
   const fields: [path: string, value: unknown][] = [['job.data', data]]
   for (const [path, value] of fields) {
-    if (typeof value === 'string' && TICKET.test(value)) return path
+    if (typeof value === 'string' && value.length <= TICKET_LENGTH_MAX && TICKET.test(value))
+      return excerpt(path)
     if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) continue
     const names = Array.isArray(value) ? value.keys() : Object.keys(value)
     for (const name of names) {

@@ -20,6 +20,7 @@ import {
 import { HttpAdapterHost, ModulesContainer } from '@nestjs/core'
 
 import { Client } from '../client.js'
+import { excerpt } from '../excerpt.js'
 import { checkPeer } from '../peers.js'
 import { logWarnings } from '../warnings.js'
 import { watchActivity } from './activity.js'
@@ -196,7 +197,7 @@ function warnAboutDuplicate(
   const keys = new Set([...Object.keys(one), ...Object.keys(other)]) as Set<keyof ModuleOptions>
   // Log only the option names, because node URLs contain passwords.
   const differing = [...keys].filter((key) => !isDeepStrictEqual(one[key], other[key]))
-  const clients = name === undefined ? 'unnamed clients' : `clients named '${name}'`
+  const clients = name === undefined ? 'unnamed clients' : `clients named '${excerpt(name)}'`
   new Logger('QuorlockModule').warn(
     `there are two ${clients}, because forRoot() was called with different ${differing.join(', ')}. A module ` +
       "that does not import a client itself may get either one. The two clients may not see each other's " +

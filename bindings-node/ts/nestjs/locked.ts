@@ -15,6 +15,7 @@ import { logToJob } from '../bullmq/log.js'
 import { storable } from '../bullmq/result.js'
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
+import { excerpt } from '../excerpt.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
 import { hold, LATE_LOSS, type Lock } from '../lock.js'
@@ -275,12 +276,13 @@ function namesOf<Args extends readonly unknown[]>(
 
 /** Rejects braces that are not placeholders. They would stay in the name, and all calls would share one lock. */
 function checkTemplate(template: unknown): void {
-  const rest = input.string('locked.key', template).replace(PLACEHOLDER, '')
+  const text = input.string('locked.key', template)
+  const rest = text.replace(PLACEHOLDER, '')
   // A percent-encoded byte, such as `%d0`, is not a placeholder.
   if (/%(?![\da-f]{2})[sdifjo]/.test(rest)) {
     warnOnce(
       'QUORLOCK_NAME_DOUBTFUL',
-      `the @Locked() key ${JSON.stringify(template)} contains a % placeholder, which is never replaced. ` +
+      `the @Locked() key ${JSON.stringify(excerpt(text))} contains a % placeholder, which is never replaced. ` +
         "Calls with different values share one lock. Write {0} for the method's first argument.",
     )
   }
@@ -288,7 +290,7 @@ function checkTemplate(template: unknown): void {
   if (invalidPart === null) return
   throw invalid(
     'locked.key',
-    `contains "${invalidPart[0]}", which is not a valid placeholder. Write {0} for the method's first argument, ` +
+    `contains "${excerpt(invalidPart[0])}", which is not a valid placeholder. Write {0} for the method's first argument, ` +
       'or {0.order.id} for a property of that argument. For any other name, pass a key function.',
   )
 }
@@ -306,7 +308,7 @@ function fillTemplate(template: string, args: readonly unknown[]): string {
     // All calls with a missing value would share one lock.
     throw invalid(
       'locked.key',
-      `the value of ${placeholder} must be a non-empty string or a number`,
+      `the value of ${excerpt(placeholder)} must be a non-empty string or a number`,
     )
   })
 }

@@ -5,6 +5,7 @@ import { ModulesContainer } from '@nestjs/core'
 
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
+import { excerpt } from '../excerpt.js'
 import { scheduledMethodsIn } from './scheduled-methods.js'
 
 /** The method of one provider or controller that uses a key. */
@@ -41,7 +42,7 @@ export class ScheduleCheck implements OnModuleInit {
       if (other.instance === instance && other.property === property) continue
       throw invalid(
         'scheduled.key',
-        `"${name}" is the key of both ${labelOf(other)} and ${labelOf(user)}, so only one of the two would run ` +
+        `"${excerpt(name)}" is the key of both ${labelOf(other)} and ${labelOf(user)}, so only one of the two would run ` +
           'each firing. Give each method a different key, and list each provider in only one module.',
       )
     }

@@ -21,6 +21,7 @@ import { cancelWait, waitsOf } from '../bridge.js'
 import type { Client } from '../client.js'
 import { electionsEnded, type Election } from '../election.js'
 import { ClientClosedError, LeaseLostError } from '../errors.js'
+import { excerpt } from '../excerpt.js'
 import { guardsWithSignalOf, type Guard } from '../guard.js'
 import { waitUntilFreed } from '../loss-signal.js'
 import { isJob, onSignalUse } from '../signal-use.js'
@@ -277,7 +278,10 @@ export class Shutdown {
     const acquisitions = (this.#acquisitions ??= new Acquisitions())
     const isLoop = acquisitions.record(resource) >= LATE_MS
     if (!isLoop || !this.#isOverdue(acquisitions.firstMs, activity)) return undefined
-    return closedError(resource, `the lock ${inspect(resource)} can no longer be acquired`)
+    return closedError(
+      resource,
+      `the lock ${inspect(resource && excerpt(resource))} can no longer be acquired`,
+    )
   }
 
   /**

@@ -7,6 +7,7 @@ import { EventEmitter } from 'node:events'
 
 import type { ClientOptions } from '../options.js'
 import { invalid, LeaseLostError } from '../errors.js'
+import { excerpt } from '../excerpt.js'
 import * as input from '../input.js'
 import { hold } from '../lock.js'
 import { DEFAULTS, mergeSettings, namesOf, numberOf, type Settings } from './arguments.js'
@@ -86,7 +87,7 @@ export class Redlock extends EventEmitter {
     const { quorlock, ...own } = settings ?? {}
     const [script] = Object.entries(scripts ?? {}).find(([, value]) => value) ?? []
     if (script !== undefined) {
-      throw invalid('scripts', `${script} is not supported: Quorlock runs its own scripts`)
+      throw invalid('scripts', `${excerpt(script)} is not supported: Quorlock runs its own scripts`)
     }
     this.clients = new Set(clients)
     if (this.clients.size === 0) throw invalid('clients', 'must contain at least one client')

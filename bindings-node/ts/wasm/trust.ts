@@ -4,6 +4,8 @@ import { delimiter, join } from 'node:path'
 import process from 'node:process'
 import tls from 'node:tls'
 
+import { excerpt } from '../excerpt.js'
+
 /** The CA bundles of Debian, Red Hat, SUSE, and Alpine or macOS. */
 const SYSTEM_BUNDLES = [
   '/etc/ssl/certs/ca-certificates.crt',
@@ -64,7 +66,7 @@ function read(variable: string, path: string, reader: (path: string) => string[]
     // A value with PEM text instead of a path may contain a private key.
     const message = path.includes('-----')
       ? `${variable} must be a path, not PEM text`
-      : `cannot use "${path}" from ${variable}: ${(error as Error).message}`
+      : `cannot use "${excerpt(path)}" from ${variable}: ${excerpt((error as Error).message)}`
     process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_WEAK_LOCKS' })
     return []
   }

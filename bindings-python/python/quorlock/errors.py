@@ -269,4 +269,9 @@ def from_native(
 
 def invalid(field: str, message: str) -> InvalidArgumentError:
     """Returns the error for an invalid argument that the Python code detects."""
-    return InvalidArgumentError(f"{field}: {message}", message=message, field=field)
+    return InvalidArgumentError(f"{excerpt(field)}: {message}", message=message, field=field)
+
+
+def excerpt(text: str) -> str:
+    """Returns `text` for a message, or only its start if it is longer than any valid lock name."""
+    return text if len(text) <= 1024 else f"{text[:40]}..."

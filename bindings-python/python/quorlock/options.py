@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 from quorlock._base_lock import Described
 from quorlock._option_types import CLIENT_ALIASES, ClientOptions, Span
-from quorlock.errors import invalid
+from quorlock.errors import excerpt, invalid
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
@@ -31,6 +31,9 @@ _CALLBACKS = ("on_event", "credentials")
 
 # Names that other languages and libraries use for an option, in the form that `_normalize` returns.
 _SYNONYMS = {"silencemax": "hostsilencemax", "prefix": "keyprefix"}
+
+# The longest unknown name that gets a suggestion. Comparing a long name is slow.
+_TYPED_LENGTH_MAX = 100
 
 # The largest limit of a semaphore. The engine checks it only when a permit is acquired.
 _LIMIT_MAX = 1000
@@ -57,7 +60,7 @@ def check_names(options: Mapping[str, object], *, has_loop: bool) -> None:
     for typed in options:
         if typed in ClientOptions.__annotations__:
             continue
-        wanted = _normalize(typed)
+        wanted = _normalize(typed) if len(typed) <= _TYPED_LENGTH_MAX else ""
         close = difflib.get_close_matches(_SYNONYMS.get(wanted, wanted), suggestions, n=1, cutoff=0.85)
         if close:
             name = suggestions[close[0]]
@@ -83,15 +86,17 @@ def check_key_limit(limit: Any, key: Any) -> None:
     if limit is None:
         return
     if isinstance(limit, bool) or not isinstance(limit, int) or not 1 <= limit <= _LIMIT_MAX:
-        raise invalid("limit", f"must be an integer from 1 to {_LIMIT_MAX}, but is {limit!r}")
+        raise invalid(
+            "limit", f"must be an integer from 1 to {_LIMIT_MAX}, but is {excerpt(repr(limit))}"
+        )
     if key is None:
         raise invalid("limit", 'requires a key that names what is limited, such as "customer:{id}"')
     # `Once` and `AsyncOnce` import this module, so recognize them by a method.
     if isinstance(key, Described) or hasattr(key, "is_done"):
         raise invalid(
             "limit",
-            f"requires a key that is a name, but the key is the lock {key!r}. Use the name as the "
-            "key, or remove limit",
+            f"requires a key that is a name, but the key is the lock {excerpt(repr(key))}. Use the "
+            "name as the key, or remove limit",
         )
 
 

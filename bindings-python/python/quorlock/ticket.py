@@ -8,6 +8,9 @@ from quorlock._quorlock import NativeTicket
 
 __all__ = ["Ticket"]
 
+# The engine's limit for an encoded ticket. The engine needs only one more character to reject a string.
+TICKET_LENGTH_MAX = 256 * 1024
+
 
 @final
 class Ticket:
@@ -36,8 +39,11 @@ class Ticket:
         """Parses a string from `encode`. Does no I/O.
 
         Raises:
-            InvalidArgumentError: `text` is not a complete ticket. `field` is `ticket`.
+            InvalidArgumentError: `text` is not a complete ticket, or is longer than 256 KiB. `field`
+                is `ticket`.
         """
+        if is_oversized(text):
+            text = text[: TICKET_LENGTH_MAX + 1]
         return Ticket(NativeTicket.decode(text))
 
     def encode(self) -> str:
@@ -85,3 +91,8 @@ class Ticket:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return (Ticket.decode, (self.encode(),))
+
+
+def is_oversized(text: object) -> bool:
+    """Returns whether `text` is a string that is too long to be a ticket."""
+    return isinstance(text, str) and len(text) > TICKET_LENGTH_MAX

@@ -2,7 +2,7 @@
 //!
 //! A ticket is a secret string that transfers a held lock. The engine decides whether the job is done, held or expired.
 
-use quorlock::{AcquireOptions, Client, Error, Guard, Ticket, Verdict};
+use quorlock::{AcquireOptions, Client, Error, Guard, Ticket, Verdict, excerpt};
 
 use crate::arguments::Run;
 use crate::exit;
@@ -36,8 +36,9 @@ pub(crate) fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> 
     match &arguments.lock.key {
         Some(key) if key != ticket.resource() => {
             let message = format!(
-                "--ticket: the ticket is for lock {:?}, not for {key:?}. Correct or omit KEY",
-                ticket.resource()
+                "--ticket: the ticket is for lock {:?}, not for {:?}. Correct or omit KEY",
+                excerpt(ticket.resource()),
+                excerpt(key)
             );
             Err(Failure::new(exit::USAGE, message))
         }
@@ -87,7 +88,7 @@ pub(crate) async fn acquire(
 fn already_done(ticket: &Ticket) -> Failure {
     let message = format!(
         "the ticket for lock {:?} was already used and its work is done. Skip this duplicate",
-        ticket.resource()
+        excerpt(ticket.resource())
     );
     Failure::new(exit::DUPLICATE, message)
 }
@@ -101,7 +102,7 @@ fn rejection(error: Error, ticket: &Ticket) -> Failure {
             let message = format!(
                 "the ticket for lock {:?} has expired, its previous command failed, or its publisher uses other nodes \
                  or another key prefix. If those settings match, run the job with `quorlock run --relock`",
-                ticket.resource()
+                excerpt(ticket.resource())
             );
             Failure::new(exit::TICKET_EXPIRED, message)
         }

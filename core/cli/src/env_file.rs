@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::escape;
+
 const PREFIX: &str = "QUORLOCK_";
 
 /// The last assignment to a variable.
@@ -84,6 +86,7 @@ impl EnvFile {
         let line = first_line(text);
         let statement = without_export(line.trim_start_matches(is_blank));
         let unreadable = |name: &str| {
+            let name = escape::input(name);
             Err(format!(
                 "line {number}: cannot read {name}. Write one NAME=value per line"
             ))

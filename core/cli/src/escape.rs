@@ -23,6 +23,11 @@ pub(crate) fn text(text: &str) -> String {
     escaped
 }
 
+/// Formats an argument, path or variable name for an error: on one line, and only its start if it is oversized.
+pub(crate) fn input(input: &str) -> String {
+    text(&quorlock::excerpt(input))
+}
+
 /// Formats a lock name. An unusual name is quoted as `$'...'`, so that it can be pasted into Bash or Zsh.
 pub(crate) fn name(name: &str) -> String {
     let is_plain = !name.contains(needs_escape) && name.trim() == name && !name.starts_with("$'");

@@ -9,6 +9,7 @@ use clap::error::{ContextKind, ContextValue};
 use quorlock::option_schema::DurationUnit;
 use quorlock::{Error, ErrorKind};
 
+use crate::escape;
 use crate::exit;
 use crate::output;
 
@@ -172,28 +173,26 @@ pub(crate) fn flag(field: &str) -> String {
 
 /// Prints a usage error, or the requested help or version, and returns the exit code.
 ///
-/// clap quotes the offending argument. It is redacted if it could be a URL with a password, or a ticket.
+/// clap quotes the offending argument unchanged. It is redacted if it could be a URL with a password, or a ticket.
+/// Otherwise it is escaped and shortened.
 pub(crate) fn usage(mut error: clap::Error) -> u8 {
-    let to_redact: Vec<ContextKind> = error
-        .context()
-        .filter(|(_, value)| match value {
-            ContextValue::String(text) => may_be_secret(text),
-            ContextValue::Strings(values) => values.iter().any(|text| may_be_secret(text)),
-            _ => false,
-        })
-        .map(|(kind, _)| kind)
-        .filter(|kind| {
-            matches!(
-                kind,
-                ContextKind::InvalidArg
-                    | ContextKind::InvalidValue
-                    | ContextKind::InvalidSubcommand
-            )
-        })
-        .collect();
-    for kind in to_redact {
-        let hidden = ContextValue::String("(a URL or ticket, not shown)".to_owned());
-        error.insert(kind, hidden);
+    for kind in [
+        ContextKind::InvalidArg,
+        ContextKind::InvalidValue,
+        ContextKind::InvalidSubcommand,
+    ] {
+        // A list in these contexts has only the names of our own flags.
+        let Some(ContextValue::String(typed)) = error.get(kind) else {
+            continue;
+        };
+        let shown = match may_be_secret(typed) {
+            true => "(a URL or ticket, not shown)".to_owned(),
+            false => escape::input(typed),
+        };
+        if shown == *typed {
+            continue;
+        }
+        error.insert(kind, ContextValue::String(shown));
         // A tip would quote the argument again.
         error.remove(ContextKind::Suggested);
     }

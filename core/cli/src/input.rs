@@ -10,6 +10,7 @@ use std::str::FromStr;
 
 use quorlock::Error;
 
+use crate::escape;
 use crate::exit;
 use crate::failure::Failure;
 
@@ -19,8 +20,8 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// Reads the UTF-8 or UTF-16 file that `flag` names, which may be a pipe. Lines of the result end with `\n`. Invalid
 /// bytes become `char::REPLACEMENT_CHARACTER`, because they are harmless in a comment.
 pub(crate) fn read(flag: &str, path: &Path) -> Result<String, Failure> {
-    let invalid =
-        |reason: &str| Failure::new(exit::USAGE, format!("{flag} {}: {reason}", path.display()));
+    let shown = escape::input(&path.to_string_lossy());
+    let invalid = |reason: &str| Failure::new(exit::USAGE, format!("{flag} {shown}: {reason}"));
     let mut bytes = Vec::new();
     File::open(existing_path(path))
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::arguments::Run;
 use crate::duration::format_short;
+use crate::escape;
 use crate::exit;
 use crate::failure::{Failure, with_flags};
 use crate::os::signals::Signal;
@@ -58,7 +59,7 @@ pub(crate) fn spawn_failure(command: &Command, error: &io::Error) -> Failure {
     } else {
         exit::NOT_EXECUTABLE
     };
-    let program = command.get_program().to_string_lossy();
+    let program = escape::input(&command.get_program().to_string_lossy());
     Failure::new(code, format!("cannot run {program}: {error}"))
 }
 

@@ -9,6 +9,7 @@ use std::path::Path;
 use quorlock::split_nodes;
 
 use crate::env_file::{self, Assignment};
+use crate::escape;
 use crate::exit;
 use crate::failure::Failure;
 use crate::input;
@@ -44,6 +45,7 @@ pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
         (Some(nodes), ..) if nodes.quote.is_none() => &nodes.raw,
         (Some(nodes), ..) => &nodes.value,
         (None, _, Some(name)) => {
+            let name = escape::input(name);
             let message = format!("sets {name}, but {NODES} is missing. Add {NODES}=URL,URL,URL");
             return Err(invalid(path, &message));
         }
@@ -111,7 +113,7 @@ fn has_variable_address(url: &str) -> bool {
 
 /// Returns the name of the file for messages.
 pub(crate) fn place(path: &Path) -> String {
-    format!("--nodes-file {}", path.display())
+    format!("--nodes-file {}", escape::input(&path.to_string_lossy()))
 }
 
 /// Returns a usage error about the file.

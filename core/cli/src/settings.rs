@@ -15,6 +15,7 @@ use quorlock::split_nodes;
 
 use crate::arguments::{Arguments, Command};
 use crate::env_file::Assignment;
+use crate::escape;
 use crate::exit;
 use crate::failure::{Failure, usage};
 use crate::help;
@@ -257,7 +258,8 @@ impl Setting<'_> {
 
     fn place(&self) -> String {
         let file = nodes_file::place(self.path);
-        format!("{file}: line {}: {}", self.assignment.line, self.name)
+        let name = escape::input(self.name);
+        format!("{file}: line {}: {name}", self.assignment.line)
     }
 
     fn invalid(&self, problem: &str) -> Failure {

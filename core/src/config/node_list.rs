@@ -5,7 +5,7 @@
 //! its peers would count majorities differently.
 
 use crate::config::NodeAddress;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, excerpt};
 
 /// Maximum number of nodes of one client.
 pub const NODES_MAX: usize = 31;
@@ -280,22 +280,23 @@ pub fn map_node_change(
     if added.len() + removed.len() <= max_changes {
         return Ok(indexes);
     }
+    let name = |node: &&NodeAddress| excerpt(&node.to_string()).into_owned();
     let names = |nodes: &[&NodeAddress]| {
-        let names: Vec<String> = nodes.iter().map(|node| node.to_string()).collect();
+        let names: Vec<String> = nodes.iter().map(name).collect();
         names.join(" and ")
     };
     let (what, first) = match (&added[..], &removed[..]) {
         ([], [first, ..]) => (
             format!("removes {}", names(&removed)),
-            format!("remove {first} alone"),
+            format!("remove {} alone", name(first)),
         ),
         ([first, ..], []) => (
             format!("adds {}", names(&added)),
-            format!("add {first} alone"),
+            format!("add {} alone", name(first)),
         ),
         ([first, ..], _) => (
             format!("adds {} and removes {}", names(&added), names(&removed)),
-            format!("add {first} and remove nothing"),
+            format!("add {} and remove nothing", name(first)),
         ),
         // Identical lists were accepted above.
         ([], []) => return Ok(indexes),

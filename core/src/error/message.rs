@@ -7,7 +7,7 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, excerpt};
 
 /// The prefixes that an error field can have in front of the argument's name.
 const FIELD_PREFIXES: [&str; 9] = [
@@ -190,7 +190,7 @@ impl Error {
         let message = self.spelled_message(spelling);
         match (self.spelled_argument(spelling), &self.0.range) {
             (None, _) => message,
-            (Some(argument), None) => format!("{argument}: {message}"),
+            (Some(argument), None) => format!("{}: {message}", excerpt(&argument)),
             (Some(argument), Some(range)) => {
                 format!(
                     "{argument} ({}) {message}",
@@ -203,7 +203,7 @@ impl Error {
     /// Returns the operation, the summary, the number of attempts and the outcome of each node.
     pub(crate) fn spelled_text(&self, spelling: &Spelling<'_>) -> String {
         let mut text = match (self.operation(), self.resource()) {
-            (Some(operation), Some(resource)) => format!("{operation} {resource:?}: "),
+            (Some(operation), Some(resource)) => format!("{operation} {:?}: ", excerpt(resource)),
             (Some(operation), None) => format!("{operation}: "),
             (None, _) => String::new(),
         };

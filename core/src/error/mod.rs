@@ -3,6 +3,7 @@
 //! An [`Error`] has a stable kind for programs and a message for people. If nodes were contacted, it also has the
 //! outcome of each node. Messages never contain a secret, or text from a server, which can echo a secret.
 
+mod excerpt;
 mod kind;
 mod message;
 mod outcome;
@@ -12,6 +13,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
+pub use excerpt::excerpt;
 pub use kind::{ErrorKind, TicketState};
 pub use message::DurationUnit;
 use message::OutOfRange;

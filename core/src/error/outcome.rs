@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
-use crate::error::words;
+use crate::error::{excerpt, words};
 
 /// The result of an operation on one node.
 ///
@@ -56,7 +56,7 @@ pub enum NodeStatus {
 /// Lists each node that has a fault, separated by commas. Returns an empty string if there are none.
 pub(crate) fn describe_faults(outcomes: &[NodeOutcome]) -> String {
     let faults = outcomes.iter().filter_map(|outcome| match &outcome.status {
-        NodeStatus::Faulted(fault) => Some(format!("{} {fault}", outcome.node)),
+        NodeStatus::Faulted(fault) => Some(format!("{} {fault}", excerpt(&outcome.node))),
         _ => None,
     });
     faults.collect::<Vec<_>>().join(", ")
@@ -79,7 +79,7 @@ impl NodeStatus {
 
 impl fmt::Display for NodeOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", self.node)?;
+        write!(f, "{} ", excerpt(&self.node))?;
         match &self.status {
             NodeStatus::Granted => write!(f, "granted")?,
             NodeStatus::HeldByAnother { foreign: false, .. } => {

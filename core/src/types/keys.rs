@@ -308,7 +308,12 @@ impl Keys {
     /// Returns the mutex that the one worker of `ticket` holds, if the lock type [needs it](Keys::needs_worker_lock).
     pub fn worker_lock(&self, ticket: &TicketId) -> Keys {
         let [_, lock] = self.worker_keys(ticket);
-        Keys::from_parts(self.hash(), self.0.prefix_bytes, lock, None)
+        self.helper_as_mutex(lock)
+    }
+
+    /// Returns the keys of a mutex whose lock key is `key`, which must be one of this lock's helper keys.
+    pub(crate) fn helper_as_mutex(&self, key: String) -> Keys {
+        Keys::from_parts(self.hash(), self.0.prefix_bytes, key, None)
     }
 
     /// Returns the key that records the last adopter of `ticket`, and the key of its worker lock.
@@ -406,7 +411,7 @@ fn hash_tag(key: &str) -> Option<&str> {
 }
 
 /// The maximum number of names in a multi-resource lock.
-const NAMES_MAX: usize = 64;
+pub(super) const NAMES_MAX: usize = 64;
 /// The maximum number of permits of a semaphore. One script call reads all its slots, so the number must be bounded.
 pub const PERMITS_MAX: u32 = 1000;
 

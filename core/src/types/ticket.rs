@@ -10,6 +10,7 @@ use std::time::Duration;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::error::{Error, Result, TicketState};
+use crate::types::keys::NAMES_MAX;
 use crate::types::{FencingToken, Keys, Mode, OwnerToken, PERMITS_MAX, TicketId, Ttl};
 
 /// The format tag of a mutex ticket.
@@ -18,6 +19,13 @@ const MUTEX_FORMAT: &str = "qlt1";
 const TYPED_FORMAT: &str = "qlt2";
 /// The lock types of that format. Any other type comes from a newer version.
 const TYPED_KINDS: [&str; 4] = ["multi", "semaphore", "rwlock", "once"];
+
+/// The maximum length of an encoded ticket in bytes. Python and TypeScript repeat this number.
+///
+/// The longest ticket has 64 names of 1,024 bytes. Percent-encoding triples them, which makes less than 194 KiB in total.
+const TICKET_BYTES_MAX: usize = 256 * 1024;
+/// The maximum number of fields in front of the checksum.
+const FIELDS_MAX: usize = 8;
 
 /// The tolerated difference between the clocks of a publisher and a worker.
 const CLOCK_SKEW: Duration = Duration::from_secs(1);
@@ -218,9 +226,9 @@ impl Ticket {
     ///
     /// # Errors
     ///
-    /// Returns an `InvalidArgument` error if the string is not a valid ticket. The message never contains the string.
-    /// If a newer Quorlock version created the ticket, [`Error::ticket_state`] is [`TicketState::Newer`], and an
-    /// upgraded process can still adopt it.
+    /// Returns an `InvalidArgument` error if the string is not a valid ticket or is longer than 256 KiB. The message
+    /// never contains the string. If a newer Quorlock version created the ticket, [`Error::ticket_state`] is
+    /// [`TicketState::Newer`], and an upgraded process can still adopt it.
     pub fn decode(text: &str) -> Result<Self> {
         let invalid = |message: &'static str| Error::invalid("ticket", message);
         let corrupted = |problem: &'static str| {
@@ -232,14 +240,23 @@ impl Ticket {
             invalid("was made by a newer version of Quorlock. Upgrade Quorlock in this process")
                 .with_ticket_state(TicketState::Newer)
         };
+        if text.len() > TICKET_BYTES_MAX {
+            // A newer format may have a higher limit. The bindings pass only the start of an oversized string.
+            return Err(match text.split_once(':') {
+                Some((tag, _)) if is_newer_tag(tag) => newer(),
+                _ => invalid(
+                    "is longer than 256 KiB, the limit for a ticket. Pass only the encoded ticket",
+                ),
+            });
+        }
         if text.trim() != text && Ticket::decode(text.trim()).is_ok() {
             return Err(invalid("has leading or trailing whitespace; trim it first"));
         }
         let (body, sum) = text.rsplit_once(':').ok_or_else(|| invalid(NOT_A_TICKET))?;
-        let fields: Vec<&str> = body.split(':').collect();
+        let fields: Vec<&str> = body.splitn(FIELDS_MAX + 1, ':').collect();
         match fields.first() {
             Some(&(MUTEX_FORMAT | TYPED_FORMAT)) => {}
-            Some(tag) if is_format_tag(tag) => return Err(newer()),
+            Some(tag) if is_newer_tag(tag) => return Err(newer()),
             _ => return Err(invalid(NOT_A_TICKET)),
         }
         if sum != checksum(body) {
@@ -273,6 +290,9 @@ impl Ticket {
         let (name, kind) = match (tag, target) {
             (MUTEX_FORMAT, [name]) => (decode_name(name)?, TicketKind::Mutex),
             (TYPED_FORMAT, ["multi", names, ""]) => {
+                if names.split(',').nth(NAMES_MAX).is_some() {
+                    return Err(corrupted("has too many names"));
+                }
                 let names = names
                     .split(',')
                     .map(decode_name)
@@ -327,20 +347,22 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// Returns true for the format tag of any version: `qlt` followed by a number.
-fn is_format_tag(tag: &str) -> bool {
+/// Returns true for the format tag of a newer version: `qlt` followed by an unknown number.
+fn is_newer_tag(tag: &str) -> bool {
     let number = tag.strip_prefix("qlt").unwrap_or_default();
-    !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+    let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
+    is_number && ![MUTEX_FORMAT, TYPED_FORMAT].contains(&tag)
 }
 
 /// Parses a semaphore's limit followed by its slot numbers. Returns `None` if one is out of range or a slot repeats.
 fn parse_semaphore(numbers: &[u32]) -> Option<TicketKind> {
     let (&limit, slots) = numbers.split_first()?;
     let is_unique = |(index, slot): (usize, &u32)| !slots[..index].contains(slot);
-    let is_valid =
-        slots.iter().all(|&slot| slot < limit) && slots.iter().enumerate().all(is_unique);
-    (is_valid && limit <= PERMITS_MAX && !slots.is_empty())
-        .then(|| TicketKind::Semaphore(limit, slots.to_vec()))
+    // The search for a repeated slot is quadratic, so it comes last. It then stops within `PERMITS_MAX` slots.
+    let is_valid = limit <= PERMITS_MAX
+        && slots.iter().all(|&slot| slot < limit)
+        && slots.iter().enumerate().all(is_unique);
+    (is_valid && !slots.is_empty()).then(|| TicketKind::Semaphore(limit, slots.to_vec()))
 }
 
 /// Returns eight hex digits that detect truncation, for example by a job queue. They do not prevent forgery.
@@ -351,6 +373,9 @@ fn checksum(body: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::excerpt;
+    use crate::types::KEY_BYTES_MAX;
+    use crate::types::token::LABEL_BYTES_MAX;
 
     fn tickets() -> [Ticket; 5] {
         let names = vec!["in:voice/ü".to_owned(), "b,c".to_owned()];
@@ -414,6 +439,63 @@ mod tests {
             assert_eq!(state(tag), None, "{tag}");
         }
         assert_eq!(state("qlt2:"), None, "it was changed");
+    }
+
+    #[test]
+    fn the_longest_ticket_is_within_the_limit() {
+        let name = |index| format!("{}{}", "ü".repeat(511), char::from(0xc0 + index));
+        let names: Vec<String> = (0..64).map(name).collect();
+        assert_eq!((names.len(), names[0].len()), (NAMES_MAX, KEY_BYTES_MAX));
+        let keys = Keys::multi("", &names).expect("the most and longest names");
+        let token = format!("q1.{}.{}", "0".repeat(40), "/".repeat(LABEL_BYTES_MAX));
+        let token = OwnerToken::parse(&token).expect("well formed");
+        let longest = Ticket::new(ticket().id, &keys, &token, ticket().ttl, ticket().fence);
+        let text = longest.encode();
+        assert!((192 * 1024..194 * 1024).contains(&text.len()));
+        assert!(Ticket::decode(&text).expect("own text") == longest);
+    }
+
+    #[test]
+    fn an_oversized_ticket_is_rejected_by_its_length_and_tag() {
+        let decode = |start: &str, bytes: usize| {
+            let text = start.to_owned() + &":".repeat(bytes - start.len());
+            let error = Ticket::decode(&text).expect_err(start);
+            assert_eq!(error.code(), "QUORLOCK_INVALID_ARGUMENT");
+            assert_eq!(error.field(), Some("ticket"));
+            (error.message().contains("256 KiB"), error.ticket_state())
+        };
+        for start in ["", "qlt1", "qlt2"] {
+            assert_eq!(decode(start, TICKET_BYTES_MAX), (false, None));
+            assert_eq!(decode(start, TICKET_BYTES_MAX + 1), (true, None));
+        }
+        let newer = (false, Some(TicketState::Newer));
+        assert_eq!(decode("qlt3", TICKET_BYTES_MAX + 1), newer);
+        assert!(Ticket::decode(&"請".repeat(TICKET_BYTES_MAX)).is_err());
+    }
+
+    #[test]
+    fn surplus_names_and_fields_are_rejected() {
+        let decode = |target: String| {
+            let text = tickets()[1].encode();
+            let body = text.split_once("multi:").expect("a kind").0.to_owned() + &target;
+            Ticket::decode(&format!("{body}:{}", checksum(&body)))
+        };
+        let multi = |names| decode(format!("multi:{}:", vec!["a"; names].join(",")));
+        assert!(multi(NAMES_MAX).is_ok() && multi(NAMES_MAX + 1).is_err());
+        let state = |target: &str| decode(target.into()).expect_err(target).ticket_state();
+        assert_eq!(state("multi:a,b::::"), None);
+        assert_eq!(state("latch:a,b::::"), Some(TicketState::Newer));
+    }
+
+    #[test]
+    fn an_excerpt_of_a_ticket_ends_before_its_secret() {
+        let shortest_header = Ticket {
+            name: "ü".repeat(512),
+            ttl: Ttl::from_millis(10).expect("in bounds"),
+            fence: None,
+            ..ticket()
+        };
+        assert!(excerpt(&shortest_header.encode()).ends_with(":q1%2E..."));
     }
 
     #[test]

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorlock._arguments._mistakes import warn_of_placeholder
 from quorlock._arguments._signature import signature_of
-from quorlock.errors import invalid
+from quorlock.errors import excerpt, invalid
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -71,7 +71,9 @@ class Template:
             return
         for name in self._names:
             if not any(name in signature.parameters for signature in self._signatures):
-                raise invalid("key", f"uses {name!r}, which is not a parameter of the function")
+                raise invalid(
+                    "key", f"uses {excerpt(name)!r}, which is not a parameter of the function"
+                )
 
     def __call__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         """Returns the lock name for a call with these arguments."""
@@ -100,7 +102,9 @@ class Template:
         missing = next((name for name in self._names if name not in kwargs), None)
         if missing is None:
             return kwargs
-        raise invalid("key", f"uses {missing!r}, which this call must pass as a keyword argument")
+        raise invalid(
+            "key", f"uses {excerpt(missing)!r}, which this call must pass as a keyword argument"
+        )
 
 
 def names_parameter(text: str, function: Callable[..., Any]) -> bool:
@@ -116,8 +120,8 @@ def call_key_function(key: Callable[..., Any], args: tuple[Any, ...], kwargs: di
         if _NONE_WITHIN.search(name):
             raise invalid(
                 "key",
-                f"is {name!r}, which contains None. All calls with a missing value would share one "
-                "lock. If that is intended, make the key function return a lock, such as "
+                f"is {excerpt(name)!r}, which contains None. All calls with a missing value would "
+                "share one lock. If that is intended, make the key function return a lock, such as "
                 "client.mutex(name)",
             )
         _reject_unstable("key", name)
@@ -148,7 +152,7 @@ class _Formatter(string.Formatter):
         if text in _MISSING:
             raise _missing(self._field, text or "empty")
         if _WITHOUT_ID.search(text):
-            raise _missing(self._field, f"an object without an ID, {text!r}")
+            raise _missing(self._field, f"an object without an ID, {excerpt(text)!r}")
         shown = super().convert_field(value, conversion)
         # Check before the format spec is applied, because it may truncate the string.
         _reject_unstable(self._field, shown if isinstance(shown, str) else text)

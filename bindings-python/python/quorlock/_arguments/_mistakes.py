@@ -10,6 +10,7 @@ import re
 from typing import TYPE_CHECKING, Any
 
 from quorlock._option_types import TTL_MAX_SECONDS
+from quorlock.errors import excerpt
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -41,9 +42,9 @@ def warn_of_placeholder(template: str, unused_parameters: Iterable[str]) -> None
     found = re.search("|".join([_PRINTF, *named]), re.sub(r"\{[^{}]*:[^{}]*\}", " ", template))
     if found is not None:
         _warn_once(
-            f"the key {template!r} contains {found[0]!r}, which is not replaced with an argument, so "
-            "calls with different values share one lock. Put the parameter's name in braces, as in "
-            '"customer:{customer_id}"'
+            f"the key {excerpt(template)!r} contains {excerpt(found[0])!r}, which is not replaced with "
+            "an argument, so calls with different values share one lock. Put the parameter's name in "
+            'braces, as in "customer:{customer_id}"'
         )
 
 

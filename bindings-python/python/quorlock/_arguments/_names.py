@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import warnings
 
+from quorlock.errors import excerpt
+
 __all__: list[str] = []
 
 # Matches "None" as the last segment, as in "event:None". After other text, it may be a real name.
@@ -27,8 +29,8 @@ def warn_of_none(*names: object) -> None:
     for name in names:
         if isinstance(name, str) and name.endswith("None") and _ENDS_IN_NONE.search(name):
             warnings.warn(
-                f"the name {name!r} ends in None, which suggests a missing value, such as an ID. All "
-                "callers that lack the value share one lock. If that is intended, replace None "
+                f"the name {excerpt(name)!r} ends in None, which suggests a missing value, such as an "
+                "ID. All callers that lack the value share one lock. If that is intended, replace None "
                 "with another word, such as 'all'",
                 RuntimeWarning,
                 stacklevel=3,

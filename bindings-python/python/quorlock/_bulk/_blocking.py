@@ -18,7 +18,7 @@ from quorlock._bulk._rows import NotSent
 from quorlock._environment._greenlets import park_if_forked
 from quorlock._environment._platform import can_run_threads
 from quorlock._operations._sending import warn_of_short_ticket
-from quorlock.errors import ForkedProcessError, QuorlockError, invalid
+from quorlock.errors import ForkedProcessError, QuorlockError, excerpt, invalid
 from quorlock.guard import Guard
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def send_rows(
 ) -> None:
     """Publishes `rows`, and returns when every send has returned. `threads` includes the caller's."""
     if type(threads) is not int or threads < 1:
-        raise invalid("threads", f"must be an integer of at least 1, but is {threads!r}")
+        raise invalid("threads", f"must be an integer of at least 1, but is {excerpt(repr(threads))}")
     client._ready()
     _Call(client, rows, wait, threads if can_run_threads() else 1, window_max).run()
 

@@ -11,7 +11,7 @@ from quorlock._quorlock import seconds_of
 from quorlock._runtime._events import logger
 from quorlock.async_lock import AsyncMutex
 from quorlock.async_once import AsyncOnce
-from quorlock.errors import invalid
+from quorlock.errors import excerpt, invalid
 from quorlock.lock import Mutex
 from quorlock.once import Once
 from quorlock.publish_result import PublishResult
@@ -136,7 +136,7 @@ class Rows:
             kind = type(lock).__name__
             raise invalid("jobs", f"a row's lock must be from client.once() or mutex(), not {kind}")
         if lock._client is not self._client:
-            raise invalid("jobs", f"the lock {lock.name!r} belongs to another client")
+            raise invalid("jobs", f"the lock {excerpt(lock.name)!r} belongs to another client")
         return lock
 
     def _submit(self, index: int, lock: RowLock, job: Job) -> _BulkRow:
@@ -192,7 +192,8 @@ class Rows:
             index, first = failed[0]
             text = "%d of %d jobs could not be published. The first is row %d, with lock %r: %s: %s"
             kind = type(first.error).__name__
-            logger.warning(text, len(failed), len(results), index, first.name, kind, first.error)
+            name = first.name and excerpt(first.name)
+            logger.warning(text, len(failed), len(results), index, name, kind, first.error)
         if self._input_error is not None:
             raise self._input_error
         return results

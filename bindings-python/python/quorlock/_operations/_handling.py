@@ -21,7 +21,7 @@ from quorlock._results._deferred_results import hold_for, parts_of
 from quorlock._results._unstarted import awaited, reject_unstarted
 from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
 from quorlock.options import callback_of, flag_of
-from quorlock.ticket import Ticket
+from quorlock.ticket import TICKET_LENGTH_MAX, Ticket
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator
@@ -50,7 +50,7 @@ def check_delivery(
     callback_of("on_lost", on_lost)
     flag_of("inspect_result", inspect_result)
     if isinstance(ticket, bytes):
-        ticket = ticket.decode(errors="replace")
+        ticket = ticket[: TICKET_LENGTH_MAX + 1].decode(errors="replace")
     if isinstance(ticket, str):
         return Ticket.decode(ticket)
     if isinstance(ticket, Ticket):

@@ -16,7 +16,7 @@ from quorlock._arguments._mistakes import warn_of_milliseconds
 from quorlock._completion._outcomes import outcome_of
 from quorlock._holding import _holders, _scopes
 from quorlock._runtime._events import logger
-from quorlock.errors import ClientClosedError, InvalidArgumentError, invalid
+from quorlock.errors import ClientClosedError, InvalidArgumentError, excerpt, invalid
 from quorlock.locked import _excludes, _is_plain
 from quorlock.options import callback_of, flag_of
 
@@ -100,7 +100,7 @@ def stopped_error(name: str) -> ClientClosedError:
     """Returns the error for a manual run, which no other replica takes over."""
     message = "the job did not start, because stop_schedules() was called or the process is exiting"
     return ClientClosedError(
-        f"run_now {name!r}: {message}", message=message, resource=name, operation="run_now"
+        f"run_now {excerpt(name)!r}: {message}", message=message, resource=name, operation="run_now"
     )
 
 
@@ -209,7 +209,7 @@ def schedule_by_call(
             filled = template()(args, kwargs)
         except InvalidArgumentError as error:
             # Earlier releases accepted any name and any arguments.
-            logger.warning("the schedule name %r is used literally: %s", name, error.message)
+            logger.warning("the schedule name %r is used literally: %s", excerpt(name), error.message)
             filled = name
         return cached(filled)
 

@@ -23,6 +23,7 @@ from quorlock.errors import (
     LockContendedError,
     LockTimeoutError,
     QuorlockError,
+    excerpt,
     invalid,
 )
 from quorlock.integrations._celery_due import RETENTION_MAX, aligned, due_of, require_supported
@@ -132,7 +133,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         try:
             self._queue(_Firing(entry, producer, due_of(entry, now)))
         except InvalidArgumentError as error:
-            logger.error("beat did not send %r: %s", entry.name, error)
+            logger.error("beat did not send %r: %s", excerpt(entry.name), error)
         if following is not None:
             self.schedule[entry.name] = following
         if entry.name in self._backlogs:
@@ -173,7 +174,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             action = "check for unsent firings of"
             if firings:
                 action = "record the sent firing of" if firings[0].is_sent else "send"
-            logger.error("beat could not %s %r, and retries in %gs: %s", action, name, delay, error)
+            logger.error(
+                "beat could not %s %r, and retries in %gs: %s", action, excerpt(name), delay, error
+            )
         else:
             backlog.error_delay = _POLL_SECONDS
             if not firings:
@@ -187,7 +190,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             try:
                 due_times = self._client._run(native.unfinished, time.time(), wait=0)
             except ConfigError as error:
-                logger.warning("beat cannot resume the unsent firings of %r: %s", name, error)
+                logger.warning("beat cannot resume the unsent firings of %r: %s", excerpt(name), error)
         unfinished = [
             _Firing(entry, None, datetime.fromtimestamp(due, timezone.utc)) for due in due_times
         ]
@@ -236,7 +239,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 raise
             if failure is None:
                 # The lock was lost or the schedule file could not be written. Do not send again.
-                logger.warning("beat sent %r, but then failed to record it: %s", entry.name, error)
+                logger.warning(
+                    "beat sent %r, but then failed to record it: %s", excerpt(entry.name), error
+                )
                 return False
         if failure is not None:
             raise failure

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, cast
 
 from quorlock._runtime._events import logger
-from quorlock.errors import InvalidArgumentError
+from quorlock.errors import InvalidArgumentError, excerpt
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
@@ -36,11 +36,11 @@ def warn_of_misplaced_ticket(
     if found and name not in _warned:
         _warned.add(name)
         text = (
-            "job %s has a ticket in the field %r, which the worker does not read. Unless your code "
+            "job %s has a ticket in the field %s, which the worker does not read. Unless your code "
             "adopts that ticket, its lock is not released and the job is not recorded as done. "
             "Put the ticket in %s"
         )
-        logger.warning(text, name, found[0], place)
+        logger.warning(text, name, excerpt(repr(found[0])), place)
 
 
 def _items(value: object) -> list[tuple[object, object]]:

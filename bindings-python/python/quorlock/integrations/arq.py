@@ -68,7 +68,7 @@ from quorlock.integrations._publishing_many import (
 )
 from quorlock.integrations._requeue import BACKOFF, RETRY_TTL, stored_turn
 from quorlock.locked import _is_plain
-from quorlock.ticket import Ticket
+from quorlock.ticket import Ticket, is_oversized
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable
@@ -500,6 +500,8 @@ def _retry_ticket_key(ctx: dict[str, Any], first: str) -> str:
 
 async def _stored_ticket(ctx: dict[str, Any], first: str) -> str | None:
     """Returns the ticket that an earlier attempt stored, if there is one."""
+    if is_oversized(first):
+        return None
     stored = await _cancellable(ctx["redis"].get(_retry_ticket_key(ctx, first)))
     return _text(stored) if stored else None
 

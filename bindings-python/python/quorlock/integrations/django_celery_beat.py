@@ -19,7 +19,7 @@ from django_celery_beat import schedulers
 
 from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._runtime._events import logger
-from quorlock.errors import LockTimeoutError
+from quorlock.errors import LockTimeoutError, excerpt
 from quorlock.integrations._celery_beat import client_of
 from quorlock.integrations._celery_entries import send_entry
 
@@ -118,7 +118,10 @@ class DatabaseScheduler(schedulers.DatabaseScheduler):  # type: ignore[misc]
             self._retry_at[entry.name] = time.monotonic() + _RETRY_SECONDS
             self._reload_at = -math.inf
             logger.error(
-                "beat could not send %r, and retries in %gs: %s", entry.name, _RETRY_SECONDS, error
+                "beat could not send %r, and retries in %gs: %s",
+                excerpt(entry.name),
+                _RETRY_SECONDS,
+                error,
             )
         else:
             self._unsaved[entry.name] = entry.model

@@ -349,6 +349,54 @@ fn nodes_can_stand_in_a_file() {
 }
 
 #[test]
+fn errors_escape_and_shorten_what_was_typed() {
+    let controls = "x\x1b[2J\r\nforged\u{202e}";
+    let long = "請".repeat(10_000);
+    let secret = format!("user:hunter2{long}@host");
+    for typed in [controls, &long, &secret] {
+        let flag = format!("--{typed}");
+        let cases: [&[&str]; 7] = [
+            &[typed],
+            &["help", typed],
+            &["run", "k", &flag, "--", "true"],
+            &["run", "k", "--ttl", typed, "--", "true"],
+            &["schema", "--dialect", typed],
+            &["health", typed],
+            &["health", "--nodes-file", typed],
+        ];
+        // A path is not redacted.
+        for args in &cases[..if typed == secret { 6 } else { 7 }] {
+            let ran = ran(bare().args(*args).output().expect("starts"));
+            assert_eq!(ran.code, Some(2));
+            assert!(ran.err.len() < 1000, "{} bytes", ran.err.len());
+            for raw in ["\x1b", "\r", "\nforged", "\u{202e}", "\u{fffd}", "hunter2"] {
+                assert!(!ran.err.contains(raw), "{ran:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_oversized_name_in_a_file_is_shortened() {
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("nodes.env");
+    let name = format!("QUORLOCK_{}", "A".repeat(100_000));
+    for text in [
+        format!("{name}=1"),
+        format!("{name}: 1"),
+        format!("QUORLOCK_NODES=redis://a\n{name}=1"),
+    ] {
+        std::fs::write(&file, text).expect("a file");
+        let mut command = bare();
+        command.args(["health", "--nodes-file"]).arg(&file);
+        let ran = ran(command.output().expect("starts"));
+        assert_eq!(ran.code, Some(2));
+        assert!(ran.err.len() < 1000, "{} bytes", ran.err.len());
+        assert!(ran.err.contains("AAA..."), "{ran:?}");
+    }
+}
+
+#[test]
 fn schema_prints_the_tables_without_nodes() {
     let printed = ran(bare()
         .args(["schema", "--dialect", "mysql"])

@@ -20,7 +20,7 @@ use crate::config::{
     Credentials, CredentialsProvider, CredentialsRequest, Login, NodeAddress, SecretFile,
     SecretSources, TlsSettings, is_padding,
 };
-use crate::error::{Error, Fault, FaultClass, Result};
+use crate::error::{Error, Fault, FaultClass, Result, excerpt};
 use crate::node::redis::limited_read::{LOGIN_BYTES_MAX, PEM_BYTES_MAX, read_limited};
 use crate::node::redis::settings::{NodeConfig, RedisSettings};
 use crate::node::redis::transport::{Tls, check_tls, preload};
@@ -261,7 +261,7 @@ pub fn check_urls(sources: &SecretSources, nodes: &[NodeAddress]) -> Result<()> 
         ];
         for (option, is_named, what) in of_url {
             if let Some(option) = option.filter(|_| is_named) {
-                let address = node.to_string();
+                let address = excerpt(&node.to_string()).into_owned();
                 let why = format!(
                     "the URL of {address:?} also contains {what}. Remove it from \
                              the URL, or unset this option"
@@ -469,7 +469,8 @@ impl SecretFile {
 
     /// Returns an error that names the option and the path, but not the contents.
     fn error(&self, why: &str) -> Error {
-        Error::config(self.option, format!("{:?} {why}", self.path))
+        let path = self.path.to_string_lossy();
+        Error::config(self.option, format!("{:?} {why}", excerpt(&path)))
     }
 }
 

@@ -27,7 +27,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::config::{LoadedCas, MachineCas, TlsName, TlsSettings};
-use crate::error::{Error, Fault, FaultClass, Result};
+use crate::error::{Error, Fault, FaultClass, Result, excerpt};
 use crate::node::redis::limited_read::{PEM_BYTES_MAX, read_limited};
 use crate::node::redis::transport::tls_common::{
     TlsFailure, certificates, client_identity, mismatched_key, unsupported_key, unusable,
@@ -526,9 +526,10 @@ fn read_certificates(cas: &mut LoadedCas, variable: &str, path: &Path) -> Option
 
 fn record_problem(cas: &mut LoadedCas, variable: &str, path: &Path, why: &str) {
     // A value with PEM text instead of a path may contain a private key.
-    let problem = match path.to_string_lossy().contains("-----") {
+    let path = path.to_string_lossy();
+    let problem = match path.contains("-----") {
         true => format!("{variable} must be a path, not PEM text"),
-        false => format!("cannot use {path:?} from {variable}: {why}"),
+        false => format!("cannot use {:?} from {variable}: {why}", excerpt(&path)),
     };
     cas.problems.push(problem);
 }
