@@ -2,6 +2,8 @@
 
 import difflib
 import tracemalloc
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 from quorlock import Client, InvalidArgumentError, QuorlockError, Ticket
@@ -11,25 +13,27 @@ LIMIT = 256 * 1024
 
 
 @pytest.fixture
-def client():
+def client() -> Iterator[Client]:
     with Client(["memory://oversized"]) as client:
         yield client
 
 
-def rejected(call):
+def rejected(call: Callable[[], object]) -> QuorlockError:
     with pytest.raises(QuorlockError) as caught:
         call()
     return caught.value
 
 
-def test_the_ticket_limit_is_the_engines():
+def test_the_ticket_limit_is_the_engines() -> None:
     assert "256 KiB" not in str(rejected(lambda: Ticket.decode(":" * LIMIT)))
     assert "256 KiB" in str(rejected(lambda: Ticket.decode(":" * (LIMIT + 1))))
 
 
 @pytest.mark.parametrize("as_bytes", [False, True])
 @pytest.mark.parametrize(("tag", "state"), [("qlt1", None), ("qlt3", "newer")])
-def test_an_oversized_ticket_is_not_copied(client, as_bytes, tag, state):
+def test_an_oversized_ticket_is_not_copied(
+    client: Client, as_bytes: bool, tag: str, state: str | None
+) -> None:
     text = tag + ":ü" * 5_000_000
     ticket = text.encode() if as_bytes else text
     tracemalloc.start()
@@ -42,22 +46,23 @@ def test_an_oversized_ticket_is_not_copied(client, as_bytes, tag, state):
     assert peak < 10 * LIMIT
 
 
-def test_the_longest_ticket_is_adopted(client):
+def test_the_longest_ticket_is_adopted(client: Client) -> None:
     names = ["ü" * 511 + chr(0xC0 + index) for index in range(64)]
     text = client.multi(names).acquire().detach().encode()
     client.adopt(Ticket.decode(text)).release()
 
 
-def test_an_oversized_name_is_whole_only_in_its_field(client):
+def test_an_oversized_name_is_whole_only_in_its_field(client: Client) -> None:
     error = rejected(lambda: client.mutex(LONG).acquire())
     assert f'"{LONG[:40]}..."' in str(error)
     assert (error.field, error.resource) == ("name", LONG)
 
 
-def test_an_oversized_option_name_is_not_compared(monkeypatch):
-    compared = []
+def test_an_oversized_option_name_is_not_compared(monkeypatch: pytest.MonkeyPatch) -> None:
+    compared: list[int] = []
+    options: dict[str, Any] = {LONG: 1}
     monkeypatch.setattr(difflib, "get_close_matches", lambda word, *_, **__: compared.append(len(word)))
-    error = rejected(lambda: Client(["memory://"], **{LONG: 1}))
+    error = rejected(lambda: Client(["memory://"], **options))
     assert str(error).startswith(f"{LONG[:40]}...: unknown option")
     assert error.field == error.argument == LONG
     assert sum(compared) == 0
@@ -77,7 +82,7 @@ def test_an_oversized_option_name_is_not_compared(monkeypatch):
         lambda _: Client([f"unix:///tmp/{LONG}"]).mutex("a").acquire(wait=0),
     ],
 )
-def test_messages_are_short(client, call):
+def test_messages_are_short(client: Client, call: Callable[[Client], object]) -> None:
     error = rejected(lambda: call(client))
     assert len(str(error)) < 500
     assert len(error.message) < 500
