@@ -5,11 +5,11 @@ use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use quorlock::AcquireOptions;
 use quorlock::blocking::Client;
-use quorlock_test_support::{CodeBlock, ServerKind, Servers, TempDir};
+use quorlock::{AcquireOptions, PublishOptions};
+use quorlock_test_support::{CodeBlock, Server, ServerKind, Servers, TempDir};
 
-use crate::rig::{Running, run};
+use crate::rig::{Ran, Running, run};
 
 /// Returns the block that names this file as its test.
 fn documented_script() -> String {
@@ -20,17 +20,12 @@ fn documented_script() -> String {
         .code
 }
 
-#[test]
-#[ignore = "long: slow"]
-fn the_documented_procedure_keeps_a_held_lock() {
-    let servers = Servers::start(3, ServerKind::Valkey);
-    let client = Client::connect(servers.urls()).expect("valid");
-    let options = AcquireOptions::new().ttl(Duration::from_secs(5));
-    let guard = client.mutex("importer").acquire(options).expect("free");
-
-    // This `ssh` asks the test to restart the server, and returns when the test has done so.
+/// Runs the documented script on the first `count` servers, and calls `start` to start a server. Returns the script's
+/// result and the number of restarts.
+fn run_script(servers: &Servers, count: usize, start: fn(&Server)) -> (Ran, usize) {
+    // This `ssh` asks the test to run the command, and prints the test's reply.
     // It is a function, because executing a new file fails while another thread's child process has the file open.
-    let ssh = "ssh() { echo \"restart $1\"; read -r restarted; }";
+    let ssh = "exec 3>&1; trap 'echo exited' EXIT; ssh() { echo \"ssh $*\" >&3; read -r reply; echo \"$reply\"; }";
     let bin = TempDir::new().expect("a directory");
     symlink(env!("CARGO_BIN_EXE_quorlock"), bin.path().join("quorlock")).expect("linked");
     let path = format!(
@@ -38,29 +33,86 @@ fn the_documented_procedure_keeps_a_held_lock() {
         bin.path().display(),
         std::env::var("PATH").expect("set")
     );
+    let names: Vec<String> = (0..count).map(|index| index.to_string()).collect();
     let mut shell = Command::new("sh");
     shell
         .args(["-c", &format!("{ssh}\n{}", documented_script())])
         .env_clear()
         .env("PATH", path)
         .env("QUORLOCK_NODES", servers.urls().join(","))
-        // Two restarts already erase a quorum.
-        .env("SERVERS", "0 1")
+        .env("SERVERS", names.join(" "))
         .env("LONGEST_TTL", "5")
         .stdin(Stdio::piped());
-    let mut script = Running::spawn(shell);
-    for index in 0..2 {
-        while script.line() != format!("restart {index}") {}
-        servers[index].restart_empty();
-        writeln!(script.child.stdin.as_ref().expect("piped")).expect("written");
+    let script = Running::spawn(shell);
+    let mut restarts = 0;
+    loop {
+        let line = script.line();
+        let words: Vec<&str> = line.split(' ').collect();
+        let (server, command) = match &words[..] {
+            ["exited"] => return (script.end(), restarts),
+            ["ssh", name, command @ ..] => {
+                (&servers[name.parse::<usize>().expect("an index")], command)
+            }
+            _ => continue,
+        };
+        let reply = match command {
+            ["sudo", "systemctl", "start" | "restart", "valkey"] => {
+                start(server);
+                restarts += 1;
+                None
+            }
+            ["valkey-cli", "-e", command @ ..] => match server.try_command(command) {
+                Ok(reply) => reply.int().map(|number| number.to_string()),
+                Err(_) if command[0] == "SHUTDOWN" => None,
+                Err(error) => panic!("{line}: {error}"),
+            },
+            _ => panic!("unknown command: {line}"),
+        };
+        let mut input = script.child.stdin.as_ref().expect("piped");
+        writeln!(input, "{}", reply.unwrap_or_default()).expect("written");
     }
-    drop(script.child.stdin.take());
-    let ended = script.end();
-    assert_eq!(ended.code, Some(0), "{ended:?}");
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn the_documented_procedure_keeps_locks_tickets_and_records_without_persistence() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let client = Client::connect(servers.urls()).expect("valid");
+    let options = AcquireOptions::new().ttl(Duration::from_secs(5));
+    let guard = client.mutex("importer").acquire(options).expect("free");
+    let job = |name| client.once(name, Duration::from_secs(7 * 24 * 3600));
+    let publish = |name| {
+        let options = PublishOptions::new().ticket_ttl(Duration::from_secs(3600));
+        let published = job(name).publish(options, Ok::<_, quorlock::Error>);
+        published.expect("a majority")
+    };
+    let ticket = publish("queued").expect("a new job");
+    let paid = job("paid").begin(()).expect("free").expect("a new job");
+    paid.release().expect("held");
+
+    // Two restarts already erase a quorum.
+    let (ended, restarts) = run_script(&servers, 2, Server::start_again);
+    assert_eq!((ended.code, restarts), (Some(0), 2), "{ended:?}");
     assert!(guard.is_held(), "{:?}", guard.loss());
     for server in &servers {
         assert_eq!(server.command(&["EXISTS", "importer"]).int(), Some(1));
     }
+
+    // Only the restarted servers remain.
+    servers[2].kill();
+    let is_done = job("paid").is_done().expect("a majority");
+    let is_queued = publish("queued").is_none();
+    assert_eq!((is_done, is_queued), (true, true));
+    let worker = client.adopt(&ticket).expect("a valid ticket");
+    worker.release().expect("held");
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn the_documented_procedure_stops_at_a_server_that_lost_its_disk() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let (ended, restarts) = run_script(&servers, 2, Server::restart_empty);
+    assert_eq!((ended.code, restarts), (Some(1), 1), "{ended:?}");
 }
 
 #[test]
@@ -74,10 +126,7 @@ fn all_fails_while_any_node_is_down_or_guarded() {
     );
     assert_eq!(with_nodes(&["ticket", "a", "--ttl", "1h"]).code, Some(0));
     let down = servers[2].url();
-    for fault in [
-        quorlock_test_support::Server::kill,
-        quorlock_test_support::Server::restart_empty,
-    ] {
+    for fault in [Server::kill, Server::restart_empty] {
         fault(&servers[2]);
         assert_eq!(with_nodes(&["health", "--wait", "30s"]).code, Some(0));
         assert_eq!(with_nodes(&["health", "--all"]).code, Some(69));
