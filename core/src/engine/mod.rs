@@ -278,7 +278,8 @@ pub(crate) fn start_engine(
         contention: ContentionCache::default(),
         proposals: TokenProposer::default(),
         markers: marker_config(settings, addresses.len())
-            .or_else(|| sentinel_fallback(settings, addresses)),
+            .or_else(|| sentinel_fallback(settings, addresses))
+            .map(MarkerConfig::opening_at_first_lock),
         settings: settings.clone(),
         label,
         bugs: InjectedBugs::default(),

@@ -281,8 +281,10 @@ pub enum Command {
     Info,
     /// Reads the server properties that can change during a connection: role, replicas, memory and configuration.
     RefreshInfo,
-    /// Reads only the memory settings, which show whether the server may evict locks.
-    MemoryInfo,
+    /// Reads only the memory settings and the replicas, which show whether the server may evict locks or fail over.
+    SafetyInfo,
+    /// Counts the subscribers of the channel on which sentinels find each other.
+    CountSentinels,
     /// Reads the clock of one server.
     Time,
     /// Acquires, renews and releases a reserved key like a real lock, as a health check.
@@ -649,7 +651,8 @@ impl Command {
             | Command::Inspect { keys } => defaults(Some(keys)),
             Command::Info
             | Command::RefreshInfo
-            | Command::MemoryInfo
+            | Command::SafetyInfo
+            | Command::CountSentinels
             | Command::Time
             | Command::Trial { .. }
             | Command::Ping { .. }

@@ -268,7 +268,11 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             }
         }
         Command::Time => out.command(&["TIME"]),
-        Command::MemoryInfo => out.command(&["INFO", "memory"]),
+        Command::SafetyInfo => {
+            out.command(&["INFO", "memory"]);
+            out.command(&["INFO", "replication"]);
+        }
+        Command::CountSentinels => out.command(&["PUBSUB", "NUMSUB", "__sentinel__:hello"]),
         // With XX on a missing key, nothing is persisted or replicated. A server that rejects writes still rejects it.
         Command::Trial {
             key, writes: false, ..
@@ -533,6 +537,10 @@ fn marker_script(out: &mut Encoded, update: &MarkerUpdate) {
     out.number(update.ttl.as_millis());
     out.number(FORMAT);
     out.arg(update.promotion.as_deref().unwrap_or_default().as_bytes());
+    if !update.may_open || !update.new_nodes.is_empty() {
+        out.number(u64::from(!update.may_open));
+        out.arg(update.new_nodes.join(",").as_bytes());
+    }
 }
 
 fn begin_leave(out: &mut Encoded, keys: &Keys) {

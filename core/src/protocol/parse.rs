@@ -173,9 +173,20 @@ fn parse_main(
             .map(Reply::Time)
             .ok_or_else(unexpected_reply),
         (Command::Ping { .. }, _) => Ok(Reply::Ok),
-        (Command::Info | Command::MemoryInfo, RespValue::Bytes(bytes)) => {
+        (Command::Info | Command::SafetyInfo, RespValue::Bytes(mut bytes)) => {
+            if let Some(RespValue::Bytes(section)) = responses.next() {
+                bytes.push(b'\n');
+                bytes.extend(section);
+            }
             Ok(Reply::Info(Box::new(parse_info(&bytes))))
         }
+        (Command::CountSentinels, RespValue::List(list)) => match list[..] {
+            [_, RespValue::Int(count)] => Ok(Reply::Info(Box::new(ServerInfo {
+                sentinels: u64::try_from(count).ok(),
+                ..ServerInfo::default()
+            }))),
+            _ => Err(unexpected_reply()),
+        },
         _ => Err(unexpected_reply()),
     }
 }
@@ -424,6 +435,7 @@ fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
         RespValue::Bytes(run),
         RespValue::Int(runs_alternate),
         RespValue::Int(recorded_ttl),
+        provisional @ ..,
     ] = list
     else {
         return Err(unexpected_reply());
@@ -439,6 +451,7 @@ fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
         opened_with: MarkerUpdate::split_ids(&text(opened_with)?),
         run: Some(text(run)?).filter(|run| run != "-"),
         runs_alternate: *runs_alternate == 1,
+        is_provisional: !provisional.is_empty(),
     })))
 }
 
@@ -492,6 +505,7 @@ pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
         memory_percent: memory_used
             .and_then(|used| used.saturating_mul(100).checked_div(memory_max?)),
         replicas: number("connected_slaves"),
+        sentinels: None,
         cluster_node_timeout: None,
     }
 }

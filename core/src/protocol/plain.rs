@@ -80,7 +80,8 @@ pub(super) fn works_without_scripts(command: &Command, caps: &Capabilities) -> b
         Command::Inspect { keys } => !keys.is_semaphore(),
         Command::Info
         | Command::RefreshInfo
-        | Command::MemoryInfo
+        | Command::SafetyInfo
+        | Command::CountSentinels
         | Command::Time
         | Command::Trial { .. }
         | Command::Scan(_)

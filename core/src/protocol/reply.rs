@@ -327,6 +327,8 @@ pub struct ServerInfo {
     pub memory_percent: Option<u64>,
     /// The number of connected replicas.
     pub replicas: Option<u64>,
+    /// The number of sentinels that monitor the server.
+    pub sentinels: Option<u64>,
     /// A cluster's `cluster-node-timeout`.
     pub cluster_node_timeout: Option<std::time::Duration>,
 }

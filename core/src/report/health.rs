@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::config::NodeAddress;
@@ -19,8 +20,8 @@ use crate::protocol::{Command, Reply, Request, ServerInfo};
 use crate::quorum::{NodeSet, Round, find_other_addresses, read_clocks, servers};
 use crate::report::schema::report;
 use crate::report::warnings::{
-    Warning, clock_warning, failover_warning, handshake_warnings, hostname_warning, memory_warning,
-    prefix_warning, sentinel_warnings,
+    Warning, bypassed_sentinel_warning, clock_warning, failover_warning, handshake_warnings,
+    hostname_warning, memory_warning, prefix_warning, sentinel_warnings,
 };
 use crate::runtime::locked;
 use crate::types::{Fencing, trial_key};
@@ -137,6 +138,8 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
         findings = check_connected().await;
     }
     let (other_addresses, wrong_clocks) = findings;
+    let check_sentinels = |(index, info)| bypassed_sentinel_warning(nodes, index, info);
+    let bypassed_sentinels = join_all(infos.iter().enumerate().map(check_sentinels)).await;
     let statuses: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
     let results = infos.iter().zip(outcomes).zip(&statuses);
     let mut reports: Vec<NodeHealth> = results
@@ -191,6 +194,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Hea
         warnings.push(Warning::AddressMismatch(reports[index].node.clone(), other));
     }
     warnings.extend(wrong_clocks);
+    warnings.extend(bypassed_sentinels.into_iter().flatten());
     warnings.extend(prefix_warning(settings));
     if reports.len() < 3 {
         warnings.push(Warning::NoSpare(reports.len()));

@@ -19,7 +19,9 @@ use crate::node::{ConnectionState, Degradation, Node, VoteStatus};
 use crate::protocol::{Command, Reply, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::events::{EventEmitter, EventKind};
-use crate::report::warnings::{Warning, can_evict, handshake_warnings, sentinel_warnings};
+use crate::report::warnings::{
+    Warning, bypassed_sentinel_warning, can_evict, handshake_warnings, sentinel_warnings,
+};
 
 /// A node that reconnects within this time is not reported as lost.
 const RECONNECT_GRACE: Duration = Duration::from_millis(500);
@@ -33,8 +35,8 @@ const FLAP_WINDOW: Duration = Duration::from_secs(60);
 /// How long a node must stay healthy after its first flap.
 const RECOVERY_DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// How long to wait after connecting before the eviction policy is read, so that the first locks are not delayed.
-const EVICTION_CHECK_DELAY: Duration = Duration::from_millis(200);
+/// How long to wait after connecting before the server's settings are read, so that the first locks are not delayed.
+const SETTINGS_CHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// Emits an event whenever a node becomes unavailable, becomes slow, or recovers. Returns when the client closes.
 ///
@@ -296,7 +298,7 @@ impl Debouncer {
 
 /// Waits until the node at `index` is connected, and emits each of its warnings once.
 ///
-/// Returns when the node's eviction policy has been checked, or when the client closes.
+/// Returns when the server's settings have been checked, or when the client closes.
 pub(crate) async fn warn_on_first_connect(
     nodes: Arc<NodeSet>,
     events: Arc<EventEmitter>,
@@ -327,10 +329,13 @@ pub(crate) async fn warn_on_first_connect(
                         events.warned(address, &Warning::ActiveReplicas(address.to_owned()));
                     }
                 }
-                sleep(EVICTION_CHECK_DELAY).await;
-                if let Some(info) = read_memory_info(&nodes, index).await {
+                sleep(SETTINGS_CHECK_DELAY).await;
+                if let Some(info) = read_safety_info(&nodes, index).await {
                     if let Some(policy) = info.eviction.clone().filter(|_| can_evict(&info)) {
                         events.warned(address, &Warning::Evicts(address.to_owned(), policy));
+                    }
+                    if let Some(warning) = bypassed_sentinel_warning(&nodes, index, &info).await {
+                        events.warned(address, &warning);
                     }
                     return;
                 }
@@ -344,10 +349,10 @@ pub(crate) async fn warn_on_first_connect(
     }
 }
 
-/// Reads a server's memory limit and eviction policy. Returns `None` if the request should be retried later.
-async fn read_memory_info(nodes: &NodeSet, index: usize) -> Option<ServerInfo> {
+/// Reads a server's memory settings and replicas. Returns `None` if the request should be retried later.
+async fn read_safety_info(nodes: &NodeSet, index: usize) -> Option<ServerInfo> {
     let mut round = Round::new(nodes, nodes.env.settings.connect_timeout);
-    round.send(index, &Command::MemoryInfo.into());
+    round.send(index, &Command::SafetyInfo.into());
     match round.next().await?.result {
         Ok(Reply::Info(info)) => Some(*info),
         // The server denies the command, so a retry would not help.

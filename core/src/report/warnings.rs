@@ -10,9 +10,10 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::config::{NodeAddress, Settings};
-use crate::error::{Fault, words};
+use crate::error::{Fault, FaultClass, words};
 use crate::node::{ALTERNATING_SERVERS, Node, ServerTime, VoteStatus};
-use crate::protocol::{CLOCK_TOLERANCE_MICROS, Capabilities, ServerInfo};
+use crate::protocol::{CLOCK_TOLERANCE_MICROS, Capabilities, Command, Reply, ServerInfo};
+use crate::quorum::{NodeSet, Round};
 use crate::report::schema::{Kind, report};
 use crate::types::{Fencing, wake_channel};
 
@@ -95,6 +96,9 @@ pub enum Warning {
     /// The server's clock differs from this client's by more than a second. The second value is the difference in
     /// milliseconds, which is positive if the server's clock is ahead.
     WrongClock(String, i64),
+    /// The node has replicas and is managed by Sentinel, but its URL is not a Sentinel URL. A planned failover can give
+    /// a lock two holders, even with the restart guard. The flag is false if the ACL denies the check for sentinels.
+    SentinelBypassed(String, bool),
 }
 
 report! {
@@ -140,6 +144,7 @@ impl Warning {
         Warning::SlowFailover(..) => "slow_failover",
         Warning::AddressMismatch(..) => "address_mismatch",
         Warning::WrongClock(..) => "wrong_clock",
+        Warning::SentinelBypassed(..) => "sentinel_bypassed",
     }
 
     fn message(&self) -> String {
@@ -155,6 +160,7 @@ impl Warning {
             Warning::Evicts(..) | Warning::LowMemory(..) | Warning::PrefixWhitespace => 4,
             Warning::Unguarded(_)
             | Warning::RunUnknown(_)
+            | Warning::SentinelBypassed(..)
             | Warning::SentinelDown(..)
             | Warning::SentinelUnwatched(..) => 5,
             Warning::NoPersistence(_) => 6,
@@ -315,6 +321,18 @@ impl fmt::Display for Warning {
                 "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
                  holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
             ),
+            Warning::SentinelBypassed(node, true) => write!(
+                f,
+                "{node} is managed by Sentinel, but this client does not connect through the sentinels. In a planned \
+                 failover, open connections stay on the old primary, so a lock can get two holders, even with \
+                 restart_guard on. Use a URL such as redis+sentinel://host:26379/name"
+            ),
+            Warning::SentinelBypassed(node, false) => write!(
+                f,
+                "{node} has replicas, and its ACL denies the check for sentinels. If Sentinel manages it, use a URL \
+                 such as redis+sentinel://host:26379/name, or a planned failover can give a lock two holders. \
+                 Otherwise, add +pubsub|numsub to the user's ACL rules to clear this warning"
+            ),
             Warning::SentinelDown(node, sentinels) => write!(
                 f,
                 "{node} has sentinels that are down: {sentinels}. Without a majority of the sentinels, automatic \
@@ -404,6 +422,35 @@ pub(super) fn sentinel_warnings(node: &dyn Node) -> impl Iterator<Item = Warning
     let down = joined(problems.down).map(|list| Warning::SentinelDown(name(), list));
     let unwatched = joined(problems.unwatched).map(|list| Warning::SentinelUnwatched(name(), list));
     down.into_iter().chain(unwatched)
+}
+
+/// Returns a warning if Sentinel can replace the node at `index` without this client noticing. Sends a command only to
+/// a single server that has replicas.
+///
+/// In a planned failover, the old primary accepts writes for about ten more seconds. Only the sentinels announce the
+/// failover, and a new connection to the same address may reach either primary.
+pub(super) async fn bypassed_sentinel_warning(
+    nodes: &NodeSet,
+    index: usize,
+    info: &ServerInfo,
+) -> Option<Warning> {
+    let (node, address) = (&nodes.all[index], &nodes.addresses[index]);
+    // If every replica must confirm a vote, the old primary cannot vote once a replica has been promoted.
+    let is_confirmed = info.replicas? <= u64::from(address.min_replicas);
+    if is_confirmed || address.is_group() || node.capabilities()?.sharded {
+        return None;
+    }
+    let mut round = Round::new(nodes, nodes.env.settings.connect_timeout);
+    round.send(index, &Command::CountSentinels.into());
+    let is_certain = match round.next().await?.result {
+        Ok(Reply::Info(info)) if info.sentinels > Some(0) => true,
+        Err(fault) if fault.class == FaultClass::Permission => false,
+        _ => return None,
+    };
+    Some(Warning::SentinelBypassed(
+        node.address().to_owned(),
+        is_certain,
+    ))
 }
 
 /// Returns the warnings that follow from a connection's handshake, such as missing ACL permissions. Does no I/O.

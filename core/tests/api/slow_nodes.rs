@@ -145,6 +145,7 @@ impl Node for FaultyNode {
             opened_with: Vec::new(),
             run: None,
             runs_alternate: false,
+            is_provisional: false,
         })))
     }
 

@@ -100,6 +100,7 @@ fn example_warnings() -> Vec<Warning> {
         Warning::PrefixWhitespace,
         Warning::UnreadableCa("rediss://127.0.0.1:7001".to_owned(), String::new()),
         Warning::SentinelAcl(node()),
+        Warning::SentinelBypassed(node(), true),
         Warning::SentinelDown(node(), String::new()),
         Warning::SentinelUnwatched(node(), String::new()),
     ]

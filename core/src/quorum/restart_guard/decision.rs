@@ -170,6 +170,7 @@ mod tests {
             opened_with: with.iter().map(|id| (*id).to_owned()).collect(),
             run: None,
             runs_alternate: false,
+            is_provisional: false,
         }))
     }
 

@@ -267,7 +267,8 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::Scan(_)
         | Command::Info
         | Command::RefreshInfo
-        | Command::MemoryInfo
+        | Command::SafetyInfo
+        | Command::CountSentinels
         | Command::Time
         | Command::Trial { .. }
         | Command::Ping { .. }

@@ -289,12 +289,16 @@ fn servers_that_need_a_newer_client_are_refused_at_once_and_left_as_they_are() {
     }
 }
 
-/// Returns how many times the server was asked for its identity. Excludes the one `INFO memory` that each client sends
+/// Returns how many times the server was asked for its identity. Excludes the sections that each client reads once,
 /// 200 ms after it connects.
 fn asked(monitor: &Monitor) -> u64 {
     let commands = monitor.commands();
     let infos = commands.iter().filter(|command| command.name() == "INFO");
-    let identity = infos.filter(|info| info.args.get(1).is_none_or(|part| part != "memory"));
+    let identity = infos.filter(|info| {
+        info.args
+            .get(1)
+            .is_none_or(|part| part != "memory" && part != "replication")
+    });
     identity.count() as u64
 }
 

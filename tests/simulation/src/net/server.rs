@@ -215,6 +215,8 @@ impl Server {
             compares_run: true,
             is_durable: None,
             promotion: None,
+            may_open: true,
+            new_nodes: Vec::new(),
         };
         let told = run_on(
             &mut look,

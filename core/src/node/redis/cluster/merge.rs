@@ -286,6 +286,7 @@ pub(super) fn combine_markers(markers: &[Arc<Marker>]) -> Option<Marker> {
             false => None,
         },
         runs_alternate: markers.iter().any(|marker| marker.runs_alternate),
+        is_provisional: markers.iter().any(|marker| marker.is_provisional),
     })
 }
 
@@ -369,6 +370,7 @@ mod tests {
                 opened_with: Vec::new(),
                 run: None,
                 runs_alternate: false,
+                is_provisional: false,
             })
         };
         states.iter().enumerate().map(marker).collect()

@@ -187,7 +187,7 @@ impl Node for ClusterNode {
             Command::ReadMany(keys) => self.read_many(submission, keys),
             Command::Info
             | Command::RefreshInfo
-            | Command::MemoryInfo
+            | Command::SafetyInfo
             | Command::Trial { .. }
             | Command::Marker(_) => self.broadcast(submission),
             Command::Extend { leases, .. } => {

@@ -1,0 +1,70 @@
+//! The warning about a server that Sentinel manages, but that the client reaches without its sentinels.
+
+use std::sync::mpsc::channel;
+
+use quorlock::{Event, EventKind};
+use quorlock_test_support::{CodeBlock, Server, ServerKind, ServerOptions, Servers, eventually};
+
+use crate::rig::{LONG, run};
+
+fn reports(server: &Server, command: &[&str], part: &str) -> bool {
+    let text = server.command(command).text();
+    text.is_some_and(|text| text.contains(part))
+}
+
+/// Returns the line in which `quorlock health` advises a Sentinel URL.
+fn advice(url: &str) -> Option<String> {
+    let ran = run(&["health", "--nodes", url, "--key-prefix", "app:"]);
+    assert!(ran.out.contains("master"), "{ran:?}");
+    let mut lines = ran.out.lines();
+    let line = lines.find(|line| line.contains("such as redis+sentinel://"));
+    line.map(str::to_owned)
+}
+
+/// Creates the user `app` with the documented rule, and returns its URL.
+fn documented_user(server: &Server) -> String {
+    let blocks = CodeBlock::of_page("docs/operations/acl.md");
+    let rule: Vec<&str> = blocks[0].code.split_whitespace().collect();
+    server.expect_ok(&rule);
+    server.url().replace("://", "://app:PASSWORD@")
+}
+
+#[test]
+fn a_sentinel_url_is_advised_only_if_sentinel_may_replace_the_server() {
+    let options = ServerOptions::new(ServerKind::Valkey).config("repl-diskless-sync-delay 0");
+    let primary = options.start().expect("starts");
+    let url = documented_user(&primary);
+    let deny_check = || primary.expect_ok(&["ACL", "SETUSER", "app", "-pubsub"]);
+    deny_check();
+    assert_eq!(advice(&url), None, "no replicas");
+
+    let _replica = options.replica_of(&primary).start().expect("starts");
+    eventually(LONG, "a replica", || {
+        reports(&primary, &["INFO", "replication"], "state=online")
+    });
+    let uncertain = advice(&url).expect("a warning");
+    assert!(uncertain.contains("+pubsub|numsub"), "{uncertain}");
+    documented_user(&primary);
+    assert_eq!(advice(&url), None, "replicas, as in a managed service");
+
+    let options = ServerOptions::new(ServerKind::Valkey).sentinel("main", &primary, 1);
+    let sentinels = Servers::start(1, options);
+    eventually(LONG, "the sentinel has subscribed", || {
+        reports(&primary, &["CLIENT", "LIST"], "cmd=subscribe")
+    });
+    let certain = advice(&url).expect("a warning");
+    assert!(certain.contains("is managed by Sentinel"), "{certain}");
+    assert_eq!(advice(&format!("{}?min_replicas=1", primary.url())), None);
+    let sentinel_url = format!("redis+sentinel://{}/main", sentinels[0].addr());
+    assert_eq!(advice(&sentinel_url), None);
+
+    let (sender, warnings) = channel();
+    let builder = quorlock::Client::builder().key_prefix("app:");
+    let builder = builder.on_event(move |event: &Event| {
+        if event.kind == EventKind::Warned && event.detail == "sentinel_bypassed" {
+            let _ = sender.send(());
+        }
+    });
+    let _client = builder.connect([url]).expect("valid");
+    warnings.recv_timeout(LONG).expect("an event");
+}
