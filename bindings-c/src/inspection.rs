@@ -6,7 +6,7 @@
 use std::ffi::c_char;
 use std::sync::Arc;
 
-use engine::Inspection;
+use engine::report_schema::JobInspection;
 
 use crate::boundary::boundary;
 use crate::call_error::CallError;
@@ -40,14 +40,15 @@ struct StoredInspection {
 
 /// Stores an inspection and returns a new handle for it.
 pub(crate) fn inspection_handle(
-    inspection: Inspection,
+    report: JobInspection,
 ) -> Result<*mut InspectionHandle, Box<CallError>> {
+    let inspection = &report.lock;
     let sharers = inspection
         .nodes
         .iter()
         .map(|node| OwnedReport::list(&node.sharers));
     INSPECTIONS.insert(StoredInspection {
-        info: OwnedReport::new(&inspection),
+        info: OwnedReport::new(&report),
         nodes: OwnedReport::list(&inspection.nodes),
         slots: OwnedReport::list(&inspection.slots),
         sharers: sharers.collect(),
@@ -82,14 +83,14 @@ pub unsafe extern "C" fn quorlock_client_inspect(
         // SAFETY: the caller passes NULL or a NUL-terminated string.
         let name = unsafe { read_str("name", name) };
         let (client, name) = (client_of(client)?.client.clone(), name?);
-        let inspection = wait(|| client.start_inspect(name))?;
+        let inspection = wait(|| client.start_inspect_with_job(name, None))?;
         out.set(inspection_handle(inspection)?);
         Ok(())
     })
 }
 
-/// Reads the summary of an inspection, including the holder and the state of the lock. The strings
-/// are valid until the inspection is freed.
+/// Reads the summary of an inspection, including the holder, the state of the lock and its job. The
+/// strings are valid until the inspection is freed.
 ///
 /// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]

@@ -10,7 +10,7 @@ use crate::report_fields::{FieldReader, ReportStruct};
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 27;
+pub(crate) const ABI_VERSION: u32 = 35;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -76,6 +76,16 @@ pub struct CStats {
     /// The number of run-once jobs that this client published again because their ticket had expired in the
     /// queue. It rises if workers are behind or stopped, or if the queue loses jobs.
     pub tickets_expired: u64,
+    /// The number of adopt calls whose ticket had expired in the queue, including calls that acquired the
+    /// lock again.
+    pub tickets_late: u64,
+    /// The number of new jobs that publishing has sent to a broker. Retries are not counted.
+    pub jobs_published: u64,
+    /// The number of jobs that publishing skipped because their lock was held, usually by a queued or
+    /// running job.
+    pub jobs_skipped_queued: u64,
+    /// The number of run-once jobs that publishing skipped because they were done.
+    pub jobs_skipped_done: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -113,6 +123,10 @@ impl ReportStruct for CStats {
             firings_skipped: fields.integer("firings_skipped"),
             firings_overdue: fields.integer("firings_overdue"),
             tickets_expired: fields.integer("tickets_expired"),
+            tickets_late: fields.integer("tickets_late"),
+            jobs_published: fields.integer("jobs_published"),
+            jobs_skipped_queued: fields.integer("jobs_skipped_queued"),
+            jobs_skipped_done: fields.integer("jobs_skipped_done"),
         }
     }
 }
@@ -325,7 +339,8 @@ pub struct CWarning {
     /// `no_channels`, `unguarded`, `run_unknown`, `active_replicas`, `no_persistence`, `weak_vote`,
     /// `few_replicas`, `unreachable`, `refuses_writes`, `too_slow`, `even_nodes`, `no_spare`,
     /// `unreadable_ca`, `sentinel_acl`, `hostname_unchecked`, `prefix_whitespace`, `sentinel_down`,
-    /// `sentinel_unwatched`, `low_memory`, `slow_failover`, `address_mismatch`, `wrong_clock`.
+    /// `sentinel_unwatched`, `low_memory`, `slow_failover`, `address_mismatch`, `wrong_clock`,
+    /// `sentinel_bypassed`.
     pub name: *const c_char,
     /// A description of the problem and its fix, for people to read. The wording can change between
     /// versions.
@@ -379,6 +394,23 @@ pub struct CInspectionInfo {
     ///
     /// Possible values: `free`, `held`, `unknown`.
     pub state: *const c_char,
+    /// The state of the job that uses the mutex. NULL if the nodes show no job. A job that an older version
+    /// of Quorlock is running looks like an ordinary lock.
+    ///
+    /// - `sending`: a publisher holds the lock, and has not confirmed that the broker has the job.
+    /// - `queued`: a ticket has the lock, and no worker has adopted it.
+    /// - `running`: a worker or the caller of a run-once job holds the lock.
+    /// - `done`: the run-once job has completed, and is skipped.
+    /// - `unknown`: too few nodes responded to show whether there is a job.
+    ///
+    /// Possible values: `sending`, `queued`, `running`, `done`, `unknown`.
+    pub job_state: *const c_char,
+    /// The time since the job entered its state, in microseconds. `QUORLOCK_UNSET` if the nodes do not
+    /// store that time, for example because an older version of Quorlock completed the job.
+    pub job_age_us: u64,
+    /// The time until the job's lease, ticket or completion record expires, in microseconds. A running job
+    /// renews its lease. `QUORLOCK_UNSET` if that time is unknown.
+    pub job_remaining_us: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -387,7 +419,7 @@ unsafe impl Versioned for CInspectionInfo {
 }
 
 impl ReportStruct for CInspectionInfo {
-    type Source = engine::Inspection;
+    type Source = engine::report_schema::JobInspection;
 
     fn read(fields: &mut FieldReader) -> Self {
         Self {
@@ -398,6 +430,9 @@ impl ReportStruct for CInspectionInfo {
             node_count: fields.count("nodes"),
             slot_count: fields.count("slots"),
             state: fields.text("state"),
+            job_state: fields.text("job_state"),
+            job_age_us: fields.micros("job_age"),
+            job_remaining_us: fields.micros("job_remaining"),
         }
     }
 }

@@ -96,7 +96,9 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect(
     boundary(out, |out| {
         // SAFETY: the caller passes NULL or a NUL-terminated string.
         let semaphore = unsafe { semaphore(&client_of(client)?.client, name, limit) }?;
-        out.set(inspection_handle(wait(|| semaphore.start_inspect())?)?);
+        out.set(inspection_handle(
+            wait(|| semaphore.start_inspect())?.into(),
+        )?);
         Ok(())
     })
 }

@@ -3,9 +3,10 @@
 //! They are queued as Rust values on the engine's thread. `answer_conversion.rs` converts them on the JavaScript
 //! thread, because only that thread may create JavaScript values.
 
+use quorlock::report_schema::JobInspection;
 use quorlock::{
-    BreakReport, Error, Event, Firing, Guard, Health, Inspection, Listing, Loss, Progress,
-    Released, ScheduleRun, Ticket,
+    BreakReport, Error, Event, Firing, Guard, Health, Listing, Loss, Progress, Released,
+    ScheduleRun, Ticket,
 };
 
 use crate::credentials::NativeAsked;
@@ -18,7 +19,7 @@ pub(crate) enum Answer {
     Guard(Guard),
     Released(Released),
     Ticket(Ticket),
-    Inspection(Inspection),
+    Inspection(JobInspection),
     Health(Health),
     Listing(Listing),
     Broken(BreakReport),

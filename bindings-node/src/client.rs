@@ -273,6 +273,17 @@ impl NativeClient {
     }
 
     #[napi]
+    pub fn forget(&self, env: Env, id: i64, name: String, retention_ms: f64) {
+        let retention = span_from_ms("once.retention_ms", retention_ms);
+        let pending = retention.map(|retention| {
+            self.client
+                .once(name, retention)
+                .start_forget(AcquireOptions::new())
+        });
+        self.link.begin_checked(&env, id, pending, Answer::Yes);
+    }
+
+    #[napi]
     pub fn schedule(
         &self,
         name: String,
@@ -320,10 +331,8 @@ impl NativeClient {
     #[napi]
     pub fn inspect(&self, env: Env, id: i64, name: String, permits: Option<f64>) {
         let permits = permits.map(|permits| count("permits", permits));
-        let pending = permits.transpose().map(|permits| match permits {
-            Some(permits) => self.client.semaphore(name, permits).start_inspect(),
-            None => self.client.start_inspect(&name),
-        });
+        let start = |permits| self.client.start_inspect_with_job(&name, permits);
+        let pending = permits.transpose().map(start);
         self.link
             .begin_checked(&env, id, pending, Answer::Inspection);
     }

@@ -172,10 +172,28 @@ for (const [name, create] of Object.entries(LIBRARIES)) {
     }
   })
 
+  test(`${name}: published and skipped jobs are counted`, async (t) => {
+    const library = create()
+    const client = clientOf(t)
+    library.instrument(client)
+    await client.once('done', 60_000).run(() => undefined)
+    for (const job of ['queued', 'queued', 'queued', 'done', 'done', 'done']) {
+      await client.once(job, 60_000).publish(() => true)
+    }
+    await expectValues(library, {
+      jobs_published_total: 1,
+      jobs_skipped_queued_total: 2,
+      jobs_skipped_done_total: 3,
+      tickets_late_total: 0,
+    })
+  })
+
   test(`${name}: a client of an older package copy counts no firings`, async (t) => {
     const library = create()
     const client = clientOf(t)
-    const fields = Object.entries(client.stats()).filter(([key]) => !/^(firings|tickets)/.test(key))
+    const fields = Object.entries(client.stats()).filter(
+      ([key]) => !/^(firings|jobs|tickets)/.test(key),
+    )
     t.mock.method(client, 'stats', () => Object.fromEntries(fields))
     library.instrument(client)
     assert.equal(await valueOf(library, 'firings_failed_total'), 0)

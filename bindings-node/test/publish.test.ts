@@ -115,3 +115,21 @@ test('expired run-once tickets grow up to ticketTtlMaxMs, and warn once', async 
   assert.equal(warnings().length, 1)
   assert.match(warnings()[0] ?? '', /"a".*workers are behind/)
 })
+
+test('inspect shows the state of a job', async (t) => {
+  const client = open(t)
+  const state = async (): Promise<string | null> => (await client.inspect('a')).jobState
+  assert.equal(await client.mutex('a').using(state), null)
+  const ticket = await client.once('a', 3_600_000).publish(async (offered) => {
+    assert.equal(await state(), 'sending')
+    return offered
+  })
+  assert.ok(ticket)
+  assert.equal(await state(), 'queued')
+  const guard = await client.adopt(ticket)
+  assert.equal(await state(), 'running')
+  await guard.complete()
+  const { jobState, jobAgeMs, jobRemainingMs } = await client.inspect('a')
+  assert.equal(jobState, 'done')
+  assert.ok(Math.abs((jobAgeMs ?? NaN) + (jobRemainingMs ?? NaN) - 3_600_000) < 1_000)
+})

@@ -70,10 +70,32 @@ const NODE_COUNTERS = {
 } as const
 
 type Counter = keyof typeof LOCK_COUNTERS | keyof typeof NODE_COUNTERS
-/** The counters of `Stats` that have no events. */
-const STATS_COUNTERS = ['firingsFailed', 'firingsSkipped', 'ticketsExpired'] as const
-type StatsCounts = Record<(typeof STATS_COUNTERS)[number], number>
-const NO_COUNTS: Readonly<StatsCounts> = { firingsFailed: 0, firingsSkipped: 0, ticketsExpired: 0 }
+/** The counters of `Stats` that have no events, each with its metric and help text. */
+const STATS_COUNTERS = [
+  ['firingsFailed', 'firings_failed', 'Runs of schedules that failed'],
+  ['firingsSkipped', 'firings_skipped', 'Firings that the overlap option skipped'],
+  [
+    'ticketsExpired',
+    'tickets_expired',
+    'Run-once jobs that were published again because their ticket had expired',
+  ],
+  ['ticketsLate', 'tickets_late', 'Adopt calls whose ticket had expired in the queue'],
+  ['jobsPublished', 'jobs_published', 'New jobs that were sent to a broker'],
+  [
+    'jobsSkippedQueued',
+    'jobs_skipped_queued',
+    'Jobs that were not published because they were queued or running',
+  ],
+  [
+    'jobsSkippedDone',
+    'jobs_skipped_done',
+    'Run-once jobs that were not published because they were done',
+  ],
+] as const
+type StatsCounts = Record<(typeof STATS_COUNTERS)[number][0], number>
+const NO_COUNTS = Object.fromEntries(
+  STATS_COUNTERS.map(([field]) => [field, 0]),
+) as Readonly<StatsCounts>
 type CounterTable = Record<string, readonly [help: string, label?: string, values?: string]>
 
 /** @internal Returns the engine's name for an error code, such as `Timeout` for `QUORLOCK_TIMEOUT`. */
@@ -145,21 +167,9 @@ export class Metrics {
     backend.gauge('quorlock_firings_overdue', 'Firings that cannot start', () =>
       this.#sum('firingsOverdue'),
     )
-    backend.observedCounter(
-      'quorlock_firings_failed_total',
-      'Runs of schedules that failed',
-      () => this.#countFromStats().firingsFailed,
-    )
-    backend.observedCounter(
-      'quorlock_firings_skipped_total',
-      'Firings that the overlap option skipped',
-      () => this.#countFromStats().firingsSkipped,
-    )
-    backend.observedCounter(
-      'quorlock_tickets_expired_total',
-      'Run-once jobs that were published again because their ticket had expired',
-      () => this.#countFromStats().ticketsExpired,
-    )
+    for (const [field, name, help] of STATS_COUNTERS) {
+      backend.observedCounter(`quorlock_${name}_total`, help, () => this.#countFromStats()[field])
+    }
     this.#startAtZero(NODE_COUNTERS, {})
   }
 
@@ -249,7 +259,9 @@ export class Metrics {
     for (const [client, counted] of this.#clients) {
       const stats = statsOf(client)
       if (stats === undefined) continue
-      for (const name of STATS_COUNTERS) this.#totals[name] += stats[name] - (counted?.[name] ?? 0)
+      for (const [name] of STATS_COUNTERS) {
+        this.#totals[name] += stats[name] - (counted?.[name] ?? 0)
+      }
       this.#clients.set(client, stats)
     }
     return this.#totals

@@ -154,6 +154,27 @@ export interface Inspection {
    * one permit is held.
    */
   readonly state: 'free' | 'held' | 'unknown'
+  /**
+   * The state of the job that uses the mutex. `null` if the nodes show no job. A job that an
+   * older version of Quorlock is running looks like an ordinary lock.
+   *
+   * - `sending`: a publisher holds the lock, and has not confirmed that the broker has the job.
+   * - `queued`: a ticket has the lock, and no worker has adopted it.
+   * - `running`: a worker or the caller of a run-once job holds the lock.
+   * - `done`: the run-once job has completed, and is skipped.
+   * - `unknown`: too few nodes responded to show whether there is a job.
+   */
+  readonly jobState: 'sending' | 'queued' | 'running' | 'done' | 'unknown' | null
+  /**
+   * The time since the job entered its state, in milliseconds. `null` if the nodes do not store
+   * that time, for example because an older version of Quorlock completed the job.
+   */
+  readonly jobAgeMs: number | null
+  /**
+   * The time until the job's lease, ticket or completion record expires, in milliseconds. A
+   * running job renews its lease. `null` if that time is unknown.
+   */
+  readonly jobRemainingMs: number | null
 }
 
 /** A semaphore permit that is held. Each permit is stored in a numbered slot. */
@@ -309,6 +330,7 @@ export interface HealthWarning {
     | 'slow_failover'
     | 'address_mismatch'
     | 'wrong_clock'
+    | 'sentinel_bypassed'
   /**
    * A description of the problem and its fix, for people to read. The wording can change
    * between versions.
@@ -390,6 +412,20 @@ export interface Stats {
    * jobs.
    */
   readonly ticketsExpired: number
+  /**
+   * The number of adopt calls whose ticket had expired in the queue, including calls that
+   * acquired the lock again.
+   */
+  readonly ticketsLate: number
+  /** The number of new jobs that publishing has sent to a broker. Retries are not counted. */
+  readonly jobsPublished: number
+  /**
+   * The number of jobs that publishing skipped because their lock was held, usually by a queued
+   * or running job.
+   */
+  readonly jobsSkippedQueued: number
+  /** The number of run-once jobs that publishing skipped because they were done. */
+  readonly jobsSkippedDone: number
   /** An alias of `renewalMarginMinMs`, with the same value. */
   readonly renewalMarginMsMin: number | null
 }

@@ -209,13 +209,10 @@ impl NativeClient {
         limit: Option<&Bound<'_, PyAny>>,
     ) -> Raising<NativeCall> {
         let name = text("name", name)?;
-        Ok(NativeCall::new(match limit {
-            None => self.client.start_inspect(&name),
-            Some(limit) => {
-                let limit = count("permits", limit)?;
-                self.client.semaphore(name, limit).start_inspect()
-            }
-        }))
+        let limit = limit.map(|limit| count("permits", limit)).transpose()?;
+        Ok(NativeCall::new(
+            self.client.start_inspect_with_job(&name, limit),
+        ))
     }
 
     fn is_locked(&self, name: &Bound<'_, PyAny>) -> Raising<NativeCall> {

@@ -179,6 +179,15 @@ def test_expired_tickets_are_counted(backend: Backend, memory: list[str]) -> Non
             assert backend.value("tickets_expired_total") == count
 
 
+def test_published_and_skipped_jobs_are_counted(backend: Backend, client: Client) -> None:
+    backend.instrument(client)
+    client.once("done", 60).publish(lambda ticket: client.adopt(ticket).complete())
+    for name in ("queued", "queued", "done", "done", "done"):
+        client.once(name, 60).publish(str)
+    names = ("jobs_published", "jobs_skipped_queued", "jobs_skipped_done", "tickets_late")
+    assert [backend.value(f"{name}_total") for name in names] == [2, 1, 3, 0]
+
+
 def test_a_scrape_waits_for_queued_events(
     backend: Backend, memory: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

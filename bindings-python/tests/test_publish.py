@@ -151,3 +151,23 @@ def test_asyncio_publishes_retries_and_releases_after_a_cancellation(
         assert (await lock.publish(sent_later) is None) == second.is_once
 
     asyncio.run(main())
+
+
+def test_inspect_shows_the_state_of_a_job(memory: list[str]) -> None:
+    with Client(memory) as client:
+
+        def state() -> str | None:
+            return client.inspect("a").job_state
+
+        with client.mutex("a"):
+            assert state() is None
+        result = client.once("a", 3600).publish(lambda ticket: (ticket, state()))
+        assert result is not None
+        ticket, while_sending = result
+        assert (while_sending, state()) == ("sending", "queued")
+        with client.adopt(ticket):
+            assert state() == "running"
+        done = client.inspect("a")
+        assert (done.state, done.job_state) == ("free", "done")
+        assert done.job_age is not None
+        assert done.job_remaining == pytest.approx(3600 - done.job_age, abs=1)

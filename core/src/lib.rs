@@ -76,8 +76,9 @@ pub use crate::locks::{
 };
 pub use crate::report::{
     BreakOutcome, BreakReport, Event, EventKind, FullInspection, Health, HeldSlot, HolderState,
-    Inspection, ListedHolder, ListedLock, ListedNode, Listing, LockKind, LockState, NodeHealth,
-    NodeView, RunOutcome, ScheduleRun, SharerView, Stats, UnfinishedFiring, Warning,
+    Inspection, JobState, JobView, ListedHolder, ListedLock, ListedNode, Listing, LockKind,
+    LockState, NodeHealth, NodeView, RunOutcome, ScheduleRun, SharerView, Stats, UnfinishedFiring,
+    Warning,
 };
 #[doc(hidden)]
 pub use crate::report::{Matches, QueuedTicket};
@@ -106,7 +107,9 @@ pub mod option_schema {
 /// generator. Not part of the stable API.
 #[doc(hidden)]
 pub mod report_schema {
-    pub use crate::report::{Alert, Field, Fields, Kind, LogLevel, Report, Schema, Value};
+    pub use crate::report::{
+        Alert, Field, Fields, JobInspection, Kind, LogLevel, Report, Schema, Value,
+    };
 }
 
 /// The interfaces through which a WebAssembly host provides connections and a runtime to this library.

@@ -64,7 +64,7 @@ end
 _RECORDS = """
 local records = {}
 for _, key in ipairs(redis.call('KEYS', ARGV[1])) do
-  if redis.pcall('GET', key) == 'spent' then table.insert(records, key) end
+  if key:sub(-5) == ':once' or redis.pcall('GET', key) == 'spent' then table.insert(records, key) end
 end
 return records
 """

@@ -7,7 +7,7 @@ An entry whose test passes is an error. Empty both lists after a release.
 
 _NO_CHECK = "The fence no longer has this check, which also rejected correct programs."
 _NO_BATCHES = "An uncaught `AlreadyDoneError` now always completes the job, and logs an error."
-_NEW_METRIC = "The exact list lacks the new metric of expired tickets."
+_NEW_METRIC = "The exact list lacks the new metrics of jobs and expired tickets."
 _PRIVATE = "The test calls or replaces a private function of the queue adapters, which has changed."
 
 PYTHON: dict[str, str] = {

@@ -4,7 +4,8 @@
 use std::ffi::{c_char, c_void};
 use std::sync::Arc;
 
-use engine::{ErrorKind, Inspection, span_from_ms};
+use engine::report_schema::JobInspection;
+use engine::{AcquireOptions, ErrorKind, span_from_ms};
 
 use super::completion::Output;
 use super::queue::CallResult;
@@ -115,7 +116,10 @@ pub unsafe extern "C" fn quorlock_client_inspect_async(
         let entry = client_of(client)?;
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let name = unsafe { read_str("name", name) }?;
-        call.start(|| entry.client.start_inspect(name), inspected)
+        call.start(
+            || entry.client.start_inspect_with_job(name, None),
+            inspected,
+        )
     })
 }
 
@@ -215,6 +219,25 @@ pub unsafe extern "C" fn quorlock_once_is_done_async(
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let once = unsafe { once(client, name, retention_ms) }?;
         call.start(|| once.start_is_done(), checked)
+    })
+}
+
+/// Starts `quorlock_once_forget` without blocking.
+/// The result is in the completion's `done` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_once_forget_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    retention_ms: u64,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let once = unsafe { once(client, name, retention_ms) }?;
+        call.start(|| once.start_forget(AcquireOptions::new()), checked)
     })
 }
 
@@ -346,14 +369,15 @@ pub extern "C" fn quorlock_election_resign_async(
     })
 }
 
-fn inspected(inspection: Inspection) -> CallResult {
+fn inspected(inspection: impl Into<JobInspection>) -> CallResult {
+    let inspection = inspection.into();
     Ok(Output::with(move |completion| {
         completion.inspection = inspection_handle(inspection)?;
         Ok(())
     }))
 }
 
-/// Wraps the answer of an `_is_done` call as its result.
+/// Wraps the answer of an `_is_done` or `_forget` call as its result.
 fn checked(done: bool) -> CallResult {
     Ok(Output::with(move |completion| {
         completion.done = done;

@@ -132,6 +132,26 @@ pub(super) fn families() -> Vec<Family> {
             "Run-once jobs that were published again because their ticket had expired.",
         ),
         Family::new(
+            "quorlock_tickets_late_total",
+            Kind::Counter,
+            "Adopt calls whose ticket had expired in the queue.",
+        ),
+        Family::new(
+            "quorlock_jobs_published_total",
+            Kind::Counter,
+            "New jobs that were sent to a broker.",
+        ),
+        Family::new(
+            "quorlock_jobs_skipped_queued_total",
+            Kind::Counter,
+            "Jobs that were not published because they were queued or running.",
+        ),
+        Family::new(
+            "quorlock_jobs_skipped_done_total",
+            Kind::Counter,
+            "Run-once jobs that were not published because they were done.",
+        ),
+        Family::new(
             "quorlock_left_behind_total",
             Kind::Counter,
             "Nodes that had not confirmed every release when a client closed.",

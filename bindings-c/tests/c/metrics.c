@@ -136,6 +136,7 @@ static void an_expired_ticket_is_counted_and_followed_by_a_longer_one(void) {
     OK(quorlock_client_stats(publisher, &stats));
     CHECK(ttl_ms == 1500 && stats.tickets_expired == 1);
     CHECK(reaches("quorlock_tickets_expired_total", 1));
+    CHECK(reaches("quorlock_jobs_published_total", 2));
     OK(quorlock_client_free(publisher));
 }
 

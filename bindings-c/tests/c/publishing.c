@@ -51,6 +51,17 @@ static void a_duplicate_is_not_an_error(void) {
     CHECK(published && jobs.calls == 1 && pthread_equal(jobs.thread, pthread_self()));
     OK(quorlock_mutex_publish(client, "c:publish:twice", 60000, NULL, send_job, &jobs, &published));
     CHECK(!published && jobs.calls == 1);
+
+    quorlock_inspection *inspection;
+    quorlock_inspection_info info = QUORLOCK_INSPECTION_INFO_INIT;
+    quorlock_stats stats = QUORLOCK_STATS_INIT;
+    OK(quorlock_client_inspect(client, "c:publish:twice", &inspection));
+    OK(quorlock_inspection_read(inspection, &info));
+    CHECK(info.job_state != NULL && strcmp(info.job_state, "queued") == 0);
+    CHECK(info.job_age_us <= 60000000 && info.job_remaining_us <= 60000000);
+    OK(quorlock_inspection_free(inspection));
+    OK(quorlock_client_stats(client, &stats));
+    CHECK(stats.jobs_published == 1 && stats.jobs_skipped_queued == 1 && stats.jobs_skipped_done == 0);
     CHECK(run_job(client, &jobs) == 60000);
     OK(quorlock_client_free(client));
 }

@@ -38,7 +38,11 @@ const SIZES: [(&str, usize); 23] = [
 
 /// The structs that grow when a field is added to a report, each with its last 8-byte member at the size in `SIZES`.
 /// `make api` appends the new member and raises `QUORLOCK_ABI_VERSION`.
-const GROWING: [(&str, &str); 2] = [("stats", "nodes_back"), ("event", "cause")];
+const GROWING: [(&str, &str); 3] = [
+    ("stats", "nodes_back"),
+    ("event", "cause"),
+    ("inspection_info", "state"),
+];
 
 /// What `name_out` lists: one word per symbol that others can link with.
 fn exported(library: &Path) -> BTreeSet<String> {

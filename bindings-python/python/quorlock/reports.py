@@ -205,6 +205,24 @@ class Inspection:
     name covers both its mutex and its read/write lock. For a semaphore, ``held`` means that at
     least one permit is held.
     """
+    job_state: Literal["sending", "queued", "running", "done", "unknown"] | None = None
+    """The state of the job that uses the mutex. ``None`` if the nodes show no job. A job that an
+    older version of Quorlock is running looks like an ordinary lock.
+
+    - ``sending``: a publisher holds the lock, and has not confirmed that the broker has the job.
+    - ``queued``: a ticket has the lock, and no worker has adopted it.
+    - ``running``: a worker or the caller of a run-once job holds the lock.
+    - ``done``: the run-once job has completed, and is skipped.
+    - ``unknown``: too few nodes responded to show whether there is a job.
+    """
+    job_age: float | None = None
+    """The time since the job entered its state, in seconds. ``None`` if the nodes do not store that
+    time, for example because an older version of Quorlock completed the job.
+    """
+    job_remaining: float | None = None
+    """The time until the job's lease, ticket or completion record expires, in seconds. A running job
+    renews its lease. ``None`` if that time is unknown.
+    """
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> Inspection:
@@ -215,6 +233,9 @@ class Inspection:
             nodes=tuple(map(NodeView._from_native, fields["nodes"])),
             slots=tuple(map(HeldSlot._from_native, fields["slots"])),
             state=fields["state"],
+            job_state=fields["job_state"],
+            job_age=fields["job_age"],
+            job_remaining=fields["job_remaining"],
         )
 
 
@@ -292,7 +313,8 @@ class HealthWarning:
     ``no_persistence``, ``weak_vote``, ``few_replicas``, ``unreachable``, ``refuses_writes``,
     ``too_slow``, ``even_nodes``, ``no_spare``, ``unreadable_ca``, ``sentinel_acl``,
     ``hostname_unchecked``, ``prefix_whitespace``, ``sentinel_down``, ``sentinel_unwatched``,
-    ``low_memory``, ``slow_failover``, ``address_mismatch``, ``wrong_clock``.
+    ``low_memory``, ``slow_failover``, ``address_mismatch``, ``wrong_clock``,
+    ``sentinel_bypassed``.
     """
     message: str
     """A description of the problem and its fix, for people to read. The wording can change between
@@ -403,6 +425,18 @@ class Stats:
     """The number of run-once jobs that this client published again because their ticket had expired
     in the queue. It rises if workers are behind or stopped, or if the queue loses jobs.
     """
+    tickets_late: int = 0
+    """The number of adopt calls whose ticket had expired in the queue, including calls that acquired
+    the lock again.
+    """
+    jobs_published: int = 0
+    """The number of new jobs that publishing has sent to a broker. Retries are not counted."""
+    jobs_skipped_queued: int = 0
+    """The number of jobs that publishing skipped because their lock was held, usually by a queued or
+    running job.
+    """
+    jobs_skipped_done: int = 0
+    """The number of run-once jobs that publishing skipped because they were done."""
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> Stats:
@@ -431,6 +465,10 @@ class Stats:
             firings_skipped=fields["firings_skipped"],
             firings_overdue=fields["firings_overdue"],
             tickets_expired=fields["tickets_expired"],
+            tickets_late=fields["tickets_late"],
+            jobs_published=fields["jobs_published"],
+            jobs_skipped_queued=fields["jobs_skipped_queued"],
+            jobs_skipped_done=fields["jobs_skipped_done"],
         )
 
 

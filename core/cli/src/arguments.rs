@@ -38,7 +38,7 @@ pub(crate) enum Command {
     Ls(Ls),
     /// Take a stuck lock from its holder, without creating a second holder
     Break(Break),
-    /// Show the holders and waiters of a lock on each node, and a schedule's runs
+    /// Show a lock's holders and waiters, its job's state, and a schedule's runs
     Inspect(Inspect),
     /// Discard an unfinished firing of a schedule, so that it never runs
     Discard(Discard),

@@ -5,8 +5,8 @@
 //! `watch`, and their field names are stable.
 
 use quorlock::{
-    Fault, FencingToken, FullInspection, HeldSlot, Inspection, NodeView, ScheduleRun, SharerView,
-    UnfinishedFiring,
+    Fault, FencingToken, FullInspection, HeldSlot, Inspection, JobState, NodeView, ScheduleRun,
+    SharerView, UnfinishedFiring,
 };
 use serde::Serialize;
 
@@ -161,6 +161,9 @@ pub(crate) struct InspectionJson<'a> {
     done_for_ms: Option<u64>,
     last_run: Option<RunJson<'a>>,
     unfinished: Vec<UnfinishedJson<'a>>,
+    job_state: Option<&'static str>,
+    job_age_ms: Option<u64>,
+    job_remaining_ms: Option<u64>,
 }
 
 /// An unfinished firing of the schedule.
@@ -249,6 +252,9 @@ impl<'a> From<&'a FullInspection> for InspectionJson<'a> {
         InspectionJson {
             unfinished: unfinished.collect(),
             state: state(all),
+            job_state: all.job.job_state.map(JobState::name),
+            job_age_ms: all.job.job_age.map(as_millis),
+            job_remaining_ms: all.job.job_remaining.map(as_millis),
             slots: slots.collect(),
             semaphore_waiters: waiters(&all.semaphore),
             done_for_ms: all.done_for.map(as_millis),

@@ -4,12 +4,18 @@
 //! of voting nodes confirms it. A node does not vote if it failed to respond or recently restarted without its data.
 //! Scripts search this text for phrases such as `held by` and `free`, so keep them.
 
-use quorlock::{FaultClass, FullInspection, Inspection, LockState, Mode, NodeView, SharerView};
+use std::time::{Duration, SystemTime};
+
+use quorlock::{
+    FaultClass, FullInspection, Inspection, JobState, LockState, Mode, NodeView, SharerView,
+};
 
 use crate::duration::format_short;
 
 /// The maximum number of owners in one list. The JSON output has all of them.
 const OWNERS_MAX: usize = 5;
+
+const UNKNOWN_TIME: &str = "an unknown time";
 
 /// Returns `other_type`, `held`, `unknown`, `done` or `free`: the first state that applies to any use of the name.
 pub(crate) fn state(all: &FullInspection) -> &'static str {
@@ -30,7 +36,8 @@ pub(crate) fn state(all: &FullInspection) -> &'static str {
 /// Describes every use of the name.
 pub(crate) fn summary(all: &FullInspection) -> String {
     let lock = &all.lock;
-    let uses = [mutex(all), rwlock(lock), semaphore(all), job(all)];
+    let mutex = open_job(all).or_else(|| mutex(all));
+    let uses = [done_job(all), mutex, rwlock(lock), semaphore(all)];
     let mut parts: Vec<String> = uses.into_iter().flatten().collect();
     if lock.state() == LockState::Unknown {
         parts.insert(0, unknown(lock));
@@ -51,7 +58,10 @@ pub(crate) fn summary(all: &FullInspection) -> String {
 /// Explains why the mutex could not be acquired. Locks of other kinds do not block it.
 pub(crate) fn contention_reason(all: &FullInspection) -> String {
     let lock = &all.lock;
-    match (mutex(all), job(all)) {
+    if let Some(job) = open_job(all) {
+        return format!("its job is {job}");
+    }
+    match (mutex(all), done_job(all)) {
         (Some(mutex), _) => format!("it is {mutex}"),
         _ if lock.state() == LockState::Unknown => format!("its state is {}", unknown(lock)),
         (None, Some(job)) => format!("it is now {job}"),
@@ -176,11 +186,55 @@ fn semaphore(all: &FullInspection) -> Option<String> {
     }
 }
 
-fn job(all: &FullInspection) -> Option<String> {
-    let left = format_short(all.done_for?);
+/// Describes a job that is being sent, queued or running, and its holder.
+fn open_job(all: &FullInspection) -> Option<String> {
+    let (state, limit, holder) = match all.job.job_state? {
+        JobState::Sending => ("being sent", "lease", "publisher"),
+        JobState::Queued => ("queued", "ticket", "a ticket from"),
+        JobState::Running => ("running", "lease", "worker"),
+        _ => return None,
+    };
+    let until = match all.job.job_remaining {
+        Some(left) => format!("{} ({} left)", time_after(left), format_short(left)),
+        None => UNKNOWN_TIME.to_owned(),
+    };
+    let (since, owner) = (since(all), all.lock.holder.as_ref()?);
     Some(format!(
-        "done: the run-once job completed and is skipped for another {left}"
+        "{state} since {since}, {limit} valid until {until}; held by {holder} {owner}"
     ))
+}
+
+fn done_job(all: &FullInspection) -> Option<String> {
+    let left = all.done_for?;
+    Some(format!(
+        "done: the run-once job completed at {}, and is skipped for another {}, until {}",
+        match all.job.job_state {
+            Some(JobState::Done) => since(all),
+            _ => UNKNOWN_TIME.to_owned(),
+        },
+        format_short(left),
+        time_after(left)
+    ))
+}
+
+/// Returns when the job entered its state, by this machine's clock.
+fn since(all: &FullInspection) -> String {
+    let known = all.job.job_age.and_then(|age| {
+        // The value of a completion mark can be any number, and the format has no times before 1970.
+        let unix_time = SystemTime::UNIX_EPOCH.elapsed().ok()?.checked_sub(age)?;
+        let time = humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + unix_time);
+        Some(format!("{time} ({} ago)", format_short(age)))
+    });
+    known.unwrap_or_else(|| UNKNOWN_TIME.to_owned())
+}
+
+/// Returns the time in UTC after `left`, which another program may have set to any value.
+fn time_after(left: Duration) -> String {
+    const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+    match left < CENTURY {
+        true => humantime::format_rfc3339_seconds(SystemTime::now() + left).to_string(),
+        false => UNKNOWN_TIME.to_owned(),
+    }
 }
 
 fn unknown(inspection: &Inspection) -> String {
@@ -227,5 +281,5 @@ fn left(inspection: &Inspection) -> String {
         .collect();
     left.sort_unstable_by(|a, b| b.cmp(a));
     let deciding = left.get(inspection.quorum - 1).or(left.last());
-    deciding.map_or_else(|| "an unknown time".to_owned(), |left| format_short(*left))
+    deciding.map_or_else(|| UNKNOWN_TIME.to_owned(), |left| format_short(*left))
 }

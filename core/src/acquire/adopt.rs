@@ -51,6 +51,7 @@ pub(crate) async fn adopt(
     mode: Relock,
 ) -> Result<Share> {
     let (nodes, relock) = (&engine.membership, mode == Relock::Always);
+    options.is_worker = mode != Relock::Never;
     let started = nodes.env.clock.now();
     let deadline = match relock {
         true => Instant::now() + options.wait,
@@ -61,7 +62,7 @@ pub(crate) async fn adopt(
     // Even a call that does not wait may take one node timeout, and a live publisher needs much less for its send.
     let takeover_deadline =
         deadline.max(Instant::now() + nodes.env.settings.node_timeout(options.ttl));
-    let (mut was_displaced, mut lost_races) = (false, 0);
+    let (mut was_displaced, mut was_late, mut lost_races) = (false, false, 0);
     let report_failure = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
         let error = error
             .with_operation("adopt")
@@ -71,7 +72,7 @@ pub(crate) async fn adopt(
         engine.events.failed(&keys, &error);
         error
     };
-    let mut token = nodes.env.fresh_token();
+    let mut token = nodes.env.token_for(&options);
     let mut attempts = 0;
     loop {
         // A retry without a majority cannot succeed, and would keep renewing the ticket's key on the other nodes.
@@ -89,7 +90,7 @@ pub(crate) async fn adopt(
         let round = || {
             let token = first_token
                 .take()
-                .unwrap_or_else(|| nodes.env.fresh_token());
+                .unwrap_or_else(|| nodes.env.token_for(&options));
             try_once(&list, &keys, &ticket, &options, token)
         };
         let result = retry_on_slow_nodes(&list, options.ttl, round, unanswered).await;
@@ -124,6 +125,16 @@ pub(crate) async fn adopt(
             mark_displaced(&list, &keys, &ticket);
         }
         let is_gone = failure.reason.is_lock_gone();
+        // A ticket with time left was released or displaced, so the length of the queue is not the cause.
+        let has_time_left = || {
+            ticket
+                .time_left(nodes.env.clock.wall_micros() / 1000)
+                .is_some()
+        };
+        if is_gone && options.is_worker && !was_late && !has_time_left() {
+            was_late = true;
+            engine.events.ticket_late();
+        }
         if is_gone && mode == Relock::IfDisplaced && !was_displaced {
             was_displaced = Box::pin(is_displaced(&list, &keys, &ticket)).await;
             // The caller does not expect a wait for the lock.
@@ -175,7 +186,7 @@ pub(crate) async fn adopt(
         sleep_until(retry_until.min(Instant::now() + backoff / 4 + nodes.env.jitter(backoff)))
             .await;
         if !nodes.env.bugs.has(InjectedBug::AdoptWithOneToken) {
-            token = nodes.env.fresh_token();
+            token = nodes.env.token_for(&options);
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) async fn take_over(
         };
         // The mark precedes the adoption on each connection.
         mark_displaced(&nodes, keys, &queued);
-        let token = nodes.env.fresh_token();
+        let token = nodes.env.token_for(&options);
         // A failure describes the queued ticket. Only the next adoption of `ticket` shows whether the job is done.
         let Ok(mut acquired) = adopt(&nodes, keys, &queued, &options, token).await else {
             return Ok(Takeover::Undecided);

@@ -217,6 +217,26 @@ impl Client {
         self.start_inspect_keys(name, Keys::new(&self.settings().key_prefix, name))
     }
 
+    /// Starts the inspection of the other languages, which includes the job. With `permits`, inspects the semaphore.
+    #[doc(hidden)]
+    pub fn start_inspect_with_job(
+        &self,
+        name: &str,
+        permits: Option<u32>,
+    ) -> Pending<crate::report::JobInspection> {
+        let prefix = &self.settings().key_prefix;
+        let keys = match permits {
+            Some(permits) => Keys::semaphore(prefix, name, permits, 1),
+            None => Keys::new(prefix, name),
+        };
+        self.start_call(("inspect", Some(name)), keys, |engine, keys| {
+            let nodes = engine.membership.current();
+            let inspecting =
+                async move { Ok(crate::report::inspect_with_job(&nodes, &keys).await) };
+            engine.calls.run(inspecting)
+        })
+    }
+
     /// Starts to check whether the mutex `name` is held. Fails with `QuorumUnavailable` if too few nodes agree.
     #[doc(hidden)]
     pub fn start_is_locked(&self, name: &str) -> Pending<bool> {
@@ -228,7 +248,7 @@ impl Client {
         })
     }
 
-    /// Inspects everything that can use `name`: the mutex, the read/write lock, the semaphore and the run-once job.
+    /// Inspects everything that can use `name`: the mutex, the read/write lock, the semaphore and the job.
     /// Writes nothing. This method reads all 1,000 permits that a semaphore can have, so it puts more load on the nodes
     /// than [`Client::inspect`].
     ///

@@ -294,6 +294,7 @@ impl AcquireOptions {
             once_retention_ms: None,
             firing_ms: None,
             is_publisher: false,
+            is_worker: false,
             is_takeover: false,
             reports_job_time: false,
             queue_score: None,
@@ -344,6 +345,8 @@ pub struct LeaseOptions {
     pub firing_ms: Option<u64>,
     /// Whether the lock is acquired in order to publish a job. The owner token shows that to other publishers.
     pub is_publisher: bool,
+    /// Whether the lock is adopted or acquired again in order to run a ticket's job. The owner token shows that.
+    pub is_worker: bool,
     /// Whether a worker took the lock from the ticket of another queued job.
     pub is_takeover: bool,
     /// Whether the release reports the holding time to the line of requeued jobs.

@@ -157,6 +157,8 @@ struct Offer {
     ticket: Ticket,
     /// The lock's expiry record, if the publisher has read it.
     expiries: Option<Expiries>,
+    /// True once the publisher has reported that the broker has the job.
+    is_sent: bool,
 }
 
 impl State {

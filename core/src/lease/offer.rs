@@ -114,6 +114,7 @@ impl Lease {
         state.offer = Some(Box::new(Offer {
             ticket: ticket.clone(),
             expiries,
+            is_sent: false,
         }));
         self.is_offered.store(true, Ordering::Release);
         let callbacks = std::mem::take(&mut state.on_lost);
@@ -133,6 +134,7 @@ impl Lease {
     ///
     /// The lease ends before this returns, so that dropping the guard cannot release the lock of the queued job.
     pub(crate) fn confirm_sent(self: &Arc<Self>, ticket: Ticket) -> Pending<()> {
+        self.count_sent();
         let status = self.status();
         let deadline = locked(&self.state).lease.deadline();
         let ended = self.end(End::Detached(self.holder_id()));
@@ -141,16 +143,21 @@ impl Lease {
             if is_open {
                 lease.finish_detach(&ticket.id, ticket.ttl);
             }
-            Err(match status {
+            let status = match status {
                 LeaseStatus::Held if is_open => match lease.extend_to(&ticket, deadline).await {
-                    Ok(()) => return Ok(()),
+                    Ok(true) => return Ok(()),
+                    Ok(false) => LeaseStatus::Lost(Loss::Expired),
                     Err(outcomes) => {
                         let nodes = lease.nodes().size();
                         let cause = no_quorum_message("extend the lock", nodes, &outcomes);
                         let message = format!("{UNCONFIRMED}: {cause}");
-                        Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(outcomes)
+                        let error = Error::new(ErrorKind::QuorumUnavailable, message);
+                        return Err(error.with_outcomes(outcomes));
                     }
                 },
+                status => status,
+            };
+            Err(match status {
                 // A worker has adopted the ticket.
                 LeaseStatus::Lost(Loss::Majority) => return Ok(()),
                 LeaseStatus::Lost(Loss::Expired) if lease.expires_in_send() => {
@@ -185,6 +192,17 @@ impl Lease {
         };
         let call = (CallStyle::Start, self.options.ttl);
         self.context.calls.run_to_completion(call, reporting)
+    }
+
+    /// Counts a new job once, even if its lock was lost or adopted during the send.
+    fn count_sent(&self) {
+        let mut state = locked(&self.state);
+        let was_sent =
+            (state.offer.as_mut()).map(|offer| std::mem::replace(&mut offer.is_sent, true));
+        drop(state);
+        if self.options.is_publisher && was_sent == Some(false) {
+            self.context.events.job_published();
+        }
     }
 
     fn report_unconfirmed(&self, cause: Error) -> Error {
@@ -228,8 +246,13 @@ impl Lease {
         Ok(())
     }
 
-    /// Gives the keys the TTL of `ticket`, unless a worker has adopted it. `deadline` is the end of the lease.
-    async fn extend_to(&self, ticket: &Ticket, deadline: BootTime) -> Result<(), Vec<NodeOutcome>> {
+    /// Gives the keys the TTL of `ticket`, unless a worker has adopted it. `deadline` is the end of the lease. Returns
+    /// false if the keys are gone and may have expired.
+    async fn extend_to(
+        &self,
+        ticket: &Ticket,
+        deadline: BootTime,
+    ) -> Result<bool, Vec<NodeOutcome>> {
         let (nodes, ttl) = (self.nodes(), self.ttl());
         if ticket.is_once() {
             let expiries = locked(&self.state)
@@ -260,12 +283,11 @@ impl Lease {
             let timeout = nodes.env.settings.node_timeout(ttl);
             let mut round = RenewalRound::start(&nodes, vec![renewal], u32::MAX, fill_in, timeout);
             let replies = round.finish().await;
-            // Keys that are gone before the deadline were adopted.
-            let is_settled = |votes: &LeaseVotes| {
-                votes.renewed >= votes.quorum || votes.is_lost() && nodes.env.now() < deadline
-            };
-            match replies.votes.iter().all(is_settled) {
-                true => Ok(()),
+            let is_renewed = |votes: &LeaseVotes| votes.renewed >= votes.quorum;
+            let is_decided = |votes: &LeaseVotes| is_renewed(votes) || votes.is_lost();
+            match replies.votes.iter().all(is_decided) {
+                // Keys that are gone before the deadline were adopted.
+                true => Ok(replies.votes.iter().all(is_renewed) || nodes.env.now() < deadline),
                 false => Err(replies.outcomes),
             }
         };

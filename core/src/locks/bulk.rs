@@ -342,7 +342,10 @@ impl Shared {
         let mut remaining = Vec::new();
         for (number, job) in jobs {
             match is_mutex(&job).then(|| found.next()).flatten().flatten() {
-                Some(duplicate) => self.report(number, duplicate.into(), true),
+                Some(duplicate) => {
+                    self.engine.events.job_skipped(duplicate);
+                    self.report(number, duplicate.into(), true);
+                }
                 None => remaining.push((number, job)),
             }
         }

@@ -308,9 +308,13 @@ pub(super) async fn acquire_and_offer(
     on_wait: impl FnOnce(),
 ) -> Result<Result<Guard, Duplicate>> {
     let keys = job.request.keys.clone();
+    let skip = |duplicate| {
+        engine.events.job_skipped(duplicate);
+        Err(duplicate)
+    };
     let acquiring = acquire_for_publishing(Arc::clone(engine), job.request, job.lease, on_wait);
     let Some((share, state)) = acquiring.await? else {
-        return Ok(Err(Duplicate::Held));
+        return Ok(skip(Duplicate::Held));
     };
     // From here on, dropping the guard releases the lock without recording the job.
     let guard = Guard::new(engine, share);
@@ -320,7 +324,7 @@ pub(super) async fn acquire_and_offer(
         None => Box::pin(read_job_state(engine, &guard)).await?,
     };
     let JobState::Due(expiries) = state else {
-        return guard.start_abandon().await.map(|()| Err(Duplicate::Done));
+        return guard.start_abandon().await.map(|()| skip(Duplicate::Done));
     };
     if !guard.is_held() {
         engine.calls.check_open()?;

@@ -119,7 +119,12 @@ impl Environment {
             let now = self.clock.wall_micros();
             return OwnerToken::for_publisher(&*self.entropy, &self.label, now);
         }
-        self.fresh_token()
+        // A schedule's firing is not marked, because the run history describes it.
+        let runs_once = options.once_retention_ms.is_some() && options.firing_ms.is_none();
+        match options.is_worker || runs_once {
+            true => self.fresh_token().with_job_mark(),
+            false => self.fresh_token(),
+        }
     }
 
     /// Returns a uniformly random duration between zero and `max`.

@@ -17,7 +17,7 @@ use metrics::{counter, gauge, histogram};
 use tracing::{debug, info, warn};
 
 use crate::error::{Error, NodeOutcome, NodeStatus, describe_faults, words};
-use crate::quorum::{Loss, NodeSet, Released, VotingChange};
+use crate::quorum::{Duplicate, Loss, NodeSet, Released, VotingChange};
 use crate::report::schema::{Kind, Value, field_types, report};
 use crate::report::stats::{Counters, Stats, micros};
 use crate::report::warnings::Warning;
@@ -457,6 +457,28 @@ impl EventEmitter {
                 keys.name()
             );
             self.lock_warned(keys, TICKET_EXPIRED, cause);
+        }
+    }
+
+    /// Counts an adoption whose ticket had expired in the queue.
+    pub(crate) fn ticket_late(&self) {
+        self.counters.tickets_late.add(1);
+        counter!("quorlock_tickets_late_total").increment(1);
+    }
+
+    pub(crate) fn job_published(&self) {
+        self.counters.jobs_published.add(1);
+        counter!("quorlock_jobs_published_total").increment(1);
+    }
+
+    /// Counts a job that is not published. There is no event, because a bulk call can skip millions of jobs.
+    pub(crate) fn job_skipped(&self, reason: Duplicate) {
+        if reason == Duplicate::Done {
+            self.counters.jobs_skipped_done.add(1);
+            counter!("quorlock_jobs_skipped_done_total").increment(1);
+        } else {
+            self.counters.jobs_skipped_queued.add(1);
+            counter!("quorlock_jobs_skipped_queued_total").increment(1);
         }
     }
 

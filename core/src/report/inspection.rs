@@ -5,7 +5,7 @@
 //!
 //! Reports show an owner's label and never the stored value, because the value is the secret that releases the lock.
 //!
-//! For a run-once job, inspection also reports how long the nodes keep its completion record.
+//! `job.rs` explains the job that uses the lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,10 @@ use crate::config::RETENTION_MAX;
 use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result, words};
 use crate::protocol::{Command, LockView, Reply, RwLockHolder, RwLockView};
 use crate::quorum::{NodeSet, Round, ask_all};
+use crate::report::job::{JobInspection, JobView, MutexHolder, read_job};
 use crate::report::schedule_run::{ScheduleRun, UnfinishedFiring};
 use crate::report::schema::{Kind, Value, field_types, report};
-use crate::types::{FencingToken, Keys, Mode, OwnerLabel, TicketId, is_newer_format};
+use crate::types::{FencingToken, Keys, Mode, OwnerLabel, OwnerToken, TicketId, is_newer_format};
 
 /// The owner that is shown for a key which Quorlock did not write.
 const FOREIGN: &str = "foreign";
@@ -134,6 +135,8 @@ pub struct FullInspection {
     pub last_run: Option<ScheduleRun>,
     /// The unfinished firings of the schedule with this name, oldest first. Empty if its history could not be read.
     pub unfinished: Vec<UnfinishedFiring>,
+    /// Whether a job with this name is being sent, queued, running or done.
+    pub job: JobView,
 }
 
 /// Whether a lock is free, held or in an unknown state, according to the nodes. See [`Inspection::state`].
@@ -211,7 +214,12 @@ impl NodeView {
 
 /// Reads a lock from every node. Waits one node timeout for a majority, and then briefly for the other nodes.
 pub(crate) async fn inspect(nodes: &Arc<NodeSet>, keys: &Keys) -> Inspection {
-    inspect_with_type(nodes, keys).await.0
+    inspect_with_type(nodes, keys, false).await.0.lock
+}
+
+/// Reads a lock like [`inspect`], and the job that uses it if the lock is a mutex.
+pub(crate) async fn inspect_with_job(nodes: &Arc<NodeSet>, keys: &Keys) -> JobInspection {
+    inspect_with_type(nodes, keys, keys.is_mutex()).await.0
 }
 
 /// Returns whether the mutex is held, or `QuorumUnavailable` if the responses do not prove either answer.
@@ -245,8 +253,8 @@ pub(super) async fn inspect_locks(
     mutex: &Keys,
     semaphore: &Keys,
 ) -> FullInspection {
-    let ((lock, is_other_type), semaphore, done_for) = tokio::join!(
-        inspect_with_type(nodes, mutex),
+    let ((JobInspection { lock, job }, is_other_type), semaphore, done_for) = tokio::join!(
+        inspect_with_type(nodes, mutex, true),
         inspect(nodes, semaphore),
         done_for(nodes, mutex, TicketId::once())
     );
@@ -257,11 +265,16 @@ pub(super) async fn inspect_locks(
         is_other_type,
         last_run: None,
         unfinished: Vec::new(),
+        job,
     }
 }
 
 /// Inspects a lock. Also returns true if so many nodes have a key of another Redis type that no quorum is left.
-async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bool) {
+async fn inspect_with_type(
+    nodes: &Arc<NodeSet>,
+    keys: &Keys,
+    reads_job: bool,
+) -> (JobInspection, bool) {
     nodes
         .wait_connected(Instant::now() + nodes.env.settings.connect_timeout)
         .await;
@@ -286,15 +299,21 @@ async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bo
         .zip(&not_voting)
         .filter_map(|(view, not_voting)| view.as_ref().filter(|_| not_voting.is_none()))
         .collect();
-    let holder = majority_owner(
-        votes.iter().filter_map(|view| view.value.as_ref()),
-        nodes.quorum(),
-    );
+    let values = votes.iter().filter_map(|view| view.value.as_ref());
+    let value = majority_value(values, nodes.quorum());
+    let holder = value.map(|value| owner_label(value));
+    let mutex_holder = value.and_then(|value| mutex_holder(value, &votes, nodes.quorum()));
     let slots = held_slots(keys, &votes, nodes.quorum());
     let other_types = views.iter().flatten().filter(|view| view.other_type);
     let is_other_type = other_types.count() > nodes.size() - nodes.quorum();
 
-    let rwlocks = read_rwlock(nodes, keys).await;
+    let job = async {
+        match reads_job {
+            true => Box::pin(read_job(nodes, keys, mutex_holder)).await,
+            false => JobView::default(),
+        }
+    };
+    let (rwlocks, mut job) = tokio::join!(read_rwlock(nodes, keys), job);
     let per_node = views
         .into_iter()
         .zip(rwlocks)
@@ -303,14 +322,17 @@ async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bo
     let node_views = per_node.map(|(((view, rwlock), outcome), not_voting)| {
         node_view(view, rwlock, outcome, not_voting)
     });
-    let inspection = Inspection {
+    let lock = Inspection {
         resource: keys.name().to_owned(),
         nodes: node_views.collect(),
         holder,
         quorum: nodes.quorum(),
         slots,
     };
-    (inspection, is_other_type)
+    if reads_job && job.job_state.is_none() && lock.state() == LockState::Unknown {
+        job = JobView::UNKNOWN;
+    }
+    (JobInspection { lock, job }, is_other_type)
 }
 
 /// Sends `command` to every node. The round waits one node timeout for a majority, and then briefly for the rest.
@@ -319,17 +341,26 @@ fn send_to_all(nodes: &NodeSet, command: Command) -> Round<'_> {
     ask_all(nodes, command, settings.node_timeout(settings.ttl))
 }
 
-/// Returns the label of the value that occurs at least `quorum` times, if there is one.
-fn majority_owner<'a>(
+/// Returns the value that occurs at least `quorum` times, if there is one.
+fn majority_value<'a>(
     values: impl Iterator<Item = &'a Vec<u8>> + Clone,
     quorum: usize,
-) -> Option<String> {
+) -> Option<&'a Vec<u8>> {
     let has_quorum =
         |value: &&Vec<u8>| values.clone().filter(|other| other == value).count() >= quorum;
-    values
-        .clone()
-        .find(has_quorum)
-        .map(|value| owner_label(value))
+    values.clone().find(has_quorum)
+}
+
+/// Describes the holder whose `value` has a majority of `votes`. Returns `None` if the value is not an owner token.
+fn mutex_holder(value: &[u8], votes: &[&LockView], quorum: usize) -> Option<MutexHolder> {
+    let owner = OwnerToken::parse(std::str::from_utf8(value).ok()?)?;
+    let own = votes
+        .iter()
+        .filter(|view| view.value.as_deref() == Some(value));
+    let mut left_ms: Vec<u64> = own.filter_map(|view| view.ttl_ms).collect();
+    left_ms.sort_unstable();
+    let deciding = left_ms.into_iter().nth_back(quorum - 1);
+    Some((owner, deciding.map(Duration::from_millis)))
 }
 
 /// Returns the semaphore slots that the same owner holds on at least `quorum` nodes.
@@ -339,7 +370,8 @@ fn held_slots(keys: &Keys, votes: &[&LockView], quorum: usize) -> Vec<HeldSlot> 
         let values = entries
             .filter(|entry| entry.slot == slot)
             .map(|entry| &entry.value);
-        majority_owner(values, quorum).map(|holder| HeldSlot { slot, holder })
+        let holder = owner_label(majority_value(values, quorum)?);
+        Some(HeldSlot { slot, holder })
     };
     (0..keys.total_permits()).filter_map(held_slot).collect()
 }

@@ -8,6 +8,7 @@
 mod events;
 mod health;
 mod inspection;
+mod job;
 mod last_run;
 mod listed;
 mod listing;
@@ -24,7 +25,8 @@ pub(crate) use events::{EventEmitter, Observer, ScheduleWarning, WaitingCall};
 pub use health::{Health, NodeHealth};
 pub(crate) use health::{InfoCache, check_health};
 pub use inspection::{FullInspection, HeldSlot, Inspection, LockState, NodeView, SharerView};
-pub(crate) use inspection::{inspect, is_locked};
+pub(crate) use inspection::{inspect, inspect_with_job, is_locked};
+pub use job::{JobInspection, JobState, JobView};
 pub(crate) use last_run::{
     history_error, inspect_all, last_run, may_hold_lock, unfinished_firings,
 };

@@ -38,7 +38,7 @@ pub struct Schema {
 }
 
 /// The description of one field.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub struct Field {
     /// The name in Rust. A duration has no unit in its name.
     pub name: &'static str,

@@ -93,6 +93,15 @@ stats! {
         /// The number of run-once jobs that this client published again because their ticket had expired in the queue.
         /// It rises if workers are behind or stopped, or if the queue loses jobs.
         pub tickets_expired: u64,
+        /// The number of adopt calls whose ticket had expired in the queue, including calls that acquired the lock
+        /// again.
+        pub tickets_late: u64,
+        /// The number of new jobs that publishing has sent to a broker. Retries are not counted.
+        pub jobs_published: u64,
+        /// The number of jobs that publishing skipped because their lock was held, usually by a queued or running job.
+        pub jobs_skipped_queued: u64,
+        /// The number of run-once jobs that publishing skipped because they were done.
+        pub jobs_skipped_done: u64,
     }
 }
 

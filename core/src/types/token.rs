@@ -27,6 +27,13 @@ const TIME_MARK: [u8; 2] = [0xda, 0x7e];
 /// Replaces [`TIME_MARK`] in the ID of an owner that acquires a lock in order to publish a job.
 const PUBLISHER_MARK: [u8; 2] = [0xda, 0x7f];
 
+/// Replaces the last random bytes in the ID of an owner that runs a job, which leaves 88 random bits. Older clients
+/// still find [`TIME_MARK`] after it. One in 16 million other IDs has this value by chance.
+const JOB_MARK: &str = "10b5a7";
+
+/// The position of [`JOB_MARK`] in the digits of an ID.
+const JOB_MARK_AT: usize = 2 * STAMPED_RANDOM_BYTES - JOB_MARK.len();
+
 /// The unit of the time in an ID, in microseconds. The time wraps around after 13.6 years.
 const TIME_UNIT_MICROS: u64 = 100_000;
 
@@ -113,6 +120,19 @@ impl OwnerToken {
     /// Returns true if this token comes from [`OwnerToken::for_publisher`].
     pub fn is_publisher(&self) -> bool {
         self.stamp().is_some_and(|(mark, _)| mark == PUBLISHER_MARK)
+    }
+
+    /// Returns this token with the mark which shows that its owner runs a job. Only inspection reads that mark.
+    pub fn with_job_mark(&self) -> Self {
+        let (mut text, at) = (self.0.to_string(), TOKEN_PREFIX.len() + JOB_MARK_AT);
+        text.replace_range(at..at + JOB_MARK.len(), JOB_MARK);
+        OwnerToken(text.into())
+    }
+
+    /// Returns true if this token comes from [`OwnerToken::with_job_mark`].
+    pub fn runs_job(&self) -> bool {
+        self.id()[JOB_MARK_AT..].starts_with(JOB_MARK)
+            && self.stamp().is_some_and(|(mark, _)| mark == TIME_MARK)
     }
 
     /// Returns the mark and the time at the end of the ID.

@@ -251,6 +251,21 @@ fn stored(row: &Row) -> Value {
         }
         "a job done once" => {
             server.acquire(&door, 1);
+            server.release(&door, 1, 0, None);
+            // Earlier releases write this value when they complete a job, and all releases when they copy the mark.
+            let (keys, mark, ms) = (door, TicketId::once(), 10_000);
+            server.run(Command::MarkDone { keys, mark, ms });
+        }
+        "a running job" => {
+            let label = OwnerLabel::new("host", 7, "rust", "me");
+            let token = OwnerToken::stamped(&Same(1), &label, NOW).with_job_mark();
+            server.run(Command::Acquire(Claim {
+                token,
+                ..claim(&door, 1)
+            }));
+        }
+        "a job done once, with its retention" => {
+            server.acquire(&door, 1);
             let done = SpentTicket::once(owner(1), 10_000);
             server.release(&door, 1, 0, Some(done));
         }
@@ -431,6 +446,8 @@ fn marker(row: &Row) -> Value {
         compares_run: true,
         is_durable: Some(false),
         promotion: None,
+        may_open: true,
+        new_nodes: Vec::new(),
     };
     match server.run(Command::Marker(look)) {
         Reply::Marker(marker) => json!({

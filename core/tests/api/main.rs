@@ -13,9 +13,13 @@ mod delivery;
 mod election;
 #[cfg(feature = "testing")]
 mod fleet;
+#[cfg(feature = "testing")]
+mod forget;
 mod formats;
 #[cfg(feature = "testing")]
 mod interleavings;
+#[cfg(feature = "testing")]
+mod job_states;
 mod kinds;
 mod listing;
 mod multi;

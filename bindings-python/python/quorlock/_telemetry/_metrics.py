@@ -175,6 +175,30 @@ TICKETS_EXPIRED = Metric(
     "Run-once jobs that were published again because their ticket had expired.",
     is_per_lock=False,
 )
+TICKETS_LATE = Metric(
+    "quorlock_tickets_late_total",
+    "counter",
+    "Adopt calls whose ticket had expired in the queue.",
+    is_per_lock=False,
+)
+JOBS_PUBLISHED = Metric(
+    "quorlock_jobs_published_total",
+    "counter",
+    "New jobs that were sent to a broker.",
+    is_per_lock=False,
+)
+JOBS_SKIPPED_QUEUED = Metric(
+    "quorlock_jobs_skipped_queued_total",
+    "counter",
+    "Jobs that were not published because they were queued or running.",
+    is_per_lock=False,
+)
+JOBS_SKIPPED_DONE = Metric(
+    "quorlock_jobs_skipped_done_total",
+    "counter",
+    "Run-once jobs that were not published because they were done.",
+    is_per_lock=False,
+)
 FIRINGS_OVERDUE = Metric(
     "quorlock_firings_overdue",
     "gauge",
@@ -189,7 +213,8 @@ CONFIGURED = Metric(
 VOTING = Metric("quorlock_nodes_voting", "gauge", "Nodes that can vote now.", is_per_lock=False)
 
 COUNTERS = (
-    *(ACQUIRE, RENEW, LOST, RELEASE, DETACH, ADOPT, TICKETS_EXPIRED),
+    *(ACQUIRE, RENEW, LOST, RELEASE, DETACH, ADOPT, TICKETS_EXPIRED, TICKETS_LATE),
+    *(JOBS_PUBLISHED, JOBS_SKIPPED_QUEUED, JOBS_SKIPPED_DONE),
     *(NODE_FAULT, NODE, NODE_GUARD, LEFT_BEHIND, DROPPED, FIRINGS_FAILED, FIRINGS_SKIPPED),
 )
 HISTOGRAMS = (ACQUIRE_SECONDS, ACQUIRE_ROUNDS, RENEW_MARGIN, HOLD_SECONDS)
@@ -394,6 +419,10 @@ def _counts_without_events(stats: Stats) -> dict[Metric, int]:
         FIRINGS_FAILED: stats.firings_failed,
         FIRINGS_SKIPPED: stats.firings_skipped,
         TICKETS_EXPIRED: stats.tickets_expired,
+        TICKETS_LATE: stats.tickets_late,
+        JOBS_PUBLISHED: stats.jobs_published,
+        JOBS_SKIPPED_QUEUED: stats.jobs_skipped_queued,
+        JOBS_SKIPPED_DONE: stats.jobs_skipped_done,
     }
 
 

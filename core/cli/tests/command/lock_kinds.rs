@@ -100,6 +100,35 @@ fn a_completed_job_is_done() {
 }
 
 #[test]
+fn the_first_line_explains_a_job() {
+    let (client, name) = (
+        Client::connect(servers().urls()).expect("valid"),
+        "kinds:payment",
+    );
+    let assert_job = |text: &str, state: &str, job_state: &str| {
+        let json = assert_shown(name, &format!("{name}: {text} 2"), state);
+        assert_eq!(json["job_state"], job_state, "{json}");
+        assert!(
+            json["job_age_ms"].is_u64() && json["job_remaining_ms"].is_u64(),
+            "{json}"
+        );
+    };
+    let guard = client.mutex(name).acquire(()).expect("free");
+    let json = assert_shown(name, &format!("{name}: held by "), "held");
+    assert_eq!(json["job_state"], Value::Null);
+    guard.release().expect("held");
+
+    let job = client.once(name, Duration::from_secs(3600));
+    let send = |ticket| Ok::<_, quorlock::Error>(ticket);
+    let ticket = job.publish((), send).expect("sent").expect("new");
+    assert_job("queued since", "held", "queued");
+    let guard = client.adopt(&ticket).expect("valid");
+    assert_job("running since", "held", "running");
+    guard.complete().expect("held");
+    assert_job("done: the run-once job completed at", "done", "done");
+}
+
+#[test]
 fn a_key_of_another_type_blocks_the_lock() {
     for (command, name) in [("RPUSH", "kinds:list"), ("SADD", "kinds:set")] {
         for server in servers() {
@@ -122,10 +151,10 @@ fn a_key_of_another_type_blocks_the_lock() {
 fn a_lock_that_depends_on_an_unreachable_node_is_unknown() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let nodes = servers.urls().join(",");
-    assert_eq!(
-        run(&["health", "--all", "--wait", "30s", "--nodes", &nodes]).code,
-        Some(0)
-    );
+    let first_lock = run(&[
+        "run", "first", "--wait", "30s", "--nodes", &nodes, "--", "true",
+    ]);
+    assert_eq!(first_lock.code, Some(0), "{first_lock:?}");
     servers[0].command(&["SET", "a", "another-library"]);
     servers[1].kill();
     let ran = run(&["inspect", "a", "--nodes", &nodes]);

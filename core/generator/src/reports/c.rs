@@ -2,10 +2,10 @@
 //!
 //! `cbindgen` then copies the structs and their comments into `quorlock.h`.
 
-use quorlock::report_schema::{Field, Kind, Report, Schema};
+use quorlock::report_schema::{Field, JobInspection, Kind, Report, Schema};
 use quorlock::{
-    BreakReport, Event, Health, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode,
-    Listing, NodeHealth, NodeView, SharerView, Stats, Warning,
+    BreakReport, Event, Health, HeldSlot, ListedHolder, ListedLock, ListedNode, Listing,
+    NodeHealth, NodeView, SharerView, Stats, Warning,
 };
 
 use super::{Docs, prefixed};
@@ -13,7 +13,7 @@ use crate::text::NOTICE;
 
 /// The base of `QUORLOCK_ABI_VERSION`. Raise it when you add a C function or constant. Each member that [`STRUCTS`]
 /// does not list adds 1 automatically.
-const ABI_VERSION_BASE: usize = 16;
+const ABI_VERSION_BASE: usize = 17;
 
 const COMMENT_WIDTH: usize = 100;
 
@@ -68,7 +68,7 @@ const STRUCTS: [Struct; 14] = [
         later: "",
     },
     Struct {
-        schema: Inspection::SCHEMA,
+        schema: JobInspection::SCHEMA,
         rust_name: "CInspectionInfo",
         c_name: "inspection_info",
         first: "resource holder quorum node_count",
@@ -372,7 +372,10 @@ impl Struct {
 
         source += &format!(
             "\nimpl ReportStruct for {rust_name} {{\n    type Source = engine::{};\n\n",
-            self.schema.name
+            match self.schema.name {
+                "Inspection" => "report_schema::JobInspection",
+                name => name,
+            }
         );
         source += "    fn read(fields: &mut FieldReader) -> Self {\n        Self {\n";
         source += "            size: size_of::<Self>(),\n";

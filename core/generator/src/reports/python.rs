@@ -1,9 +1,9 @@
 //! Generates the reports as frozen Python dataclasses, formatted as `ruff format` expects.
 
-use quorlock::report_schema::{Field, Kind, Report, Schema};
+use quorlock::report_schema::{Field, JobInspection, Kind, Report, Schema};
 use quorlock::{
-    BreakReport, Event, Health, HeldSlot, Inspection, ListedHolder, ListedLock, ListedNode,
-    Listing, NodeHealth, NodeView, SharerView, Stats, Warning,
+    BreakReport, Event, Health, HeldSlot, ListedHolder, ListedLock, ListedNode, Listing,
+    NodeHealth, NodeView, SharerView, Stats, Warning,
 };
 
 use super::{Docs, prefixed};
@@ -37,7 +37,7 @@ const CLASSES: [Class; 14] = [
         methods: "",
     },
     Class {
-        schema: Inspection::SCHEMA,
+        schema: JobInspection::SCHEMA,
         required: "resource holder quorum nodes slots",
         methods: "",
     },
@@ -205,7 +205,7 @@ fn annotation(field: &Field) -> String {
         Kind::U32 | Kind::U64 | Kind::Size | Kind::FencingToken => "int".to_owned(),
         Kind::Duration => "float".to_owned(),
         Kind::Text | Kind::Message => "str".to_owned(),
-        Kind::Enum(values) if values.len() <= 3 => {
+        Kind::Enum(values) if values.len() <= 3 || field.is_optional => {
             format!("Literal[\"{}\"]", values.join("\", \""))
         }
         Kind::Enum(values) => format!(

@@ -28,10 +28,12 @@ if #gone > 0 then redis.call('DEL', unpack(gone)) end
 -- retry on a new connection may have set it.
 if ARGV[3] ~= '0' then redis.call('SET', KEYS[2], '1', 'PX', ARGV[3]) end
 for counter = 15, ARGV[2] ~= '0' and #ARGV or 0 do raise(KEYS[1], ARGV[counter], tonumber(ARGV[2])) end
-if ARGV[5] ~= '0' then redis.call('SET', KEYS[3], 'spent', 'PX', ARGV[5]) end
+-- The mark of a run-once job stores its retention, from which inspection derives when the job was completed.
+local function mark(key, ms) redis.call('SET', key, string.sub(key, -5) == ':once' and ms or 'spent', 'PX', ms) end
+if ARGV[5] ~= '0' then mark(KEYS[3], ARGV[5]) end
 local adopter, worker_lock = KEYS[4 + n + 3 * q], KEYS[5 + n + 3 * q]
 if ARGV[14] ~= '0' then
-  redis.call('SET', KEYS[#KEYS], 'spent', 'PX', ARGV[14])
+  mark(KEYS[#KEYS], ARGV[14])
   if #KEYS == 5 + n + 3 * q then worker_lock = nil end
 end
 if adopter then redis.call('DEL', unpack(KEYS, 4 + n + 2 * q, 3 + n + 3 * q)) end

@@ -1,6 +1,6 @@
 -- Helpers for the two adopt scripts. A ticket transfers a lock to a worker. Four keys describe it on a node:
 --   mark         'seen' (adoption attempted), 'taken' (adopted) or 'spent' (job done, or lock passed to another job)
---   job mark     'spent' if another ticket for the same work has completed. Older clients ignore it.
+--   job mark     exists if another ticket for the same work has completed. Older clients ignore it.
 --   adopter      the ID of the owner that last adopted or relocked the ticket. Older clients do not write it.
 --   worker lock  the owner that runs the ticket's job now. Only semaphores and read/write locks use it, because they
 --                admit several holders. It is renewed and released with the lease. All attempts of a job share it.

@@ -54,6 +54,8 @@ fn every_lock_lives_on_one_server_of_the_cluster() {
         );
         assert_eq!(client.inspect("a0").expect("a view").nodes.len(), 1);
         let ticket = again.detach().expect("held");
+        let job = client.inspect_all("a0").expect("a view").job;
+        assert_eq!(job.job_state, Some(quorlock::JobState::Queued));
         client
             .adopt(&ticket)
             .expect("handed over")

@@ -98,7 +98,12 @@ fn a_node_that_was_unreachable_receives_the_marks_when_it_returns() {
     };
     eventually(LONG, "every mark arrives", || marks().len() == 103);
     for mark in marks() {
-        assert_eq!(value(&servers[2], &mark).as_deref(), Some("spent"));
+        let expected = if mark.ends_with(":once") {
+            "3600000"
+        } else {
+            "spent"
+        };
+        assert_eq!(value(&servers[2], &mark).as_deref(), Some(expected));
         let left = servers[2].command(&["PTTL", &mark]).int();
         assert!((Some(1)..=Some(3_600_000)).contains(&left), "{left:?}");
     }

@@ -30,7 +30,7 @@ pub(crate) enum Mark<'a> {
 }
 
 impl Mark<'_> {
-    fn matches(self, key: &str) -> bool {
+    pub(crate) fn matches(self, key: &str) -> bool {
         key.split_once(SEPARATOR)
             .is_some_and(|(tag, id)| match self {
                 Mark::Once(name) => id == "once" && tag.contains(name),
@@ -81,10 +81,12 @@ impl Net {
         // Each change of the node list can remove a node with the mark, or add a node without the mark.
         let needed = self.plan.nodes - quorum(self.plan.nodes) + 1 + self.plan.relists;
         for (key, value) in before {
-            let is_mark = key.contains(SEPARATOR) && matches!(&*value, "taken" | "spent");
+            // The mark of a run-once job can also store its retention.
+            let is_spent = |value: &str| value == "spent" || key.ends_with(":spent:once");
+            let is_mark = key.contains(SEPARATOR) && (value == "taken" || is_spent(&value));
             // A rollback can still remove `taken`, so only `spent` counts as a surviving copy.
             let values = after.iter().filter_map(|data| data.get(&key));
-            let copies = values.filter(|value| *value == "spent").count();
+            let copies = values.filter(|value| is_spent(value)).count();
             if is_mark && after[node].get(&key) != Some(&value) && copies < needed {
                 self.trace
                     .note(at, "mark lost", &[node as u64], || key.clone());

@@ -1,0 +1,215 @@
+//! Explains the job that uses a mutex: whether it is being sent, queued, running or done, since when and until when.
+//!
+//! | Evidence | State | The age is derived from |
+//! |---|---|---|
+//! | A completion mark on any node | done | the retention, which is the mark's value, and the mark's TTL |
+//! | The holder has a ticket note | queued | the TTLs of the ticket and of its note |
+//! | The holder is a publisher, and a worker has tried its ticket | queued | nothing |
+//! | The holder is any other publisher | sending | the time in the owner token |
+//! | The holder's owner token has the mark of a job | running | the time in the owner token |
+
+use std::time::Duration;
+
+use crate::config::RETENTION_MAX;
+use crate::error::words;
+use crate::protocol::{Command, LockView, Reply};
+use crate::quorum::{NodeSet, ask_all};
+use crate::report::inspection::Inspection;
+use crate::report::schema::{Field, Fields, Kind, Report, Schema, Value, field_types, report};
+use crate::types::{Keys, OwnerToken, Ticket, TicketId};
+
+report! {
+    /// The job that uses a lock's name, as the nodes store it.
+    ///
+    /// Part of the result of [`Client::inspect_all`](crate::Client::inspect_all).
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct JobView {
+        /// The state of the job that uses the mutex. `None` if the nodes show no job. A job that an older version of
+        /// Quorlock is running looks like an ordinary lock.
+        ///
+        /// - `sending`: a publisher holds the lock, and has not confirmed that the broker has the job.
+        /// - `queued`: a ticket has the lock, and no worker has adopted it.
+        /// - `running`: a worker or the caller of a run-once job holds the lock.
+        /// - `done`: the run-once job has completed, and is skipped.
+        /// - `unknown`: too few nodes responded to show whether there is a job.
+        pub job_state: Option<JobState>,
+        /// The time since the job entered its state. `None` if the nodes do not store that time, for example because
+        /// an older version of Quorlock completed the job.
+        pub job_age: Option<Duration>,
+        /// The time until the job's lease, ticket or completion record expires. A running job renews its lease. `None`
+        /// if that time is unknown.
+        pub job_remaining: Option<Duration>,
+    }
+}
+
+/// The state of a job. See [`JobView`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum JobState {
+    /// A publisher holds the lock, and has not confirmed that the broker has the job.
+    Sending,
+    /// A ticket has the lock, and no worker has adopted it.
+    Queued,
+    /// A worker or the caller of a run-once job holds the lock.
+    Running,
+    /// The run-once job has completed, and is skipped.
+    Done,
+    /// Too few nodes responded to show whether there is a job.
+    Unknown,
+}
+
+impl JobState {
+    words! {
+        /// Returns the state as a stable lower-case name.
+        self;
+        JobState::Sending => "sending",
+        JobState::Queued => "queued",
+        JobState::Running => "running",
+        JobState::Done => "done",
+        JobState::Unknown => "unknown",
+    }
+}
+
+field_types! {
+    JobState: Kind::Enum(JobState::NAMES), |state| Value::Text(state.name().into());
+}
+
+/// The `Inspection` of the other languages, which has the fields of both reports. The Rust struct cannot gain fields.
+#[derive(Debug)]
+pub struct JobInspection {
+    /// The lock.
+    pub lock: Inspection,
+    /// The job that uses the lock.
+    pub job: JobView,
+}
+
+/// Converts the inspection of a semaphore, which shows no job.
+impl From<Inspection> for JobInspection {
+    fn from(lock: Inspection) -> Self {
+        let job = JobView::default();
+        JobInspection { lock, job }
+    }
+}
+
+const LOCK_FIELDS: &[Field] = Inspection::SCHEMA.fields;
+const JOB_FIELDS: &[Field] = JobView::SCHEMA.fields;
+const ALL_FIELDS: [Field; LOCK_FIELDS.len() + JOB_FIELDS.len()] = {
+    let (mut fields, mut at) = ([LOCK_FIELDS[0]; _], 0);
+    while at < fields.len() {
+        fields[at] = match at.checked_sub(LOCK_FIELDS.len()) {
+            None => LOCK_FIELDS[at],
+            Some(at) => JOB_FIELDS[at],
+        };
+        at += 1;
+    }
+    fields
+};
+
+impl Report for JobInspection {
+    const SCHEMA: &'static Schema = &Schema {
+        fields: &ALL_FIELDS,
+        ..*Inspection::SCHEMA
+    };
+
+    fn fields(&self) -> Fields {
+        [self.lock.fields(), self.job.fields()].concat()
+    }
+}
+
+/// The owner that holds a mutex on a majority of nodes, and the time until it loses that majority.
+pub(super) type MutexHolder = (OwnerToken, Option<Duration>);
+
+/// Reads the job of the mutex `keys`, in one round trip. `holder` is `None` if no owner token has a majority.
+pub(super) async fn read_job(nodes: &NodeSet, keys: &Keys, holder: Option<MutexHolder>) -> JobView {
+    let of_holder = async {
+        match holder {
+            Some(holder) => read_holders_job(nodes, keys, holder).await,
+            None => JobView::default(),
+        }
+    };
+    let once = keys.ticket_mark(&TicketId::once());
+    let (marks, job) = tokio::join!(Copies::read(nodes, keys, once), of_holder);
+    if marks.found.is_empty() {
+        return match job.job_state.is_none() && !marks.has_quorum {
+            true => JobView::UNKNOWN,
+            false => job,
+        };
+    }
+    // Older versions, and clients that copy a mark to another node, write `spent` instead of the retention.
+    let age = marks.age(|retention| retention.parse().ok().map(Duration::from_millis));
+    let left = marks.found.iter().filter_map(|(_, left)| *left).max();
+    JobView {
+        job_state: Some(JobState::Done),
+        job_age: age,
+        job_remaining: left.map(|left| left.min(RETENTION_MAX)),
+    }
+}
+
+async fn read_holders_job(nodes: &NodeSet, keys: &Keys, holder: MutexHolder) -> JobView {
+    let (owner, job_remaining) = holder;
+    let mark = keys.ticket_mark(&TicketId::published_by(&owner));
+    let was_tried =
+        async { owner.is_publisher() && !Copies::read(nodes, keys, mark).await.found.is_empty() };
+    let notes = Copies::read(nodes, keys, keys.ticket_note(&owner));
+    let (notes, was_tried) = tokio::join!(notes, was_tried);
+    let held_for = owner.age(nodes.env.clock.wall_micros());
+    let (state, job_age) = if was_tried || !notes.found.is_empty() {
+        // The owner token is older than the ticket of a retry, and a failed adoption extends the lock key.
+        let ttl = |note: &str| Ticket::decode(note).ok().map(|ticket| ticket.ttl());
+        (JobState::Queued, notes.age(ttl))
+    } else if !notes.has_quorum {
+        return JobView::UNKNOWN;
+    } else if owner.is_publisher() {
+        (JobState::Sending, held_for)
+    } else if owner.runs_job() {
+        (JobState::Running, held_for)
+    } else {
+        return JobView::default();
+    };
+    JobView {
+        job_state: Some(state),
+        job_age,
+        job_remaining,
+    }
+}
+
+impl JobView {
+    pub(super) const UNKNOWN: JobView = JobView {
+        job_state: Some(JobState::Unknown),
+        job_age: None,
+        job_remaining: None,
+    };
+}
+
+/// What the nodes store in one of a lock's helper keys.
+struct Copies {
+    /// The value and the remaining TTL on each node that has the key.
+    found: Vec<(String, Option<Duration>)>,
+    /// True if a majority of the nodes responded.
+    has_quorum: bool,
+}
+
+impl Copies {
+    async fn read(nodes: &NodeSet, keys: &Keys, key: String) -> Copies {
+        let (settings, keys) = (&nodes.env.settings, keys.helper_as_mutex(key));
+        let timeout = settings.node_timeout(settings.ttl);
+        let mut round = ask_all(nodes, Command::Inspect { keys }, timeout);
+        let (mut found, mut responses) = (Vec::new(), 0);
+        while let Some(response) = round.next().await {
+            if let Ok(Reply::Inspected(LockView { value, ttl_ms, .. })) = response.result {
+                responses += 1;
+                let text = value.map(|value| String::from_utf8_lossy(&value).into_owned());
+                found.extend(text.map(|text| (text, ttl_ms.map(Duration::from_millis))));
+            }
+        }
+        let has_quorum = responses >= nodes.quorum();
+        Copies { found, has_quorum }
+    }
+
+    /// Returns the age of the oldest copy. `initial_ttl` extracts the TTL with which a value was written.
+    fn age(&self, initial_ttl: impl Fn(&str) -> Option<Duration>) -> Option<Duration> {
+        let age = |(value, left): &(String, Option<_>)| initial_ttl(value)?.checked_sub((*left)?);
+        self.found.iter().filter_map(age).max()
+    }
+}
