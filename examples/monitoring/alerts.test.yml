@@ -297,3 +297,36 @@ tests:
             exp_annotations:
               summary: "A scheduled job of shop is overdue"
               description: "An earlier run has not ended, a firing is unfinished, or there is no quorum. Run `quorlock ls --held-over 15m` and `quorlock inspect NAME`."
+
+  - name: Tickets keep expiring in the queue
+    interval: 1m
+    input_series:
+      # The ticket of one job expires after 10, 30 and 70 minutes.
+      - series: 'quorlock_tickets_expired_total{job="publisher"}'
+        values: 0x9 1x19 2x39 3x60
+      - series: 'quorlock_tickets_late_total{job="worker"}'
+        values: 0x9 1+1x60 61x60
+      - series: 'quorlock_tickets_expired_total{job="burst"}'
+        values: 0x9 5000x120
+      - series: 'quorlock_tickets_late_total{job="burst"}'
+        values: 0x14 5000x115
+      - series: 'quorlock_tickets_expired_total{job="restarted"}'
+        values: 7x20 0x110
+    alert_rule_test:
+      - eval_time: 54m
+        alertname: QuorlockTicketsExpiring
+        exp_alerts: []
+      - eval_time: 56m
+        alertname: QuorlockTicketsExpiring
+        exp_alerts:
+          - exp_labels: { job: publisher, severity: warning }
+            exp_annotations:
+              summary: "Tickets of publisher keep expiring in the queue"
+              description: "Workers are behind or stopped, or the queue loses jobs. Check the queue's length and its workers. `quorlock inspect NAME` shows a job's state."
+          - exp_labels: { job: worker, severity: warning }
+            exp_annotations:
+              summary: "Tickets of worker keep expiring in the queue"
+              description: "Workers are behind or stopped, or the queue loses jobs. Check the queue's length and its workers. `quorlock inspect NAME` shows a job's state."
+      - eval_time: 105m
+        alertname: QuorlockTicketsExpiring
+        exp_alerts: []

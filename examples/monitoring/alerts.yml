@@ -85,6 +85,19 @@ groups:
           summary: "A scheduled job of {{ $labels.job }} is overdue"
           description: "An earlier run has not ended, a firing is unfinished, or there is no quorum. Run `quorlock ls --held-over 15m` and `quorlock inspect NAME`."
 
+      # Publishers count the tickets that they replace, and workers count the tickets that arrive too late. `for` is
+      # longer than the window, so that a single burst does not fire the alert.
+      - alert: QuorlockTicketsExpiring
+        expr: |
+          sum by (job) (increase(quorlock_tickets_expired_total[30m])) > 0
+            or sum by (job) (increase(quorlock_tickets_late_total[30m])) > 0
+        for: 45m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tickets of {{ $labels.job }} keep expiring in the queue"
+          description: "Workers are behind or stopped, or the queue loses jobs. Check the queue's length and its workers. `quorlock inspect NAME` shows a job's state."
+
       - alert: QuorlockWaitersStalled
         expr: |
           sum by (job, instance) (min_over_time(quorlock_waiters[5m])) > 0

@@ -188,3 +188,21 @@ def test_a_requeued_job_is_not_a_timeout(service: Service) -> None:
         service.client._run(acquire, turn, wait=0.2, subject=lock)
         assert time.monotonic() - started >= 0.2
     assert service.registry.get_sample_value("quorlock_acquire_total", {"outcome": "Timeout"}) == 0
+
+
+@pytest.mark.parametrize("role", ["publisher", "worker"])
+def test_tickets_that_keep_expiring_fire_an_alert(service: Service, role: str) -> None:
+    """Lets three tickets expire, and reports one of them every 20 minutes."""
+    minutes, names = [service.scrape()] * MINUTES, ("a", "b", "c")
+    with Client(service.servers.urls, ttl=1) as other:
+        tickets = [other.once(name, 60).publish(lambda each: each, ticket_ttl=1) for name in names]
+        wait_until("the tickets expire", lambda: all(other.inspect(n).state == "free" for n in names))
+    for name, ticket in zip(names, tickets, strict=True):
+        assert ticket is not None
+        if role == "publisher":
+            assert service.client.once(name, 60).publish(str)
+        else:
+            service.client.adopt(ticket, relock=True).complete()
+        minutes += [service.scrape()] * 20
+    service.assert_alerts_after(minutes, "QuorlockTicketsExpiring")
+    service.assert_alerts_after(minutes[: MINUTES + 20] + [minutes[MINUTES]] * 40)
