@@ -309,7 +309,7 @@ demo: prerequisites ## Process payments in three languages while servers and wor
 	.venv/bin/python3 examples/payments/demo $(ARGS)
 
 .PHONY: bench
-bench: bench-engine bench-python bench-node bench-c bench-overhead bench-jobs bench-limits bench-fleet bench-billing ## Run every benchmark
+bench: bench-engine bench-python bench-node bench-c bench-overhead bench-jobs bench-limits bench-fleet bench-repair bench-billing ## Run every benchmark
 
 .PHONY: simulate
 simulate: ## Simulate the engine in virtual time, plus a tenth as many seeds in the socket mode (SEEDS=100000)

@@ -14,7 +14,7 @@ export QUORLOCK_VALKEY_SERVER := $(QUORLOCK_SERVER_UNDER_TEST)
 $(info server: $(shell '$(QUORLOCK_SERVER_UNDER_TEST)' --version))
 endif
 
-BENCHMARKS := bench-engine bench-node bench-python bench-c bench-overhead-node bench-overhead-python bench-jobs bench-limits bench-fleet bench-billing
+BENCHMARKS := bench-engine bench-node bench-python bench-c bench-overhead-node bench-overhead-python bench-jobs bench-limits bench-fleet bench-repair bench-billing
 $(BENCHMARKS): export QUORLOCK_LONG := 1
 
 # Benchmarks ignore installed servers, so that their results stay comparable. Only bench-engine also measures Redis.
@@ -90,6 +90,11 @@ LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 .PHONY: bench-limits
 bench-limits: build-node bench-wheel ## Benchmark limits per key in BullMQ and Celery
 	PYTHONPATH="$(CURDIR)/target/bench/wheel/site" $(LIMITS_BENCH) $(ARGS)
+
+# The wheel includes the command, e.g. make bench-repair ARGS="--servers 5 --rounds 1".
+.PHONY: bench-repair
+bench-repair: bench-wheel ## Benchmark forgetting and freeing 100,000 jobs among a million records
+	PYTHONPATH="$(CURDIR)/target/bench/wheel/site" .venv/bin/python3 tests/bench/python/repair.py $(ARGS)
 
 FLEET_BENCH := .venv/bin/python3 tests/bench/compare/fleet.py
 

@@ -71,6 +71,8 @@ def _benchmarks() -> Iterator[Job]:
     # The short forms check only counts, so they also pass on a busy machine.
     limits = [_PYTHON, "tests/bench/python/limits.py", "--short"]
     fleet = [_PYTHON, "tests/bench/compare/fleet.py", "--packages", "bindings-node", "--short"]
+    repair = [_PYTHON, "tests/bench/python/repair.py", "--names=50", "--records=500", "--rounds=1"]
+    yield Job("benchmarks", "repair", repair, ROOT)
     yield Job("benchmarks", "limits", limits, ROOT, slots=_HALF)
     yield Job("benchmarks", "fleet", fleet, ROOT, slots=_HALF)
     yield from _pytest("benchmarks", "tests/bench/compare")
