@@ -5,7 +5,7 @@
 
 use std::ffi::c_char;
 
-use engine::{Once, span_from_ms};
+use engine::{AcquireOptions, Once, span_from_ms};
 
 use crate::boundary::boundary;
 use crate::call_error::CallError;
@@ -90,6 +90,39 @@ pub unsafe extern "C" fn quorlock_once_is_done(
         // SAFETY: the caller passes NULL or a NUL-terminated string.
         let once = unsafe { once(client, name, retention_ms) }?;
         out.set(wait(|| once.start_is_done())?);
+        Ok(())
+    })
+}
+
+/// Removes the completion record of the job `name`, so that the job can be published and run again.
+/// Holds the job's lock, and blocks until every node has confirmed the removal.
+///
+/// On `QUORLOCK_OK`, `done_out` receives true if the job was done and its record was removed, or false
+/// if there was no record. Pass the job's usual `retention_ms`.
+///
+/// This function changes neither your database nor a payment provider's idempotency key. See "Run a
+/// job again" in docs/concepts/lock-types.md.
+///
+/// Errors:
+/// - `QUORLOCK_CONTENDED`: the job is being sent, queued or running.
+/// - `QUORLOCK_QUORUM_UNAVAILABLE`: a node did not confirm the removal. The error names that node. Call
+///   this function again when the node is available.
+/// - `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_once_forget(
+    client: *const ClientHandle,
+    name: *const c_char,
+    retention_ms: u64,
+    done_out: *mut bool,
+) -> Status {
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
+    let out = unsafe { Out::new("done_out", done_out) };
+    boundary(out, |out| {
+        // SAFETY: the caller passes NULL or a NUL-terminated string.
+        let once = unsafe { once(client, name, retention_ms) }?;
+        out.set(wait(|| once.start_forget(AcquireOptions::new()))?);
         Ok(())
     })
 }

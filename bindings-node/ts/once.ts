@@ -150,6 +150,24 @@ export class Once {
     })
   }
 
+  /**
+   * Removes the job's completion record, so that the job can be published and run again.
+   *
+   * The call holds the job's lock, and needs every node to respond. It changes neither the row that {@link Guard.fence}
+   * stores for `done`, nor a payment provider's idempotency key. See "Run a job again" in docs/concepts/lock-types.md.
+   *
+   * @returns `true` if a record was removed, or `false` if there was none
+   * @throws {LockContendedError} if the job is being sent, queued or running
+   * @throws {QuorumUnavailableError} if a node did not confirm the removal. The error names that node. Call `forget`
+   *   again when the node is available.
+   * @throws {InvalidArgumentError | ClientClosedError}
+   */
+  async forget(): Promise<boolean> {
+    return call((id) => {
+      this.#native.forget(id, this.name, this.retentionMs)
+    })
+  }
+
   async #begin(options: AcquireOptions | undefined): Promise<Guard | null> {
     const { terms, signal } = acquireCall(options)
     const guard = await callToAcquire<NativeGuard | undefined>(

@@ -2,7 +2,7 @@
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use quorlock::Once;
+use quorlock::{AcquireOptions, Once};
 
 use crate::arguments::{acquire_options, publish_options};
 use crate::call::NativeCall;
@@ -38,5 +38,9 @@ impl NativeOnce {
 
     fn is_done(&self) -> NativeCall {
         NativeCall::new(self.once.start_is_done())
+    }
+
+    fn forget(&self) -> NativeCall {
+        NativeCall::new(self.once.start_forget(AcquireOptions::new()))
     }
 }

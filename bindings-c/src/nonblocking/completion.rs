@@ -49,7 +49,8 @@ pub struct Completion {
     pub result: ReleaseResult,
     /// The reason for the loss, from `quorlock_guard_wait_lost_async`.
     pub loss: Loss,
-    /// Whether the job is done, from an `_is_done_async` function.
+    /// Whether the job is done, from an `_is_done_async` function. From
+    /// `quorlock_once_forget_async`, whether the job was done before the call.
     pub done: bool,
     /// Whether all calls and releases finished in time, from `quorlock_client_close_async`.
     pub finished: bool,

@@ -41,6 +41,10 @@ static void a_job_is_done_once(void) {
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_once_begin(client, "c:report", 999, NULL, &none));
     CHECK(same(last_error().field, "once.retention_ms"));
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_once_is_done(client, "c:report", 999, &done));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_once_forget(client, NULL, 60000, &done));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_once_forget(client, "c:report", 60000, NULL));
+    OK(quorlock_once_forget(client, "c:report", 60000, &done));
+    CHECK(done);
     OK(quorlock_client_free(client));
     OK(quorlock_client_free(other));
 }

@@ -207,6 +207,8 @@ static void jobs_and_tickets_work_when_the_guard_is_freed_early(void) {
     OK(next().status);
     CHECK(SUCCEED(quorlock_once_is_done_async(rival, "c:async:job", 600000, queue, NULL)).done);
     CHECK(SUCCEED(quorlock_once_begin_async(rival, "c:async:job", 600000, NULL, queue, NULL)).guard == NULL);
+    CHECK(SUCCEED(quorlock_once_forget_async(rival, "c:async:job", 600000, queue, NULL)).done);
+    CHECK(!SUCCEED(quorlock_once_forget_async(rival, "c:async:job", 600000, queue, NULL)).done);
 
     guard = SUCCEED(quorlock_mutex_acquire_async(client, "c:async:ticket", NULL, queue, NULL)).guard;
     OK(quorlock_guard_detach_async(guard, QUORLOCK_UNSET, queue, NULL));

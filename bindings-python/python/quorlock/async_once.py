@@ -116,5 +116,14 @@ class AsyncOnce:
         done: bool = await self._client._ready().run(self._native.is_done())
         return done
 
+    async def forget(self) -> bool:
+        """Removes the job's completion record, so that the job can be published and run again.
+
+        Returns `True` if a record was removed, or `False` if there was none. See `Once.forget` for the
+        details and errors.
+        """
+        removed: bool = await self._client._ready().run(self._native.forget())
+        return removed
+
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name!r}>"

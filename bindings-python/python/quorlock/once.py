@@ -146,5 +146,25 @@ class Once:
         done: bool = self._client._run(self._native.is_done)
         return done
 
+    def forget(self) -> bool:
+        """Removes the job's completion record, so that the job can be published and run again.
+
+        The call holds the job's lock, and needs every node to respond. It changes neither the row that
+        `Guard.fence` stores for `done`, nor a payment provider's idempotency key. See "Run a job again"
+        in docs/concepts/lock-types.md.
+
+        Returns:
+            `True` if a record was removed, or `False` if there was none.
+
+        Raises:
+            LockContendedError: The job is being sent, queued or running.
+            QuorumUnavailableError: A node did not confirm the removal. The error names that node. Call
+                `forget` again when the node is available.
+            InvalidArgumentError: The name or the retention is out of range.
+            ClientClosedError: The client was closed.
+        """
+        removed: bool = self._client._run(self._native.forget)
+        return removed
+
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name!r}>"

@@ -27,7 +27,7 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
             &["client", "resource", "guard"]
         }
         "adopt" => &["client", "guard"],
-        "inspect" | "break_lock" | "is_done" => &["client", "resource"],
+        "inspect" | "break_lock" | "is_done" | "forget" => &["client", "resource"],
         "elect" => &["client", "resource", "election"],
         "won" => &["election", "guard"],
         "is_leader" | "leader" | "resign" => &["election"],
@@ -47,7 +47,7 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
         }
         "locks" => default("prefix", "".into()),
         "close" => default("limit_ms", 5000.into()),
-        "begin_once" | "is_done" => default("retention_ms", RETENTION_MS.into()),
+        "begin_once" | "is_done" | "forget" => default("retention_ms", RETENTION_MS.into()),
         _ => {}
     }
     if call == "connect"

@@ -189,7 +189,7 @@ quorlock_status call(const json *request, quorlock_canceller *canceller, buffer 
         { "resign", resign },           { "close", close_client },      { "block", block },
         { "exit", leave },              { "begin_firing", begin_firing },
         { "end_work", complete },       { "begin_limited", begin_limited },
-        { "locks", list_locks },        { "break_lock", break_lock },
+        { "locks", list_locks },        { "break_lock", break_lock },   { "forget", forget },
         { "publish", publish },         { "publish_guard", publish_guard },
     };
     call_of now = { request, canceller, out, false };

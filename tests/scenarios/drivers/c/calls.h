@@ -38,6 +38,7 @@ quorlock_status upgrade(call_of *call);
 quorlock_status downgrade(call_of *call);
 quorlock_status begin_once(call_of *call);
 quorlock_status is_done(call_of *call);
+quorlock_status forget(call_of *call);
 quorlock_status begin_firing(call_of *call);
 quorlock_status begin_limited(call_of *call);
 

@@ -122,16 +122,26 @@ quorlock_status begin_once(call_of *call) {
     return status == QUORLOCK_OK ? keep_guard(call, guard_name(call), guard) : status;
 }
 
-quorlock_status is_done(call_of *call) {
+typedef quorlock_status once_function(const quorlock_client *, const char *, uint64_t, bool *);
+
+static quorlock_status call_once_function(call_of *call, once_function *function) {
     const char *name = string_of(call->fields, "resource", &call->wrong);
     uint64_t retention_ms = number_of(call->fields, "retention_ms", &call->wrong);
     bool done;
     if (call->wrong) {
         return CANNOT_SAY;
     }
-    quorlock_status status = quorlock_once_is_done(client_of(call), name, retention_ms, &done);
+    quorlock_status status = function(client_of(call), name, retention_ms, &done);
     put_bool(call->out, done);
     return status;
+}
+
+quorlock_status is_done(call_of *call) {
+    return call_once_function(call, quorlock_once_is_done);
+}
+
+quorlock_status forget(call_of *call) {
+    return call_once_function(call, quorlock_once_forget);
 }
 
 quorlock_status begin_firing(call_of *call) {

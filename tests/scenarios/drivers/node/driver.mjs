@@ -188,6 +188,7 @@ const requests = {
     return keep(request.guard, await onceOf(request).begin({ ...optionsOf(request), signal }))
   },
   is_done: (request) => onceOf(request).isDone(),
+  forget: (request) => onceOf(request).forget(),
   begin_firing(request, signal) {
     const { resource, window_ms: windowMs, takeover, due_ms: due } = request
     const schedule = clientOf(request).schedule(resource, { windowMs, takeover })

@@ -115,6 +115,9 @@ class AsyncActor:
     async def _do_is_done(self, request: dict[str, Any]) -> bool:
         return await self._once(request).is_done()
 
+    async def _do_forget(self, request: dict[str, Any]) -> bool:
+        return await self._once(request).forget()
+
     def _once(self, request: dict[str, Any]) -> AsyncOnce:
         client = self._clients[request["client"]]
         return client.once(request["resource"], wire.seconds(request["retention_ms"]))

@@ -117,6 +117,9 @@ class BlockingActor:
     def _do_is_done(self, request: dict[str, Any]) -> bool:
         return self._once(request).is_done()
 
+    def _do_forget(self, request: dict[str, Any]) -> bool:
+        return self._once(request).forget()
+
     def _once(self, request: dict[str, Any]) -> Once:
         client = self._clients[request["client"]]
         return client.once(request["resource"], wire.seconds(request["retention_ms"]))

@@ -149,6 +149,7 @@ impl Actor {
                 self.keep_any(request, begun)
             }
             "is_done" => Ok(json!(self.once(request)?.is_done().await?)),
+            "forget" => Ok(json!(self.once(request)?.forget().await?)),
             "begin_firing" => {
                 let given = request.firing()?;
                 let mut schedule = self.client(request)?.schedule(request.text("resource")?);

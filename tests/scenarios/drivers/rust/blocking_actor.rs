@@ -120,6 +120,7 @@ impl Actor {
                 self.keep_any(request, begun)
             }
             "is_done" => Ok(json!(self.once(request)?.is_done()?)),
+            "forget" => Ok(json!(self.once(request)?.forget()?)),
             "begin_firing" => {
                 let given = request.firing()?;
                 let mut schedule = self.client(request)?.schedule(request.text("resource")?);
