@@ -312,6 +312,22 @@ test('addWithGuard publishes a run-once guard, and records nothing if it fails',
   assert.equal(await bench.once.isDone(), true)
 })
 
+test('a bulk call publishes a job after forget, unless BullMQ keeps a job with its jobId', async (t) => {
+  const bench = new Bench(t)
+  const publish = async (): Promise<string | undefined> => {
+    const row = { lock: bench.once, name: 'pay', data: {}, opts: { jobId: 'fixed' } }
+    return (await addLockedBulk(bench.queue, [row]))[0]?.status
+  }
+  assert.equal(await publish(), 'published')
+  assert.equal(await bench.deliver(resourceOf), 'payment')
+  assert.equal(await publish(), 'done')
+  assert.equal(await bench.once.forget(), true)
+  assert.equal(await publish(), 'held')
+  await bench.queue.remove('fixed')
+  assert.equal(await publish(), 'published')
+  assert.equal(await bench.deliver(resourceOf), 'payment')
+})
+
 test('a job can pass its lock on to the next job, and a run-once lock is done after the last', async (t) => {
   for (const kind of ['mutex', 'once'] as const) {
     const bench = new Bench(t)

@@ -188,6 +188,10 @@ class Player {
     for (const [key, value] of this.#before) await redis.restore(key, 0, value)
   }
 
+  async forget_record(name: string): Promise<void> {
+    assert.equal(await this.#other.once(name, RETENTION_MS).forget(), true)
+  }
+
   async remove(): Promise<void> {
     assert.equal(await this.#queue.remove(this.#job?.id ?? ''), 1)
     await this.expire(LOCK)

@@ -120,6 +120,9 @@ class Player:
     def forget(self, *_: object) -> None:
         self.driver.forget()
 
+    def forget_record(self, name: str, _: object) -> None:
+        assert self.other.once(name, RETENTION).forget()
+
     def remove(self, *_: object) -> None:
         self.driver.remove()
 

@@ -92,6 +92,8 @@ def test_eager_celery_tasks_run_one_at_a_time_in_the_callers_thread(client: Clie
     jobs = [(client.once(f"job:{number}", 60), ()) for number in range(20)]
     assert {result.value.get() for result in task.lock_and_apply_many(jobs)} == {(1, False)}
     assert set(statuses(task.lock_and_apply_many(jobs))) == {"done"}
+    assert jobs[0][0].forget()
+    assert statuses(task.lock_and_apply_many(jobs)) == ["published", *["done"] * 19]
 
 
 def test_dramatiq_applies_the_options_and_releases_the_lock_of_a_failed_send(client: Client) -> None:
