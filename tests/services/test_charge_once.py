@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import re
 import subprocess
 from typing import TYPE_CHECKING
 
 import psycopg
 import pytest
-import redis
 from pages import blocks
 from processes import HERE, ROOT
-from quorlock import Client
+from quorlock import Client, LockContendedError, Once
 from task_application import Application
 
 if TYPE_CHECKING:
@@ -104,6 +104,13 @@ class Shop(Application):
         self.wait_until("the payment is logged", lambda: f"payment:1:1 {ALARM}" in self.log())
 
 
+def try_forget(lock: Once) -> bool:
+    """Returns whether a record was removed. A worker or a scheduler can hold the lock."""
+    with contextlib.suppress(LockContendedError):
+        return lock.forget()
+    return False
+
+
 @pytest.fixture(params=["python", "js"])
 def shop(
     request: pytest.FixtureRequest, tmp_path: Path, server: Server, postgresql: Database
@@ -170,14 +177,13 @@ def test_reused_name_is_logged_but_a_job_that_finishes_during_a_pass_is_not(shop
     assert shop.steps("payment:1:1").count("charging") == 1
 
 
-def test_repeat_completes_without_a_warning(shop: Shop) -> None:
+def test_forgotten_payment_is_recorded_again_only_after_a_restore(shop: Shop) -> None:
     shop.serve("scheduler", "worker")
-    with Client(shop.server.url) as client, redis.Redis.from_url(shop.server.url) as server:
+    with Client(shop.server.url) as client:
         lock = client.once("payment:1:1", 60)
         shop.wait_until("the job has completed", lock.is_done)
-        # Without the records in Redis and the status, only the fence stops the repeat.
-        for key in server.scan_iter("*payment:1:1*"):
-            server.delete(key)
+        # Without the record in Redis and the status, only the fence stops the repeat.
+        shop.wait_until("the record is removed", lambda: try_forget(lock))
         shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
         shop.wait_until("the repeat has completed", lock.is_done)
     shop.wait_for_ledger(3)
@@ -185,6 +191,19 @@ def test_repeat_completes_without_a_warning(shop: Shop) -> None:
     assert shop.steps("payment:1:1").count("charging") == 2
     assert shop.ledger() == FIRST_ATTEMPTS
     assert not re.search(r"already.?done|already recorded|AlreadyDone", shop.log(), re.IGNORECASE)
+
+    # Restore the database as it was before the first job. The provider keeps its charges.
+    shop.database.query(
+        "WITH a AS (DELETE FROM ledger), b AS (DELETE FROM quorlock_done), "
+        "c AS (DELETE FROM quorlock_fences) UPDATE payments SET status = 'unpaid', recorded = 0"
+    )
+    with Client(shop.server.url) as client:
+        for payment in (1, 2, 3):
+            lock = client.once(f"payment:{payment}:1", 60)
+            shop.wait_until("the record is removed", functools.partial(try_forget, lock))
+    shop.wait_for_ledger(3)
+    assert shop.ledger() == FIRST_ATTEMPTS
+    assert shop.charges() == ["payment:1:1", "payment:2:1"]
 
 
 @pytest.mark.parametrize(

@@ -148,6 +148,22 @@ def test_pruning_deletes_only_old_rows_and_blocks_no_fence(
     assert [len(db.query(f"SELECT * FROM {table}")) for table in TABLES] == [1, 2]
 
 
+def test_deleting_a_jobs_row_lets_only_that_job_commit_again(
+    any_database: Database, client: Client
+) -> None:
+    db = any_database.create("one_row")
+    for job in ("payment:42", "payment:43"):
+        commit_fence(client, db, job, done=job)
+    statement = block(PAGE, "sql", "sha256")
+    if db.dialect == "mysql":
+        name = "LEFT(SHA2('payment:42', 256), 32)"
+        statement = statement[: statement.index("left(")] + name
+    db.query(statement)
+    commit_fence(client, db, "payment:42", done="payment:42")
+    with pytest.raises(AlreadyDoneError):
+        commit_fence(client, db, "payment:43", done="payment:43")
+
+
 def test_repair_deletes_only_the_future_token(any_database: Database, client: Client) -> None:
     db = any_database.create("repair")
     commit_fence(client, db, "correct")
