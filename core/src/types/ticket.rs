@@ -443,8 +443,8 @@ mod tests {
 
     #[test]
     fn the_longest_ticket_is_within_the_limit() {
-        let name = |index| format!("{}{}", "ü".repeat(511), char::from(0xc0 + index));
-        let names: Vec<String> = (0..64).map(name).collect();
+        let name = |last: u8| format!("{}{}", "ü".repeat(511), char::from(last));
+        let names: Vec<String> = (0xc0..=0xff).map(name).collect();
         assert_eq!((names.len(), names[0].len()), (NAMES_MAX, KEY_BYTES_MAX));
         let keys = Keys::multi("", &names).expect("the most and longest names");
         let token = format!("q1.{}.{}", "0".repeat(40), "/".repeat(LABEL_BYTES_MAX));
