@@ -123,6 +123,12 @@ impl Error {
         self
     }
 
+    /// Replaces the operation of a step with the operation that the caller started.
+    pub(crate) fn reported_as(mut self, operation: &'static str) -> Self {
+        self.0.operation = Some(operation);
+        self
+    }
+
     pub(crate) fn with_outcomes(mut self, outcomes: Vec<NodeOutcome>) -> Self {
         self.0.outcomes = outcomes;
         self

@@ -7,13 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::acquire::acquire;
+use crate::acquire::{acquire, try_acquire};
 use crate::config::{AcquireOptions, LeaseOptions};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::guard::Guard;
+use crate::lease::Share;
 use crate::locks::once::{Once, connect};
 use crate::quorum::{expire_mark, has_mark_anywhere};
 use crate::runtime::Pending;
@@ -27,6 +28,9 @@ const EXPIRY_MARGIN: Duration = Duration::from_millis(50);
 const REMOVALS_MAX: u32 = 4;
 /// A time in which all removals finish. The job's own `hold_max` may be shorter.
 const HOLD_MAX: Duration = Duration::from_secs(600);
+/// The bounds of the pause between two attempts to acquire the lock.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 impl Once {
     /// Removes the job's completion record, so that the next caller runs or publishes the job again. Returns true if a
@@ -56,7 +60,7 @@ impl Once {
             let calls = Arc::clone(&engine.calls);
             calls.run(Box::pin(async move {
                 let forgotten = forget(&engine, keys, options).await;
-                forgotten.map_err(|error| error.with_operation("forget"))
+                forgotten.map_err(|error| error.reported_as("forget"))
             }))
         })
     }
@@ -66,14 +70,14 @@ async fn forget(engine: &Arc<Engine>, keys: Keys, options: LeaseOptions) -> Resu
     let options = LeaseOptions {
         once_retention_ms: None,
         // A publisher waits for another publisher. With an ordinary holder, it would drop its job as a duplicate.
-        is_publisher: true,
+        is_publisher: !engine.env.bugs.has(InjectedBug::ForgetAsOrdinaryHolder),
         renew: true,
         renewals_max: u32::MAX,
         hold_max: options.hold_max.max(HOLD_MAX),
         ..options
     };
     connect(engine).await;
-    let share = Box::pin(acquire(Arc::clone(engine), keys.clone(), options)).await?;
+    let share = Box::pin(poll_for_lock(engine, &keys, options)).await?;
     let guard = Guard::new(engine, share);
     if engine.env.bugs.has(InjectedBug::ForgetWithoutLock) {
         guard.abandon();
@@ -87,6 +91,37 @@ async fn forget(engine: &Arc<Engine>, keys: Keys, options: LeaseOptions) -> Resu
         engine.events.failed(&keys, &error);
         Err(error)
     })
+}
+
+/// Acquires the lock within the `wait` of `options`. Does not join the lock's queue, because a publisher that finds a
+/// waiter drops its job as a duplicate.
+async fn poll_for_lock(engine: &Arc<Engine>, keys: &Keys, options: LeaseOptions) -> Result<Share> {
+    let (wait, mut pause) = (options.wait, PAUSE_MIN);
+    let deadline = Instant::now() + wait;
+    let options = LeaseOptions {
+        wait: Duration::ZERO,
+        ..options
+    };
+    if wait.is_zero() {
+        return acquire(Arc::clone(engine), keys.clone(), options).await;
+    }
+    let error = loop {
+        if let Some(share) = try_acquire(Arc::clone(engine), keys.clone(), options).await? {
+            return Ok(share);
+        }
+        if Instant::now() >= deadline {
+            let message = format!(
+                "timed out after {} ms: the job is being sent, queued or running",
+                wait.as_millis()
+            );
+            break Error::new(ErrorKind::Timeout, message).with_resource(keys.name());
+        }
+        sleep_until(deadline.min(Instant::now() + pause / 2 + engine.env.jitter(pause / 2))).await;
+        pause = PAUSE_MAX.min(pause * 2);
+        engine.calls.check_open()?;
+    };
+    engine.events.failed(keys, &error);
+    Err(error)
 }
 
 /// Removes the record until no node has it. Returns true if a node had it.

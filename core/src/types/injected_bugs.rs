@@ -312,6 +312,8 @@ injected_bugs! {
     ForgetOnMajority,
     /// `forget` deletes the completion mark on several nodes, instead of letting it expire.
     ForgetDeletes,
+    /// `forget` holds the lock like an ordinary holder, so publishers drop their jobs as duplicates.
+    ForgetAsOrdinaryHolder,
 }
 
 #[cfg(feature = "testing")]

@@ -383,3 +383,34 @@ async fn ticket_ttl_adds_the_delay_and_stays_within_its_limits() {
         .await;
     assert_eq!(error.expect_err("too long").field(), Some("detach.ttl_ms"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn lease_that_ends_during_the_confirmation_is_not_blamed_on_the_nodes() {
+    for is_adopted in [true, false] {
+        let servers = Servers::start();
+        let publisher = servers.client(|_, command| match command {
+            Command::Extend { .. } => Delivery::LateReply(Duration::from_millis(50)),
+            _ => Delivery::Normal,
+        });
+        let job = publisher.once("payment", Duration::from_secs(60));
+        let guard = job.start_publish(PublishOptions::new()).await;
+        let guard = guard.expect("free").expect("new");
+        sleep(guard.time_to_send() - Duration::from_millis(10)).await;
+        let (worker, ticket) = (servers.healthy_client(), guard.offered_ticket());
+        let _running = match is_adopted {
+            true => Some(
+                worker
+                    .adopt(&ticket.expect("offered"))
+                    .await
+                    .expect("valid"),
+            ),
+            false => {
+                servers.each_store(|store, now| store.set_foreign(now, "payment", b"other", None));
+                None
+            }
+        };
+        let error = guard.start_confirm_sent().await.err();
+        let expected = (!is_adopted).then_some(ErrorKind::LeaseLost);
+        assert_eq!(error.map(|error| error.kind()), expected);
+    }
+}

@@ -7,6 +7,8 @@
 //! With a [`BacklogScenario`](crate::scenario::BacklogScenario), every message waits for longer than the first ticket
 //! lasts, a rejected job goes to the back of the queue, and a caller publishes its payment until it is paid.
 
+mod forgetting;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -151,16 +153,21 @@ pub(crate) fn start_publishers(stage: &Arc<Stage>, scenario: PublishScenario, se
         let without_relock = scenario
             .backlog
             .map_or(0, |backlog| rng.within(backlog.without_relock));
+        let actor = |seed| Actor {
+            user: User::new(stage, plan.clients, seed),
+            scenario,
+            payment,
+            lock_type,
+            without_relock,
+        };
+        let operator_rng = &mut Rng::stream(seed, 440 + payment as u64);
+        let calls = operator_rng.within(plan.scenario.forget_calls);
+        if calls > 0 && lock_type == LockType::Once {
+            actor(operator_rng.draw()).start(move |operator| operator.forget_repeatedly(calls));
+        }
         let mut starts_at = rng.below(plan.quiet_micros / 2);
         for _ in 0..rng.within(scenario.publications) {
-            let caller = Actor {
-                user: User::new(stage, plan.clients, rng.draw()),
-                scenario,
-                payment,
-                lock_type,
-                without_relock,
-            };
-            caller.start(move |caller| caller.publish_until_accepted(starts_at));
+            actor(rng.draw()).start(move |caller| caller.publish_until_accepted(starts_at));
             starts_at += match rng.chance(plan.scenario.together) {
                 true => rng.below(8 * plan.scenario.delay_micros.1),
                 false => rng.below(plan.quiet_micros / 4),
@@ -182,6 +189,7 @@ impl Stage {
         let (keys, last_fault) = (self.stored_keys(), self.last_fault());
         let now = self.world.now();
         self.world.judge().look_at_jobs(now, &keys, last_fault);
+        self.world.judge().look_at_records(now, &self.world.net());
         self.world.stop_if_violated();
     }
 

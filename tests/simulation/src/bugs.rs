@@ -22,6 +22,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | FiringMarkExpiresEarly
         | TimedOutRunRepeated
         | MinorityKeyIsDuplicate
+        | ForgetOnMajority
         | RetireBeforeSend => 1,
         NoDrift
         | RenewFirstOfMulti
@@ -42,6 +43,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | ReleaseFirstOfMulti
         | PositionIgnoresLatency
         | HolderTtlNotCounted
+        | ForgetAsOrdinaryHolder
         | NoMarkBeforeStart => 6,
         WorkerLockNotRenewed => 7,
         WaitersOfHeldLockHidden
@@ -66,6 +68,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         VoteOfAnyRun => 72,
         RenewalSequenceIgnored | SentinelsNotDiscovered => 84,
         ReplacedServerNotRechecked => 85,
+        ForgetWithoutLock => 86,
         FailureNotConfirmed => 88,
         NodesChangedTogether => 93,
         PositionLeftEarly => 120,
@@ -190,7 +193,10 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         AdoptWithoutRollBack => Scenario::calm_hand_over(),
         LeaderByFlag | ResignLeavesGuards => Scenario::leaders(),
         OnceChecksTooEarly => Scenario::jobs(),
-        ForgetWithoutLock | ForgetOnMajority | ForgetDeletes => Scenario::jobs(),
+        ForgetOnMajority => Scenario::forgotten_payments_with_failed_node(),
+        ForgetWithoutLock | ForgetDeletes | ForgetAsOrdinaryHolder => {
+            Scenario::calm_forgotten_payments()
+        }
         RelockChecksTooEarly => Scenario::relocking(),
         WorkerLockIgnored | WorkerLockNotRenewed => Scenario::relocking_shared(),
         RelockAsksAnyMajority => Scenario::relocking_permits(),

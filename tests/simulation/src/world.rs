@@ -139,6 +139,9 @@ impl World {
                     .or(net.sockets.violation.take());
                 self.judge().observe_fencing(now, &net);
                 self.judge().lost_marks.append(&mut net.lost_marks);
+                for write in net.record_writes.drain(..) {
+                    self.judge().record_written(write);
+                }
                 let losses = [Count::Wiped, Count::Tailed, Count::Replaced];
                 let has_lost_data = losses.iter().any(|loss| net.counts.of(*loss) > 0);
                 let has_old_data =

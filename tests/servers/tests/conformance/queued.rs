@@ -1,6 +1,7 @@
-//! The expiry record of a run-once lock, and the mark of a displaced ticket.
+//! The expiry record of a run-once lock, the removal of its completion mark, and the mark of a displaced ticket.
 
 use quorlock::testing::protocol::{Command, ExpiryAction, Reply};
+use quorlock::testing::types::TicketId;
 
 use crate::rig::{ABLE, Rig};
 use crate::step::*;
@@ -82,4 +83,28 @@ fn delete_mark_removes_only_the_given_mark() {
     let mark = Step::Set(DISPLACED.into(), "spent", Some(LONG_MS));
     assert!(check(vec![mark, delete(ticket(9))]));
     assert!(!check(vec![delete(ticket(9).displaced())]));
+}
+
+#[test]
+fn expire_mark_checks_the_owner_if_it_has_one() {
+    let rig = &mut Rig::new("expire mark", ABLE);
+    rig.run([acquire("door", 1)]);
+    for (by, ms, is_changed, has_mark) in [
+        (Some(2), LONG_MS, false, false),
+        (Some(1), LONG_MS, true, true),
+        (Some(2), 0, false, true),
+        (Some(1), 0, true, false),
+        (None, LONG_MS, true, true),
+    ] {
+        let (keys, owner) = (keys("door"), by.map(owner));
+        let check = Command::CheckDone {
+            keys: keys.clone(),
+            mark: TicketId::once(),
+            owner: None,
+        };
+        let reply = rig.step(&Step::Run(Command::ExpireMark { keys, owner, ms }));
+        assert_eq!(reply == Some(Reply::Stored), is_changed);
+        let reply = rig.step(&Step::Run(check));
+        assert_eq!(matches!(reply, Some(Reply::DoneFor(Some(_)))), has_mark);
+    }
 }

@@ -13,7 +13,7 @@ use quorlock_test_support::{
 use crate::rig::{LONG, in_use, owner, patient, within};
 
 /// The minimum permissions for all lock features, from the page about ACLs.
-const LOCK_COMMANDS: &str = "-@all +client|info +client|kill +config|get +del +eval +evalsha +exists +get +info +mget \
+pub(crate) const LOCK_COMMANDS: &str = "-@all +client|info +client|kill +config|get +del +eval +evalsha +exists +get +info +mget \
     +pexpire +pttl +publish +set +subscribe +time +unsubscribe +zadd +zcard +zrange +zrangebyscore +zrank +zrem +zscore";
 
 /// Connects with a TTL so long that no renewal is due during a test.

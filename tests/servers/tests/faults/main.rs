@@ -36,6 +36,7 @@ mod multi;
 mod order;
 mod presence;
 mod publishing_many;
+mod record_removal;
 mod relisting;
 mod renaming;
 mod renewal;

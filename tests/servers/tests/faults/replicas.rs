@@ -7,7 +7,7 @@ use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventual
 
 use crate::rig::{self, LONG, nothing_held, patient, value, within};
 
-fn with_replica(kind: ServerKind) -> (Server, Server) {
+pub(crate) fn with_replica(kind: ServerKind) -> (Server, Server) {
     let primary = Server::start(kind);
     let replica = ServerOptions::new(kind).replica_of(&primary).start();
     let replica = replica.expect("starts");

@@ -47,10 +47,12 @@ impl Judge {
             Closed, Config, Contended, LeaseLost, NotHeld, QuorumUnavailable, Timeout,
         };
         let is_honest = match call.what {
-            "acquire" | "try_acquire" | "acquire_in_turn" | "begin" | "publish" => matches!(
-                kind,
-                None | Some(Timeout | Contended | QuorumUnavailable | Closed)
-            ),
+            "acquire" | "try_acquire" | "acquire_in_turn" | "begin" | "publish" | "forget" => {
+                matches!(
+                    kind,
+                    None | Some(Timeout | Contended | QuorumUnavailable | Closed)
+                )
+            }
             "won" => matches!(kind, None | Some(Timeout | NotHeld | Closed)),
             "upgrade" => matches!(
                 kind,

@@ -31,6 +31,11 @@ impl Job {
         Some(Repeat { what, since })
     }
 
+    /// Discards the completion that began at `completed_at`, and any earlier one.
+    pub(crate) fn forget(&mut self, completed_at: u64) {
+        self.done.take_if(|(_, at)| *at <= completed_at);
+    }
+
     /// `client`, which said at `ended` that it has done it, hears that a majority knows: an objection where another
     /// has begun it since or had done it.
     pub(crate) fn finish(&mut self, (client, ended): (usize, u64)) -> Option<Repeat> {

@@ -92,6 +92,8 @@ pub enum Oracle {
     Stuck,
     /// In a long queue, the first job of a payment runs, copies are few, and no copy skips the backoff of a retry.
     Backlog,
+    /// After a successful `forget`, no server has the completion record.
+    Forget,
 }
 
 /// What an oracle saw.

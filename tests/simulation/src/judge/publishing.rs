@@ -4,6 +4,7 @@
 //! payment. Each attempt of a job has one ticket, which the broker may store in several messages.
 
 mod backlog;
+mod forgetting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +21,8 @@ use crate::net::micros;
 use crate::plan::Plan;
 use backlog::Backlog;
 pub(crate) use backlog::Offer;
+use forgetting::Removals;
+pub(crate) use forgetting::{Forgotten, RecordWrite};
 
 /// A message in the broker.
 #[derive(Clone)]
@@ -57,6 +60,7 @@ pub(crate) struct Payment {
     was_done: bool,
     /// The completion record that all its jobs share if the lock is a run-once lock.
     record: Job,
+    removals: Removals,
 }
 
 impl Payment {
@@ -227,7 +231,9 @@ impl Judge {
         };
         let has_job = !payment.messages.is_empty()
             || payment.removed_at.is_some_and(|at| began <= keys_end(at))
-            || payment.is_once && payment.was_done;
+            || payment.is_once
+                && payment.was_done
+                && self.forgotten_at(index).is_none_or(|at| began <= at);
         // Every holder that is not a publisher causes "duplicate". Among two nodes, one key blocks every majority.
         let has_other_holders = plan.scenario.lock_breaks.1 > 0
             || plan.has_leftovers() && (plan.nodes <= 2 || plan.relists > 0);
@@ -370,10 +376,8 @@ impl Judge {
     /// Checks that the oldest message or, without a message, the oldest publisher leads to work. A newer job of a
     /// run-once payment and a "duplicate" do not restart the clock.
     fn check_delay(&mut self, now: u64, index: usize, last_fault: u64) -> Option<(Oracle, String)> {
-        if !self
-            .holders_of(&self.publishing.payments[index].places)
-            .is_empty()
-        {
+        let holders = self.holders_of(&self.publishing.payments[index].places);
+        if !holders.is_empty() || self.is_being_forgotten(index) {
             self.expect_delay(index, now);
         }
         let (payment, plan) = (&self.publishing.payments[index], &self.causes.plan);
@@ -422,6 +426,10 @@ impl Judge {
 
     fn object_to_repeated_job(&mut self, now: u64, message: &Message, objection: Option<Repeat>) {
         if let Some(repeat) = objection {
+            if self.use_permit(message.payment, repeat.since) {
+                self.count(Count::RunAfterForget);
+                return self.publishing.record_of(message).forget(repeat.since);
+            }
             let name = self.name_of_payment(message.payment).to_owned();
             let ticket = Ticket::decode(&message.ticket).expect("the engine encoded it");
             let mark = match self.publishing.payments[message.payment].is_once {

@@ -27,6 +27,7 @@ use crate::counts::{Count, Counts};
 use crate::judge::breaks::BrokenOwners;
 use crate::judge::causes::Displaced;
 use crate::judge::marks::LostMarks;
+use crate::judge::publishing::RecordWrite;
 use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
 use crate::net::disturbances::Disturbances;
@@ -61,6 +62,8 @@ pub(crate) struct Net {
     pub(crate) displaced: Displaced,
     /// The losses that the judge has not received yet.
     pub(crate) lost_marks: LostMarks,
+    /// The writes of completion records that the judge has not received yet.
+    pub(crate) record_writes: Vec<RecordWrite>,
     /// Owners of whom something may be left for one ttl: their claim was run after their clean-up
     /// had ended with the ttl, because the server hung for longer; or the renewal of a detach was
     /// run after its connection and set the key again, which no tombstone stops.
@@ -117,6 +120,7 @@ impl Net {
             broken_owners: BrokenOwners::default(),
             displaced: Displaced::default(),
             lost_marks: LostMarks::default(),
+            record_writes: Vec::new(),
             stale: BTreeSet::new(),
             stale_after: micros(plan.ttl) * 9 / 10,
             trace: Arc::clone(trace),
@@ -272,6 +276,8 @@ impl Net {
         };
         self.counts
             .add(if is_stale { Count::Late } else { Count::Ran });
+        self.record_writes
+            .extend(RecordWrite::of((at, is_stale), arrival, result.as_ref()));
         let sum = result.as_ref().map_or(0, sum_of);
         let numbers = [client as u64, node as u64, request, sum];
         self.trace.note(at, "run", &numbers, || {

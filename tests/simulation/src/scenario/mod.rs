@@ -3,6 +3,7 @@
 mod backlog;
 mod breaks;
 mod faults;
+mod forgetting;
 mod lock_types;
 mod ordering;
 mod progress;
@@ -169,6 +170,8 @@ pub struct Scenario {
     pub elect: u64,
     /// Calls of `break_lock`.
     pub lock_breaks: Span,
+    /// Calls of `Once::forget` for each run-once payment.
+    pub forget_calls: Span,
     /// Who calls the engine.
     pub workload: Workload,
     /// Selects the socket mode, and has its additional faults. `None` selects the message mode.
@@ -252,6 +255,7 @@ impl Scenario {
             once: 0,
             elect: 0,
             lock_breaks: (0, 0),
+            forget_calls: (0, 0),
             workload: Workload::Users,
             sockets: None,
         }
@@ -362,6 +366,15 @@ impl Scenario {
             ("restarting-backlog", Scenario::restarting_backlog()),
             ("calm-backlog", Scenario::calm_backlog()),
             ("declined-backlog", Scenario::declined_backlog()),
+            ("forgotten-payments", Scenario::forgotten_payments()),
+            (
+                "forgotten-payments-with-failed-node",
+                Scenario::forgotten_payments_with_failed_node(),
+            ),
+            (
+                "calm-forgotten-payments",
+                Scenario::calm_forgotten_payments(),
+            ),
         ]
     }
 
@@ -379,7 +392,7 @@ impl Scenario {
     /// random scenario.
     pub fn of_seed(seed: u64) -> Scenario {
         if !seed.is_multiple_of(8) {
-            return Scenario::random_over_messages(seed);
+            return Scenario::random_over_messages(seed).with_random_forget_calls(seed);
         }
         let mut all = Scenario::all();
         let index = usize::try_from(seed / 8 % all.len() as u64).unwrap_or(0);

@@ -121,8 +121,14 @@ impl Judge {
         if let Some(log) = backlog.offers.get_mut(&message.owner) {
             log.deliveries += 1;
         }
+        self.lock_use_began(now, client, message.payment)
+    }
+
+    /// Records that `client` may hold the lock of `payment` until [`Judge::delivery_ended`].
+    pub(super) fn lock_use_began(&mut self, now: u64, client: usize, payment: usize) -> usize {
+        let backlog = &mut self.publishing.backlog;
         backlog.deliveries.push(Delivery {
-            payment: message.payment,
+            payment,
             client,
             began: now,
             ended: None,

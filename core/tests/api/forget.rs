@@ -1,0 +1,276 @@
+//! Removing the completion record of a run-once job, over embedded nodes in virtual time.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorlock::testing::protocol::Command;
+use quorlock::testing::types::{Keys, TicketId};
+use quorlock::{AcquireOptions, Client, Error, ErrorKind, NodeStatus, Once, Ticket, blocking};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::slow_nodes::{Delivery, Servers};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const MS: Duration = Duration::from_millis(1);
+
+fn job(client: &Client) -> Once {
+    client.once("payment", HOUR)
+}
+
+fn mark() -> String {
+    let keys = Keys::new("", "payment").expect("valid");
+    keys.ticket_mark(&TicketId::once())
+}
+
+fn has_record(servers: &Servers) -> [bool; 3] {
+    servers.each_store(|store, now| store.contents(now).contains_key(&mark()))
+}
+
+async fn complete(job: &Once) {
+    let guard = job.begin(()).await.expect("free").expect("not done");
+    guard.complete().await.expect("held");
+}
+
+async fn publish(job: &Once) -> Option<Ticket> {
+    let published = job.publish((), async |ticket| Ok::<_, Error>(ticket));
+    published.await.expect("the nodes respond")
+}
+
+/// Writes the record to every node, as the delayed release of a worker does.
+fn restore_record(servers: &Servers) {
+    servers.each_store(|store, now| store.set_foreign(now, &mark(), b"spent", None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn forgotten_job_runs_once_more_and_its_old_ticket_stays_spent() {
+    for size in 1..=3 {
+        let mut servers = Servers::start();
+        servers.size = size;
+        let client = servers.healthy_client();
+        let job = job(&client);
+        assert!(!job.forget().await.expect("free"));
+        let old = publish(&job).await.expect("new");
+        let guard = client.adopt(&old).await.expect("queued");
+        guard.complete().await.expect("held");
+        let started = Instant::now();
+        assert!(job.forget().await.expect("free"));
+        assert_eq!(started.elapsed() < 100 * MS, size == 1);
+        assert_eq!(has_record(&servers), [false; 3]);
+        assert!(!job.forget().await.expect("free"));
+        let redelivered = client.adopt_with(&old, AcquireOptions::new().relock(true));
+        redelivered.await.expect_err("spent");
+        let new = publish(&job).await.expect("forgotten");
+        let guard = client.adopt(&new).await.expect("queued");
+        guard.complete().await.expect("held");
+        assert!(publish(&job).await.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_that_is_being_sent_queued_or_running_is_contended() {
+    let servers = Servers::start();
+    let (client, operator) = (servers.healthy_client(), job(&servers.healthy_client()));
+    let is_contended = async || {
+        let error = operator.forget().await.expect_err("held");
+        assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
+        assert_eq!(error.operation(), Some("forget"));
+    };
+    let send = async |ticket| {
+        is_contended().await;
+        Ok::<_, Error>(ticket)
+    };
+    let ticket = job(&client).publish((), send).await.expect("free");
+    is_contended().await;
+    let guard = client.adopt(&ticket.expect("new")).await.expect("queued");
+    is_contended().await;
+    let impatient = operator.start_forget(AcquireOptions::new().wait(300 * MS));
+    assert_eq!(
+        impatient.await.expect_err("held").kind(),
+        ErrorKind::Timeout
+    );
+    let waiting = operator.start_forget(AcquireOptions::new().wait(5000 * MS));
+    let (removed, ()) = tokio::join!(waiting, async {
+        sleep(500 * MS).await;
+        guard.complete().await.expect("held");
+    });
+    assert!(removed.expect("the job has ended"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_node_is_named_and_nothing_changes() {
+    let servers = Servers::start();
+    complete(&job(&servers.healthy_client())).await;
+    let client = servers.client(|node, _| match node {
+        1 => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    let error = job(&client).forget().await.expect_err("node 1 is silent");
+    assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+    let text = error.to_string();
+    assert!(text.contains("without memory://1,"), "{text}");
+    assert!(text.contains("Nothing was changed"), "{text}");
+    let outcomes = error.outcomes().iter();
+    let is_faulted = outcomes.map(|outcome| matches!(outcome.status, NodeStatus::Faulted(_)));
+    assert_eq!(Vec::from_iter(is_faulted), [false, true, false]);
+    sleep(HOUR / 2).await;
+    assert_eq!(has_record(&servers), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_or_cancelled_call_can_be_repeated() {
+    let servers = Servers::start();
+    let healthy = job(&servers.healthy_client());
+    complete(&healthy).await;
+    let client = servers.client(|node, command| match (node, command) {
+        (2, Command::ExpireMark { .. }) => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    let error = job(&client).forget().await.expect_err("node 2 is silent");
+    let text = error.to_string();
+    assert!(text.contains("without memory://2,"), "{text}");
+    assert!(text.contains("may or may not count as done"), "{text}");
+    assert_eq!(has_record(&servers), [false, false, true]);
+    timeout(500 * MS, healthy.forget())
+        .await
+        .expect_err("it waits for the expiry");
+    sleep(MS).await;
+    assert!(healthy.forget().await.expect("the lock was released"));
+    assert_eq!(has_record(&servers), [false; 3]);
+}
+
+/// The checker has read the record on two nodes before the call, and copies it to the third node during the call.
+#[tokio::test(start_paused = true)]
+async fn copy_of_the_previous_record_is_blocked() {
+    let servers = Servers::start();
+    let worker = servers.client(|node, _| match node {
+        2 => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    complete(&job(&worker)).await;
+    let checker = servers.client(|_, command| match command {
+        Command::CheckDone { .. } => Delivery::LateReply(900 * MS),
+        _ => Delivery::Normal,
+    });
+    let (checker, operator) = (job(&checker), job(&servers.healthy_client()));
+    let (is_done, removed) = tokio::join!(checker.is_done(), async {
+        sleep(MS).await;
+        operator.forget().await
+    });
+    assert!(is_done.expect("in time") && removed.expect("free"));
+    assert_eq!(has_record(&servers), [false; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn record_that_returns_is_removed_again_a_limited_number_of_times() {
+    let servers = Servers::start();
+    let job = job(&servers.healthy_client());
+    for (returns, is_removed) in [(3, true), (4, false)] {
+        restore_record(&servers);
+        let (result, ()) = tokio::join!(job.forget(), async {
+            for _ in 0..returns {
+                sleep(900 * MS).await;
+                restore_record(&servers);
+            }
+        });
+        let expected = is_removed.then_some(true);
+        let expected = expected.ok_or(ErrorKind::QuorumUnavailable);
+        assert_eq!(result.map_err(|error| error.kind()), expected);
+        assert_eq!(has_record(&servers), [!is_removed; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_key_on_a_minority_does_not_prevent_the_removal() {
+    let servers = Servers::start();
+    let ticket = publish(&job(&servers.healthy_client())).await;
+    let worker = servers.client(|node, _| match node {
+        0 => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    let guard = worker.adopt(&ticket.expect("new")).await.expect("queued");
+    guard.complete().await.expect("held");
+    let job = job(&servers.healthy_client());
+    assert!(job.is_done().await.expect("copied to node 0"));
+    let locks = servers.each_store(|store, now| store.dump(now).len());
+    assert_eq!((locks, has_record(&servers)), ([1, 0, 0], [true; 3]));
+    assert!(job.forget().await.expect("free on a majority"));
+    assert_eq!(has_record(&servers), [false; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_has_lost_its_lock_removes_nothing() {
+    let servers = Arc::new(Servers::start());
+    complete(&job(&servers.healthy_client())).await;
+    let (stores, is_first) = (Arc::clone(&servers), AtomicBool::new(true));
+    let client = servers.client(move |_, command| {
+        if matches!(command, Command::ExpireMark { .. }) && is_first.swap(false, Ordering::SeqCst) {
+            stores.each_store(|store, now| store.set_foreign(now, "payment", b"other", None));
+        }
+        Delivery::Normal
+    });
+    let error = job(&client).forget().await.expect_err("lost");
+    assert!(error.to_string().contains("lock was lost"), "{error}");
+    sleep(HOUR / 2).await;
+    assert_eq!(has_record(&servers), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn publisher_waits_for_the_call_instead_of_dropping_its_job() {
+    let servers = Servers::start();
+    let (operator, publisher) = (servers.healthy_client(), servers.healthy_client());
+    let (operator, publisher) = (job(&operator), job(&publisher));
+    complete(&publisher).await;
+    let (removed, ticket) = tokio::join!(operator.forget(), async {
+        sleep(500 * MS).await;
+        publish(&publisher).await
+    });
+    assert!(removed.expect("free") && ticket.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_call_does_not_make_a_new_job_a_duplicate() {
+    let servers = Servers::start();
+    let (operator, publisher) = (servers.healthy_client(), servers.healthy_client());
+    let (operator, publisher) = (job(&operator), job(&publisher));
+    let failing = publisher.begin(()).await.expect("free").expect("not done");
+    let waiting = operator.start_forget(AcquireOptions::new().wait(1000 * MS));
+    sleep(500 * MS).await;
+    failing.start_abandon().await.expect("held");
+    assert!(publish(&publisher).await.is_some());
+    waiting.await.expect_err("the new job is queued");
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_of_the_job_do_not_end_the_call() {
+    let servers = Servers::start();
+    let job = job(&servers.healthy_client());
+    complete(&job).await;
+    let options = AcquireOptions::new().ttl(200 * MS).renew(false);
+    let removed = job.start_forget(options.hold_max(200 * MS)).await;
+    assert!(removed.expect("renewed"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_calls_share_their_wait() {
+    let servers = Servers::start();
+    let client = servers.healthy_client();
+    let jobs = Vec::from_iter((0..200).map(|number| client.once(number.to_string(), HOUR)));
+    join_all(jobs.iter().map(complete)).await;
+    let started = Instant::now();
+    for removed in join_all(jobs.iter().map(Once::forget)).await {
+        assert!(removed.expect("free"));
+    }
+    assert!(started.elapsed() < 1100 * MS, "{:?}", started.elapsed());
+}
+
+#[test]
+fn blocking_client_forgets() {
+    let client = blocking::Client::connect(["memory://forget-blocking"]).expect("valid");
+    let job = client.once("payment", HOUR);
+    let run = || job.run((), |_| Ok::<_, Error>(())).expect("free");
+    assert_eq!((run(), run()), (Some(()), None));
+    assert!(job.forget().expect("free"));
+    assert_eq!((run(), run()), (Some(()), None));
+}
