@@ -16,9 +16,9 @@ use crate::config::RETENTION_MAX;
 use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result, words};
 use crate::protocol::{Command, LockView, Reply, RwLockHolder, RwLockView};
 use crate::quorum::{NodeSet, Round, ask_all};
-use crate::report::job::{JobInspection, JobView, MutexHolder, read_job};
+use crate::report::job::{JobView, MutexHolder, read_job};
 use crate::report::schedule_run::{ScheduleRun, UnfinishedFiring};
-use crate::report::schema::{Kind, Value, field_types, report};
+use crate::report::schema::{Field, Fields, Kind, Report, Schema, Value, field_types, report};
 use crate::types::{FencingToken, Keys, Mode, OwnerLabel, OwnerToken, TicketId, is_newer_format};
 
 /// The owner that is shown for a key which Quorlock did not write.
@@ -137,6 +137,48 @@ pub struct FullInspection {
     pub unfinished: Vec<UnfinishedFiring>,
     /// Whether a job with this name is being sent, queued, running or done.
     pub job: JobView,
+}
+
+/// The `Inspection` of the other languages, which has the fields of both reports. The Rust struct cannot gain fields.
+#[derive(Debug)]
+pub struct JobInspection {
+    /// The lock.
+    pub lock: Inspection,
+    /// The job that uses the lock.
+    pub job: JobView,
+}
+
+/// Converts the inspection of a semaphore, which shows no job.
+impl From<Inspection> for JobInspection {
+    fn from(lock: Inspection) -> Self {
+        let job = JobView::default();
+        JobInspection { lock, job }
+    }
+}
+
+const LOCK_FIELDS: &[Field] = Inspection::SCHEMA.fields;
+const JOB_FIELDS: &[Field] = JobView::SCHEMA.fields;
+const ALL_FIELDS: [Field; LOCK_FIELDS.len() + JOB_FIELDS.len()] = {
+    let (mut fields, mut at) = ([LOCK_FIELDS[0]; _], 0);
+    while at < fields.len() {
+        fields[at] = match at.checked_sub(LOCK_FIELDS.len()) {
+            None => LOCK_FIELDS[at],
+            Some(at) => JOB_FIELDS[at],
+        };
+        at += 1;
+    }
+    fields
+};
+
+impl Report for JobInspection {
+    const SCHEMA: &'static Schema = &Schema {
+        fields: &ALL_FIELDS,
+        ..*Inspection::SCHEMA
+    };
+
+    fn fields(&self) -> Fields {
+        [self.lock.fields(), self.job.fields()].concat()
+    }
 }
 
 /// Whether a lock is free, held or in an unknown state, according to the nodes. See [`Inspection::state`].

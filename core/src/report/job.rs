@@ -14,8 +14,7 @@ use crate::config::RETENTION_MAX;
 use crate::error::words;
 use crate::protocol::{Command, LockView, Reply};
 use crate::quorum::{NodeSet, ask_all};
-use crate::report::inspection::Inspection;
-use crate::report::schema::{Field, Fields, Kind, Report, Schema, Value, field_types, report};
+use crate::report::schema::{Kind, Value, field_types, report};
 use crate::types::{Keys, OwnerToken, Ticket, TicketId};
 
 report! {
@@ -73,48 +72,6 @@ impl JobState {
 
 field_types! {
     JobState: Kind::Enum(JobState::NAMES), |state| Value::Text(state.name().into());
-}
-
-/// The `Inspection` of the other languages, which has the fields of both reports. The Rust struct cannot gain fields.
-#[derive(Debug)]
-pub struct JobInspection {
-    /// The lock.
-    pub lock: Inspection,
-    /// The job that uses the lock.
-    pub job: JobView,
-}
-
-/// Converts the inspection of a semaphore, which shows no job.
-impl From<Inspection> for JobInspection {
-    fn from(lock: Inspection) -> Self {
-        let job = JobView::default();
-        JobInspection { lock, job }
-    }
-}
-
-const LOCK_FIELDS: &[Field] = Inspection::SCHEMA.fields;
-const JOB_FIELDS: &[Field] = JobView::SCHEMA.fields;
-const ALL_FIELDS: [Field; LOCK_FIELDS.len() + JOB_FIELDS.len()] = {
-    let (mut fields, mut at) = ([LOCK_FIELDS[0]; _], 0);
-    while at < fields.len() {
-        fields[at] = match at.checked_sub(LOCK_FIELDS.len()) {
-            None => LOCK_FIELDS[at],
-            Some(at) => JOB_FIELDS[at],
-        };
-        at += 1;
-    }
-    fields
-};
-
-impl Report for JobInspection {
-    const SCHEMA: &'static Schema = &Schema {
-        fields: &ALL_FIELDS,
-        ..*Inspection::SCHEMA
-    };
-
-    fn fields(&self) -> Fields {
-        [self.lock.fields(), self.job.fields()].concat()
-    }
 }
 
 /// The owner that holds a mutex on a majority of nodes, and the time until it loses that majority.

@@ -98,12 +98,12 @@ fn a_node_that_was_unreachable_receives_the_marks_when_it_returns() {
     };
     eventually(LONG, "every mark arrives", || marks().len() == 103);
     for mark in marks() {
-        let expected = if mark.ends_with(":once") {
-            "3600000"
-        } else {
-            "spent"
-        };
-        assert_eq!(value(&servers[2], &mark).as_deref(), Some(expected));
+        // The mark of a run-once job stores the retention that was left when it arrived.
+        let stored = value(&servers[2], &mark).expect("a mark");
+        match mark.ends_with(":once") {
+            true => assert!(stored.parse::<u64>().is_ok_and(|ms| ms <= 3_600_000)),
+            false => assert_eq!(stored, "spent"),
+        }
         let left = servers[2].command(&["PTTL", &mark]).int();
         assert!((Some(1)..=Some(3_600_000)).contains(&left), "{left:?}");
     }
