@@ -44,6 +44,8 @@ pub(super) struct Tally {
     changed: usize,
     unchanged: usize,
     failed: usize,
+    /// The number of failures that another run cannot change either.
+    undecided: usize,
     has_more: bool,
     results: Vec<NameResult>,
     /// The lowest exit code of a failure. An invalid argument or a missing quorum is more urgent than a held lock.
@@ -80,6 +82,7 @@ impl Tally {
             changed: 0,
             unchanged: 0,
             failed: 0,
+            undecided: 0,
             has_more: false,
             results: Vec::new(),
             failure_code: None,
@@ -94,7 +97,8 @@ impl Tally {
 
     /// Prepares for the result of a scan. The locks that the scan could not classify count as failures.
     pub(super) fn expect_matches<T>(&mut self, matches: &Matches<T>) {
-        self.total = matches.found.len() + matches.undecided.len();
+        self.undecided = matches.undecided.len();
+        self.total = matches.found.len() + self.undecided;
         self.has_more = matches.has_more;
         for name in &matches.undecided {
             self.add_failure(
@@ -222,7 +226,7 @@ impl Tally {
         if self.has_more {
             parts.push("and more names match than one run can change".to_owned());
         }
-        let advice = match self.left() > 0 || self.has_more {
+        let advice = match self.left() > self.undecided || self.has_more {
             true => ". Run the command again for the remaining names",
             false => "",
         };
