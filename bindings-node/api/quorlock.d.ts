@@ -2097,6 +2097,19 @@ export declare class Once {
      * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
      */
     isDone(): Promise<boolean>;
+    /**
+     * Removes the job's completion record, so that the job can be published and run again.
+     *
+     * The call holds the job's lock, and needs every node to respond. It changes neither the row that {@link Guard.fence}
+     * stores for `done`, nor a payment provider's idempotency key. See "Run a job again" in docs/concepts/lock-types.md.
+     *
+     * @returns `true` if a record was removed, or `false` if there was none
+     * @throws {LockContendedError} if the job is being sent, queued or running
+     * @throws {QuorumUnavailableError} if a node did not confirm the removal. The error names that node. Call `forget`
+     *   again when the node is available.
+     * @throws {InvalidArgumentError | ClientClosedError}
+     */
+    forget(): Promise<boolean>;
 }
 
 // opentelemetry/index.d.ts
@@ -2833,6 +2846,27 @@ export interface Inspection {
      * one permit is held.
      */
     readonly state: 'free' | 'held' | 'unknown';
+    /**
+     * The state of the job that uses the mutex. `null` if the nodes show no job. A job that an
+     * older version of Quorlock is running looks like an ordinary lock.
+     *
+     * - `sending`: a publisher holds the lock, and has not confirmed that the broker has the job.
+     * - `queued`: a ticket has the lock, and no worker has adopted it.
+     * - `running`: a worker or the caller of a run-once job holds the lock.
+     * - `done`: the run-once job has completed, and is skipped.
+     * - `unknown`: too few nodes responded to show whether there is a job.
+     */
+    readonly jobState: 'sending' | 'queued' | 'running' | 'done' | 'unknown' | null;
+    /**
+     * The time since the job entered its state, in milliseconds. `null` if the nodes do not store
+     * that time, for example because an older version of Quorlock completed the job.
+     */
+    readonly jobAgeMs: number | null;
+    /**
+     * The time until the job's lease, ticket or completion record expires, in milliseconds. A
+     * running job renews its lease. `null` if that time is unknown.
+     */
+    readonly jobRemainingMs: number | null;
 }
 /** A semaphore permit that is held. Each permit is stored in a numbered slot. */
 export interface HeldSlot {
@@ -2953,7 +2987,7 @@ export interface NodeHealth {
 /** A problem that a health check found. */
 export interface HealthWarning {
     /** The stable name of the problem. */
-    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl' | 'hostname_unchecked' | 'prefix_whitespace' | 'sentinel_down' | 'sentinel_unwatched' | 'low_memory' | 'slow_failover' | 'address_mismatch' | 'wrong_clock';
+    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl' | 'hostname_unchecked' | 'prefix_whitespace' | 'sentinel_down' | 'sentinel_unwatched' | 'low_memory' | 'slow_failover' | 'address_mismatch' | 'wrong_clock' | 'sentinel_bypassed';
     /**
      * A description of the problem and its fix, for people to read. The wording can change
      * between versions.
@@ -3034,6 +3068,20 @@ export interface Stats {
      * jobs.
      */
     readonly ticketsExpired: number;
+    /**
+     * The number of adopt calls whose ticket had expired in the queue, including calls that
+     * acquired the lock again.
+     */
+    readonly ticketsLate: number;
+    /** The number of new jobs that publishing has sent to a broker. Retries are not counted. */
+    readonly jobsPublished: number;
+    /**
+     * The number of jobs that publishing skipped because their lock was held, usually by a queued
+     * or running job.
+     */
+    readonly jobsSkippedQueued: number;
+    /** The number of run-once jobs that publishing skipped because they were done. */
+    readonly jobsSkippedDone: number;
     /** An alias of `renewalMarginMinMs`, with the same value. */
     readonly renewalMarginMsMin: number | null;
 }
@@ -3526,7 +3574,7 @@ export declare class Ticket {
     /**
      * Parses a string from {@link Ticket.encode}. Does no I/O.
      *
-     * @throws {InvalidArgumentError} if the string is not a ticket, or was truncated or modified
+     * @throws {InvalidArgumentError} if the string is not a ticket, was truncated or modified, or is longer than 256 KiB
      */
     static decode(text: string): Ticket;
     /** The id of the ticket. It is safe to log, and is the same for every delivery. */
