@@ -29,7 +29,7 @@ use crate::process::ProcessSpawner;
 use crate::queue::start_queue;
 use crate::replica::start_replicas;
 use crate::rng::{Rng, SeededEntropy};
-use crate::scenario::{Scenario, Workload};
+use crate::scenario::Workload;
 use crate::sockets;
 use crate::sockets::renaming::rename_servers;
 use crate::user::{Stage, User};
@@ -38,9 +38,6 @@ use crate::world::World;
 
 /// The longest any run may take: far more than all its calls together.
 const RUN_MAX: Duration = Duration::from_secs(600);
-
-/// The longest delay that a damaged turn hint can cause. See "Limits and turns" in `docs/internals/proofs.md`.
-const TURN_DELAY_MAX: Duration = Duration::from_secs(240);
 
 /// Clean-up tries again after one second at most, and reconnecting takes a moment.
 const SETTLE: Duration = Duration::from_millis(1400);
@@ -83,7 +80,7 @@ async fn play(order: &Order) -> Outcome {
     world.trace.note(0, "plan", &[], || {
         let mut plan = (*world.plan).clone();
         // Ranges and chances only; what was drawn from them is said.
-        plan.scenario = Scenario::peaceful();
+        plan.scenario = crate::scenario::Scenario::peaceful();
         format!("{plan:?}")
     });
     let connect = match order.scenario.sockets {
@@ -119,7 +116,7 @@ async fn play(order: &Order) -> Outcome {
     tokio::select! {
         biased;
         () = world.stopped.notified() => {}
-        done = timeout(run_max(&order.scenario), to_the_end(&stage, operating)) => {
+        done = timeout(RUN_MAX, to_the_end(&stage, operating)) => {
             if done.is_err() {
                 let what = "the run does not end".to_owned();
                 world.judge().object(world.now(), Oracle::CallEnds, what);
@@ -141,18 +138,6 @@ async fn play(order: &Order) -> Outcome {
         events,
         lines: world.trace.take_lines(),
     }
-}
-
-/// Returns the time limit of a run. Each server has a separate copy of a damaged turn hint, and can restore that copy
-/// from older data. Jobs meet another copy whenever the queue node changes, and each copy can delay them once.
-fn run_max(scenario: &Scenario) -> Duration {
-    let copies = match scenario.workload {
-        Workload::Queue(queue) if queue.damages.1 > 0 => {
-            scenario.nodes.1 + scenario.tails.1 + scenario.replacements.1
-        }
-        _ => 0,
-    };
-    RUN_MAX + TURN_DELAY_MAX * copies.saturating_sub(1) as u32
 }
 
 fn start_users(stage: &Arc<Stage>, seed: u64) {
