@@ -180,7 +180,7 @@ You can interrupt the command and run it again.
 Exit codes:
   0   no matching job is recorded as done any more
   1   the change was not confirmed. Nothing was changed
-  2   invalid argument, or --prefix has neither a terminal nor --yes
+  2   invalid argument, a --prefix with * matches nothing, or --prefix has no terminal and no --yes
   69  a node did not confirm the change. Run the command again when that node is available
   75  names are left, for example because their jobs are being sent, queued or running
   77  no NAME was recorded as done. Nothing was changed";
@@ -201,7 +201,7 @@ The command scans all keys, which needs the ACL rules +scan +getrange. One run c
 Exit codes:
   0   no matching ticket is left
   1   the change was not confirmed. Nothing was changed
-  2   invalid argument, or there is neither a terminal nor --yes
+  2   invalid argument, a --prefix with * matches nothing, or there is no terminal and no --yes
   69  no quorum: too few nodes are available. Run the command again
   75  names are left, for example because an older version of Quorlock holds their locks";
 

@@ -15,6 +15,7 @@ use crate::duration::{as_millis, format_short};
 use crate::escape;
 use crate::exit;
 use crate::failure::{Failure, with_flags};
+use crate::hint;
 use crate::output::{self, row, table};
 use crate::schedule;
 use crate::summary::{sharers, state, summary, voters, waiters, waiting_suffix};
@@ -28,6 +29,10 @@ pub(crate) async fn run(arguments: Inspect) -> Result<u8, Failure> {
         output::write_json(&InspectionJson::from(&all), false)?;
     } else {
         output::write(&render(&all))?;
+        if state(&all) == "free" && all.last_run.is_none() && all.unfinished.is_empty() {
+            let hint = hint::unknown_name(&arguments.key, &arguments.nodes.key_prefix);
+            output::log(&format!("tip: {hint}"));
+        }
     }
     Ok(if voters(&all.lock) < all.lock.quorum {
         exit::NO_QUORUM

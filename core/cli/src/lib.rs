@@ -22,6 +22,7 @@ mod failure;
 mod frame;
 mod health;
 mod help;
+mod hint;
 mod input;
 mod inspect;
 mod locked_command;

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use crate::failure::Failure;
 use crate::repair::tally::Words;
-use crate::{escape, exit};
+use crate::{escape, exit, hint};
 
 /// The number of names that the preview shows.
 const SAMPLE_MAX: usize = 10;
@@ -15,6 +15,7 @@ const SAMPLE_MAX: usize = 10;
 pub(super) fn preview<'a>(
     words: &Words,
     prefix: &str,
+    key_prefix: &str,
     names: impl ExactSizeIterator<Item = &'a str>,
 ) -> String {
     let count = names.len();
@@ -23,7 +24,8 @@ pub(super) fn preview<'a>(
         return format!("{found}. The prefix is not a pattern, so omit * and ?");
     }
     if count == 0 {
-        return format!("{found}. If you expected some, check --prefix, --key-prefix and --nodes");
+        let hint = hint::key_prefix_used(key_prefix);
+        return format!("{found}. If you expected some, check --prefix and --nodes\ntip: {hint}");
     }
     let mut lines = vec![format!("{found}:")];
     lines.extend(

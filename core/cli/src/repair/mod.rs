@@ -16,10 +16,11 @@ use crate::arguments::{Forget, FreeQueued, RepairArguments};
 use crate::failure::Failure;
 use crate::locked_command::Outcome;
 use crate::ls::Progress;
+use crate::nodes::Nodes;
 use crate::os::signals::{Signals, reraise};
 use crate::repair::tally::{Tally, Words};
 use crate::run::{CLOSE_TIMEOUT, until_signal};
-use crate::{exit, output, progress};
+use crate::{exit, hint, output, progress};
 
 /// The maximum number of names in one run, which limits memory use. The next run finds the other names.
 const NAMES_MAX: usize = 1_000_000;
@@ -57,7 +58,7 @@ const FREE: Words = Words {
 /// Removes the completion records of the given names, or of all names with a prefix.
 pub(crate) async fn forget(arguments: Forget) -> Result<u8, Failure> {
     let client = (arguments.nodes).connect(|builder| builder.label("quorlock forget"))?;
-    let mut run = Run::new(&client, &FORGET, &arguments.repair)?;
+    let mut run = Run::new(&client, &FORGET, &arguments.repair, &arguments.nodes)?;
     let change = |name: String| {
         let options = AcquireOptions::new().wait(FORGET_WAIT);
         client.once(name, ANY_RETENTION).start_forget(options)
@@ -78,7 +79,7 @@ pub(crate) async fn forget(arguments: Forget) -> Result<u8, Failure> {
 /// Frees the queued tickets whose names have a prefix.
 pub(crate) async fn free_queued(arguments: FreeQueued) -> Result<u8, Failure> {
     let client = (arguments.nodes).connect(|builder| builder.label("quorlock free-queued"))?;
-    let mut run = Run::new(&client, &FREE, &arguments.repair)?;
+    let mut run = Run::new(&client, &FREE, &arguments.repair, &arguments.nodes)?;
     let find = |options| client.start_find_queued(&arguments.prefix, NAMES_MAX, options);
     let tickets = run.select(&arguments.prefix, find).await;
     run.apply(tickets, FREES_MAX, |ticket| {
@@ -127,6 +128,7 @@ struct Run<'a> {
     client: &'a Client,
     words: &'static Words,
     arguments: &'a RepairArguments,
+    key_prefix: &'a str,
     signals: Signals,
     tally: RefCell<Tally>,
 }
@@ -136,11 +138,13 @@ impl<'a> Run<'a> {
         client: &'a Client,
         words: &'static Words,
         arguments: &'a RepairArguments,
+        nodes: &'a Nodes,
     ) -> Result<Self, Failure> {
         Ok(Run {
             client,
             words,
             arguments,
+            key_prefix: &nodes.key_prefix,
             signals: Signals::listen().map_err(Failure::system)?,
             tally: RefCell::new(Tally::new(words)),
         })
@@ -163,7 +167,11 @@ impl<'a> Run<'a> {
         let matches =
             matches.map_err(|error| Failure::from(error).replace_flag("PREFIX", "--prefix"))?;
         let names = matches.found.iter().map(Named::name);
-        output::log(&confirm::preview(self.words, prefix, names));
+        let preview = confirm::preview(self.words, prefix, self.key_prefix, names);
+        if prefix.contains('*') && matches.found.is_empty() && matches.undecided.is_empty() {
+            return Err(Failure::new(exit::USAGE, preview).into());
+        }
+        output::log(&preview);
         if !matches.found.is_empty() && !self.arguments.yes {
             let question = format!(
                 "{} {}?",
@@ -197,6 +205,10 @@ impl<'a> Run<'a> {
             && failure.code() != exit::OK
         {
             return Err(failure);
+        }
+        if let Some(name) = tally.first_name_if_none_found() {
+            let hint = hint::unknown_name(name, self.key_prefix);
+            output::log(&format!("tip: {hint}"));
         }
         Ok(interruption.as_ref().map_or(tally.exit_code(), exit_after))
     }

@@ -132,7 +132,10 @@ impl Tally {
                 return self.add_failure(position, name, &Failure::new(exit::NAMES_LEFT, message));
             }
             Err(error) => {
-                let failure = Failure::from(error).replace_flag("KEY", "NAME");
+                // Each result already starts with the name.
+                let call = format!("{} {:?}: ", self.words.verb, quorlock::excerpt(&name));
+                let failure = Failure::from(error).replace_text(&call, "");
+                let failure = failure.replace_flag("KEY", "NAME");
                 return self.add_failure(position, name, &failure);
             }
         };
@@ -231,6 +234,12 @@ impl Tally {
             false => "",
         };
         format!("{}{advice}\n", parts.join(", "))
+    }
+
+    /// Returns the first name from the command line, if none of the names had anything to change.
+    pub(super) fn first_name_if_none_found(&self) -> Option<&str> {
+        let first = self.results.iter().min_by_key(|result| result.position)?;
+        (self.unchanged == self.total).then_some(&first.resource)
     }
 
     /// Returns the exit code of a run that was not interrupted.

@@ -6,6 +6,7 @@ mod docs;
 mod docs_installation;
 mod empty_servers;
 mod env_file;
+mod hints;
 mod holding;
 mod limits;
 mod listing;

@@ -123,7 +123,7 @@ fn forget_by_prefix_needs_confirmation_and_finds_a_record_on_one_node() {
     }
 
     assert_eq!(repair(&["forget", "--prefix", "done[*]:"]), changed(3));
-    assert_eq!(repair(&["forget", "--prefix", "done[*]:"]), changed(0));
+    assert_eq!(repair(&["forget", "--prefix", "done["]), changed(0));
     for name in names {
         assert!(publish(&client, name).is_some(), "{name:?}");
     }
@@ -148,6 +148,7 @@ fn only_forget_needs_every_node() {
     for args in [&["job:done"][..], &["--prefix=job:", "--yes"]] {
         let failed = run(&[&["forget", &nodes], args].concat());
         assert_eq!(failed.code, Some(69), "{failed:?}");
+        assert!(failed.err.matches("job:done").count() <= 1, "{failed:?}");
         assert!(
             failed.err.contains(&servers[1].addr().to_string()),
             "{failed:?}"
