@@ -190,10 +190,12 @@ Example:
   quorlock free-queued --prefix payment:    # shows the matches, and asks for confirmation
 
 Frees the locks that `quorlock ls` marks as [ticket], including those of delayed jobs and retries.
+A detached lock that is not a job, such as a cooldown, is also a ticket and is freed too.
 Never affects a running job, a publisher that is still sending, or any other holder.
 
-If the queue still has a freed job, its worker acquires the lock again. The job can then be queued
-twice. Only a run-once lock ensures that the second copy is skipped.
+If the queue still has a freed job, the job can be queued twice. With a run-once lock, the first
+copy runs and the second is skipped. With any other lock, the freed ticket counts as expired: its
+job runs only if the worker relocks, and both copies can then run.
 
 The command scans all keys, which needs the ACL rules +scan +getrange. One run checks at most
 1,000,000 locks. You can interrupt the command and run it again.

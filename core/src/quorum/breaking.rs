@@ -150,8 +150,8 @@ pub async fn free_ticket(
     Vec::new()
 }
 
-/// Makes the queued `ticket` expire now, but lets its job acquire the lock again. `lock` is one of the ticket's locks.
-/// Returns false if the ticket no longer had that lock.
+/// Makes the queued `ticket` expire now. A run-once job can then acquire the lock again even without `relock`. `lock`
+/// is one of the ticket's locks. Returns false if the ticket no longer had that lock.
 ///
 /// Only the ticket's own token is deleted, and no work runs under that token. Unlike with [`free_ticket`], the ticket's
 /// worker never finds another adopter, which it could take for a reason to drop its job.
@@ -159,10 +159,11 @@ pub async fn expire_ticket(nodes: &Arc<NodeSet>, lock: &Keys, ticket: &Ticket) -
     let settings = &nodes.env.settings;
     let keys = ticket.keys(&settings.key_prefix)?;
     let read = || read_lock(nodes, lock, settings.node_timeout(settings.ttl));
+    let frees_any_owner = nodes.env.bugs.has(InjectedBug::FreeDeletesAnyOwner);
     let holder_in = |reading: &LockReading| {
         let mut holders = reading.holders.iter();
         holders
-            .find(|holder| holder.owner() == Some(&ticket.token))
+            .find(|holder| holder.owner() == Some(&ticket.token) || frees_any_owner)
             .cloned()
     };
     let is_majority = |bits: u32| bits.count_ones() as usize >= nodes.quorum();
@@ -177,9 +178,10 @@ pub async fn expire_ticket(nodes: &Arc<NodeSet>, lock: &Keys, ticket: &Ticket) -
     let Some(holder) = holder_in(&before) else {
         return Ok(false);
     };
-    // The hints precede the deletion on each connection.
-    mark_displaced(nodes, &keys, ticket);
+    // The hints precede the deletion on each connection. A displaced ticket takes any holder for a worker of its job,
+    // which is true only for a run-once lock.
     if ticket.is_once() {
+        mark_displaced(nodes, &keys, ticket);
         clear_expiries(nodes, &keys);
     }
     let failed = delete_holder(nodes, &Holder { keys, ..holder }, &before.sent).await;

@@ -314,6 +314,8 @@ injected_bugs! {
     ForgetDeletes,
     /// `forget` holds the lock like an ordinary holder, so publishers drop their jobs as duplicates.
     ForgetAsOrdinaryHolder,
+    /// `free-queued` deletes the lock's key even if its owner is no longer the ticket.
+    FreeDeletesAnyOwner,
 }
 
 #[cfg(feature = "testing")]

@@ -8,6 +8,7 @@
 //! lasts, a rejected job goes to the back of the queue, and a caller publishes its payment until it is paid.
 
 mod forgetting;
+mod freeing;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -506,6 +507,7 @@ impl Actor {
                 .judge()
                 .message_stored(world.now(), &message, retry.is_some());
             last_copy = Some(message.clone());
+            self.maybe_start_freeing(delay);
             let is_lost = Arc::clone(&is_lost);
             self.broker().start(move |mut broker| async move {
                 sleep(Duration::from_micros(delay)).await;

@@ -57,6 +57,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         SuccessSentOnce | RetrySpendsTicket => 16,
         BlankByMajority => 17,
         SlotsPickedPerNode | NotVotingAnswersCount => 19,
+        FreeDeletesAnyOwner => 20,
         OldConnectionNotKilled => 24,
         BreakByPttlAndSet => 26,
         LateRenewalIgnored => 33,
@@ -197,6 +198,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         ForgetWithoutLock | ForgetDeletes | ForgetAsOrdinaryHolder => {
             Scenario::calm_forgotten_payments()
         }
+        FreeDeletesAnyOwner => Scenario::freed_tickets(),
         RelockChecksTooEarly => Scenario::relocking(),
         WorkerLockIgnored | WorkerLockNotRenewed => Scenario::relocking_shared(),
         RelockAsksAnyMajority => Scenario::relocking_permits(),

@@ -45,7 +45,7 @@ fn no_oracle_objects_to_the_engine() {
     for (name, scenario) in Scenario::all() {
         if ["calm-schedules", "broken-tickets", "calm-backlog"].contains(&name)
             || name.starts_with("restarting-")
-            || name == "forgotten-payments"
+            || ["forgotten-payments", "freed-tickets"].contains(&name)
         {
             counts.merge(&run_clean(
                 scenario.into(),

@@ -212,13 +212,39 @@ fn free_queued_frees_every_kind_of_ticket_and_no_holder() {
     }
     assert!(publish(&client, "not-lost:1").is_none());
     assert!(publish(&client, "lost:bulk").is_some());
-    // The broker still has these jobs. Each runs once, even without `relock`.
+    // The broker still has these jobs. Each runs once, and a run-once job needs no `relock`.
     for ticket in &tickets {
         assert!(!is_locked(ticket.resource()), "{ticket:?}");
-        client.adopt(ticket).expect("runs").release().expect("done");
+        let options = quorlock::AcquireOptions::new().relock(!ticket.is_once());
+        let worker = client.adopt_with(ticket, options).expect("runs");
+        worker.release().expect("done");
         let again = client.adopt(ticket).expect_err("done");
         assert_eq!(again.ticket_state(), Some(TicketState::Spent), "{ticket:?}");
     }
+}
+
+#[test]
+fn freed_mutex_ticket_is_expired_and_not_adopted_by_the_next_holder() {
+    let client = client("free");
+    let lock = client.mutex("expired:1");
+    let publish = || {
+        let sent = lock.publish(for_an_hour(), Ok::<_, Error>);
+        sent.expect("sent").expect("new")
+    };
+    let freed = publish();
+    for server in servers() {
+        wait_for_notes(server, "expired:", 1);
+    }
+    assert_eq!(repair(&["free-queued", "--prefix=expired:"]), changed(1));
+    let state = || client.adopt(&freed).expect_err("freed").ticket_state();
+    let copy = publish();
+    assert_eq!(state(), Some(TicketState::Expired));
+    let worker = client.adopt(&copy).expect("queued");
+    assert_eq!(state(), Some(TicketState::Expired));
+    worker.release().expect("done");
+    let options = quorlock::AcquireOptions::new().relock(true);
+    let worker = client.adopt_with(&freed, options).expect("runs");
+    worker.release().expect("done");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Scenarios in which operators forget completed payments, while publishers, workers and checkers use them.
+//! Scenarios in which operators forget completed payments or free queued tickets, while other clients use them.
 
 use crate::rng::Rng;
 use crate::scenario::workloads::PUBLISHING;
@@ -57,6 +57,23 @@ impl Scenario {
             crashes: (0, 0),
             freezes: (0, 0),
             ..Scenario::forgotten_payments()
+        }
+    }
+
+    /// Tickets of every lock type are freed while they are adopted or retried, and while nodes and processes fail.
+    pub fn freed_tickets() -> Self {
+        Scenario {
+            free_queued: 700,
+            ..Scenario::publishing()
+        }
+    }
+
+    /// Run-once tickets in a long queue are freed while older jobs take them over. Some workers have no `relock`.
+    pub fn freed_backlog() -> Self {
+        Scenario {
+            free_queued: 500,
+            calm: 400,
+            ..Scenario::backlog()
         }
     }
 

@@ -172,6 +172,8 @@ pub struct Scenario {
     pub lock_breaks: Span,
     /// Calls of `Once::forget` for each run-once payment.
     pub forget_calls: Span,
+    /// Messages in the broker for which an operator runs `free-queued`.
+    pub free_queued: u64,
     /// Who calls the engine.
     pub workload: Workload,
     /// Selects the socket mode, and has its additional faults. `None` selects the message mode.
@@ -256,6 +258,7 @@ impl Scenario {
             elect: 0,
             lock_breaks: (0, 0),
             forget_calls: (0, 0),
+            free_queued: 0,
             workload: Workload::Users,
             sockets: None,
         }
@@ -375,6 +378,8 @@ impl Scenario {
                 "calm-forgotten-payments",
                 Scenario::calm_forgotten_payments(),
             ),
+            ("freed-tickets", Scenario::freed_tickets()),
+            ("freed-backlog", Scenario::freed_backlog()),
         ]
     }
 

@@ -39,6 +39,8 @@ struct OfferLog {
     deliveries: u32,
     /// When the ticket's TTL last started: after the send, or with the rollback of a failed adoption.
     renewed_at: u64,
+    /// True once an operator has started to free this ticket.
+    is_freed: bool,
 }
 
 impl OfferLog {
@@ -87,6 +89,7 @@ impl Judge {
             offer,
             confirmed_at: None,
             deliveries: 0,
+            is_freed: false,
         };
         self.publishing.backlog.offers.insert(owner.to_owned(), log);
     }
@@ -108,10 +111,21 @@ impl Judge {
         let queued = offers.filter(is_queued).count();
         let deaths = self.processes.iter().filter(|one| one.is_dead()).count();
         let doublings = wait.div_duration_f64(plan.ticket_ttl).log2() as usize;
-        let limit = 2 + doublings + deaths + self.publishing.payments[payment].extra_attempts;
+        // After a freed ticket, the TTL starts to grow again from its initial value.
+        let offers = self.publishing.backlog.offers_of(payment);
+        let series = 1 + offers.filter(|log| log.is_freed).count();
+        let limit =
+            series * (2 + doublings) + deaths + self.publishing.payments[payment].extra_attempts;
         if queued > limit {
             let what = format!("{queued} jobs are queued, and the limit is {limit}");
             self.object_to_payment(now, Oracle::Backlog, payment, &what);
+        }
+    }
+
+    /// Records that an operator starts to free the ticket of `owner`.
+    pub(crate) fn freeing_began(&mut self, owner: &str) {
+        if let Some(log) = self.publishing.backlog.offers.get_mut(owner) {
+            log.is_freed = true;
         }
     }
 
@@ -164,6 +178,7 @@ impl Judge {
         }
         let is_waiting_retry = |log: &OfferLog| {
             log.offer.is_retry
+                && !log.is_freed
                 && log.was_extended()
                 && log.deliveries == 0
                 && now < log.offer.valid_until()
