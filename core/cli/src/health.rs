@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Checks the nodes until they pass or `--wait` expires, and prints the last report.
 pub(crate) async fn run(arguments: Health) -> Result<u8, Failure> {
-    let client = arguments.nodes.connect(|builder| builder)?;
+    let client = arguments.nodes.connect(|builder| builder.reader())?;
     let passes =
         |health: &quorlock::Health| health.has_quorum() && (!arguments.all || all_vote(health));
     let started = Instant::now();

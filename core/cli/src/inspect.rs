@@ -23,7 +23,7 @@ use crate::timestamp;
 
 /// Prints the inspection. Exits with 69 if fewer than a quorum of nodes responded.
 pub(crate) async fn run(arguments: Inspect) -> Result<u8, Failure> {
-    let client = arguments.nodes.connect(|builder| builder)?;
+    let client = arguments.nodes.connect(|builder| builder.reader())?;
     let all = client.inspect_all(&arguments.key).await?;
     if arguments.json {
         output::write_json(&InspectionJson::from(&all), false)?;

@@ -24,7 +24,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Polls until `--count` is reached or the process is interrupted.
 pub(crate) async fn run(arguments: Watch) -> Result<u8, Failure> {
     check_interval(arguments.interval)?;
-    let client = arguments.nodes.connect(|builder| builder)?;
+    let client = arguments.nodes.connect(|builder| builder.reader())?;
     let mut locks: Vec<WatchedLock> = arguments
         .keys
         .iter()

@@ -199,6 +199,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Creates a client that never lets an empty or restarted node vote. Such a node counts for the client's reads, but
+    /// not for its locks. Only the `quorlock` command needs this method.
+    #[doc(hidden)]
+    pub fn reader(mut self) -> Self {
+        self.options.settings.is_reader = true;
+        self
+    }
+
     /// Declares that other processes do the same work as this one, as in a worker pool. Default: `false`.
     ///
     /// With `true`, the client warns about a `memory://` node by emitting

@@ -94,6 +94,23 @@ impl Client {
         ClientBuilder::default()
     }
 
+    /// Connects an ordinary client with the options of this [reader](ClientBuilder::reader). A second builder could not
+    /// read a password from a pipe again. Returns this client if it is not a reader.
+    #[doc(hidden)]
+    pub fn for_locking(&self) -> Result<Self> {
+        let shared = &self.shared;
+        if !shared.settings.is_reader {
+            return Ok(self.clone());
+        }
+        let settings = Settings {
+            is_reader: false,
+            ..shared.settings.clone()
+        };
+        let runtime = shared.runtime.as_ref().map(|(_, handle)| handle.clone());
+        let nodes = shared.nodes.load().to_vec();
+        Client::start(nodes, settings, runtime, shared.host.clone())
+    }
+
     fn start(
         nodes: Vec<NodeAddress>,
         settings: Settings,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use crate::acquire::{break_lock, locks_named};
 use crate::client::Client;
 use crate::config::{BreakOptions, ListOptions, check_name_prefix};
@@ -97,7 +99,11 @@ impl Client {
         self.start_call(("break_lock", None), Ok(queued), |engine, queued| {
             Arc::clone(&engine.calls).run(async move {
                 let nodes = engine.membership.current();
-                let freeing = expire_ticket(&nodes, &queued.lock, &queued.ticket);
+                let freeing = async {
+                    let connected_by = Instant::now() + nodes.env.settings.connect_timeout;
+                    nodes.wait_connected(connected_by).await;
+                    expire_ticket(&nodes, &queued.lock, &queued.ticket).await
+                };
                 engine.calls.unless_closed(freeing).await
             })
         })

@@ -412,6 +412,8 @@ macro_rules! options {
             $($(#[doc = $doc])+ pub $name: $type,)*
             /// The language of the binding, which inspecting a lock shows.
             pub language: String,
+            /// True if the client only reads, and therefore never lets a node vote.
+            pub is_reader: bool,
             /// The sources of credentials and certificates that can change while the client runs.
             pub sources: SecretSources,
         }
@@ -422,6 +424,7 @@ macro_rules! options {
                 Settings {
                     $($name: rows.next().expect("each field has a row").default_value(),)*
                     language: "rust".to_owned(),
+                    is_reader: false,
                     sources: SecretSources::default(),
                 }
             }

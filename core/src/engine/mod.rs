@@ -279,7 +279,7 @@ pub(crate) fn start_engine(
         proposals: TokenProposer::default(),
         markers: marker_config(settings, addresses.len())
             .or_else(|| sentinel_fallback(settings, addresses))
-            .map(MarkerConfig::opening_at_first_lock),
+            .map(|config| config.for_reader(settings.is_reader)),
         settings: settings.clone(),
         label,
         bugs: InjectedBugs::default(),

@@ -7,15 +7,13 @@
 //! [`VoteStatus`] applies the latest marker to commands and replies. [`MarkerConfig`] decides when to read the marker
 //! again. Decisions that need the markers of all nodes are made in `quorum`.
 //!
-//! A client that has only read never *opens* a node (stores that it may vote). Such a client may have started after the
-//! data loss, or may use a shorter TTL, so it would end a wait that the running holders need. It gets a *provisional*
-//! marker instead, and opens the node with the marker check that precedes its first lock request.
+//! A *reader* is the client of a subcommand that only reads. It never *opens* a node (stores that the node may vote),
+//! because it may have started after the data loss, or may use a shorter TTL than the holders. It gets a *provisional*
+//! marker instead, which counts for reads but not for locks.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::{Fault, FaultClass};
@@ -53,11 +51,6 @@ impl VoteStatus {
     pub fn is_unsettled(&self) -> bool {
         let fresh = |marker: &Marker| matches!(marker.state, MarkerState::New | MarkerState::Lost);
         matches!(self, VoteStatus::Marked(marker) if fresh(marker))
-    }
-
-    /// Returns true if the node votes only on this client's reads, because no client has opened it yet.
-    pub fn is_provisional(&self) -> bool {
-        self.marker().is_some_and(|marker| marker.is_provisional)
     }
 
     /// Returns true if the marker has no server process id. Then only a complete loss of data is detected, and a
@@ -155,10 +148,10 @@ impl VoteStatus {
     /// Returns a fault if the marker does not record the TTL of `command`. Such a vote must not count: if another node
     /// loses its data, this marker determines how long that node has to wait.
     fn unrecorded_ttl(&self, command: &Command) -> Option<Fault> {
-        let (known, ttl) = (self.marker()?.recorded_ttl_ms, command.ttl_max()?);
+        let (marker, ttl) = (self.marker()?, command.ttl_max()?);
         let why = "the node's vote does not count, because the node has not recorded this lock's TTL yet. The \
                    recorded TTL protects the lock if a server restarts";
-        (ttl.as_millis() > known || self.is_provisional())
+        (ttl.as_millis() > marker.recorded_ttl_ms || marker.is_provisional)
             .then(|| Fault::refused(FaultClass::Guarded, why))
     }
 
@@ -210,17 +203,8 @@ pub struct MarkerConfig {
     ttl: Ttl,
     /// The above-default TTLs in use, each with the time at which the last such lease expires.
     longer_ttls: Arc<Mutex<Vec<(Ttl, Instant)>>>,
-    first_lock: Arc<FirstLock>,
-}
-
-/// The state of a client that opens no node before its first lock request.
-#[derive(Debug, Default)]
-struct FirstLock {
-    /// True until the client requests a lock.
-    is_pending: AtomicBool,
-    requested: Notify,
-    /// See [`MarkerUpdate::new_nodes`].
-    new_nodes: Mutex<Vec<String>>,
+    /// See [`MarkerUpdate::reader`].
+    reader: Option<Arc<Mutex<Vec<String>>>>,
 }
 
 impl MarkerConfig {
@@ -231,26 +215,15 @@ impl MarkerConfig {
             is_fallback: false,
             ttl,
             longer_ttls: Arc::default(),
-            first_lock: Arc::default(),
+            reader: None,
         }
     }
 
-    /// Keeps the client from opening nodes until it requests a lock. Its nodes and its restart monitor must then share
-    /// this configuration.
+    /// If `is_reader` is true, keeps the client from opening nodes.
     #[must_use]
-    pub fn opening_at_first_lock(self) -> Self {
-        self.first_lock.is_pending.store(true, Ordering::Release);
+    pub fn for_reader(mut self, is_reader: bool) -> Self {
+        self.reader = is_reader.then(Arc::default);
         self
-    }
-
-    /// Returns true if this client's marker updates can open nodes.
-    pub fn may_open(&self) -> bool {
-        !self.first_lock.is_pending.load(Ordering::Acquire)
-    }
-
-    /// Completes once, when [`MarkerConfig::may_open`] has become true.
-    pub async fn first_lock_requested(&self) {
-        self.first_lock.requested.notified().await;
     }
 
     /// Returns the maximum TTL among this client's leases that may not have expired yet, or the default TTL if longer.
@@ -289,13 +262,19 @@ impl MarkerConfig {
     }
 
     /// Builds a marker update with this client's TTL. The connection fills in the server's identity later.
-    pub fn mark(&self, status: MarkerOp, entropy: &dyn Entropy) -> MarkerUpdate {
-        let (ttl, may_open) = (self.ttl_max(), self.may_open());
-        let new_nodes = self.first_lock.new_nodes.lock();
-        let mut new_nodes = new_nodes.unwrap_or_else(PoisonError::into_inner);
-        if !may_open && let MarkerOp::Open { with, .. } = &status {
-            new_nodes.clone_from(with);
-        }
+    pub fn mark(&self, mut status: MarkerOp, entropy: &dyn Entropy) -> MarkerUpdate {
+        let ttl = self.ttl_max();
+        let reader = self.reader.as_ref().map(|new_nodes| {
+            let mut new_nodes = new_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+            // A reader only checks the marker. It remembers the new nodes, because the servers do not.
+            if let MarkerOp::Open { with, .. } = &status {
+                new_nodes.clone_from(with);
+            }
+            if matches!(status, MarkerOp::Open { .. } | MarkerOp::Admit) {
+                status = MarkerOp::Refresh;
+            }
+            new_nodes.clone()
+        });
         MarkerUpdate {
             key: Arc::clone(&self.key),
             op: status,
@@ -306,23 +285,13 @@ impl MarkerConfig {
             compares_run: true,
             is_durable: None,
             promotion: None,
-            may_open,
-            new_nodes: new_nodes.clone(),
-        }
-    }
-
-    /// Builds the update that opens a provisional node. The TTL of the first lock must not prolong a wait that is over.
-    pub fn opening_mark(&self, entropy: &dyn Entropy) -> MarkerUpdate {
-        MarkerUpdate {
-            ttl_max: self.ttl,
-            ..self.mark(MarkerOp::Refresh, entropy)
+            reader,
         }
     }
 
     /// Returns the marker check to send before `command`, or `None` if no check is due.
     ///
-    /// A check is due if the last one is too old, if `command` uses a TTL that the marker has not recorded, or if the
-    /// node must be opened first.
+    /// A check is due if the last one is too old, or if `command` uses a TTL that the marker has not recorded.
     pub fn check_before(
         &self,
         last_check: &mut LastMarkerCheck,
@@ -338,33 +307,17 @@ impl MarkerConfig {
         }
         let ttl = command.ttl_max().map_or(self.ttl, |ttl| ttl.max(self.ttl));
         self.record_ttl(ttl, now);
-        if command.ttl_max().is_some() && !self.may_open() {
-            self.first_lock.is_pending.store(false, Ordering::Release);
-            self.first_lock.requested.notify_one();
-        }
-        let may_open = self.may_open();
-        let must_open = marker.is_provisional && may_open && !last_check.may_open;
         // Another client may have recorded this TTL already. Announce it anyway, because that record can expire before
         // this client's lease does.
         let is_recorded =
             ttl <= last_check.announced_ttl && ttl.as_millis() <= marker.recorded_ttl_ms;
-        if is_recorded
-            && !must_open
-            && now.duration_since(last_check.sent_at) < MARKER_CHECK_INTERVAL
-        {
+        if is_recorded && now.duration_since(last_check.sent_at) < MARKER_CHECK_INTERVAL {
             return None;
         }
         *last_check = LastMarkerCheck {
             sent_at: now,
             announced_ttl: ttl,
-            may_open,
         };
-        if marker.is_provisional {
-            return Some(MarkerUpdate {
-                ttl,
-                ..self.opening_mark(entropy)
-            });
-        }
         Some(MarkerUpdate {
             ttl,
             ttl_max: ttl,
@@ -378,8 +331,6 @@ impl MarkerConfig {
 pub struct LastMarkerCheck {
     sent_at: Instant,
     announced_ttl: Ttl,
-    /// True if the check is known to have been allowed to open the node.
-    may_open: bool,
 }
 
 impl LastMarkerCheck {
@@ -388,7 +339,6 @@ impl LastMarkerCheck {
         LastMarkerCheck {
             sent_at,
             announced_ttl: config.ttl,
-            may_open: false,
         }
     }
 }

@@ -537,9 +537,8 @@ fn marker_script(out: &mut Encoded, update: &MarkerUpdate) {
     out.number(update.ttl.as_millis());
     out.number(FORMAT);
     out.arg(update.promotion.as_deref().unwrap_or_default().as_bytes());
-    if !update.may_open || !update.new_nodes.is_empty() {
-        out.number(u64::from(!update.may_open));
-        out.arg(update.new_nodes.join(",").as_bytes());
+    if let Some(new_nodes) = &update.reader {
+        out.arg(new_nodes.join(",").as_bytes());
     }
 }
 

@@ -41,11 +41,9 @@ pub struct MarkerUpdate {
     /// The server's replication ID if the server was promoted from a replica. It distinguishes a failover back to an
     /// earlier primary from two writable servers that share an address.
     pub promotion: Option<Arc<str>>,
-    /// False if the client has not requested a lock yet. Only [`MarkerOp::Admit`] then opens the node, and a node that
-    /// could be opened returns a [provisional](Marker::is_provisional) marker.
-    pub may_open: bool,
-    /// The IDs of an earlier [`MarkerOp::Open`] that was not allowed to open the nodes. It still applies to them.
-    pub new_nodes: Vec<String>,
+    /// Set only by a reader, which opens no node and gets a [provisional](Marker::is_provisional) marker instead. Lists
+    /// the IDs of the nodes that the reader has found empty together.
+    pub reader: Option<Vec<String>>,
 }
 
 /// The operation that a [`MarkerUpdate`] performs in addition to its routine checks.
@@ -110,7 +108,7 @@ pub struct Marker {
     /// True if the node does not vote and an earlier run has reappeared, which means that two servers share the
     /// address.
     pub runs_alternate: bool,
-    /// True if the node is `Open` only for this client's reads. The stored marker opens with the client's first lock.
+    /// True if the node is `Open` only for the reads of this client. The stored marker is not open.
     pub is_provisional: bool,
 }
 

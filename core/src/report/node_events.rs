@@ -334,7 +334,9 @@ pub(crate) async fn warn_on_first_connect(
                     if let Some(policy) = info.eviction.clone().filter(|_| can_evict(&info)) {
                         events.warned(address, &Warning::Evicts(address.to_owned(), policy));
                     }
-                    if let Some(warning) = bypassed_sentinel_warning(&nodes, index, &info).await {
+                    // Only `health` reports the uncertain form, which also applies to many managed services.
+                    let bypassed = bypassed_sentinel_warning(&nodes, index, &info).await;
+                    if let Some(warning @ Warning::SentinelBypassed(_, true)) = bypassed {
                         events.warned(address, &warning);
                     }
                     return;

@@ -446,8 +446,7 @@ fn marker(row: &Row) -> Value {
         compares_run: true,
         is_durable: Some(false),
         promotion: None,
-        may_open: true,
-        new_nodes: Vec::new(),
+        reader: None,
     };
     match server.run(Command::Marker(look)) {
         Reply::Marker(marker) => json!({

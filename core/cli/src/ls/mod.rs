@@ -26,7 +26,7 @@ const INCOMPLETE: &str =
 /// Prints the locks once, or repeatedly with `--watch`.
 pub(crate) async fn run(arguments: Ls) -> Result<u8, Failure> {
     crate::watch::check_interval(arguments.interval)?;
-    let client = arguments.nodes.connect(|builder| builder)?;
+    let client = arguments.nodes.connect(|builder| builder.reader())?;
     if arguments.watch {
         return watch::run(&client, &arguments).await;
     }

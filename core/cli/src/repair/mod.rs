@@ -57,9 +57,15 @@ const FREE: Words = Words {
 
 /// Removes the completion records of the given names, or of all names with a prefix.
 pub(crate) async fn forget(arguments: Forget) -> Result<u8, Failure> {
-    let client = (arguments.nodes).connect(|builder| builder.label("quorlock forget"))?;
+    let client = arguments.nodes.connect(|builder| {
+        let builder = builder.label("quorlock forget");
+        match arguments.prefix {
+            Some(_) => builder.reader(),
+            None => builder,
+        }
+    })?;
     let mut run = Run::new(&client, &FORGET, &arguments.repair, &arguments.nodes)?;
-    let change = |name: String| {
+    let change = |client: &Client, name: String| {
         let options = AcquireOptions::new().wait(FORGET_WAIT);
         client.once(name, ANY_RETENTION).start_forget(options)
     };
@@ -78,14 +84,13 @@ pub(crate) async fn forget(arguments: Forget) -> Result<u8, Failure> {
 
 /// Frees the queued tickets whose names have a prefix.
 pub(crate) async fn free_queued(arguments: FreeQueued) -> Result<u8, Failure> {
-    let client = (arguments.nodes).connect(|builder| builder.label("quorlock free-queued"))?;
+    let client =
+        (arguments.nodes).connect(|builder| builder.label("quorlock free-queued").reader())?;
     let mut run = Run::new(&client, &FREE, &arguments.repair, &arguments.nodes)?;
     let find = |options| client.start_find_queued(&arguments.prefix, NAMES_MAX, options);
     let tickets = run.select(&arguments.prefix, find).await;
-    run.apply(tickets, FREES_MAX, |ticket| {
-        client.start_free_queued(ticket)
-    })
-    .await
+    run.apply(tickets, FREES_MAX, Client::start_free_queued)
+        .await
 }
 
 /// A completion record or a ticket.
@@ -189,16 +194,22 @@ impl<'a> Run<'a> {
         mut self,
         selected: Result<Vec<T>, Stop>,
         concurrency: usize,
-        change: impl Fn(T) -> Pending<bool>,
+        change: impl Fn(&Client, T) -> Pending<bool>,
     ) -> Result<u8, Failure> {
         let items = match selected {
             Ok(items) => items,
             Err(Stop::Failed(failure)) => return Err(failure),
             Err(Stop::Interrupted(outcome)) => return Ok(exit_after(&outcome)),
         };
+        // Only a confirmed change may let empty servers vote.
+        let client = match items.is_empty() {
+            true => self.client.clone(),
+            false => self.client.for_locking()?,
+        };
+        let change = |item| change(&client, item);
         let changing = change_all(items, concurrency, change, &self.tally, &mut self.signals);
         let interruption = progress::always(changing, || self.tally.borrow().progress()).await;
-        let _ = self.client.close(CLOSE_TIMEOUT).await;
+        let _ = client.close(CLOSE_TIMEOUT).await;
         let tally = self.tally.into_inner();
         // A closed pipe must not turn the outcome into exit code 0.
         if let Err(failure) = tally.print(self.arguments.json)

@@ -1,11 +1,11 @@
-//! Commands and library calls that only read must not let empty servers vote.
+//! Commands that only read must not let empty servers vote. A library client does that even if it never locks.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use quorlock::blocking::Client;
-use quorlock::{AcquireOptions, ClientBuilder, ErrorKind, RestartGuard};
-use quorlock_test_support::{Cluster, ServerKind, Servers, eventually};
+use quorlock::{AcquireOptions, ClientBuilder, ErrorKind};
+use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
 use crate::rig::{LONG, run};
 
@@ -21,11 +21,9 @@ fn with_long_ttl() -> ClientBuilder {
     quorlock::Client::builder().ttl(HOUR)
 }
 
-/// Returns a builder for a client that waits briefly before it uses empty servers.
-fn with_short_wait() -> ClientBuilder {
+fn with_short_ttl() -> ClientBuilder {
     let ttl = Duration::from_secs(2);
-    let builder = quorlock::Client::builder().ttl(ttl).node_timeout(ttl);
-    builder.assume_fresh(false)
+    quorlock::Client::builder().ttl(ttl).node_timeout(ttl)
 }
 
 fn wait_for_all_votes(client: &Client) {
@@ -39,6 +37,22 @@ fn assert_can_lock(client: &Client) {
     let options = AcquireOptions::new().ttl(HOUR).wait(LONG);
     let guard = client.mutex("new").acquire(options).expect("free");
     guard.release().expect("held");
+}
+
+fn assert_no_quorum(client: &Client, name: &str, context: &str) {
+    let outcome = client.mutex(name).try_acquire(());
+    let outcome = outcome.map(|guard| guard.is_some());
+    let outcome = outcome.map_err(|error| error.kind());
+    assert_eq!(outcome, Err(ErrorKind::QuorumUnavailable), "{context}");
+}
+
+/// Restarts a server without its data, and waits until a connected client has stored that the server must wait.
+fn restart_and_detect(server: &Server) {
+    server.restart_empty();
+    eventually(LONG, "the restart is detected", || {
+        let marker = server.command(&["GET", "quorlock:marker"]).text();
+        marker.is_some_and(|marker| !marker.starts_with("n "))
+    });
 }
 
 /// Flushes the servers under a held lock and calls `read`. Another running client must not get that lock.
@@ -61,13 +75,7 @@ fn assert_one_holder(reader: &str, read: impl FnOnce(&Servers)) {
     // A client relies on its last check for data loss for 100 ms.
     sleep(Duration::from_millis(110));
     read(servers);
-    let outcome = second.mutex("a").try_acquire(());
-    let outcome = outcome.map(|guard| guard.is_some());
-    assert_eq!(
-        outcome.map_err(|error| error.kind()),
-        Err(ErrorKind::QuorumUnavailable),
-        "after {reader}"
-    );
+    assert_no_quorum(&second, "a", reader);
     assert!(guard.is_held());
 }
 
@@ -85,18 +93,24 @@ fn reading_after_a_flush_creates_no_second_holder() {
             assert_eq!(ran.code, Some(0), "{ran:?}");
         });
     }
-    for (name, builder) in [
-        ("library calls", quorlock::Client::builder()),
-        ("a reader's own wait", with_short_wait()),
-    ] {
-        assert_one_holder(name, |servers| {
-            let reader = connect(servers, builder);
-            wait_for_all_votes(&reader);
-            reader.inspect("a").expect("a report");
-            reader.locks("", ()).expect("a listing");
-            assert!(!reader.once("job", HOUR).is_done().expect("a majority"));
-        });
-    }
+    assert_one_holder("a reader's own wait", |servers| {
+        let reader = connect(servers, with_short_ttl().assume_fresh(false).reader());
+        wait_for_all_votes(&reader);
+    });
+}
+
+#[test]
+fn an_unconfirmed_repair_after_a_flush_creates_no_second_holder() {
+    assert_one_holder("the scans", |servers| {
+        for server in servers {
+            server.expect_ok(&["SET", "quorlock:{job}:spent:once", "spent", "EX", "3600"]);
+        }
+        let nodes = servers.urls().join(",");
+        let declined = run(&["forget", "--prefix", "job", "--nodes", &nodes]);
+        assert!(declined.err.contains("Pass --yes"), "{declined:?}");
+        let no_match = run(&["free-queued", "--prefix", "job", "--yes", "--nodes", &nodes]);
+        assert!(no_match.err.contains("found 0"), "{no_match:?}");
+    });
 }
 
 /// Starts new servers, and returns them with a client that has checked their health.
@@ -108,45 +122,49 @@ fn check_new_servers(builder: ClientBuilder) -> (Servers, Client) {
 }
 
 #[test]
-fn another_client_can_use_new_servers_after_a_health_check() {
-    let (servers, _reader) = check_new_servers(with_long_ttl());
+fn a_reader_neither_locks_on_new_servers_nor_makes_them_wait() {
+    let (servers, reader) = check_new_servers(with_long_ttl().reader());
+    assert_no_quorum(&reader, "a", "a reader");
+    restart_and_detect(&servers[2]);
     assert_can_lock(&connect(&servers, with_long_ttl()));
 }
 
 #[test]
-fn a_server_can_fail_between_the_health_check_and_the_first_lock() {
-    let (servers, client) = check_new_servers(with_long_ttl());
+fn a_new_server_can_fail_after_an_idle_client_has_connected() {
+    let (servers, _idle) = check_new_servers(with_long_ttl());
     servers[2].kill();
-    assert_can_lock(&client);
-}
-
-#[test]
-fn the_ttl_of_the_first_lock_does_not_prolong_a_wait_that_is_over() {
-    let (_servers, client) = check_new_servers(with_short_wait());
-    assert_can_lock(&client);
-}
-
-#[test]
-fn admitting_one_new_server_does_not_make_the_others_wait() {
-    let (servers, operator) = check_new_servers(with_long_ttl());
-    operator.admit(&servers[0].url()).expect("admitted");
     assert_can_lock(&connect(&servers, with_long_ttl()));
 }
 
 #[test]
-fn the_first_lock_opens_every_shard_of_a_new_cluster() {
-    let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
-    let builder = with_long_ttl().restart_guard(RestartGuard::On);
-    let builder = builder.connect_timeout(LONG);
-    let client = Client::from(builder.connect([cluster.url("")]).expect("valid"));
-    wait_for_all_votes(&client);
-    assert_can_lock(&client);
-    for server in cluster.servers.iter() {
-        let key = server.command(&["KEYS", "quorlock:marker*"]).items()[0].text();
-        let key = key.expect("a marker");
-        eventually(LONG, "the shard is open", || {
-            let marker = server.command(&["GET", &key]).text();
-            marker.is_some_and(|marker| marker.starts_with("o "))
-        });
+fn a_new_server_can_restart_after_an_idle_client_has_connected() {
+    let (servers, idle) = check_new_servers(with_long_ttl());
+    restart_and_detect(&servers[2]);
+    assert_can_lock(&connect(&servers, with_long_ttl()));
+    assert_can_lock(&idle);
+}
+
+#[test]
+fn an_idle_client_ends_the_wait_of_restarted_servers() {
+    let (servers, idle) = check_new_servers(with_short_ttl());
+    restart_and_detect(&servers[0]);
+    restart_and_detect(&servers[1]);
+    wait_for_all_votes(&idle);
+    assert_can_lock(&connect(&servers, with_long_ttl()));
+}
+
+#[test]
+fn a_snapshot_from_before_the_first_lock_is_not_a_new_deployment() {
+    let (servers, client) = check_new_servers(with_long_ttl());
+    for server in &servers {
+        server.expect_ok(&["SAVE"]);
     }
+    let guard = client.mutex("a").acquire(AcquireOptions::new().wait(LONG));
+    guard.expect("free").detach().expect("a ticket");
+    // A connected client would detect the restarts.
+    let _ = client.close(LONG);
+    servers.iter().for_each(Server::start_again);
+    let late = connect(&servers, with_long_ttl());
+    assert!(!late.health().expect("a report").has_quorum());
+    assert_no_quorum(&late, "a", "after the restarts");
 }

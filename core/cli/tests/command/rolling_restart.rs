@@ -109,6 +109,24 @@ fn the_documented_procedure_keeps_locks_tickets_and_records_without_persistence(
 
 #[test]
 #[ignore = "long: slow"]
+fn the_documented_procedure_lets_the_servers_vote_without_an_application() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let nodes = servers.urls().join(",");
+    let lock = |ttl| {
+        let words = ["run", "a", "--ttl", ttl, "--wait", "5s", "--nodes", &nodes];
+        let ran = run(&[&words[..], &["--", "true"]].concat());
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    };
+    lock("5s");
+    let (ended, restarts) = run_script(&servers, 1, Server::start_again);
+    assert_eq!((ended.code, restarts), (Some(0), 1), "{ended:?}");
+    // If the restarted server were still guarded, this TTL would prolong its wait.
+    servers[2].kill();
+    lock("10m");
+}
+
+#[test]
+#[ignore = "long: slow"]
 fn the_documented_procedure_stops_at_a_server_that_lost_its_disk() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (ended, restarts) = run_script(&servers, 2, Server::restart_empty);

@@ -1,6 +1,6 @@
 //! The warning about a server that Sentinel manages, but that the client reaches without its sentinels.
 
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Receiver, channel};
 
 use quorlock::{Event, EventKind};
 use quorlock_test_support::{CodeBlock, Server, ServerKind, ServerOptions, Servers, eventually};
@@ -29,6 +29,18 @@ fn documented_user(server: &Server) -> String {
     server.url().replace("://", "://app:PASSWORD@")
 }
 
+/// Returns a client, and a channel that gets a message for each of its `sentinel_bypassed` events.
+fn connect(url: &str) -> (quorlock::Client, Receiver<()>) {
+    let (sender, warnings) = channel();
+    let builder = quorlock::Client::builder().key_prefix("app:");
+    let builder = builder.on_event(move |event: &Event| {
+        if event.kind == EventKind::Warned && event.detail == "sentinel_bypassed" {
+            let _ = sender.send(());
+        }
+    });
+    (builder.connect([url]).expect("valid"), warnings)
+}
+
 #[test]
 fn a_sentinel_url_is_advised_only_if_sentinel_may_replace_the_server() {
     let options = ServerOptions::new(ServerKind::Valkey).config("repl-diskless-sync-delay 0");
@@ -41,6 +53,12 @@ fn a_sentinel_url_is_advised_only_if_sentinel_may_replace_the_server() {
     let _replica = options.replica_of(&primary).start().expect("starts");
     eventually(LONG, "a replica", || {
         reports(&primary, &["INFO", "replication"], "state=online")
+    });
+    let (_denied_client, uncertain_warnings) = connect(&url);
+    eventually(LONG, "the client's check is denied", || {
+        let log = primary.command(&["ACL", "LOG"]);
+        let mut fields = log.items().iter().flat_map(|entry| entry.items());
+        fields.any(|field| field.text().as_deref() == Some("pubsub|numsub"))
     });
     let uncertain = advice(&url).expect("a warning");
     assert!(uncertain.contains("+pubsub|numsub"), "{uncertain}");
@@ -58,13 +76,7 @@ fn a_sentinel_url_is_advised_only_if_sentinel_may_replace_the_server() {
     let sentinel_url = format!("redis+sentinel://{}/main", sentinels[0].addr());
     assert_eq!(advice(&sentinel_url), None);
 
-    let (sender, warnings) = channel();
-    let builder = quorlock::Client::builder().key_prefix("app:");
-    let builder = builder.on_event(move |event: &Event| {
-        if event.kind == EventKind::Warned && event.detail == "sentinel_bypassed" {
-            let _ = sender.send(());
-        }
-    });
-    let _client = builder.connect([url]).expect("valid");
+    let (_client, warnings) = connect(&url);
     warnings.recv_timeout(LONG).expect("an event");
+    assert_eq!(uncertain_warnings.try_iter().count(), 0);
 }

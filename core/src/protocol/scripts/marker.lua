@@ -6,7 +6,7 @@
 --      6 expected node ID  7 'open': IDs opened together, 'guard': '1' = other nodes show earlier use
 --      8 maximum TTL of this client, in ms  9 newest format that the client reads
 --      10 replication ID if the server was promoted from a replica, or ''
---      optional: 11 '1' = the client has not requested a lock  12 IDs that the client found empty together
+--      11 only from a reader, which opens no node: the IDs that it found empty together, or ''
 -- -> {state, ID, ms until it votes, maximum TTL, IDs opened together, run or '-', 1 = two runs alternate,
 --     maximum TTL for which votes count[, 1 = state o is not stored]} | {'newer', required format or 0}
 -- States: n new  b blank  l lost  g guarded  o open (votes)
@@ -82,28 +82,19 @@ if ARGV[10] ~= '' and run == run_now and was_replaced(run) and not was_replaced(
 end
 if keeps_now ~= '' then keeps = keeps_now end
 local blank = state == 'n' or state == 'b'
--- If the node can be opened, the value of `with` that it then gets.
-local opening
-for one in string.gmatch(ARGV[12] or '', '[^,+]+') do
-  if blank and one == id then opening = ARGV[12] end
-end
 if word == 'open' and id == ARGV[6] and blank then
-  opening = ARGV[7]
+  state, with = 'o', ARGV[7]
 elseif word == 'guard' and id == ARGV[6] and state ~= 'o' then
   state = (blank and ARGV[7] ~= '1') and 'b' or 'g'
-  if state == 'g' then opening = nil end
 elseif word == 'admit' then
-  state, with = 'o', opening or '-'
+  state, with = 'o', '-'
 end
-local may_open = ARGV[11] ~= '1'
-if opening and may_open then state, with = 'o', opening end
 local left = 0
 if state ~= 'o' then
   -- A guarded node confirms renewals, so it must still remember their TTL after it votes again.
   ttl, told = math.max(ttl, tonumber(ARGV[4])), math.max(told, ttl_now)
   left = math.max(seen + ttl - now, 0)
-  if left == 0 and (state == 'b' or state == 'g') then opening = opening or '-' end
-  if opening and may_open then state, with = 'o', opening end
+  if left == 0 and (state == 'b' or state == 'g') and not ARGV[11] then state, with = 'o', '-' end
 end
 if state == 'o' then
   if not voted then seen = FAR end
@@ -132,6 +123,13 @@ if text_now ~= text then
     ttl, told = ttl_known, told_known
   end
 end
-if opening and state ~= 'o' then return {'o', id, 0, ttl, opening, run, 0, told, 1} end
+if ARGV[11] and state ~= 'o' then
+  -- Report the node as open if any other client would have opened it.
+  local opening = left == 0 and (state == 'b' or state == 'g') and '-'
+  for one in string.gmatch(ARGV[11], '[^,+]+') do
+    if one == id and (state == 'n' or state == 'b') then opening = ARGV[11] end
+  end
+  if opening then return {'o', id, 0, ttl, opening, run, 0, told, 1} end
+end
 local takes_turns = state ~= 'o' and was_replaced(run) and not is_start(run)
 return {state, id, left, ttl, with, run, takes_turns and 1 or 0, told}

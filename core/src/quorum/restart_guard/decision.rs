@@ -85,7 +85,9 @@ pub(super) fn decide(views: &[NodeView], policy: Policy) -> Decision {
         NodeView::Unguarded => true,
         NodeView::Connecting | NodeView::Unreachable | NodeView::Unreadable => false,
     };
-    let in_use = policy.in_use || markers().any(|(_, marker)| !marker.state.is_blank());
+    // A provisional marker may be stored as blank. A reader must not make a new deployment wait.
+    let is_used = |marker: &Marker| !marker.state.is_blank() && !marker.is_provisional;
+    let in_use = policy.in_use || markers().any(|(_, marker)| is_used(marker));
     let blank = views.iter().filter(|view| is_blank(view)).count();
     if policy.assume_fresh
         && !policy.in_use

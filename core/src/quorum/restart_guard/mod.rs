@@ -11,8 +11,6 @@
 //! * Otherwise the node waits for the largest TTL that any marker records. The other markers are reread after the
 //!   restart was detected, because a cached marker may lack a TTL that was recorded since.
 //!
-//! Either decision is stored only by a client that has requested a lock (see `node/vote_status.rs`).
-//!
 //! The node measures the waiting period on its own clock. `decision.rs` has the rules, and this file does the I/O. See
 //! "Restarted servers" in `docs/internals/proofs.md`.
 
@@ -113,7 +111,6 @@ impl RestartMonitor {
         }
         let views: Vec<NodeView> = snapshot.iter().map(view).collect();
         self.report_changes(&snapshot, report);
-        self.open_provisional_nodes();
         self.schedule_polls(&views);
         if self.refresh_markers(&views).await {
             return true;
@@ -147,28 +144,12 @@ impl RestartMonitor {
             }
             // Ignore a closed channel here. The connection states show when the client is closed.
             Ok(()) = self.newest.changed() => {}
-            () = self.config.first_lock_requested() => {}
             () = sleep_until(next.unwrap_or(now)), if next.is_some() => {
                 self.last_decision = Decision::Idle;
                 self.poll_due().await;
             }
         }
         true
-    }
-
-    /// Opens the provisional nodes once the client has requested a lock. The request itself opens only the servers that
-    /// it reaches, and other clients would conclude that a cluster's remaining shards have lost their data.
-    fn open_provisional_nodes(&self) {
-        for (index, node) in self.nodes.all.iter().enumerate() {
-            let is_provisional = node
-                .vote_status()
-                .is_some_and(|status| status.is_provisional());
-            if is_provisional && self.config.may_open() {
-                let mark = self.config.opening_mark(&*self.nodes.env.entropy);
-                self.nodes
-                    .send_and_forget(index, &Command::Marker(mark).into());
-            }
-        }
     }
 
     /// Switches to a new node list. Nodes in both lists are not reported a second time.
@@ -274,7 +255,7 @@ impl RestartMonitor {
             }
             self.in_use |= vote_status
                 .marker()
-                .is_some_and(|marker| marker.state == MarkerState::Open);
+                .is_some_and(|marker| marker.state == MarkerState::Open && !marker.is_provisional);
         }
     }
 

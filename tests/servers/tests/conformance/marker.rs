@@ -21,8 +21,7 @@ fn mark(fresh_id: &str, run: Option<&str>, keeps: Option<bool>, word: MarkerOp) 
         compares_run: true,
         is_durable: keeps,
         promotion: None,
-        may_open: true,
-        new_nodes: Vec::new(),
+        reader: None,
     }
 }
 

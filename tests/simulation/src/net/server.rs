@@ -215,8 +215,7 @@ impl Server {
             compares_run: true,
             is_durable: None,
             promotion: None,
-            may_open: true,
-            new_nodes: Vec::new(),
+            reader: None,
         };
         let told = run_on(
             &mut look,
