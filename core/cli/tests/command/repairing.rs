@@ -10,11 +10,20 @@ use quorlock_test_support::{
 };
 use serde_json::{Value, json};
 
-use crate::listing::client;
 use crate::listing_terminal::Session;
 use crate::rig::{LONG, bare, is_locked, ran, run, servers, signal};
 
 const HOUR: Duration = Duration::from_secs(3600);
+
+/// Returns a client that is connected to all shared servers. A server that is still connecting gets no ticket note.
+fn client(label: &str) -> Client {
+    let client = crate::listing::client(label);
+    eventually(LONG, "all nodes can vote", || {
+        let health = client.health().expect("a report");
+        health.nodes.iter().all(|node| node.votes())
+    });
+    client
+}
 
 fn connect(url: &str, key_prefix: &str) -> Client {
     let builder = quorlock::Client::builder().key_prefix(key_prefix);
