@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The repairs in docs/operations/stuck-lock.md, while a scheduler and workers run.
 
 Set `REPAIR_PAYMENTS=5000` for a larger run.
