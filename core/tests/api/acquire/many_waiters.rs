@@ -10,7 +10,7 @@ use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Client, Guard};
 use tokio::time::{Instant, sleep};
 
-use crate::slow_nodes::{Delivery, Servers, queue_node};
+use crate::quorum::slow_nodes::{Delivery, Servers, queue_node};
 
 const KINDS: [&str; 4] = ["mutex", "multi", "semaphore", "write"];
 

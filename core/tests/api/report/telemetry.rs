@@ -6,7 +6,7 @@ use quorlock::{AcquireOptions, Client, ClientBuilder, Event, EventKind};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
-use crate::breaking::{KINDS, MINUTE, because, client, try_acquire};
+use crate::acquire::break_lock::{KINDS, MINUTE, because, client, try_acquire};
 
 /// Waits until the client's gauges `holding` and `waiting` have the expected values.
 async fn gauges_become(client: &Client, expected: (u64, u64)) {

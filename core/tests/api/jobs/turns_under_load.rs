@@ -8,7 +8,7 @@ use quorlock::{AcquireOptions, Lock, Turn};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::slow_nodes::Servers;
+use crate::quorum::slow_nodes::Servers;
 
 const SECOND: Duration = Duration::from_secs(1);
 

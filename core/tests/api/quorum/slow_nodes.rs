@@ -20,7 +20,7 @@ use quorlock::{
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::interleavings::{Counting, OnTokio};
+use crate::quorum::races::{Counting, OnTokio};
 
 const NODES: [&str; 3] = ["memory://0", "memory://1", "memory://2"];
 

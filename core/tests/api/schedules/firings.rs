@@ -8,7 +8,7 @@ use quorlock::testing::protocol::Command;
 use quorlock::{AcquireOptions, Error, ErrorKind, Firing, Guard, Schedule};
 use tokio::time::{Instant, advance, sleep};
 
-use crate::slow_nodes::{Delivery, Servers, WALL_START};
+use crate::quorum::slow_nodes::{Delivery, Servers, WALL_START};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

@@ -15,7 +15,7 @@ use quorlock::{Client, Guard, Warning};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::clocks::{Counting, OnTokio};
+use crate::lease::clocks::{Counting, OnTokio};
 
 const SECOND: i64 = 1_000_000;
 const HOUR: i64 = 3600 * SECOND;

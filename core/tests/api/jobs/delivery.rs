@@ -9,7 +9,7 @@ use quorlock::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::slow_nodes::{Delivery, Servers};
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 

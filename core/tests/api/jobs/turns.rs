@@ -10,7 +10,7 @@ use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Guard, Lock, Semaphore, Turn};
 use tokio::time::{Instant, advance, sleep};
 
-use crate::slow_nodes::{Delivery, Servers};
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const SECOND: Duration = Duration::from_secs(1);
 const DELAY_MIN: Duration = Duration::from_millis(100);

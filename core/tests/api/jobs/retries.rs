@@ -8,7 +8,7 @@ use quorlock::{
 };
 use tokio::time::sleep;
 
-use crate::slow_nodes::Servers;
+use crate::quorum::slow_nodes::Servers;
 
 const SECOND: Duration = Duration::from_secs(1);
 const TICKET_TTL: Duration = Duration::from_secs(600);

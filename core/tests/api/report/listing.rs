@@ -7,7 +7,9 @@ use std::time::Duration;
 use quorlock::{AcquireOptions, Client, HolderState, ListOptions, ListedLock};
 use tokio::time::{sleep, timeout};
 
-use crate::breaking::{KINDS, MINUTE, because, client, client_of, renew_until_lost, try_acquire};
+use crate::acquire::break_lock::{
+    KINDS, MINUTE, because, client, client_of, renew_until_lost, try_acquire,
+};
 
 async fn list(client: &Client, prefix: &str) -> Vec<ListedLock> {
     let listing = client.locks(prefix, ListOptions::new()).await;

@@ -11,7 +11,7 @@ use quorlock::testing::types::RunState;
 use quorlock::{AcquireOptions, Client, Error, ErrorKind, Guard, Overlap, RunOutcome, Schedule};
 use tokio::time::sleep;
 
-use crate::slow_nodes::{Delivery, Servers, WALL_START};
+use crate::quorum::slow_nodes::{Delivery, Servers, WALL_START};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -10,7 +10,7 @@ use quorlock::testing::types::{Keys, TicketId};
 use quorlock::{AcquireOptions, Client, Error, ErrorKind, NodeStatus, Once, Ticket, blocking};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::slow_nodes::{Delivery, Servers};
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MS: Duration = Duration::from_millis(1);

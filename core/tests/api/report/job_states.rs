@@ -8,7 +8,7 @@ use quorlock::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::slow_nodes::Servers;
+use crate::quorum::slow_nodes::Servers;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: u64 = 24 * 60 * 60;

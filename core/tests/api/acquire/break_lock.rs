@@ -296,7 +296,7 @@ async fn a_cancelled_using_keeps_the_lock_until_its_deadline() {
 #[tokio::test(start_paused = true)]
 #[ignore = "long: slow"]
 async fn a_break_reaches_more_readers_than_a_node_lists() {
-    let client = crate::slow_nodes::Servers::start().healthy_client();
+    let client = crate::quorum::slow_nodes::Servers::start().healthy_client();
     let mut readers = Vec::new();
     for _ in 0..1200 {
         let guard = try_acquire(&client, "read").await.expect("shared");

@@ -12,8 +12,8 @@ use quorlock::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::breaking::KINDS;
-use crate::slow_nodes::{Delivery, Servers};
+use crate::acquire::break_lock::KINDS;
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The default TTL.

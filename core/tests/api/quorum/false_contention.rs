@@ -8,8 +8,8 @@ use quorlock::testing::protocol::Command;
 use quorlock::{AcquireOptions, ErrorKind};
 use tokio::time::{Instant, sleep};
 
-use crate::breaking::{KINDS, try_acquire};
-use crate::slow_nodes::{Delivery, Servers};
+use crate::acquire::break_lock::{KINDS, try_acquire};
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 /// Returns a network that loses the replies to the first attempt, and delays all cleanups by a second.
 fn overtaken_rollback() -> impl Fn(usize, &Command) -> Delivery {

@@ -12,7 +12,7 @@ use quorlock::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::slow_nodes::{Delivery, Servers};
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

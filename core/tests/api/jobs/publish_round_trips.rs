@@ -6,7 +6,7 @@ use quorlock::testing::config::Settings;
 use quorlock::{AcquireOptions, Client, PublishOptions, PublishResult, Result, Ticket};
 use tokio::time::{Instant, sleep};
 
-use crate::slow_nodes::{Delivery, Servers};
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const ROUND_TRIP: Duration = Duration::from_millis(5);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);

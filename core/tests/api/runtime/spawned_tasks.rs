@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorlock::{Client, Error, Guard, Result, Ticket};
 use tokio::task::yield_now;
 
-use crate::slow_nodes::Servers;
+use crate::quorum::slow_nodes::Servers;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -250,7 +250,7 @@ async fn a_closed_client_changes_nothing() {
 async fn a_change_waits_for_a_thread_that_is_held_up_before_its_attempt() {
     static IS_ARMED: AtomicBool = AtomicBool::new(false);
     static GOES_ON: AtomicBool = AtomicBool::new(false);
-    let ours = crate::clocks::client_that(|| {
+    let ours = crate::lease::clocks::client_that(|| {
         if IS_ARMED.swap(false, Ordering::SeqCst) {
             tokio::task::block_in_place(|| {
                 while !GOES_ON.load(Ordering::SeqCst) {

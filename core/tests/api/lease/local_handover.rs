@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorlock::blocking::{Client, Guard};
 use quorlock::{AcquireOptions, ErrorKind, Released};
 
-use crate::clocks::client_that;
+use crate::lease::clocks::client_that;
 
 fn connect(test: &str, cohort: bool) -> Client {
     connect_async(test, cohort).into()

@@ -13,7 +13,7 @@ use quorlock::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::slow_nodes::{Delivery, Servers};
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The default TTL.
