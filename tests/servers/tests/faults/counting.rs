@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorlock_server_tests::{PlainStore, Worker, worker::VIOLATION};
 use quorlock_test_support::{Server, Servers, TempDir, holds_within};
 
-use crate::rig::{LONG, worker};
+use crate::helpers::{LONG, worker};
 
 pub(crate) const PROCESSES: u64 = 3;
 

@@ -1,64 +1,24 @@
-//! Quorlock against real servers and injected faults, one subject per file.
+//! Tests Quorlock against real servers and injected faults, with one directory per engine subject.
 //!
-//! One program and not one per subject: they link in one go, and their tests, which mostly wait,
-//! run beside each other.
+//! All subjects share one test binary. It is linked once, and its tests, which mostly wait, run concurrently.
+//! `helpers` and `counting` contain shared code and no tests.
 
-mod abandoned;
-mod awaiting;
-mod breaks;
-mod calling;
-mod closing;
+mod cleanup;
 mod cluster;
-mod confirmation;
+mod compatibility;
 mod counting;
-mod diagnostics;
-mod exclusion;
-mod fairness;
-mod forgetting;
-mod fork;
-mod grouped;
-mod guard_wait;
-mod guarded;
-mod guarded_renewal;
-mod handoff;
-mod health_advice;
-mod hostile;
+mod credentials;
+mod health;
+mod helpers;
 mod jobs;
-mod late_renewal;
-mod leaders;
-mod leftovers;
-mod listing;
-mod logins;
-mod lua54;
-mod marks;
-mod minority;
-mod multi;
-mod order;
-mod presence;
-mod publishing_many;
-mod record_removal;
-mod relisting;
-mod renaming;
+mod lock_types;
+mod managed_services;
+mod node_change;
+mod operator;
+mod protocol;
+mod quorum;
 mod renewal;
-mod replaced;
-mod replicas;
-mod replies;
-mod replies_access;
-mod restart;
-mod restored_backup;
-mod rig;
-mod secrets;
+mod restart_guard;
+mod runtime;
 mod sentinel;
-mod sentinel_planned;
-mod services;
-mod sharding_proxy;
-mod shards;
-mod sharing;
-mod stalls;
-mod stored;
-mod trial_lock;
-mod turns;
-mod unheard;
-mod vanished;
 mod waiting;
-mod weakness;

@@ -1,0 +1,4 @@
+//! Removal of keys after failed, cancelled or late calls, and when a client closes.
+
+mod close;
+mod failed_calls;

@@ -1,0 +1,228 @@
+//! Servers that turn out to be several: clusters named by an ordinary URL, and shards that one address hides.
+
+use std::fs;
+use std::thread;
+use std::time::Duration;
+
+use quorlock::{ErrorKind, RestartGuard, Warning, blocking};
+use quorlock_test_support::{
+    Cluster, PortReservation, Rule, Server, ServerKind, Service, ServiceOptions, TempDir, TlsFiles,
+    eventually,
+};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+
+use crate::helpers::{LONG, nothing_held, patient, within};
+
+const NAMES: [&str; 6] = ["a", "b", "invoice:42", "{user}:1", "x{a}y", "deploy"];
+
+fn connect(url: &str) -> blocking::Client {
+    let builder = patient()
+        .ttl(Duration::from_secs(20))
+        .node_timeout(Duration::from_secs(2));
+    builder.connect([url]).expect("valid").into()
+}
+
+/// Every kind of lock, in many slots at once: taken, renewed, handed over, waited for and given back.
+fn every_lock_works(client: &blocking::Client) {
+    let guards: Vec<_> = NAMES
+        .map(|name| client.mutex(name).acquire(within(10_000)).expect("free"))
+        .into_iter()
+        .collect();
+    for guard in guards {
+        guard.extend().expect("held");
+        let before = guard.fencing_token().expect("counted");
+        let ticket = guard.detach().expect("held");
+        let adopted = client.adopt(&ticket).expect("handed over");
+        assert!(adopted.fencing_token() > Some(before));
+        adopted.extend().expect("held");
+        adopted.release().expect("held");
+    }
+    let permits = client.semaphore("permits", 3);
+    let all: Vec<_> = (0..3)
+        .map(|_| permits.acquire(within(10_000)).expect("free"))
+        .collect();
+    assert!(permits.try_acquire(()).expect("an answer").is_none());
+    thread::scope(|scope| {
+        let waiter = scope.spawn(|| permits.acquire(within(20_000)).expect("given back"));
+        eventually(LONG, "a waiter", || {
+            permits.inspect().expect("a view").nodes[0].waiters == Some(1)
+        });
+        for guard in all {
+            guard.extend().expect("held");
+            guard.release().expect("held");
+        }
+        waiter.join().expect("no panic").release().expect("held");
+    });
+    let both = client
+        .multi(["{job}:a", "{job}:b"])
+        .acquire(within(10_000))
+        .expect("one slot");
+    both.extend().expect("held");
+    both.release().expect("held");
+    let reader = client
+        .rwlock("r")
+        .read()
+        .acquire(within(10_000))
+        .expect("free");
+    reader.extend().expect("held");
+    reader.release().expect("held");
+}
+
+#[test]
+fn a_cluster_is_found_behind_an_ordinary_url() {
+    for (kind, shards) in [
+        (ServerKind::Valkey, 1),
+        (ServerKind::Redis82.or_default(), 3),
+    ] {
+        let cluster = Cluster::start(kind, shards, 0);
+        let last = &cluster.servers[shards - 1];
+        let client = connect(&last.url());
+        every_lock_works(&client);
+        let health = client.health().expect("a report");
+        assert_eq!(health.nodes[0].mode.as_deref(), Some("cluster"));
+        // Who names the cluster as one shares its locks.
+        let held = client.mutex("shared").acquire(()).expect("free");
+        let other = connect(&cluster.url(""));
+        assert!(
+            other
+                .mutex("shared")
+                .try_acquire(())
+                .expect("an answer")
+                .is_none()
+        );
+        held.release().expect("held");
+        nothing_held(&cluster.servers);
+    }
+}
+
+#[test]
+fn a_cluster_listed_as_several_nodes_is_refused() {
+    let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
+    let urls = cluster.servers.iter().map(Server::url);
+    let client: blocking::Client = patient().connect(urls).expect("valid").into();
+    let error = client
+        .mutex("a")
+        .acquire(within(5_000))
+        .expect_err("one cluster");
+    assert_eq!(error.kind(), ErrorKind::Config, "{error}");
+    assert!(error.to_string().contains("same"), "{error}");
+    let health = client.health().expect("a report");
+    assert!(!health.has_quorum(), "{health:?}");
+}
+
+/// As behind a port that a container or a tunnel maps.
+#[test]
+fn a_cluster_of_one_server_may_call_itself_by_an_address_that_leads_nowhere() {
+    let cluster = Cluster::start(ServerKind::Valkey, 1, 0);
+    let nowhere = PortReservation::new().expect("a port").port().to_string();
+    let server = &cluster.servers[0];
+    assert!(
+        server
+            .command(&["CONFIG", "SET", "cluster-announce-port", &nowhere])
+            .is_ok()
+    );
+    for url in [
+        server.url(),
+        server.url().replace("redis:", "redis+cluster:"),
+    ] {
+        every_lock_works(&connect(&url));
+    }
+}
+
+#[test]
+fn shards_behind_one_address_are_found() {
+    const CROSSING: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+    const OTHER_WORDS: &str = "ERR eval/evalsha command keys must be in same slot";
+    for (kind, refusal) in [
+        (ServerKind::Valkey, CROSSING),
+        (ServerKind::Redis62.or_default(), OTHER_WORDS),
+    ] {
+        let server = Server::start(kind);
+        let service = Service::start(&server, Rule::hidden_shards_saying(refusal));
+        every_lock_works(&connect(&service.url()));
+        let guarded = patient().restart_guard(RestartGuard::On);
+        let guarded: blocking::Client = guarded.connect([service.url()]).expect("valid").into();
+        let health = guarded.health().expect("a report");
+        assert!(health.has_quorum(), "{health:?}");
+        let hides = |warning: &Warning| warning.name() == "run_unknown";
+        assert!(health.warnings.iter().any(hides), "{health:?}");
+        let refusals = service.refusals();
+        let crossed = refusals.iter().filter(|error| error.as_str() == refusal);
+        assert_eq!(
+            crossed.count(),
+            2,
+            "asked once by each client: {refusals:?}"
+        );
+        nothing_held(std::slice::from_ref(&server));
+    }
+}
+
+#[test]
+fn a_server_in_cluster_mode_serves_through_its_socket() {
+    let cluster = Cluster::start(ServerKind::Valkey, 1, 0);
+    every_lock_works(&connect(&cluster.servers[0].unix_url()));
+    nothing_held(&cluster.servers);
+}
+
+/// A certificate for `name`, and what signed it, in files of `folder`.
+fn certificate(name: &str, folder: &TempDir) -> TlsFiles {
+    let mut params = CertificateParams::new(Vec::<String>::new()).expect("valid");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"));
+    let authority = authority.expect("signed");
+    let key = KeyPair::generate().expect("a key");
+    let params = CertificateParams::new(vec![name.to_owned()]).expect("valid");
+    let certificate = params.signed_by(&key, &authority).expect("signed");
+    let file = |name: &str, text: String| {
+        let path = folder.path().join(name);
+        fs::write(&path, text).expect("written");
+        path
+    };
+    TlsFiles {
+        certificate: file("certificate.pem", certificate.pem()),
+        key: file("key.pem", key.serialize_pem()),
+        authority: file("authority.pem", authority.pem()),
+    }
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn a_certificate_for_the_host_of_the_url_does_for_the_servers_of_its_group() {
+    for (name, is_good) in [("localhost", true), ("elsewhere.example", false)] {
+        let cluster = Cluster::start(ServerKind::Valkey, 1, 0);
+        let folder = TempDir::new().expect("a folder");
+        let files = certificate(name, &folder);
+        let service = ServiceOptions::before(&cluster.servers[0])
+            .tls(files.clone())
+            .start();
+        let port = service.addr().port().to_string();
+        for (option, value) in [
+            ("cluster-announce-ip", "127.0.0.1"),
+            ("cluster-announce-port", &port),
+        ] {
+            assert!(
+                cluster.servers[0]
+                    .command(&["CONFIG", "SET", option, value])
+                    .is_ok()
+            );
+        }
+        let url = format!("rediss+cluster://localhost:{port}");
+        let client: blocking::Client = patient()
+            .tls_ca_pem(fs::read_to_string(&files.authority).expect("written"))
+            .connect([url])
+            .expect("valid")
+            .into();
+        let taken = client.mutex("a").acquire(within(2_000));
+        match is_good {
+            true => taken
+                .expect("it is for the host of the URL")
+                .release()
+                .expect("held"),
+            false => {
+                let error = taken.expect_err("it is for nobody here");
+                assert!(error.to_string().contains("does not match"), "{error}");
+                continue;
+            }
+        };
+    }
+}

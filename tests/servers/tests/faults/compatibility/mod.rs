@@ -1,0 +1,3 @@
+//! Data that earlier releases stored.
+
+mod first_release;

@@ -1,0 +1,296 @@
+//! Passwords and access rights: what is refused for good fails at once, and the least rights serve.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorlock::{ErrorKind, Fencing, Released, blocking};
+use quorlock_server_tests::locks;
+use quorlock_test_support::{Monitor, ServerKind, ServerOptions, Servers, eventually};
+
+use crate::health::warnings::documented_rule;
+use crate::helpers::{LONG, blocking, in_use, is_unavailable, nothing_held, patient, within};
+
+const LEAST: &str = "on >pw ~app:* resetchannels -@all +set +get +del +pexpire +eval +evalsha";
+const LEAST_PLAIN: &str = "on >pw ~app:* resetchannels -@all +set";
+
+fn as_user(servers: &Servers, fencing: Fencing) -> blocking::Client {
+    let urls: Vec<String> = servers
+        .iter()
+        .map(|server| server.url_as("locker", "pw"))
+        .collect();
+    patient()
+        .key_prefix("app:")
+        .fencing(fencing)
+        .connect(&urls)
+        .expect("valid")
+        .into()
+}
+
+#[test]
+fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
+    for kind in ServerKind::tested() {
+        let locked = Servers::start(2, ServerOptions::new(kind).password("right"));
+        let open = Servers::start(1, kind);
+        // An unused node cannot vote here, so one rejection would end an attempt before the second is known.
+        in_use(&open);
+        let missing: Vec<String> = locked.urls();
+        let wrong: Vec<String> = locked
+            .iter()
+            .map(|server| server.url_as("", "wrong"))
+            .collect();
+        for mut urls in [missing, wrong] {
+            urls.extend(open.urls());
+            let client = blocking(&urls);
+            let began = Instant::now();
+            let error = client
+                .mutex("a")
+                .acquire(within(60_000))
+                .expect_err("refused for good");
+            is_unavailable(&error, 3, 2, &[quorlock::FaultClass::Permission]);
+            assert_eq!(error.attempts(), 1, "{error}");
+            assert!(
+                began.elapsed() < Duration::from_secs(20),
+                "{:?}",
+                began.elapsed()
+            );
+        }
+        nothing_held(&open);
+        // On a minority nobody minds, once the cluster was in use.
+        in_use(&locked);
+        let urls: Vec<String> = open
+            .urls()
+            .into_iter()
+            .chain([locked[0].url_as("", "right"), locked[1].url()])
+            .collect();
+        let guard = blocking(&urls)
+            .mutex("a")
+            .acquire(within(10_000))
+            .expect("two of three");
+        guard.release().expect("held");
+    }
+}
+
+#[test]
+fn the_least_rights_serve_the_whole_mutex() {
+    for kind in ServerKind::tested() {
+        let rules = format!("{LEAST} +zadd +zscore");
+        let servers = Servers::start(3, ServerOptions::new(kind).user("locker", &rules));
+        let (ours, theirs) = (
+            as_user(&servers, Fencing::Required),
+            as_user(&servers, Fencing::Required),
+        );
+        let first = ours.mutex("a").acquire(within(10_000)).expect("allowed");
+        assert!(
+            theirs
+                .mutex("a")
+                .try_acquire(())
+                .expect("answered")
+                .is_none()
+        );
+        first.extend().expect("allowed");
+        // Waiting without queue and publish: by looking again.
+        let waiting = thread::spawn(move || theirs.mutex("a").acquire(within(30_000)));
+        eventually(LONG, "the key has our prefix", || {
+            locks(&servers[0]) == ["app:a"]
+        });
+        let ticket = first.detach().expect("allowed");
+        let adopted = ours.adopt(&ticket).expect("allowed");
+        assert!(adopted.fencing_token() > first.fencing_token());
+        assert_eq!(adopted.release().expect("held"), Released::Released);
+        let second = waiting.join().expect("no panic").expect("its turn");
+        assert!(second.fencing_token() > adopted.fencing_token(), "{kind:?}");
+        second.release().expect("held");
+        ours.inspect("a").expect("a report");
+        ours.health().expect("a report");
+        nothing_held(&servers);
+    }
+}
+
+#[test]
+fn without_the_right_to_count_there_are_locks_and_no_tokens() {
+    for kind in ServerKind::tested() {
+        let servers = Servers::start(3, ServerOptions::new(kind).user("locker", LEAST));
+        let client = as_user(&servers, Fencing::Auto);
+        let guard = client.mutex("a").acquire(within(10_000)).expect("allowed");
+        assert_eq!(guard.fencing_token(), None, "{kind:?}");
+        guard.extend().expect("allowed");
+        let ticket = guard.detach().expect("allowed");
+        let adopted = client.adopt(&ticket).expect("allowed");
+        assert_eq!(adopted.release().expect("held"), Released::Released);
+        let strict = as_user(&servers, Fencing::Required);
+        let error = strict.mutex("a").acquire(within(10_000));
+        let error = error.expect_err("a token is required");
+        assert_eq!(error.field(), Some("fencing"), "{error}");
+        nothing_held(&servers);
+    }
+}
+
+#[test]
+#[ignore = "long: needs another server version"]
+fn two_commands_serve_where_the_server_compares_and_deletes() {
+    let (kind, delete) = match Servers::start(1, ServerKind::Valkey)[0].compare_delete() {
+        Some(delete) => (ServerKind::Valkey, delete),
+        None => (ServerKind::Valkey9, "DELIFEQ"),
+    };
+    let rules = format!("{LEAST_PLAIN} +{delete}");
+    let servers = Servers::start(3, ServerOptions::new(kind).user("locker", &rules));
+    let (ours, theirs) = (
+        as_user(&servers, Fencing::Auto),
+        as_user(&servers, Fencing::Auto),
+    );
+    let monitors: Vec<Monitor> = servers.iter().map(|server| server.monitor()).collect();
+    let first = ours.mutex("a").acquire(within(10_000)).expect("allowed");
+    assert_eq!(first.fencing_token(), None, "nobody can count");
+    assert!(
+        theirs
+            .mutex("a")
+            .try_acquire(())
+            .expect("answered")
+            .is_none()
+    );
+    first.extend().expect("SET IFEQ");
+    let waiting = thread::spawn(move || theirs.mutex("a").acquire(within(30_000)));
+    assert_eq!(first.release().expect("held"), Released::Released);
+    waiting
+        .join()
+        .expect("no panic")
+        .expect("its turn")
+        .release()
+        .expect("held");
+    nothing_held(&servers);
+    for command in monitors.iter().flat_map(Monitor::tcp_commands) {
+        let guarded = command.args.iter().any(|arg| {
+            ["NX", "IFEQ"]
+                .iter()
+                .any(|word| arg.eq_ignore_ascii_case(word))
+        });
+        match command.name().as_str() {
+            "SET" => assert!(guarded, "SET with no condition"),
+            "DELIFEQ" | "DELEX" | "HELLO" | "CLIENT" => {}
+            other => panic!("{other} is not needed"),
+        }
+    }
+    // Fencing that is demanded and cannot be had is said at once.
+    let demanding = as_user(&servers, Fencing::Required);
+    let error = demanding
+        .mutex("a")
+        .acquire(within(60_000))
+        .expect_err("nobody can count");
+    assert_eq!(error.kind(), ErrorKind::Config, "{error}");
+    assert_eq!(error.field(), Some("fencing"), "{error}");
+    nothing_held(&servers);
+}
+
+#[test]
+fn a_right_that_is_missing_is_found_before_a_lock_is_given_out() {
+    let rights = ["set", "get", "del", "pexpire", "eval", "evalsha"];
+    for missing in rights {
+        let rules: Vec<String> = rights
+            .iter()
+            .filter(|right| **right != missing)
+            .map(|right| format!("+{right}"))
+            .collect();
+        let rules = format!("on >pw ~app:* resetchannels -@all {}", rules.join(" "));
+        let options = ServerOptions::new(ServerKind::Valkey).user("locker", &rules);
+        let servers = Servers::start(3, options);
+        let locked = as_user(&servers, Fencing::Auto)
+            .mutex("a")
+            .acquire(within(60_000));
+        let error = locked.expect_err("it could not be renewed, or not given back");
+        assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{missing}");
+        assert!(error.to_string().contains("PEXPIRE"), "{missing}: {error}");
+        nothing_held(&servers);
+    }
+}
+
+#[test]
+fn a_user_without_rights_is_refused_for_good() {
+    for kind in ServerKind::tested() {
+        for rules in [
+            "on >pw ~app:* -@all",
+            "on >pw ~other:* +@all",
+            "on >pw ~app:* -@all +get +eval +evalsha",
+        ] {
+            let servers = Servers::start(3, ServerOptions::new(kind).user("locker", rules));
+            let error = as_user(&servers, Fencing::Auto)
+                .mutex("a")
+                .acquire(within(60_000))
+                .expect_err("no rights");
+            assert_eq!(
+                error.kind(),
+                ErrorKind::QuorumUnavailable,
+                "{kind:?} {rules}: {error}"
+            );
+            assert_eq!(error.attempts(), 1, "{kind:?} {rules}: {error}");
+        }
+    }
+}
+
+#[test]
+fn the_rights_in_the_documents_serve_everything_and_are_no_more_than_that() {
+    // Without the words `ACL SETUSER app`, and with the commands that the page adds for this server.
+    let rule = documented_rule()[3..].join(" ").replace("hunter2", "pw");
+    let sample = Servers::start(1, ServerKind::Valkey);
+    let optional = ["delifeq", "delex", "msetex"].into_iter();
+    let optional = optional.filter(|command| sample[0].knows(command));
+    let rules = optional.fold(rule, |rules, command| format!("{rules} +{command}"));
+    let servers = Servers::start(
+        3,
+        ServerOptions::new(ServerKind::Valkey).user("locker", &rules),
+    );
+    let (ours, theirs) = (
+        as_user(&servers, Fencing::Required),
+        as_user(&servers, Fencing::Required),
+    );
+    let wait = || within(20_000);
+    let after = |held: quorlock::blocking::Guard, next: &dyn Fn() -> quorlock::blocking::Guard| {
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                thread::sleep(Duration::from_millis(300));
+                held.release().expect("held");
+            });
+            next().release().expect("held");
+        });
+    };
+    let (mine, other) = (ours.mutex("a"), theirs.mutex("a"));
+    after(mine.acquire(()).expect("free"), &|| {
+        other.acquire(wait()).expect("its turn")
+    });
+    let (mine, other) = (ours.semaphore("b", 1), theirs.semaphore("b", 1));
+    after(mine.acquire(()).expect("free"), &|| {
+        other.acquire(wait()).expect("its turn")
+    });
+    let (mine, other) = (ours.rwlock("c"), theirs.rwlock("c"));
+    after(mine.read().acquire(()).expect("free"), &|| {
+        other.write().acquire(wait()).expect("its turn")
+    });
+    let guard = mine.upgradeable().acquire(()).expect("free");
+    guard.upgrade(wait()).expect("nobody reads");
+    after(guard, &|| other.read().acquire(wait()).expect("its turn"));
+    let (mine, other) = (ours.multi(["d", "e"]), theirs.multi(["e", "d"]));
+    after(mine.acquire(()).expect("free"), &|| {
+        other.acquire(wait()).expect("its turn")
+    });
+    let job = ours.once("f", Duration::from_secs(60));
+    job.begin(())
+        .expect("open")
+        .expect("to be done")
+        .complete()
+        .expect("held");
+    assert!(job.is_done().expect("open"));
+    let ticket = ours
+        .mutex("g")
+        .acquire(())
+        .expect("free")
+        .detach()
+        .expect("held");
+    let adopted = theirs.adopt(&ticket).expect("once");
+    adopted.extend().expect("held");
+    adopted.release().expect("held");
+    assert!(ours.inspect("a").expect("open").holder.is_none());
+    assert!(ours.health().expect("a report").has_quorum());
+    for server in &servers {
+        let refused = server.command(&["ACL", "LOG"]);
+        assert!(refused.items().is_empty(), "{refused:?}");
+    }
+}

@@ -1,0 +1,5 @@
+//! Passwords, access tokens and ACL permissions.
+
+mod acl;
+mod redaction;
+mod rotation;

@@ -1,0 +1,9 @@
+//! Tickets, run-once jobs, publishing and schedules.
+
+mod completion_marks;
+mod forget;
+mod once;
+mod publish_confirmation;
+mod publish_many;
+mod tickets;
+pub(crate) mod turns_and_schedules;

@@ -1,0 +1,142 @@
+//! The publisher of a run-once job returns once its confirmation is written to every node, and otherwise waits.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use quorlock::{ClientBuilder, Error, EventKind, PublishOptions, Ticket, blocking};
+use quorlock_test_support::{Flow, Proxy, Server, ServerKind, Servers, eventually};
+
+use crate::helpers::{LONG, patient, proxies, urls};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const WARNING: &str = "ticket_not_confirmed";
+
+fn options() -> PublishOptions {
+    PublishOptions::new().ticket_ttl(HOUR)
+}
+
+/// Returns a builder whose requests do not time out during a test.
+fn without_timeouts() -> ClientBuilder {
+    patient().ttl(10 * LONG).node_timeout(2 * LONG)
+}
+
+/// Returns a client that is connected to all nodes, and its events about the lock `job`.
+fn connect(
+    builder: ClientBuilder,
+    proxies: &[Proxy],
+) -> (blocking::Client, mpsc::Receiver<String>) {
+    let (sender, events) = mpsc::channel();
+    let builder = builder.on_event(move |event| {
+        let _ = match event.kind {
+            EventKind::Failed => sender.send("failed".to_owned()),
+            EventKind::Warned if event.detail == WARNING => sender.send(WARNING.to_owned()),
+            _ => Ok(()),
+        };
+    });
+    let client = blocking::Client::from(builder.connect(urls(proxies)).expect("valid"));
+    client.health().expect("a report");
+    (client, events)
+}
+
+/// Publishes the job `job`, and causes `fault` during the send.
+fn publish(client: &blocking::Client, fault: impl FnOnce()) {
+    let send = |_: Ticket| {
+        fault();
+        Ok::<_, Error>(())
+    };
+    let published = client.once("job", HOUR).publish(options(), send);
+    published.expect("the job is sent").expect("free");
+}
+
+fn is_confirmed(server: &Server) -> bool {
+    server.command(&["PTTL", "job"]).int() > Some(3_000_000)
+}
+
+#[test]
+fn job_is_confirmed_although_the_engine_stops_when_publish_returns() {
+    for size in [1, 3] {
+        // The servers have not cached any script yet.
+        let servers = Servers::start(size, ServerKind::Valkey);
+        let proxies = proxies(&servers);
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().expect("a runtime");
+        let builder = without_timeouts().runtime(runtime.handle().clone());
+        let client = builder.connect(urls(&proxies)).expect("valid");
+        let send = async |_| {
+            proxies.iter().for_each(|proxy| proxy.replies(Flow::Hold));
+            Ok::<_, Error>(())
+        };
+        let published = runtime.block_on(async {
+            client.health().await.expect("a report");
+            let job = client.once("job", HOUR);
+            tokio::time::timeout(LONG, job.publish(options(), send)).await
+        });
+        let published = published.expect("the call does not wait for replies");
+        published.expect("the job is sent").expect("free");
+        eventually(LONG, "the confirmation", || {
+            servers.iter().all(is_confirmed)
+        });
+    }
+}
+
+#[test]
+fn failure_after_the_return_is_a_warning() {
+    let server = Servers::start(1, ServerKind::Valkey);
+    let proxies = proxies(&server);
+    let (client, events) = connect(without_timeouts(), &proxies);
+    publish(&client, || proxies[0].requests(Flow::Hold));
+    assert!(events.try_recv().is_err());
+    server[0].kill();
+    proxies[0].cut();
+    for expected in ["failed", WARNING] {
+        assert_eq!(events.recv_timeout(3 * LONG).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
+fn close_waits_for_the_replies_to_a_confirmation() {
+    let server = Servers::start(1, ServerKind::Valkey);
+    let proxies = proxies(&server);
+    let (client, events) = connect(without_timeouts(), &proxies);
+    let slow = Flow::delay(Duration::from_millis(200));
+    publish(&client, || proxies[0].requests(slow));
+    assert!(client.close(LONG).expect("open"));
+    assert!(is_confirmed(&server[0]));
+    assert!(events.try_recv().is_err());
+}
+
+#[test]
+fn publisher_with_a_mutex_waits_for_the_replies() {
+    let server = Servers::start(1, ServerKind::Valkey);
+    let proxies = proxies(&server);
+    let (client, _events) = connect(without_timeouts(), &proxies);
+    let send = |_: Ticket| {
+        proxies[0].requests(Flow::delay(Duration::from_millis(200)));
+        Ok::<_, Error>(())
+    };
+    let published = client.mutex("job").publish(options(), send);
+    published.expect("the job is sent").expect("free");
+    assert!(is_confirmed(&server[0]));
+}
+
+#[test]
+fn publish_waits_for_the_result_if_a_node_is_down_or_stalled() {
+    for is_stalled in [false, true] {
+        let servers = Servers::start(3, ServerKind::Valkey);
+        let proxies = proxies(&servers);
+        let (client, events) = connect(patient(), &proxies);
+        publish(&client, || {
+            match is_stalled {
+                true => servers[0].pause(),
+                false => servers[0].kill(),
+            }
+            eventually(LONG, "the client notices the fault", || {
+                client.health().expect("a report").nodes[0].fault.is_some()
+            });
+            proxies[1].requests(Flow::Hold);
+        });
+        assert_eq!(client.stats().expect("open").failed, 1);
+        client.close(Duration::ZERO).expect("open");
+        assert!(events.try_iter().all(|event| event != WARNING));
+    }
+}

@@ -1,0 +1,137 @@
+//! Publishing many jobs on real servers: key prefixes, ACLs, foreign keys, the restart guard, outages and clusters.
+
+use std::time::Duration;
+
+use quorlock::testing::types::tag_for_slot;
+use quorlock::{ClientBuilder, Error, PublishResult, RestartGuard, blocking};
+use quorlock_test_support::{Cluster, Server, ServerKind, Servers, eventually};
+
+use crate::helpers::{LONG, patient, within};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn connect(builder: ClientBuilder, urls: &[String]) -> blocking::Client {
+    builder.connect(urls).expect("valid").into()
+}
+
+/// Publishes a run-once job for each name, and returns the statuses, with the error kind for a failed job.
+fn publish(client: &blocking::Client, names: &[impl AsRef<str>]) -> Vec<String> {
+    let job = |name: &str| (client.once(name, HOUR), ());
+    let jobs = names.iter().map(|name| job(name.as_ref()));
+    let results = client.publish_many(jobs, (), |_, ()| Ok::<_, Error>(()));
+    let status = |result| match result {
+        PublishResult::Published(()) => "published".to_owned(),
+        PublishResult::Held => "held".to_owned(),
+        PublishResult::Done => "done".to_owned(),
+        PublishResult::Failed(error) => format!("{:?}", Error::kind(&error)),
+    };
+    results.expect("open").into_iter().map(status).collect()
+}
+
+fn complete(client: &blocking::Client, name: &str) {
+    let guard = client.once(name, HOUR).begin(within(30_000)).expect("free");
+    guard.expect("not done").complete().expect("held");
+}
+
+/// Returns more names than the blocking call claims concurrently.
+fn many_names(prefix: &str) -> Vec<String> {
+    (0..40).map(|row| format!("{prefix}{row}")).collect()
+}
+
+/// Asserts that the call finds a done and a queued job by reading alone.
+#[track_caller]
+fn assert_reads_find_duplicates(client: &blocking::Client, [done, queued]: [&str; 2]) {
+    complete(client, done);
+    assert_eq!(publish(client, &[done, queued]), ["done", "published"]);
+    let attempts = || {
+        let stats = client.stats().expect("open");
+        (stats.acquired, stats.contended)
+    };
+    let before = attempts();
+    assert_eq!(publish(client, &[done, queued]), ["done", "held"]);
+    assert_eq!(attempts(), before);
+}
+
+#[test]
+fn duplicates_are_found_under_each_key_prefix_with_and_without_mget() {
+    let server = Server::start(ServerKind::Valkey);
+    for (user, mget) in [("all", "+mget"), ("limited", "-mget")] {
+        let rules = ["on", ">secret", "~*", "&*", "+@all", mget];
+        server.expect_ok(&[&["ACL", "SETUSER", user][..], &rules].concat());
+        let builder = patient().key_prefix(format!("{user}:"));
+        let client = connect(builder, &[server.url_as(user, "secret")]);
+        assert_reads_find_duplicates(&client, ["done", "queued"]);
+
+        server.command(&["HSET", &format!("{user}:hash"), "field", "value"]);
+        let single = client
+            .once("hash", HOUR)
+            .publish((), |_| Ok::<_, Error>(()));
+        let single = match single {
+            Ok(None) => "held".to_owned(),
+            other => format!("{:?}", other.expect_err("not free").kind()),
+        };
+        let results = publish(&client, &["hash", "done", "queued", "new"]);
+        assert_eq!(results, [&single, "done", "held", "published"]);
+    }
+}
+
+#[test]
+fn name_that_the_acl_denies_fails_alone() {
+    let server = Server::start(ServerKind::Valkey);
+    let rules = ["on", ">secret", "~quorlock:*", "~allowed:*", "&*", "+@all"];
+    server.expect_ok(&[&["ACL", "SETUSER", "app"][..], &rules].concat());
+    let client = connect(patient(), &[server.url_as("app", "secret")]);
+    let names = [vec!["denied".to_owned()], many_names("allowed:")].concat();
+    for expected in ["published", "held"] {
+        let results = publish(&client, &names);
+        assert_eq!(results[0], "QuorumUnavailable");
+        assert_eq!(results[1..], [expected; 40]);
+    }
+}
+
+#[test]
+fn guarded_server_is_no_evidence_of_a_duplicate() {
+    let server = Server::start(ServerKind::Valkey);
+    let builder = patient().ttl(HOUR).restart_guard(RestartGuard::On);
+    let client = connect(builder, &[server.url()]);
+    complete(&client, "done");
+    server.expect_ok(&["FLUSHALL"]);
+    eventually(LONG, "the server is guarded", || {
+        drop(client.mutex("probe").try_acquire(()));
+        let health = client.health().expect("a report");
+        health.nodes[0].guarded > Some(Duration::from_secs(60))
+    });
+    server.expect_ok(&["SET", "job", "another owner"]);
+    assert_eq!(publish(&client, &["job", "new"]), ["QuorumUnavailable"; 2]);
+}
+
+#[test]
+fn rows_are_published_with_a_majority_and_fail_without_one() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let client = connect(patient(), &servers.urls());
+    complete(&client, "first");
+    servers[0].kill();
+    assert_reads_find_duplicates(&client, ["done", "queued"]);
+    servers[1].kill();
+    servers[2].kill();
+    assert_eq!(publish(&client, &many_names("")), ["QuorumUnavailable"; 40]);
+}
+
+#[test]
+fn cluster_fails_only_the_rows_of_a_failed_shard_and_names_that_span_slots() {
+    let cluster = Cluster::start_with(ServerKind::Valkey, 2, 0, "cluster-node-timeout 600000");
+    let client = connect(patient(), &[cluster.url("")]);
+    assert_reads_find_duplicates(&client, ["done", "queued"]);
+    assert_reads_find_duplicates(&client, ["{user:1}:done", "{user:2}:queued"]);
+
+    let names = [vec!["a{}b".to_owned()], many_names("untagged:")].concat();
+    let results = publish(&client, &names);
+    assert_eq!(results[0], "QuorumUnavailable");
+    assert_eq!(results[1..], ["published"; 40]);
+
+    cluster.servers[0].kill();
+    let on_slot = |slot| many_names(&format!("{{{}}}", tag_for_slot(slot)));
+    let results = publish(&client, &[on_slot(100), on_slot(8292)].concat());
+    assert_eq!(results[..40], ["QuorumUnavailable"; 40]);
+    assert_eq!(results[40..], ["published"; 40]);
+}

@@ -1,0 +1,112 @@
+//! Mutual exclusion as users mean it: no update of a counter is lost, whatever a minority does.
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorlock_server_tests::{PlainStore, Worker};
+use quorlock_test_support::{Flow, ServerKind, Servers, TempDir};
+
+use crate::counting::{Counting, PROCESSES};
+use crate::helpers::{LONG, five, five_durable, nothing_held, proxies, worker, workload};
+
+const THREADS: u64 = 3;
+
+/// Several processes and threads that increment a counter under one mutex.
+fn mutex(nodes: &[String], times: u64) -> Counting {
+    let order = |file: &Path| format!("count sum {} {THREADS} {times}", file.display());
+    Counting::start(nodes, order, "counted", PROCESSES * THREADS * times)
+}
+
+/// Starts the same workload as [`mutex`], for a test that injects faults.
+fn mutex_during_faults(nodes: &[String]) -> Counting {
+    let order = |file: &Path, times| format!("count sum {} {THREADS} {times}", file.display());
+    Counting::during_faults(nodes, order, "counted", PROCESSES * THREADS, 600)
+}
+
+#[test]
+fn nothing_is_lost_in_quiet_on_any_kind_of_server() {
+    for kind in ServerKind::tested() {
+        let servers = Servers::start(5, kind);
+        mutex(&servers.urls(), workload(5, 40)).check();
+        nothing_held(&servers);
+    }
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn nothing_is_lost_while_a_minority_is_killed_and_restarted() {
+    let servers = five_durable();
+    let mut counting = mutex_during_faults(&servers.urls());
+    counting.while_two_are_killed(&servers, 40);
+    counting.check();
+    nothing_held(&servers);
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn nothing_is_lost_while_a_minority_is_stopped() {
+    let servers = five();
+    let mut counting = mutex_during_faults(&servers.urls());
+    counting.while_two_are_stopped(&servers, 40);
+    counting.check();
+    nothing_held(&servers);
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn nothing_is_lost_while_the_way_to_a_minority_is_slow_or_cut() {
+    let servers = five();
+    let proxies = proxies(&servers);
+    let nodes: Vec<String> = proxies.iter().map(|proxy| proxy.url()).collect();
+    let mut counting = mutex_during_faults(&nodes);
+    let slow = Flow::delay_between(Duration::from_millis(5), Duration::from_millis(400));
+    for step in 0..12 {
+        let (late, cut) = (&proxies[step % 5], &proxies[(step + 2) % 5]);
+        late.both(slow);
+        cut.hold_replies_then_cut();
+        let goes_on = counting.go_on(20);
+        cut.cut();
+        late.pass();
+        cut.pass();
+        if !goes_on || !counting.go_on(20) {
+            break;
+        }
+    }
+    counting.check();
+    nothing_held(&servers);
+}
+
+/// The oracle sees: without a lock that excludes, updates are lost.
+#[test]
+fn without_exclusion_the_count_is_short() {
+    let dir = TempDir::new().expect("a folder");
+    let file = dir.join("counter");
+    PlainStore::open(&file).expect("a file");
+    // Each process asks a server of its own, so that nobody excludes anybody.
+    let servers = Servers::start(2, ServerKind::Valkey);
+    let mut workers: Vec<Worker> = servers
+        .iter()
+        .map(|server| worker(&[server.url()], 10_000, true))
+        .collect();
+    for worker in &mut workers {
+        worker.say(&format!("count sum {} 1 50", file.display()));
+    }
+    let mut complaints = 0;
+    for worker in &mut workers {
+        worker.hear("counted", LONG);
+        complaints += worker
+            .heard()
+            .iter()
+            .filter(|line| line.starts_with("violation"))
+            .count();
+    }
+    let short = count_in(&file).is_none_or(|count| count < 100);
+    assert!(complaints > 0 || short, "two holders at once went unseen");
+}
+
+fn count_in(file: &Path) -> Option<u64> {
+    PlainStore::open(file)
+        .and_then(|store| store.read())
+        .ok()
+        .map(|(count, _)| count)
+}

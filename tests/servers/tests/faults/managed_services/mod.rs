@@ -1,0 +1,5 @@
+//! Managed services and proxies, which restrict or change what a server does.
+
+mod lua54;
+mod restrictions;
+mod sharding_proxy;

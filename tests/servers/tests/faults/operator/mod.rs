@@ -1,0 +1,4 @@
+//! Operator calls: listing locks and breaking them.
+
+mod break_lock;
+pub(crate) mod listing;

@@ -1,0 +1,139 @@
+//! Votes that count once replicas have them (`min_replicas`).
+
+use std::time::{Duration, Instant};
+
+use quorlock::{ErrorKind, FaultClass, NodeStatus, RestartGuard, Warning, blocking};
+use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventually};
+
+use crate::helpers::{self, LONG, nothing_held, patient, value, within};
+
+pub(crate) fn with_replica(kind: ServerKind) -> (Server, Server) {
+    let primary = Server::start(kind);
+    let replica = ServerOptions::new(kind).replica_of(&primary).start();
+    let replica = replica.expect("starts");
+    eventually(LONG, "a replica", || {
+        let said = primary.command(&["INFO", "replication"]).text();
+        said.is_some_and(|said| said.contains("state=online"))
+    });
+    (primary, replica)
+}
+
+#[test]
+fn a_grant_counts_once_the_replicas_have_it() {
+    for kind in ServerKind::tested() {
+        let (primary, replica) = with_replica(kind);
+        let client = helpers::blocking(&[format!("{}?min_replicas=1", primary.url())]);
+        for round in 0..20 {
+            let name = format!("a{round}");
+            let guard = client.mutex(&name).acquire(within(10_000)).expect("free");
+            assert!(value(&replica, &name).is_some(), "{kind:?}, round {round}");
+            guard.extend().expect("held");
+            guard.release().expect("held");
+        }
+        // A replica that hangs: no vote, soon, and nothing is left.
+        replica.pause();
+        let began = Instant::now();
+        let error = client
+            .mutex("b")
+            .try_acquire(())
+            .expect_err("no replica has it");
+        assert!(
+            began.elapsed() < Duration::from_secs(5),
+            "{:?}",
+            began.elapsed()
+        );
+        assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+        let NodeStatus::Faulted(fault) = &error.outcomes()[0].status else {
+            panic!("{error}");
+        };
+        assert_eq!(fault.class, FaultClass::Operator, "{error}");
+        // The server's word, or the client's where that came late.
+        let causes = ["0 of 1 replicas", "fewer than 1 replicas"];
+        let is_named = causes.iter().any(|cause| fault.detail.contains(cause));
+        assert!(is_named, "{error}");
+        nothing_held(std::slice::from_ref(&primary));
+        replica.resume();
+        let guard = client.mutex("b").acquire(within(20_000)).expect("free");
+        guard.release().expect("held");
+    }
+}
+
+/// As the page about managed services has it for one instance that fails over.
+#[test]
+#[ignore = "long: slow"]
+fn replicas_and_the_restart_guard_go_together() {
+    for kind in ServerKind::tested() {
+        let (primary, _replica) = with_replica(kind);
+        let builder = patient().restart_guard(RestartGuard::On);
+        let client = builder.connect([format!("{}?min_replicas=1", primary.url())]);
+        let client: blocking::Client = client.expect("valid").into();
+        let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+        guard.extend().expect("held");
+        guard.release().expect("held");
+        assert!(client.health().expect("a report").has_quorum());
+    }
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn a_node_without_its_replicas_is_outvoted_and_its_health_says_so() {
+    let (primary, replica) = with_replica(ServerKind::Valkey);
+    let others = Servers::start(2, ServerKind::Valkey);
+    let mut nodes = others.urls();
+    nodes.push(format!("{}?min_replicas=1", primary.url()));
+    let client = helpers::blocking(&nodes);
+    let warned = |word: &str| {
+        let health = client.health().expect("a report");
+        let named = health
+            .warnings
+            .iter()
+            .find(|warning| warning.name() == word);
+        named.cloned()
+    };
+    assert_eq!((warned("few_replicas"), warned("weak_vote")), (None, None));
+    replica.kill();
+    eventually(LONG, "a warning", || {
+        warned("few_replicas") == Some(Warning::FewReplicas(primary.url(), 0, 1))
+    });
+    let guard = client
+        .mutex("a")
+        .acquire(within(10_000))
+        .expect("two of three");
+    guard.extend().expect("held");
+    guard.release().expect("held");
+    nodes[2] = primary.url();
+    replica.start_again();
+    let careless = helpers::blocking(&nodes);
+    eventually(LONG, "a warning", || {
+        let health = careless.health().expect("a report");
+        health.warnings.contains(&Warning::WeakVote(primary.url()))
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: slow"]
+async fn many_callers_share_one_wait() {
+    let (primary, replica) = with_replica(ServerKind::Valkey);
+    let builder = patient().node_timeout(Duration::from_secs(8));
+    let client = builder.connect([format!("{}?min_replicas=1", primary.url())]);
+    let client = client.expect("valid");
+    let monitor = primary.monitor();
+    // Everybody comes while the first is waited for.
+    replica.pause();
+    let calls = (0..200).map(|number| {
+        let mutex = client.mutex(format!("m{number}"));
+        tokio::spawn(async move {
+            let guard = mutex.acquire(within(20_000)).await.expect("free");
+            guard.release().await.expect("held");
+        })
+    });
+    let calls: Vec<_> = calls.collect();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    replica.resume();
+    for call in calls {
+        call.await.expect("no panic");
+    }
+    let waits = monitor.commands();
+    let waits = waits.iter().filter(|one| one.name() == "WAIT").count();
+    assert!((1..20).contains(&waits), "{waits} for 200 locks");
+}

@@ -1,0 +1,5 @@
+//! Reaching a majority while nodes are broken, slow or waiting for their replicas.
+
+mod broken_nodes;
+pub(crate) mod min_replicas;
+mod slow_nodes;

@@ -1,0 +1,61 @@
+//! A lock whose key disappears before its first renewal is reported as lost by `using`.
+
+use std::time::Duration;
+
+use quorlock::{Client, ErrorKind, Guard, Released};
+use quorlock_test_support::{Server, ServerKind};
+
+use crate::helpers::LONG;
+
+/// After an outage of this length, the client pauses for at least 0.5 s between connection attempts.
+const OUTAGE: Duration = Duration::from_millis(1300);
+
+/// Returns a client that renews no lock during a test.
+fn connect(server: &Server) -> Client {
+    let builder = Client::builder().ttl(10 * LONG).node_timeout(LONG);
+    builder.connect([server.url()]).expect("valid nodes")
+}
+
+fn lost(client: &Client) -> u64 {
+    client.stats().expect("not forked").lost
+}
+
+#[tokio::test]
+async fn using_fails_after_a_flush() {
+    let server = Server::start(ServerKind::Valkey);
+    let client = connect(&server);
+    let mutex = client.mutex("a");
+    assert_eq!(mutex.using((), async |_: &Guard| 7).await.expect("held"), 7);
+    let flush = async |_: &Guard| server.expect_ok(&["FLUSHDB"]);
+    let error = mutex.using((), flush).await.expect_err("lost");
+    assert_eq!((error.kind(), lost(&client)), (ErrorKind::LeaseLost, 1));
+}
+
+#[tokio::test]
+async fn using_fails_if_it_ends_during_the_backoff_after_a_restart() {
+    let server = Server::start(ServerKind::Valkey);
+    let client = connect(&server);
+    let restart = async |_: &Guard| {
+        server.kill();
+        tokio::time::sleep(OUTAGE).await;
+        server.start_again();
+    };
+    let mutex = client.mutex("a");
+    let error = mutex.using((), restart).await.expect_err("lost");
+    assert_eq!((error.kind(), lost(&client)), (ErrorKind::LeaseLost, 1));
+}
+
+#[tokio::test]
+async fn release_does_not_wait_for_a_server_that_stays_down() {
+    let server = Server::start(ServerKind::Valkey);
+    let client = connect(&server);
+    let guard = client.mutex("a").acquire(()).await.expect("free");
+    server.kill();
+    tokio::time::sleep(OUTAGE).await;
+    let released = tokio::time::timeout(LONG / 2, guard.release()).await;
+    assert!(
+        matches!(released, Ok(Ok(Released::Unknown(_)))),
+        "{released:?}"
+    );
+    assert_eq!((guard.loss(), lost(&client)), (None, 0));
+}

@@ -1,0 +1,6 @@
+//! Lease renewal, and the detection of lost locks.
+
+mod background;
+mod late_requests;
+mod loss_at_release;
+mod outages;

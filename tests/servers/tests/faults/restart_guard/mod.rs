@@ -1,0 +1,7 @@
+//! The restart guard, which stops a server that may have lost data from voting until its locks have expired.
+
+mod data_loss;
+mod renewal;
+mod restored_backup;
+mod server_identity;
+mod wait_time;

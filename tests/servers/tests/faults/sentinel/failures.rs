@@ -1,0 +1,180 @@
+//! A node that is a primary watched over by sentinels: found, lost, and found again elsewhere.
+
+use std::thread;
+use std::time::Duration;
+
+use quorlock::{ErrorKind, FaultClass, NodeStatus, Warning, blocking};
+use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventually};
+
+use crate::helpers::{LONG, patient, value, within};
+
+/// A primary, a replica that has caught up, and three sentinels.
+pub(crate) struct Group {
+    pub(crate) primary: Server,
+    pub(crate) replica: Server,
+    pub(crate) sentinels: Servers,
+}
+
+impl Group {
+    pub(crate) fn start(kind: ServerKind) -> Group {
+        // Else a server that comes back has its data five seconds later, and a lease does not last for ever.
+        let options = ServerOptions::new(kind).config("repl-diskless-sync-delay 0");
+        let primary = options.start().expect("starts");
+        let replica = options.replica_of(&primary).start().expect("starts");
+        eventually(LONG, "a replica", || {
+            info(&replica, "master_link_status:up")
+        });
+        let sentinels = Servers::start(3, ServerOptions::new(kind).sentinel("main", &primary, 2));
+        // Without the others, or without a replica, no sentinel replaces a primary.
+        eventually(LONG, "sentinels that know each other", || {
+            sentinels
+                .iter()
+                .all(|one| info(one, "slaves=1,sentinels=3"))
+        });
+        Group {
+            primary,
+            replica,
+            sentinels,
+        }
+    }
+
+    pub(crate) fn url(&self, options: &str) -> String {
+        let sentinels: Vec<String> = self
+            .sentinels
+            .iter()
+            .map(|one| one.addr().to_string())
+            .collect();
+        format!("redis+sentinel://{}/main{options}", sentinels.join(","))
+    }
+}
+
+pub(crate) fn info(server: &Server, what: &str) -> bool {
+    // Sentinels end the connections of a server that they give another part.
+    let said = server
+        .try_command(&["INFO"])
+        .ok()
+        .and_then(|said| said.text());
+    said.is_some_and(|said| said.contains(what))
+}
+
+fn client(nodes: &[String]) -> blocking::Client {
+    let builder = patient()
+        .ttl(Duration::from_secs(20))
+        .node_timeout(Duration::from_secs(2));
+    builder.connect(nodes).expect("valid").into()
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn a_held_lock_and_its_waiter_outlive_a_failover() {
+    let group = Group::start(ServerKind::Valkey);
+    let nodes = [group.url("?min_replicas=1")];
+    let (ours, theirs) = (client(&nodes), client(&nodes));
+    let guard = ours.mutex("a").acquire(within(10_000)).expect("free");
+    assert!(value(&group.replica, "a").is_some(), "it was waited for");
+    let waiter = thread::spawn(move || theirs.mutex("a").acquire(within(60_000)));
+    eventually(LONG, "a waiter", || {
+        ours.inspect("a").expect("a view").nodes[0].waiters == Some(1)
+    });
+    group.primary.kill();
+    eventually(LONG, "another primary", || {
+        info(&group.replica, "role:master")
+    });
+    // There is no replica any more, so nothing new counts; the key is there all the same.
+    thread::sleep(Duration::from_millis(500));
+    assert!(guard.is_held() && !waiter.is_finished());
+    group.primary.start_again();
+    eventually(LONG, "the old primary follows", || {
+        info(&group.primary, "master_link_status:up")
+    });
+    eventually(LONG, "a lease renewed on the new primary", || {
+        guard.extend().is_ok()
+    });
+    guard.release().expect("answers");
+    let next = waiter.join().expect("no panic").expect("its turn");
+    next.release().expect("answers");
+}
+
+#[test]
+fn a_new_primary_does_not_vote_until_no_lease_it_may_have_missed_is_valid() {
+    let group = Group::start(ServerKind::Redis62.or_default());
+    let others = Servers::start(2, ServerKind::Valkey);
+    let nodes = [group.url(""), others[0].url(), others[1].url()];
+    let client = client(&nodes);
+    let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+    let health = client.health().expect("a report");
+    assert!(
+        health.nodes[0]
+            .node
+            .starts_with("redis+sentinel://127.0.0.1:")
+    );
+    assert!(
+        health
+            .warnings
+            .contains(&Warning::WeakVote(health.nodes[0].node.clone()))
+    );
+    assert!(health.has_quorum() && health.nodes[0].guarded.is_none());
+    group.primary.kill();
+    eventually(LONG, "a new primary that is guarded", || {
+        client.health().expect("a report").nodes[0]
+            .guarded
+            .is_some()
+    });
+    // The others keep the lease, and the next ones.
+    guard.extend().expect("a majority");
+    guard.release().expect("a majority");
+    client
+        .mutex("a")
+        .acquire(within(10_000))
+        .expect("free")
+        .release()
+        .expect("held");
+}
+
+#[test]
+fn a_node_needs_a_majority_of_sentinels_that_know_its_name() {
+    let group = Group::start(ServerKind::Valkey);
+    let unknown = group.url("").replace("/main", "/other");
+    let error = client(&[unknown])
+        .mutex("a")
+        .acquire(within(10_000))
+        .expect_err("no such primary");
+    assert_eq!(error.kind(), ErrorKind::QuorumUnavailable);
+    let NodeStatus::Faulted(fault) = &error.outcomes()[0].status else {
+        panic!("{error}");
+    };
+    assert_eq!(fault.class, FaultClass::Topology, "{error}");
+    assert!(
+        fault.detail.contains("no primary with this name"),
+        "{error}"
+    );
+
+    // One that hangs costs nothing; two are a majority.
+    group.sentinels[0].pause();
+    let patient = client(&[group.url("")]);
+    patient
+        .mutex("a")
+        .acquire(within(10_000))
+        .expect("free")
+        .release()
+        .expect("held");
+    group.sentinels[1].pause();
+    let late = client(&[group.url("")]);
+    late.mutex("a")
+        .try_acquire(())
+        .expect_err("one sentinel alone may be cut off");
+    // Who is connected needs none.
+    patient
+        .mutex("a")
+        .acquire(within(10_000))
+        .expect("free")
+        .release()
+        .expect("held");
+    group.sentinels[1].resume();
+    late.mutex("a")
+        .acquire(within(20_000))
+        .expect("free")
+        .release()
+        .expect("held");
+    group.sentinels[0].resume();
+}
