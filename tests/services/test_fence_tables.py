@@ -1,4 +1,4 @@
-"""The code of fence-tables.md, and the MySQL example of fencing.md."""
+"""The models and the MySQL example of fencing.md, and the SQL of that page and fence-details.md."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
     from databases import Database
 
-PAGE = "fence-tables.md"
+PAGE = "fencing.md"
+DETAILS = "../internals/fence-details.md"
 TABLES = ("quorlock_fences", "quorlock_done")
 
 DJANGO_PROJECT = """
@@ -154,7 +155,7 @@ def test_deleting_a_jobs_row_lets_only_that_job_commit_again(
     db = any_database.create("one_row")
     for job in ("payment:42", "payment:43"):
         commit_fence(client, db, job, done=job)
-    statement = block(PAGE, "sql", "sha256")
+    statement = block(DETAILS, "sql", "sha256")
     if db.dialect == "mysql":
         name = "LEFT(SHA2('payment:42', 256), 32)"
         statement = statement[: statement.index("left(")] + name
@@ -172,7 +173,7 @@ def test_repair_deletes_only_the_future_token(any_database: Database, client: Cl
     db.query("UPDATE quorlock_fences SET token = token + 28800000000")
     with pytest.raises(LeaseLostError, match="clock"):
         commit_fence(client, db, "future")
-    repair = block(PAGE, "sql", "epoch")
+    repair = block(DETAILS, "sql", "epoch")
     if db.dialect == "mysql":
         repair = repair.replace("extract(epoch FROM now())", "UNIX_TIMESTAMP()")
     db.query(repair)
@@ -187,7 +188,7 @@ def test_strict_example_retries_an_outdated_snapshot(
     db = innodb.create(f"example_{snapshot}")
     db.query("CREATE TABLE accounts AS SELECT 7 AS id, 100 AS balance")
     names: dict[str, Any] = {}
-    exec(block("fencing.md", "python", '"strict"').replace("strict", snapshot), names)
+    exec(block(PAGE, "python", '"strict"').replace("strict", snapshot), names)
     with db.connect() as early, db.connect() as other:
         early.cursor().execute("SELECT * FROM accounts")
         for connection, amount in ((other, 1), (early, 10)):

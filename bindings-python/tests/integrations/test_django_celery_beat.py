@@ -1,4 +1,4 @@
-"""django-celery-beat on several replicas, with the settings of `celery-beat.md` and one SQLite file."""
+"""django-celery-beat on several replicas with one SQLite file, set up as in `python-schedulers.md`."""
 
 from __future__ import annotations
 
@@ -54,7 +54,8 @@ app.config_from_object("django.conf:settings", namespace="CELERY")
 def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A Django project whose database this process also uses."""
     directory = tmp_path_factory.mktemp("django")
-    (guide,) = [each.code for each in blocks("docs/guides/celery-beat.md") if "CELERY_" in each.code]
+    page = "docs/guides/python-schedulers.md"
+    (guide,) = [each.code for each in blocks(page) if "CELERY_" in each.code]
     settings = SETTINGS % str(directory / "db.sqlite3") + guide
     (directory / "shop").mkdir()
     (directory / "shop/settings.py").write_text(settings)

@@ -237,8 +237,8 @@ fn the_commands_in_crontabs_units_and_dockerfiles_run() {
 #[test]
 fn the_documented_nodes_files_are_accepted() {
     let servers = Servers::start(3, ServerKind::Valkey);
-    let mut files = CodeBlock::of_page("docs/guides/shell-operations.md");
-    files.retain(|block| block.language != "sh");
+    let mut files = CodeBlock::of_page("docs/guides/shell.md");
+    files.retain(|block| block.code.contains("redis://"));
     assert_eq!(files.len(), 2);
     check_each(&files, |block| {
         let sandbox = Sandbox::new(block, &servers);

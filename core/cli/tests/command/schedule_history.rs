@@ -293,7 +293,7 @@ fn discard_reports_why_nothing_was_changed() {
 /// Runs the container's command like a Job that fails once and is retried.
 #[test]
 fn the_documented_cronjob_retries_a_failed_firing() {
-    let blocks = CodeBlock::of_page("docs/guides/cron-and-systemd.md");
+    let blocks = CodeBlock::of_page("docs/guides/shell.md");
     let manifest = blocks
         .iter()
         .find(|block| block.code.contains("kind: CronJob"));
@@ -325,7 +325,7 @@ fn the_documented_cronjob_retries_a_failed_firing() {
 
 #[test]
 fn the_documented_reboot_job_resumes_a_firing() {
-    let blocks = CodeBlock::of_page("docs/guides/cron-and-systemd.md");
+    let blocks = CodeBlock::of_page("docs/guides/shell.md");
     let line = blocks
         .iter()
         .find_map(|block| block.code.strip_prefix("@reboot"));
