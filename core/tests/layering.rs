@@ -504,8 +504,8 @@ fn restricted_apis_are_used_only_in_their_files() {
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
-/// The files of `node/redis`, lowest first. Each may import only from files before it. A directory's entry stands for
-/// its `mod.rs`.
+/// The files of `node/redis`, lowest first. Each may import only from files before it. A directory's entry means its
+/// `mod.rs`.
 const REDIS_FILES: &[&str] = &[
     "settings",
     "faults",

@@ -1,28 +1,28 @@
-//! Lifetimes: clients, calls and guards that outlive each other, and many that come and go.
+//! Tests that clients, calls and guards can be dropped in any order without leaking threads or file descriptors.
 
 use std::time::{Duration, Instant};
 
 use quorlock::blocking::Client;
 use quorlock::{AcquireOptions, ErrorKind};
 
-/// Longer than anything takes unless it hangs.
-const LONG: Duration = Duration::from_secs(20);
+/// A time limit that only a hung call exceeds.
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Threads and open files of this process.
+/// Returns the numbers of threads and open files of this process.
 #[cfg(target_os = "linux")]
-fn held_by_process() -> [usize; 2] {
+fn threads_and_files() -> [usize; 2] {
     ["/proc/self/task", "/proc/self/fd"].map(|path| std::fs::read_dir(path).expect("Linux").count())
 }
 
-/// In one test: what it counts is the process's.
+/// This is a single test, because concurrent tests would change the counts of the process.
 #[test]
-fn everything_ends_with_its_last_user() {
+fn clients_calls_and_guards_outlive_each_other_without_leaks() {
     let node = ["memory://lifetimes"];
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let client = Client::connect(node).expect("valid");
     let other = Client::connect(node).expect("valid");
 
-    // A guard outlives its client and is renewed; a call outlives it too.
+    // A guard is still renewed after its client is dropped. A pending call also continues.
     let guard = client.mutex("a").acquire(short).expect("free");
     let waiting = quorlock::Client::connect(node)
         .expect("valid")
@@ -32,19 +32,19 @@ fn everything_ends_with_its_last_user() {
     std::thread::sleep(Duration::from_secs(3));
     assert!(guard.is_held(), "{:?}", guard.loss());
     guard.release().expect("held");
-    drop(waiting.wait().expect("its turn"));
+    drop(waiting.wait().expect("is served"));
     other
         .mutex("a")
         .acquire(())
-        .expect("given back")
+        .expect("released")
         .release()
         .expect("held");
 
-    // One guard in the hands of sixteen threads.
+    // Sixteen threads share one guard.
     let guard = other.mutex("a").acquire(()).expect("free");
-    let ends: Vec<_> = std::thread::scope(|scope| {
+    let results: Vec<_> = std::thread::scope(|scope| {
         let guard = &guard;
-        let hand = |number: u32| {
+        let spawn_worker = |number: u32| {
             scope.spawn(move || {
                 for _ in 0..20 {
                     let _ = (guard.is_held(), guard.remaining(), guard.loss());
@@ -53,25 +53,25 @@ fn everything_ends_with_its_last_user() {
                         Err(error) => assert_eq!(error.kind(), ErrorKind::NotHeld, "{error}"),
                     }
                 }
-                (number.is_multiple_of(4)).then(|| guard.release().expect("not handed over"))
+                (number.is_multiple_of(4)).then(|| guard.release().expect("not detached"))
             })
         };
-        let hands: Vec<_> = (0..16).map(hand).collect();
-        hands
+        let workers: Vec<_> = (0..16).map(spawn_worker).collect();
+        workers
             .into_iter()
-            .filter_map(|hand| hand.join().expect("no panic"))
+            .filter_map(|spawn_worker| spawn_worker.join().expect("no panic"))
             .collect()
     });
     assert!(
-        ends.len() == 4 && ends.iter().all(|end| *end == ends[0]),
-        "{ends:?}"
+        results.len() == 4 && results.iter().all(|end| *end == results[0]),
+        "{results:?}"
     );
 
     #[cfg(target_os = "linux")]
     {
-        let before = held_by_process();
+        let before = threads_and_files();
         for turn in 0..300 {
-            // A server that is there, and one where nobody listens.
+            // One node is reachable, and the other refuses connections.
             let client =
                 Client::connect(["memory://lifetimes", "redis://127.0.0.1:1"]).expect("valid");
             match turn % 3 {
@@ -80,14 +80,14 @@ fn everything_ends_with_its_last_user() {
                 _ => {}
             }
         }
-        let by = Instant::now() + LONG;
-        while held_by_process() > before && Instant::now() < by {
+        let deadline = Instant::now() + HANG_TIMEOUT;
+        while threads_and_files() > before && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
         }
         assert!(
-            held_by_process() <= before,
+            threads_and_files() <= before,
             "{before:?}, now {:?}",
-            held_by_process()
+            threads_and_files()
         );
     }
 }

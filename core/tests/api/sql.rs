@@ -1,4 +1,5 @@
-//! The statements of a fence, and the interpretation of database errors. The bindings' tests run them on databases.
+//! Tests the SQL statements that check a fencing token, and the interpretation of database errors. The bindings' tests
+//! run these statements on real databases.
 
 use quorlock::blocking::{Client, Guard};
 use quorlock::{AcquireOptions, Dialect, ErrorKind};

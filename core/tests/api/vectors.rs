@@ -1,7 +1,7 @@
-//! `tests/vectors/*.json` say what the engine does: the tables that every language is held against.
+//! Tests that the engine's results match `tests/vectors/*.json`. Every language binding is tested against these files.
 //!
-//! Inputs stand in the files; what comes of them is worked out here and compared with the files, byte by byte.
-//! `QUORLOCK_BLESS=1` writes the files instead: look at the difference before you commit it.
+//! The files contain the inputs. These tests compute the results, and compare them with the files byte for byte.
+//! `QUORLOCK_BLESS=1` rewrites the files instead. Review the diff before you commit it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,9 +25,9 @@ fn path(file: &str) -> PathBuf {
         .join(file)
 }
 
-/// The rows of one table as they stand in the file.
+/// Returns the rows of `table` in `file`.
 pub(crate) fn rows(file: &str, table: &str) -> Vec<Row> {
-    let text = fs::read_to_string(path(file)).expect("the file is there");
+    let text = fs::read_to_string(path(file)).expect("the file exists");
     let tables: Value = serde_json::from_str(&text).expect("JSON");
     let rows = tables[table].as_array().expect("a list of rows");
     rows.iter()
@@ -35,8 +35,8 @@ pub(crate) fn rows(file: &str, table: &str) -> Vec<Row> {
         .collect()
 }
 
-/// Holds the file against these tables: one row per line.
-pub(crate) fn hold(file: &str, about: &str, tables: &[(&str, Vec<Value>)]) {
+/// Asserts that `file` contains exactly these tables, with one row per line. With `QUORLOCK_BLESS`, writes the file.
+pub(crate) fn assert_file_matches(file: &str, about: &str, tables: &[(&str, Vec<Value>)]) {
     let mut text = format!("{{\n\"about\": {}", json!(about));
     for (table, rows) in tables {
         let rows: Vec<String> = rows.iter().map(Value::to_string).collect();
@@ -47,15 +47,15 @@ pub(crate) fn hold(file: &str, about: &str, tables: &[(&str, Vec<Value>)]) {
         fs::write(path(file), text).expect("written");
         return;
     }
-    let there = fs::read_to_string(path(file)).expect("the file is there");
-    for (there, here) in there.lines().zip(text.lines()) {
-        assert_eq!(there, here, "{file}");
+    let stored = fs::read_to_string(path(file)).expect("the file exists");
+    for (stored, computed) in stored.lines().zip(text.lines()) {
+        assert_eq!(stored, computed, "{file}");
     }
-    assert_eq!(there, text, "{file}: rows are missing");
+    assert_eq!(stored, text, "{file}: rows are missing");
 }
 
-/// The fields of `row` that are inputs, followed by what came of them.
-pub(crate) fn with(row: &Row, inputs: &[&str], results: Value) -> Value {
+/// Returns the `inputs` fields of `row`, followed by `results`.
+pub(crate) fn with_results(row: &Row, inputs: &[&str], results: Value) -> Value {
     let mut full = Row::new();
     for input in inputs {
         if let Some(value) = row.get(*input) {
@@ -75,11 +75,11 @@ fn number(row: &Row, field: &str) -> u64 {
 }
 
 #[test]
-fn errors() {
+fn error_kinds_match_the_vectors() {
     let rows = ErrorKind::ALL.iter().map(|kind| {
         json!({ "kind": kind.name(), "number": kind.number(), "code": kind.code(), "retryable": kind.is_retryable() })
     });
-    hold(
+    assert_file_matches(
         "errors.json",
         "The error table: one row per kind.",
         &[("rows", rows.collect())],
@@ -87,10 +87,10 @@ fn errors() {
 }
 
 #[test]
-fn statuses() {
+fn status_names_match_the_vectors() {
     let fencing = ["auto", "required", "off"];
     for word in fencing {
-        word.parse::<Fencing>().expect("a word of it");
+        word.parse::<Fencing>().expect("a valid fencing mode");
     }
     let rows = [
         ("node_status", NodeStatus::NAMES),
@@ -104,7 +104,7 @@ fn statuses() {
         ("mode", Mode::NAMES),
     ];
     let rows = rows.map(|(name, words)| json!({ "name": name, "words": words }));
-    hold(
+    assert_file_matches(
         "statuses.json",
         "The words of each list, all of them.",
         &[("rows", rows.into())],
@@ -159,7 +159,7 @@ fn rejected_field(row: &Row, value: u64) -> Option<String> {
 
 /// `make api` generates `options.json` from the option table. This test checks that the engine enforces it.
 #[test]
-fn options() {
+fn option_bounds_match_the_vectors() {
     let defaults = Settings::default();
     for row in rows("options.json", "rows") {
         // A bound that names another option is the TTL.
@@ -190,12 +190,12 @@ fn options() {
     }
 }
 
-fn hold_rows(file: &str, about: &str, rows: Vec<Value>) {
-    hold(file, about, &[("rows", rows)]);
+fn assert_rows_match(file: &str, about: &str, rows: Vec<Value>) {
+    assert_file_matches(file, about, &[("rows", rows)]);
 }
 
 #[test]
-fn arguments() {
+fn argument_names_in_errors_match_the_vectors() {
     for row in rows("arguments.json", "rows") {
         let error = Error::invalid(text(&row, "field"), "is wrong");
         assert_eq!(
@@ -205,14 +205,16 @@ fn arguments() {
         let renamed = error.renamed(str::to_owned);
         assert_eq!(renamed.argument().as_deref(), Some(text(&row, "c")));
     }
-    let of_rust = rows("arguments.json", "older").into_iter();
-    for row in of_rust.filter(|row| row["language"] == "rust") {
+    let aliases = rows("arguments.json", "older").into_iter();
+    for row in aliases.filter(|row| row["language"] == "rust") {
         let both = match text(&row, "older") {
             "owner" => Client::builder().owner("a").label("b"),
             "cohort" => Client::builder().local_handover(true).cohort(true),
-            other => panic!("no option {other:?}"),
+            other => panic!("unknown option {other:?}"),
         };
-        let error = both.connect(["memory://both"]).expect_err("refused");
+        let error = both
+            .connect(["memory://both"])
+            .expect_err("both names are set");
         let (older, name) = (text(&row, "older"), text(&row, "name"));
         assert_eq!(error.field(), Some(text(&row, "field")));
         assert_eq!(
@@ -223,38 +225,38 @@ fn arguments() {
 }
 
 #[test]
-fn names() {
+fn lock_keys_match_the_vectors() {
     let rows = rows("names.json", "rows").into_iter().map(|row| {
         let result = match Keys::new(text(&row, "prefix"), text(&row, "name")) {
             Ok(keys) => json!({ "key": keys.lock() }),
-            Err(error) => refusal(&error),
+            Err(error) => error_fields(&error),
         };
-        with(&row, &["case", "prefix", "name"], result)
+        with_results(&row, &["case", "prefix", "name"], result)
     });
     let about = "Names of resources: the lock key that stands on the servers, or the error of the first call.";
-    hold_rows("names.json", about, rows.collect());
+    assert_rows_match("names.json", about, rows.collect());
 }
 
 #[test]
-fn validity() {
+fn lease_deadlines_and_quorums_match_the_vectors() {
     let rows = rows("validity.json", "rows").into_iter().map(|row| {
         let at = |field| BootTime::from_nanos(number(&row, field) * 1_000_000);
         let ttl = Ttl::from_millis(number(&row, "ttl_ms")).expect("in bounds");
         let (sent, answered) = (at("sent_ms"), at("answered_ms"));
         let end = deadline(sent, ttl);
-        let whole = |span: Duration| u64::try_from(span.as_millis()).expect("small");
+        let whole = |span: Duration| u64::try_from(span.as_millis()).expect("fits");
         let results = json!({
             "drift_ms": whole((sent + ttl.as_duration()).since(end)),
             "deadline_ms": end.as_nanos() / 1_000_000,
             "held": answered < end,
             "remaining_ms": whole(end.since(answered)),
         });
-        with(&row, &["ttl_ms", "sent_ms", "answered_ms"], results)
+        with_results(&row, &["ttl_ms", "sent_ms", "answered_ms"], results)
     });
     let quorums = (1..=31).map(|nodes| json!({ "nodes": nodes, "quorum": quorum(nodes) }));
     let about = "When a lease asked for at `sent_ms` may be used, whose deciding answer came at `answered_ms`; and the \
                  votes that make a majority.";
-    hold(
+    assert_file_matches(
         "validity.json",
         about,
         &[("rows", rows.collect()), ("quorums", quorums.collect())],
@@ -262,45 +264,49 @@ fn validity() {
 }
 
 #[test]
-fn tickets() {
+fn decoded_tickets_match_the_vectors() {
     let rows = rows("tickets.json", "rows").into_iter().map(|row| {
         let result = match Ticket::decode(text(&row, "text")) {
             Ok(ticket) => json!({
                 "id": ticket.id(),
                 "resource": ticket.resource(),
-                "ttl_ms": u64::try_from(ticket.ttl().as_millis()).expect("small"),
+                "ttl_ms": u64::try_from(ticket.ttl().as_millis()).expect("fits"),
                 "fencing_token": ticket.fencing_token().map(|token| token.get()),
             }),
             Err(error) => {
-                let mut result = refusal(&error);
+                let mut result = error_fields(&error);
                 result["message"] = json!(error.message());
                 result
             }
         };
-        with(&row, &["case", "text"], result)
+        with_results(&row, &["case", "text"], result)
     });
     let about = "Texts of tickets: what they say, or why they are refused.";
-    hold_rows("tickets.json", about, rows.collect());
+    assert_rows_match("tickets.json", about, rows.collect());
 }
 
-fn refusal(error: &Error) -> Value {
+fn error_fields(error: &Error) -> Value {
     json!({ "code": error.code(), "field": error.field() })
 }
 
 #[test]
-fn inputs() {
+fn errors_for_invalid_inputs_match_the_vectors() {
     let rows = rows("inputs.json", "rows");
     assert!(rows.len() >= 100);
     let rows = rows.into_iter().map(|row| {
-        let error = refused(&row).expect_err(text(&row, "case"));
-        with(&row, &["case", "call", "client", "with"], refusal(&error))
+        let error = run_call(&row).expect_err(text(&row, "case"));
+        with_results(
+            &row,
+            &["case", "call", "client", "with"],
+            error_fields(&error),
+        )
     });
     let about = "Bad input that every language can express: a call, the options of its client where they matter, what it \
                  is given, and the error.";
-    hold_rows("inputs.json", about, rows.collect());
+    assert_rows_match("inputs.json", about, rows.collect());
 }
 
-fn refused(row: &Row) -> Result<(), Error> {
+fn run_call(row: &Row) -> Result<(), Error> {
     let given = row["with"].as_object().expect("an object");
     let none = Row::new();
     let options = given
@@ -343,11 +349,11 @@ fn refused(row: &Row) -> Result<(), Error> {
         "elect" => client
             .elect(text(given, "resource"), call_options(options))
             .map(drop),
-        other => panic!("no call {other:?}"),
+        other => panic!("unknown call {other:?}"),
     }
 }
 
-/// Of a mutex, or of the `kind` that is given.
+/// Acquires a lock of the type `given["kind"]`, or a mutex if that field is missing.
 fn acquire(client: &Client, given: &Row, options: AcquireOptions, call: &str) -> Result<(), Error> {
     let name = || text(given, "resource");
     macro_rules! begin {
@@ -369,12 +375,12 @@ fn acquire(client: &Client, given: &Row, options: AcquireOptions, call: &str) ->
         Some("read") => begin!(client.rwlock(name()).read()),
         Some("write") => begin!(client.rwlock(name()).write()),
         Some("upgradeable") => begin!(client.rwlock(name()).upgradeable()),
-        Some(other) => panic!("no kind {other:?}"),
+        Some(other) => panic!("unknown kind {other:?}"),
     }
 }
 
 fn permits(row: &Row) -> u32 {
-    number(row, "permits").try_into().expect("small")
+    number(row, "permits").try_into().expect("fits")
 }
 
 fn client_options(options: &Row) -> Result<ClientBuilder, Error> {
@@ -387,20 +393,18 @@ fn client_options(options: &Row) -> Result<ClientBuilder, Error> {
             "wait_ms" => builder.wait(span()),
             "hold_ms_max" => builder.hold_max(span()),
             "renewals_max" => {
-                builder.renewals_max(number(options, option).try_into().expect("small"))
+                builder.renewals_max(number(options, option).try_into().expect("fits"))
             }
             "node_timeout_ms" => builder.node_timeout(span()),
             "connect_timeout_ms" => builder.connect_timeout(span()),
             "ticket_retention_ms" => builder.ticket_retention(span()),
-            "waiters_max" => {
-                builder.waiters_max(number(options, option).try_into().expect("small"))
-            }
+            "waiters_max" => builder.waiters_max(number(options, option).try_into().expect("fits")),
             "key_prefix" => builder.key_prefix(word()),
             "fencing" => builder.fencing(word().parse()?),
             "tls_ca_pem" => builder.tls_ca_pem(word()),
             "tls_cert_pem" => builder.tls_cert_pem(word()),
             "tls_key_pem" => builder.tls_key_pem(word()),
-            other => panic!("no option {other:?}"),
+            other => panic!("unknown option {other:?}"),
         };
     }
     Ok(builder)
@@ -416,7 +420,7 @@ fn call_options(options: &Row) -> AcquireOptions {
                 "wait_ms" => given.wait(span),
                 "hold_ms_max" => given.hold_max(span),
                 "permits" => given.permits(permits(options)),
-                other => panic!("no option {other:?}"),
+                other => panic!("unknown option {other:?}"),
             }
         })
 }

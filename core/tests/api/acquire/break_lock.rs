@@ -1,4 +1,4 @@
-//! `break_lock` and `simulate_loss`, for every lock type, over embedded nodes.
+//! Tests `break_lock` and `simulate_loss` for every lock type.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ async fn is_free(client: &Client, kind: &str) -> bool {
     }
 }
 
-pub(crate) fn because(reason: &str) -> BreakOptions {
+pub(crate) fn break_options(reason: &str) -> BreakOptions {
     BreakOptions::new(reason).wait(MINUTE * 5)
 }
 
@@ -73,7 +73,7 @@ async fn a_broken_lock_stays_blocked_until_its_holder_releases_it() {
     let (holder, operator) = (client("swap", "worker"), client("swap", "alice"));
     for kind in KINDS {
         let guard = try_acquire(&holder, kind).await.expect(kind);
-        let breaking = operator.start_break_lock(kind, because("it hangs"));
+        let breaking = operator.start_break_lock(kind, break_options("it hangs"));
         let error = renew_until_lost(&guard).await;
         assert_eq!(error.kind(), ErrorKind::LeaseLost, "{kind}: {error}");
         assert_eq!(guard.loss(), Some(Loss::Broken), "{kind}");
@@ -102,8 +102,11 @@ async fn a_holder_that_never_renews_keeps_the_lock_until_its_deadline() {
         .ttl(Duration::from_secs(1))
         .renew(false);
     let guard = holder.mutex("a").acquire(unrenewed).await.expect("free");
-    let report = operator.break_lock("a", because("hangs")).await;
-    assert_ne!(report.expect("answered").outcome, BreakOutcome::Expiring);
+    let report = operator.break_lock("a", break_options("hangs")).await;
+    assert_ne!(
+        report.expect("nodes respond").outcome,
+        BreakOutcome::Expiring
+    );
     assert!(!guard.is_held());
     let next = operator.mutex("a").acquire(()).await.expect("free");
     assert!(next.fencing_token() > guard.fencing_token());
@@ -113,13 +116,13 @@ async fn a_holder_that_never_renews_keeps_the_lock_until_its_deadline() {
 async fn a_holder_in_the_same_client_loses_the_lock_without_a_renewal() {
     let client = client("local", "worker");
     let guard = try_acquire(&client, "mutex").await.expect("free");
-    let breaking = client.start_break_lock("mutex", because("test"));
+    let breaking = client.start_break_lock("mutex", break_options("test"));
     let loss = timeout(Duration::from_secs(30), guard.lost()).await;
     assert_eq!(loss, Ok(Loss::Broken));
     assert!(!is_free(&client, "mutex").await);
-    guard.release().await.expect("never detached");
+    guard.release().await.expect("not detached");
     assert_eq!(
-        breaking.await.expect("answered").outcome,
+        breaking.await.expect("nodes respond").outcome,
         BreakOutcome::Freed
     );
 }
@@ -129,13 +132,13 @@ async fn a_reentered_lock_stays_blocked_until_its_last_guard_is_released() {
     let (holder, operator) = (client("reenter", "worker"), client("reenter", "alice"));
     let outer = try_acquire(&holder, "mutex").await.expect("free");
     let inner = outer.reenter().expect("held");
-    let breaking = operator.start_break_lock("mutex", because("hangs"));
+    let breaking = operator.start_break_lock("mutex", break_options("hangs"));
     renew_until_lost(&inner).await;
-    inner.release().await.expect("never detached");
+    inner.release().await.expect("not detached");
     assert!(!is_free(&operator, "mutex").await);
     drop(outer);
     assert_eq!(
-        breaking.await.expect("answered").outcome,
+        breaking.await.expect("nodes respond").outcome,
         BreakOutcome::Freed
     );
 }
@@ -149,25 +152,25 @@ async fn slot_and_holder_select_which_holders_are_broken() {
     }
     let operator = client("select", "alice");
     let listing = operator.locks("pool", quorlock::ListOptions::new()).await;
-    let holders = &listing.expect("answered").locks[0].holders;
+    let holders = &listing.expect("nodes respond").locks[0].holders;
     let second = holders.iter().find(|holder| holder.label == "second");
     let selections = [
-        because("by slot").slot(guards[0].slots()[0]),
-        because("by owner").holder(second.expect("listed").owner.clone()),
+        break_options("by slot").slot(guards[0].slots()[0]),
+        break_options("by owner").holder(second.expect("listed").owner.clone()),
     ];
     for options in selections {
         let breaking = operator.start_break_lock("pool", options);
         let guard = guards.remove(0);
         renew_until_lost(&guard).await;
         drop(guard);
-        assert_eq!(breaking.await.expect("answered").holders.len(), 1);
+        assert_eq!(breaking.await.expect("nodes respond").holders.len(), 1);
         for other in &guards {
             other.extend().await.expect("not broken");
         }
     }
-    let report = operator.break_lock("pool", because("none").holder("no-such-host"));
+    let report = operator.break_lock("pool", break_options("none").holder("no-such-host"));
     assert_eq!(
-        report.await.expect("answered").outcome,
+        report.await.expect("nodes respond").outcome,
         BreakOutcome::NotHeld
     );
     guards[0].extend().await.expect("not broken");
@@ -239,7 +242,7 @@ async fn the_reason_must_have_1_to_200_bytes() {
     let client = client("reason", "alice");
     for reason in [String::new(), "x".repeat(201)] {
         let error = client
-            .break_lock("a", because(&reason))
+            .break_lock("a", break_options(&reason))
             .await
             .expect_err("invalid");
         assert_eq!(
@@ -247,7 +250,9 @@ async fn the_reason_must_have_1_to_200_bytes() {
             (ErrorKind::InvalidArgument, Some("break.reason"))
         );
     }
-    let report = client.break_lock("a", because(&"x".repeat(200))).await;
+    let report = client
+        .break_lock("a", break_options(&"x".repeat(200)))
+        .await;
     assert_eq!(report.expect("valid").outcome, BreakOutcome::NotHeld);
 }
 
@@ -281,7 +286,7 @@ async fn a_cancelled_using_keeps_the_lock_until_its_deadline() {
     let mutex = client.mutex("mutex");
     let mut breaking = None;
     let work = async |_: &Guard| {
-        breaking = Some(client.start_break_lock("mutex", because("it hangs")));
+        breaking = Some(client.start_break_lock("mutex", break_options("it hangs")));
         std::future::pending::<()>().await;
     };
     let error = mutex.using((), work).await.expect_err("broken");
@@ -302,7 +307,7 @@ async fn a_break_reaches_more_readers_than_a_node_lists() {
         let guard = try_acquire(&client, "read").await.expect("shared");
         readers.push(guard);
     }
-    let hurried = because("leaked")
+    let hurried = break_options("leaked")
         .force(true)
         .holder("another")
         .wait(Duration::from_millis(10));
@@ -312,7 +317,7 @@ async fn a_break_reaches_more_readers_than_a_node_lists() {
         .expect_err("some readers are not listed");
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     let report = client
-        .break_lock("read", because("leaked").force(true))
+        .break_lock("read", break_options("leaked").force(true))
         .await
         .expect("freed");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! The cost and the progress of many waiters. Time is virtual.
+//! Tests that many waiters are served in order, make progress and send few requests. Time is virtual.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -75,7 +75,7 @@ async fn only_the_front_polls_and_all_are_served_in_order() {
         }
         polls.store(0, Relaxed);
         sleep(ms(4000)).await;
-        // A semaphore's next seven waiters look for spare slots once per second.
+        // A semaphore's next seven waiters check for free slots once per second.
         let most = if kind == "semaphore" { 30 + 7 * 4 } else { 30 };
         assert!(polls.load(Relaxed) <= most, "{kind}: {polls:?} polls");
         guard.release().await.expect("held");
@@ -295,13 +295,13 @@ async fn back_of_a_large_semaphore_joins_and_rejoins_without_slot_names() {
     let semaphore = servers.healthy_client().semaphore("a", 256);
     let mut guards = join_all((0..256).map(|_| semaphore.acquire(()))).await;
     let stall = Instant::now() + ms(1000)..Instant::now() + ms(3000);
-    let home = queue_node(&Keys::new("", "a").expect("valid"));
+    let queue_index = queue_node(&Keys::new("", "a").expect("valid"));
     let mut waiters = Vec::new();
     for number in 0..80 {
         let (polls, stall) = (Arc::clone(&polls), stall.clone());
         let client = servers.client(move |node, command| {
             polls.fetch_add((number >= 64 && names_slots(command)).into(), Relaxed);
-            match node == home && stall.contains(&Instant::now()) {
+            match node == queue_index && stall.contains(&Instant::now()) {
                 true => Delivery::Stalled,
                 false => Delivery::Normal,
             }

@@ -1,4 +1,4 @@
-//! When a holder leaves the queue in which it waited. Time is virtual.
+//! Tests when a client removes its position from the wait queue after it has acquired the lock. Time is virtual.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn connect(test: &str) -> Client {
 }
 
 async fn waiters(client: &Client, name: &str) -> u64 {
-    let nodes = client.inspect(name).await.expect("open").nodes;
+    let nodes = client.inspect(name).await.expect("client is open").nodes;
     nodes.iter().filter_map(|node| node.waiters).sum()
 }
 
@@ -24,7 +24,7 @@ async fn hand_over(holder: &Client, waiter: &Client, name: &str) -> Guard {
     sleep(Duration::from_millis(1)).await;
     assert_eq!(waiters(holder, name).await, 1);
     held.release().await.expect("held");
-    waiting.await.expect("no panic").expect("its turn")
+    waiting.await.expect("no panic").expect("is served")
 }
 
 #[tokio::test(start_paused = true)]
@@ -34,7 +34,11 @@ async fn a_busy_client_leaves_the_queue_with_its_release_or_a_moment_later() {
     assert_eq!(waiters(&holder, "first").await, 0, "leaves immediately");
 
     let short = hand_over(&holder, &waiter, "short").await;
-    assert_eq!(waiters(&holder, "short").await, 1, "saves the request");
+    assert_eq!(
+        waiters(&holder, "short").await,
+        1,
+        "defers the request to leave"
+    );
     short.release().await.expect("held");
     assert_eq!(waiters(&holder, "short").await, 0, "left with the release");
 

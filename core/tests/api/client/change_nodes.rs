@@ -1,4 +1,4 @@
-//! A client goes on to another list of nodes while its locks are held, over embedded nodes.
+//! Tests `Client::change_nodes`, which switches a client to another node list while it holds locks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ fn within(ms: u64) -> AcquireOptions {
     AcquireOptions::new().wait(Duration::from_millis(ms))
 }
 
-/// From three nodes to three others: no majority of the last list has a node of the first.
+/// The steps that replace all three nodes, adding or removing one node at a time.
 const STEPS: [&[u32]; 6] = [
     &[0, 1, 2, 3],
     &[1, 2, 3],
@@ -32,15 +32,15 @@ const STEPS: [&[u32]; 6] = [
     &[3, 5, 4],
 ];
 
-/// Somebody else on the same list finds the lock taken.
+/// Returns true if another client with the same `nodes` cannot acquire the lock.
 async fn is_held_for_others(test: &str, nodes: &[u32], name: &str) -> bool {
     let others = client(test, nodes);
     let tried = others.mutex(name).try_acquire(()).await;
-    tried.expect("they answer").is_none()
+    tried.expect("nodes respond").is_none()
 }
 
 #[tokio::test]
-async fn locks_of_every_kind_follow_from_list_to_list() {
+async fn every_lock_type_moves_to_each_new_node_list() {
     let ours = client("kinds", &[0, 1, 2]);
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let mutex = ours.mutex("a").acquire(short.clone()).await.expect("free");
@@ -67,25 +67,25 @@ async fn locks_of_every_kind_follow_from_list_to_list() {
         }
         let others = client("kinds", nodes);
         let spare = others.semaphore("d", 2).try_acquire(()).await;
-        let spare = spare.expect("they answer").expect("one is free");
+        let spare = spare.expect("nodes respond").expect("one is free");
         assert!(
             others
                 .semaphore("d", 2)
                 .try_acquire(())
                 .await
-                .expect("they answer")
+                .expect("nodes respond")
                 .is_none()
         );
         drop(spare);
         let writer = others.rwlock("e").write().try_acquire(()).await;
-        assert!(writer.expect("they answer").is_none(), "{nodes:?}");
+        assert!(writer.expect("nodes respond").is_none(), "{nodes:?}");
         assert!(
             others
                 .rwlock("e")
                 .read()
                 .try_acquire(())
                 .await
-                .expect("they answer")
+                .expect("nodes respond")
                 .is_some()
         );
     }
@@ -102,7 +102,7 @@ async fn locks_of_every_kind_follow_from_list_to_list() {
         );
     }
     let next = client("kinds", last).mutex("a").try_acquire(()).await;
-    let next = next.expect("they answer").expect("free");
+    let next = next.expect("nodes respond").expect("free");
     assert!(next.fencing_token() > token, "{next:?}");
 }
 
@@ -115,22 +115,22 @@ async fn upgraded_writer_moves_to_each_new_node_list() {
         .acquire(())
         .await
         .expect("free");
-    guard.upgrade(()).await.expect("nobody reads");
+    guard.upgrade(()).await.expect("no readers");
     for nodes in STEPS {
         ours.change_nodes(list("upgraded", nodes), None)
             .await
-            .expect("one step");
+            .expect("a valid change");
         let reader = client("upgraded", nodes)
             .rwlock("a")
             .read()
             .try_acquire(())
             .await;
-        assert!(guard.is_held() && reader.expect("they answer").is_none());
+        assert!(guard.is_held() && reader.expect("nodes respond").is_none());
     }
 }
 
 #[tokio::test]
-async fn whoever_waits_goes_on_waiting_and_is_served() {
+async fn waiter_is_served_after_the_node_list_changes() {
     let (holder, waiter) = (client("waits", &[0, 1, 2]), client("waits", &[0, 1, 2]));
     let mut guard = holder.mutex("a").acquire(()).await.expect("free");
     let mut token: Option<FencingToken> = None;
@@ -142,11 +142,11 @@ async fn whoever_waits_goes_on_waiting_and_is_served() {
         tokio::time::sleep(Duration::from_millis(20)).await;
         for client in [&waiter, &holder] {
             let changed = client.change_nodes(list("waits", nodes), None).await;
-            changed.expect("one step");
+            changed.expect("a valid change");
         }
         assert!(guard.is_held() && !waiting.is_finished());
         guard.release().await.expect("held");
-        let next: Guard = waiting.await.expect("no panic").expect("its turn came");
+        let next: Guard = waiting.await.expect("no panic").expect("is served");
         assert!(next.fencing_token() > token);
         token = next.fencing_token();
         next.release().await.expect("held");
@@ -159,10 +159,14 @@ async fn whoever_waits_goes_on_waiting_and_is_served() {
 }
 
 #[tokio::test]
-async fn a_job_and_a_ticket_outlive_one_step() {
+async fn running_job_and_ticket_survive_the_removal_of_a_node() {
     let ours = client("marks", &[0, 1, 2]);
     let job = ours.once("job", HOUR);
-    let guard = job.begin(()).await.expect("answered").expect("not done");
+    let guard = job
+        .begin(())
+        .await
+        .expect("nodes respond")
+        .expect("not done");
     let ticket = ours
         .mutex("a")
         .acquire(())
@@ -172,21 +176,25 @@ async fn a_job_and_a_ticket_outlive_one_step() {
         .await;
     ours.change_nodes(list("marks", &[1, 2]), None)
         .await
-        .expect("one step");
+        .expect("a valid change");
     assert_eq!(guard.release().await.expect("held"), Released::Released);
-    assert!(job.is_done().await.expect("answered"));
+    assert!(job.is_done().await.expect("nodes respond"));
     let adopted = client("marks", &[1, 2]).adopt(&ticket.expect("held")).await;
-    assert!(adopted.expect("a majority has its keys").is_adopted());
+    assert!(
+        adopted
+            .expect("a majority has the ticket's keys")
+            .is_adopted()
+    );
 }
 
 #[tokio::test]
-async fn more_than_one_node_at_a_time_is_refused_and_nothing_changes() {
+async fn change_of_more_than_one_node_is_rejected_without_effect() {
     let ours = client("refused", &[0, 1, 2]);
     let guard = ours.mutex("a").acquire(()).await.expect("free");
     let cases: [&[u32]; 5] = [&[0, 1, 3], &[0], &[0, 1, 2, 3, 4], &[], &[0, 1, 2, 2]];
     for nodes in cases {
         let error = ours.change_nodes(list("refused", nodes), None).await;
-        let error = error.expect_err("no step");
+        let error = error.expect_err("an invalid change");
         assert_eq!(error.kind(), ErrorKind::Config, "{nodes:?} {error}");
         assert_eq!(error.operation(), Some("change_nodes"));
     }
@@ -202,7 +210,7 @@ async fn more_than_one_node_at_a_time_is_refused_and_nothing_changes() {
         .await
         .expect_err("too long");
     assert_eq!(error.field(), Some("wait_ms"), "{error}");
-    // The list that it has, in another order, is none.
+    // The same nodes in another order are not a change.
     ours.change_nodes(list("refused", &[2, 0, 1]), None)
         .await
         .expect("nothing to do");
@@ -211,14 +219,15 @@ async fn more_than_one_node_at_a_time_is_refused_and_nothing_changes() {
     assert!(is_held_for_others("refused", &[0, 1, 2], "a").await);
 }
 
-/// With the guard off for two nodes and on for three, a client would trust nodes that others do not.
+/// By default, the restart guard is off for two nodes and on for three. After such a change, this client would count
+/// votes that other clients reject.
 #[tokio::test]
-async fn a_list_that_switches_the_restart_guard_on_is_refused() {
+async fn change_that_would_turn_on_the_restart_guard_requires_an_explicit_setting() {
     let two = client("guard", &[0, 1]);
     let error = two
         .change_nodes(list("guard", &[0, 1, 2]), None)
         .await
-        .expect_err("auto");
+        .expect_err("the restart guard is not set explicitly");
     assert_eq!(error.field(), Some("restart_guard"), "{error}");
     for guard in [RestartGuard::On, RestartGuard::Off] {
         let two = Client::builder()
@@ -228,14 +237,18 @@ async fn a_list_that_switches_the_restart_guard_on_is_refused() {
             .expect("valid")
             .change_nodes(list("guard", &[0, 1, 2]), None)
             .await;
-        changed.expect("said what it is");
+        changed.expect("the restart guard is set explicitly");
     }
 }
 
 #[tokio::test]
-async fn a_closed_client_changes_nothing() {
+async fn closed_client_rejects_the_change() {
     let ours = client("closed", &[0, 1, 2]);
-    assert!(ours.close(Duration::from_secs(5)).await.expect("open"));
+    assert!(
+        ours.close(Duration::from_secs(5))
+            .await
+            .expect("client is open")
+    );
     let began = Instant::now();
     let error = ours
         .change_nodes(list("closed", &[0, 1]), None)
@@ -245,15 +258,15 @@ async fn a_closed_client_changes_nothing() {
     assert!(began.elapsed() < Duration::from_secs(5));
 }
 
-/// The thread has read the list, and has asked no node yet.
+/// The thread has read the old node list, but has not sent a request yet.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_waits_for_a_thread_that_is_held_up_before_its_attempt() {
+async fn change_waits_for_a_thread_that_is_paused_before_its_attempt() {
     static IS_ARMED: AtomicBool = AtomicBool::new(false);
-    static GOES_ON: AtomicBool = AtomicBool::new(false);
-    let ours = crate::lease::clocks::client_that(|| {
+    static MAY_CONTINUE: AtomicBool = AtomicBool::new(false);
+    let ours = crate::lease::clocks::client_with_hook(|| {
         if IS_ARMED.swap(false, Ordering::SeqCst) {
             tokio::task::block_in_place(|| {
-                while !GOES_ON.load(Ordering::SeqCst) {
+                while !MAY_CONTINUE.load(Ordering::SeqCst) {
                     std::thread::sleep(Duration::from_millis(1));
                 }
             });
@@ -267,12 +280,16 @@ async fn a_change_waits_for_a_thread_that_is_held_up_before_its_attempt() {
     }
     let fewer = ["memory://node-0", "memory://node-1"];
     let early = ours.change_nodes(fewer, Duration::from_millis(300)).await;
-    GOES_ON.store(true, Ordering::SeqCst);
+    MAY_CONTINUE.store(true, Ordering::SeqCst);
     assert_eq!(
-        early.expect_err("an attempt counts on the old list").kind(),
+        early
+            .expect_err("an attempt still uses the old list")
+            .kind(),
         ErrorKind::Timeout
     );
     let guard = acquiring.await.expect("free");
-    ours.change_nodes(fewer, HOUR).await.expect("it follows");
+    ours.change_nodes(fewer, HOUR)
+        .await
+        .expect("the lock moves to the new list");
     assert!(guard.is_held());
 }

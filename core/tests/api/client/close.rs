@@ -1,41 +1,42 @@
-//! Closing a client: it is bounded, final, and leaves nothing, whatever is under way.
+//! Tests `Client::close`: it returns within its time limit, is permanent, and leaves no keys even if calls are in
+//! progress.
 
 use std::time::{Duration, Instant};
 
 use quorlock::{AcquireOptions, Client, ErrorKind, Loss};
 use tokio::time::timeout;
 
-/// Longer than anything takes unless it hangs.
-const LONG: Duration = Duration::from_secs(20);
+/// A time limit that only a hung call exceeds.
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn client(test: &str) -> Client {
     let nodes = [0, 1, 2].map(|node| format!("memory://closing-{test}-{node}"));
     Client::connect(nodes).expect("valid")
 }
 
-async fn free(client: &Client, name: &str) -> bool {
-    let view = client.inspect(name).await.expect("open");
+async fn is_free(client: &Client, name: &str) -> bool {
+    let view = client.inspect(name).await.expect("client is open");
     let blank = |node: &quorlock::NodeView| node.owner.is_none() && node.waiters == Some(0);
     view.nodes.iter().all(blank)
 }
 
 #[tokio::test]
-async fn any_limit_is_taken() {
+async fn close_accepts_a_zero_and_a_maximum_time_limit() {
     for limit in [Duration::ZERO, Duration::MAX] {
         let client = client("limit");
         let _guard = client.mutex("a").acquire(()).await.expect("free");
-        let closed = timeout(LONG, client.close(limit))
+        let closed = timeout(HANG_TIMEOUT, client.close(limit))
             .await
-            .expect("ends")
-            .expect("own");
+            .expect("finishes in time")
+            .expect("closes");
         assert!(closed || limit.is_zero());
-        // And once more.
+        // A second call also succeeds.
         assert!(client.close(limit).await.is_ok());
     }
 }
 
 #[tokio::test]
-async fn whoever_works_under_a_lock_is_told() {
+async fn holders_lose_their_locks_when_the_client_closes() {
     let client = client("told");
     let guard = client.mutex("a").acquire(()).await.expect("free");
     let working = {
@@ -46,22 +47,22 @@ async fn whoever_works_under_a_lock_is_told() {
                 .await
         })
     };
-    while free(&client, "b").await {
+    while is_free(&client, "b").await {
         tokio::task::yield_now().await;
     }
-    assert!(client.close(LONG).await.expect("own"));
+    assert!(client.close(HANG_TIMEOUT).await.expect("closes"));
     assert_eq!(guard.lost().await, Loss::Closed);
     let error = guard.check().expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::LeaseLost, "{error}");
-    let ended = timeout(LONG, working)
+    let ended = timeout(HANG_TIMEOUT, working)
         .await
-        .expect("ends")
+        .expect("finishes in time")
         .expect("no panic");
     assert_eq!(ended.expect_err("closed").kind(), ErrorKind::LeaseLost);
 }
 
 #[tokio::test]
-async fn waiters_are_told_at_once() {
+async fn waiters_fail_promptly_and_leave_the_queue() {
     let (holder, closing) = (client("waiters"), client("waiters"));
     let guard = holder.mutex("a").acquire(()).await.expect("free");
     let waiters: Vec<_> = (0..5)
@@ -72,7 +73,10 @@ async fn waiters_are_told_at_once() {
         .collect();
     tokio::time::sleep(Duration::from_millis(100)).await;
     let began = Instant::now();
-    assert!(closing.close(LONG).await.expect("own"), "all of it ended");
+    assert!(
+        closing.close(HANG_TIMEOUT).await.expect("closes"),
+        "all calls have finished"
+    );
     for waiter in waiters {
         let error = waiter
             .await
@@ -90,11 +94,11 @@ async fn waiters_are_told_at_once() {
         began.elapsed()
     );
     guard.release().await.expect("held");
-    assert!(free(&holder, "a").await, "nobody stands in the queue");
+    assert!(is_free(&holder, "a").await, "the queue is empty");
 }
 
 #[tokio::test]
-async fn whatever_races_with_it_ends_closed_or_gives_back() {
+async fn calls_that_race_with_close_fail_or_release_their_lock() {
     let (publisher, other) = (client("races"), client("races"));
     for round in 0..200u32 {
         let closing = client("races");
@@ -107,25 +111,31 @@ async fn whatever_races_with_it_ends_closed_or_gives_back() {
         for _ in 0..round % 7 {
             tokio::task::yield_now().await;
         }
-        assert!(closing.close(LONG).await.expect("own"), "round {round}");
+        assert!(
+            closing.close(HANG_TIMEOUT).await.expect("closes"),
+            "round {round}"
+        );
         let ended = |error: quorlock::Error| {
             let kinds = [ErrorKind::Closed, ErrorKind::NotHeld, ErrorKind::LeaseLost];
             assert!(kinds.contains(&error.kind()), "round {round}: {error}");
         };
         extending.await.unwrap_or_else(ended);
-        // Kept to the end: what closing forgot would stay locked.
+        // Keep the guards alive, so that a lock that `close` missed would stay held.
         let kept = (
             acquiring.await.map_err(ended),
             adopting.await.map_err(ended),
         );
         for guard in [&kept.0, &kept.1].into_iter().flatten() {
-            assert!(!guard.is_held(), "round {round}: a closed client holds it");
+            assert!(
+                !guard.is_held(),
+                "round {round}: a closed client holds a lock"
+            );
         }
-        assert!(free(&other, "fresh").await && free(&other, "own").await);
+        assert!(is_free(&other, "fresh").await && is_free(&other, "own").await);
         if kept.1.is_ok() {
-            assert!(free(&other, "handed").await, "round {round}");
+            assert!(is_free(&other, "handed").await, "round {round}");
         } else {
-            // Not taken: its ticket is as good as before, or was given up and is not spent.
+            // The adoption failed. The ticket is either still valid or has lost its lock, but it is not spent.
             match other.adopt(&ticket).await {
                 Ok(guard) => drop(guard.release().await.expect("held")),
                 Err(error) => assert!(error.message().contains("Acquire the lock again")),
@@ -134,43 +144,49 @@ async fn whatever_races_with_it_ends_closed_or_gives_back() {
     }
 }
 
-/// The work behind a ticket is done when somebody says so, and not when its guard is lost sight of.
+/// Only an explicit release or completion spends a ticket. Closing, dropping and cancelling do not.
 #[tokio::test]
-async fn a_closed_client_does_not_use_a_ticket_up() {
+async fn close_drop_and_cancel_do_not_spend_a_ticket() {
     let (publisher, closing, other) = (client("ticket"), client("ticket"), client("ticket"));
-    for given_up in ["closed", "dropped", "cancelled"] {
+    for ending in ["closed", "dropped", "cancelled"] {
         let guard = publisher.mutex("a").acquire(()).await.expect("free");
         let ticket = guard.detach().await.expect("held");
-        match given_up {
-            "dropped" => drop(other.adopt(&ticket).await.expect("fresh")),
+        match ending {
+            "dropped" => drop(other.adopt(&ticket).await.expect("unused")),
             "cancelled" => {
                 let pending = other.start_adopt(&ticket, &().into());
-                while free_of(&publisher, &guard).await {
+                while is_not_adopted(&publisher, &guard).await {
                     tokio::task::yield_now().await;
                 }
                 drop(pending);
             }
             _ => {
-                let _guard = closing.adopt(&ticket).await.expect("fresh");
-                assert!(closing.close(LONG).await.expect("own"));
+                let _guard = closing.adopt(&ticket).await.expect("unused");
+                assert!(closing.close(HANG_TIMEOUT).await.expect("closes"));
             }
         }
         let error = loop {
-            let error = other.adopt(&ticket).await.expect_err("given up");
+            let error = other
+                .adopt(&ticket)
+                .await
+                .expect_err("the ticket has lost its lock");
             if !error.message().contains("already adopted this ticket") {
                 break error;
             }
         };
         assert!(
             error.message().contains("Acquire the lock again"),
-            "{given_up}: {error}"
+            "{ending}: {error}"
         );
     }
 }
 
-/// True while nobody has adopted: the fencing counter stands where the publisher left it.
-async fn free_of(client: &Client, guard: &quorlock::Guard) -> bool {
-    let view = client.inspect(guard.resource()).await.expect("open");
+/// Returns true until a worker adopts the ticket, which raises the fencing counter above the publisher's token.
+async fn is_not_adopted(client: &Client, guard: &quorlock::Guard) -> bool {
+    let view = client
+        .inspect(guard.resource())
+        .await
+        .expect("client is open");
     let counters = view.nodes.iter().map(|node| node.fencing_counter);
     counters.max().flatten() == guard.fencing_token()
 }
@@ -178,8 +194,11 @@ async fn free_of(client: &Client, guard: &quorlock::Guard) -> bool {
 #[tokio::test]
 async fn a_client_closed_before_its_first_call_stays_closed() {
     let client = client("first");
-    assert!(client.close(LONG).await.expect("own"));
-    assert!(client.close(LONG).await.expect("own"), "twice is once");
+    assert!(client.close(HANG_TIMEOUT).await.expect("closes"));
+    assert!(
+        client.close(HANG_TIMEOUT).await.expect("closes"),
+        "close is idempotent"
+    );
     for error in [
         client
             .mutex("a")
@@ -202,8 +221,8 @@ async fn a_client_closed_before_its_first_call_stays_closed() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_does_not_hold_it_up() {
-    // Nobody listens on port 1.
+async fn unreachable_node_does_not_delay_close() {
+    // No server listens on port 1.
     let nodes = [
         "memory://closing-down-0",
         "memory://closing-down-1",
@@ -217,8 +236,8 @@ async fn a_node_that_is_down_does_not_hold_it_up() {
     }
     let _held = client.mutex("c").acquire(()).await.expect("a majority");
     let began = Instant::now();
-    // The ttl is 10 s: so long something might have been left there.
-    assert!(client.close(LONG).await.expect("own"));
+    // A key could remain on the unreachable node for the TTL of 10 s. `close` must not wait that long.
+    assert!(client.close(HANG_TIMEOUT).await.expect("closes"));
     let took = began.elapsed();
     assert!(took < Duration::from_secs(5), "{took:?}");
 }

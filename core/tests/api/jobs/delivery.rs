@@ -1,5 +1,5 @@
-//! `Client::handle`, which runs one delivery of a job and decides whether its message may be acknowledged.
-//! Time is virtual.
+//! Tests `Client::handle`, which runs one delivery of a job and decides whether its message may be acknowledged. Time
+//! is virtual.
 
 use std::future::pending;
 use std::time::Duration;

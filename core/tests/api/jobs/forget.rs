@@ -1,4 +1,4 @@
-//! Removing the completion record of a run-once job, over embedded nodes in virtual time.
+//! Tests `Once::forget`, which removes the completion record of a run-once job. Time is virtual.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

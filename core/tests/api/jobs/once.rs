@@ -1,4 +1,4 @@
-//! Jobs that are done once, over embedded nodes.
+//! Tests run-once jobs (`Client::once`): completion, failure and the retention of the completion record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,79 +18,119 @@ fn within(ms: u64) -> AcquireOptions {
 }
 
 #[tokio::test]
-async fn what_is_done_is_not_begun_again() {
+async fn completed_job_does_not_start_again() {
     for count in 1..=7 {
         let name = format!("done{count}");
         let (ours, theirs) = (client(&name, 0..count), client(&name, 0..count));
         let job = ours.once("report", HOUR);
         assert_eq!((job.name(), job.retention()), ("report", HOUR));
-        assert!(!job.is_done().await.expect("answered"));
-        let guard = job.begin(()).await.expect("answered").expect("not done");
+        assert!(!job.is_done().await.expect("nodes respond"));
+        let guard = job
+            .begin(())
+            .await
+            .expect("nodes respond")
+            .expect("not done");
         assert!(guard.is_held() && guard.is_once() && !guard.is_adopted());
         assert_eq!(guard.release().await.expect("held"), Released::Released);
         let again = theirs.once("report", HOUR);
-        assert!(again.begin(()).await.expect("answered").is_none());
-        assert!(again.is_done().await.expect("answered"));
+        assert!(again.begin(()).await.expect("nodes respond").is_none());
+        assert!(again.is_done().await.expect("nodes respond"));
         let other = theirs.once("another", HOUR).begin(()).await;
-        assert!(other.expect("answered").is_some());
-        // The lock is free, and not the job.
+        assert!(other.expect("nodes respond").is_some());
+        // The completion record does not block a mutex of the same name.
         let lock = theirs.mutex("report").try_acquire(()).await;
-        assert!(!lock.expect("answered").expect("free").is_once());
+        assert!(!lock.expect("nodes respond").expect("free").is_once());
     }
 }
 
 #[tokio::test]
-async fn who_did_it_may_say_for_how_long_it_is_done() {
+async fn complete_for_overrides_the_retention() {
     const SHORT: Duration = Duration::from_secs(1);
     let (ours, theirs) = (client("for", 0..3), client("for", 0..3));
     for (name, first, then) in [("less", HOUR, SHORT), ("more", SHORT, HOUR)] {
-        let begun = ours.once(name, first).begin(()).await.expect("answered");
+        let begun = ours
+            .once(name, first)
+            .begin(())
+            .await
+            .expect("nodes respond");
         let guard = begun.expect("not done");
-        let error = guard.complete_for(Duration::ZERO).await.expect_err("never");
+        let error = guard
+            .complete_for(Duration::ZERO)
+            .await
+            .expect_err("zero retention");
         assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
-        assert!(guard.is_held(), "the job goes on");
+        assert!(
+            guard.is_held(),
+            "the invalid call does not release the lock"
+        );
         guard.complete_for(then).await.expect("held");
-        assert!(theirs.once(name, HOUR).is_done().await.expect("answered"));
+        assert!(
+            theirs
+                .once(name, HOUR)
+                .is_done()
+                .await
+                .expect("nodes respond")
+        );
     }
     tokio::time::sleep(SHORT * 5 / 4).await;
-    let is_done = async |name| theirs.once(name, HOUR).is_done().await.expect("answered");
+    let is_done = async |name| {
+        theirs
+            .once(name, HOUR)
+            .is_done()
+            .await
+            .expect("nodes respond")
+    };
     assert!(!is_done("less").await);
     assert!(is_done("more").await);
 }
 
 #[tokio::test]
-async fn running_elsewhere_is_told_from_done() {
+async fn running_job_is_reported_as_held_and_not_as_done() {
     let (ours, theirs) = (client("running", 0..3), client("running", 0..3));
-    let guard = ours.once("job", HOUR).begin(()).await.expect("answered");
+    let guard = ours
+        .once("job", HOUR)
+        .begin(())
+        .await
+        .expect("nodes respond");
     let job = theirs.once("job", HOUR);
-    let error = job.begin(within(0)).await.expect_err("elsewhere");
+    let error = job
+        .begin(within(0))
+        .await
+        .expect_err("running in another client");
     assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
-    let error = job.begin(within(20)).await.expect_err("elsewhere");
+    let error = job
+        .begin(within(20))
+        .await
+        .expect_err("running in another client");
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
-    assert!(!job.is_done().await.expect("answered"));
+    assert!(!job.is_done().await.expect("nodes respond"));
     let waiting = tokio::spawn(async move { job.begin(within(10_000)).await });
     tokio::time::sleep(Duration::from_millis(20)).await;
     guard.expect("not done").release().await.expect("held");
-    let begun = waiting.await.expect("no panic").expect("answered");
-    assert!(begun.is_none(), "done while it waited");
+    let begun = waiting.await.expect("no panic").expect("nodes respond");
+    assert!(begun.is_none(), "the job was completed during the wait");
 }
 
 #[tokio::test]
-async fn a_job_given_up_is_begun_anew() {
+async fn abandoned_or_dropped_job_can_start_again() {
     let (ours, theirs) = (client("again", 0..3), client("again", 0..3));
     let begin = async |client: &Client| {
         let begun = client.once("job", HOUR).begin(within(5_000)).await;
-        begun.expect("answered").expect("not done")
+        begun.expect("nodes respond").expect("not done")
     };
     begin(&ours).await.abandon();
     drop(begin(&theirs).await);
-    // An inner guard says nothing of the job while others are left.
+    // Releasing an inner guard does not complete the job while another guard exists.
     let outer = begin(&ours).await;
     let inner = outer.reenter().expect("held");
     assert_eq!(inner.release().await.expect("held"), Released::StillHeld);
     outer.abandon();
     begin(&theirs).await.release().await.expect("held");
-    let done = ours.once("job", HOUR).begin(()).await.expect("answered");
+    let done = ours
+        .once("job", HOUR)
+        .begin(())
+        .await
+        .expect("nodes respond");
     assert!(done.is_none());
 }
 
@@ -98,17 +138,20 @@ async fn a_job_given_up_is_begun_anew() {
 async fn work_that_outlasts_its_client_is_not_done() {
     let (ours, theirs) = (client("closed", 0..3), client("closed", 0..3));
     let begun = ours.once("job", HOUR).begin(()).await;
-    let guard = begun.expect("answered").expect("not done");
+    let guard = begun.expect("nodes respond").expect("not done");
     let adopted = ours.mutex("order").acquire(()).await.expect("free");
     let ticket = adopted.detach().await.expect("held");
-    let adopted = ours.adopt(&ticket).await.expect("nobody else");
-    ours.close(Duration::from_secs(5)).await.expect("its own");
-    let error = guard.complete().await.expect_err("closed before");
+    let adopted = ours.adopt(&ticket).await.expect("unused");
+    ours.close(Duration::from_secs(5)).await.expect("closes");
+    let error = guard.complete().await.expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::LeaseLost, "{error}");
-    let released = adopted.release().await.expect("not handed over");
+    let released = adopted.release().await.expect("not detached");
     assert_eq!(released, Released::AlreadyExpired);
     let again = theirs.once("job", HOUR).begin(()).await;
-    assert!(again.expect("answered").is_some(), "somebody has to do it");
+    assert!(
+        again.expect("nodes respond").is_some(),
+        "the job must run again"
+    );
 }
 
 #[tokio::test]
@@ -121,7 +164,7 @@ async fn work_that_fails_is_not_done() {
     assert_eq!(failed.expect_err("fails").field(), Some("work"));
     let run = async || job.run(within(5_000), async |_| Ok::<_, Error>(7)).await;
     assert_eq!(run().await.expect("runs"), Some(7));
-    assert_eq!(run().await.expect("answered"), None);
+    assert_eq!(run().await.expect("nodes respond"), None);
 }
 
 #[tokio::test]
@@ -133,25 +176,33 @@ async fn work_whose_lock_is_lost_is_not_done() {
         job.run(short, async |_| std::future::pending().await).await;
     assert_eq!(lost.expect_err("lost").kind(), ErrorKind::LeaseLost);
     let short = within(5_000).ttl(Duration::from_millis(50)).renew(false);
-    let guard = job.begin(short).await.expect("answered").expect("not done");
+    let guard = job
+        .begin(short)
+        .await
+        .expect("nodes respond")
+        .expect("not done");
     tokio::time::sleep(Duration::from_millis(100)).await;
     let error = guard.complete().await.expect_err("too late");
     assert_eq!(
         (error.kind(), error.operation()),
         (ErrorKind::LeaseLost, Some("complete"))
     );
-    assert!(!job.is_done().await.expect("answered"));
+    assert!(!job.is_done().await.expect("nodes respond"));
     // An explicit release records the job, even after the loss.
     let short = within(5_000).ttl(Duration::from_millis(50)).renew(false);
-    let guard = job.begin(short).await.expect("answered").expect("not done");
+    let guard = job
+        .begin(short)
+        .await
+        .expect("nodes respond")
+        .expect("not done");
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let released = guard.release().await.expect("not handed over");
+    let released = guard.release().await.expect("not detached");
     assert_eq!(released, Released::AlreadyExpired);
-    assert!(job.is_done().await.expect("answered"));
+    assert!(job.is_done().await.expect("nodes respond"));
 }
 
 #[tokio::test]
-async fn many_come_and_one_does_it() {
+async fn only_one_of_many_concurrent_callers_runs_the_job() {
     let done = Arc::new(AtomicU32::new(0));
     let mut tasks = Vec::new();
     for _ in 0..4 {
@@ -164,7 +215,7 @@ async fn many_come_and_one_does_it() {
                     done.fetch_add(1, Ordering::SeqCst);
                     Ok::<_, Error>(())
                 };
-                job.run(within(30_000), work).await.expect("answered")
+                job.run(within(30_000), work).await.expect("nodes respond")
             }));
         }
     }
@@ -175,38 +226,55 @@ async fn many_come_and_one_does_it() {
     assert_eq!((ran, done.load(Ordering::SeqCst)), (1, 1));
 }
 
-/// Nodes that never heard of it stand for those that forgot.
+/// Nodes that never had the completion record simulate nodes that lost it.
 #[tokio::test]
-async fn who_hears_of_it_tells_those_that_do_not_know() {
+async fn is_done_copies_the_completion_record_to_nodes_that_lack_it() {
     let first = client("forgot", 0..3);
-    let guard = first.once("job", HOUR).begin(()).await.expect("answered");
+    let guard = first
+        .once("job", HOUR)
+        .begin(())
+        .await
+        .expect("nodes respond");
     guard.expect("not done").release().await.expect("held");
-    // One of three nodes knows: enough, and then the two others do.
+    // One of these three nodes has the record. That is enough, and the check copies it to the other two.
     let second = client("forgot", [2, 3, 4]);
-    assert!(second.once("job", HOUR).is_done().await.expect("answered"));
+    assert!(
+        second
+            .once("job", HOUR)
+            .is_done()
+            .await
+            .expect("nodes respond")
+    );
     let third = client("forgot", [3, 4, 5]);
     let begun = third.once("job", HOUR).begin(()).await;
-    assert!(begun.expect("answered").is_none());
+    assert!(begun.expect("nodes respond").is_none());
 }
 
 #[tokio::test]
-async fn it_is_done_again_after_the_retention_and_not_before() {
+async fn job_can_run_again_only_after_the_retention() {
     let ours = client("retention", 0..3);
     let job = ours.once("job", Duration::from_secs(1));
-    let guard = job.begin(()).await.expect("answered").expect("not done");
+    let guard = job
+        .begin(())
+        .await
+        .expect("nodes respond")
+        .expect("not done");
     let released = tokio::time::Instant::now();
     guard.release().await.expect("held");
-    // Asking, which tells nodes on, must not make it longer.
-    while job.is_done().await.expect("answered") {
-        assert!(released.elapsed() < Duration::from_secs(10), "never over");
+    // `is_done` copies the record between nodes, which must not extend the retention.
+    while job.is_done().await.expect("nodes respond") {
+        assert!(
+            released.elapsed() < Duration::from_secs(10),
+            "the record did not expire"
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(released.elapsed() >= Duration::from_millis(990));
-    assert!(job.begin(()).await.expect("answered").is_some());
+    assert!(job.begin(()).await.expect("nodes respond").is_some());
 }
 
 #[tokio::test]
-async fn what_is_out_of_bounds_is_told_before_anything_is_sent() {
+async fn invalid_arguments_are_rejected_before_any_io() {
     let ours = client("bounds", 0..3);
     for retention in [Duration::ZERO, Duration::from_millis(999), 9000 * HOUR] {
         let error = ours.once("job", retention).begin(()).await;
@@ -217,15 +285,19 @@ async fn what_is_out_of_bounds_is_told_before_anything_is_sent() {
     }
     let error = ours.once("", HOUR).is_done().await.expect_err("no name");
     assert_eq!(error.field(), Some("name"));
-    let guard = ours.once("job", HOUR).begin(()).await.expect("answered");
+    let guard = ours
+        .once("job", HOUR)
+        .begin(())
+        .await
+        .expect("nodes respond");
     let guard = guard.expect("not done");
-    let error = guard.detach().await.expect_err("not handed over");
+    let error = guard.detach().await.expect_err("cannot be detached");
     assert_eq!(error.field(), Some("guard"));
     assert!(guard.is_held());
 }
 
 #[test]
-fn threads_have_it_as_well() {
+fn blocking_client_supports_run_once_jobs() {
     let client = blocking::Client::connect(["memory://once-threads"]).expect("valid");
     let job = client.once("job", HOUR);
     let work = |guard: &blocking::Guard| {
@@ -233,25 +305,30 @@ fn threads_have_it_as_well() {
         Ok::<_, Error>(1)
     };
     assert_eq!(job.run((), work).expect("runs"), Some(1));
-    assert_eq!(job.run((), work).expect("answered"), None);
-    assert!(job.is_done().expect("answered"));
-    assert!(job.begin(()).expect("answered").is_none());
+    assert_eq!(job.run((), work).expect("nodes respond"), None);
+    assert!(job.is_done().expect("nodes respond"));
+    assert!(job.begin(()).expect("nodes respond").is_none());
     client.close(Duration::from_secs(1)).expect("closes");
     assert_eq!(job.begin(()).expect_err("closed").kind(), ErrorKind::Closed);
 }
 
-/// The call stands, whatever becomes of the guard that made it.
+/// Dropping the guard must not cancel a `complete` call that has already started.
 #[tokio::test]
-async fn a_guard_may_go_before_its_release_is_done() {
+async fn completion_is_recorded_if_the_guard_is_dropped_during_the_call() {
     let client = client("early", 0..3);
     for round in 0..100 {
         let job = client.once(format!("job-{round}"), HOUR);
-        let begin = async || job.begin(()).await.expect("answered").expect("not done");
+        let begin = async || {
+            job.begin(())
+                .await
+                .expect("nodes respond")
+                .expect("not done")
+        };
         let completing = {
             let guard = begin().await;
             guard.start_complete()
         };
-        completing.await.expect("held until then");
-        assert!(job.is_done().await.expect("answered"), "round {round}");
+        completing.await.expect("held");
+        assert!(job.is_done().await.expect("nodes respond"), "round {round}");
     }
 }

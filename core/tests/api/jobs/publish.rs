@@ -1,5 +1,5 @@
-//! Publishing a job with a lock: the order of send and confirmation, other publishers, retries and run-once tickets.
-//! Time is virtual.
+//! Tests publishing a job with a lock: the order of send and confirmation, concurrent publishers, retries and run-once
+//! tickets. Time is virtual.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,7 +80,7 @@ fn assert_keys_expire_within(servers: &Servers, more_than: Duration, at_most: Du
 }
 
 /// Returns a client, and a switch that makes all its later requests disappear, as if its process had died.
-fn mortal_client(servers: &Servers) -> (Client, impl Fn()) {
+fn killable_client(servers: &Servers) -> (Client, impl Fn()) {
     let is_dead = Arc::new(AtomicBool::new(false));
     let switch = Arc::clone(&is_dead);
     let client = servers.client(move |_, _| match is_dead.load(Ordering::SeqCst) {
@@ -143,7 +143,7 @@ async fn queued_job_and_ordinary_holder_are_reported_without_a_wait() {
 async fn second_publisher_publishes_after_the_first_has_died() {
     for kind in KINDS {
         let servers = Servers::start();
-        let (first, kill) = mortal_client(&servers);
+        let (first, kill) = killable_client(&servers);
         let unsent = lock(&first, kind).start_publish(options()).await;
         let _unsent = unsent.expect(kind).expect("free");
         kill();
@@ -212,7 +212,7 @@ async fn adoption_during_the_send_is_no_loss_and_leaves_no_key() {
             Ok::<_, Error>(())
         };
         guard.publish(options(), send).await.expect(kind);
-        let stats = client.stats().expect("open");
+        let stats = client.stats().expect("client is open");
         assert_eq!(
             (stats.lost, stats.failed, guard.loss()),
             (0, 0, None),
@@ -237,14 +237,14 @@ async fn cancelled_send_releases_the_lock() {
 #[tokio::test(start_paused = true)]
 async fn failed_confirmation_is_an_event_and_not_an_error() {
     let servers = Servers::start();
-    let (client, disconnect) = mortal_client(&servers);
+    let (client, disconnect) = killable_client(&servers);
     let send = async |ticket| {
         disconnect();
         keep(ticket).await
     };
     let ticket = client.mutex("mutex").publish(options(), send).await;
     let ticket = ticket.expect("the job is sent").expect("free");
-    assert_eq!(client.stats().expect("open").failed, 1);
+    assert_eq!(client.stats().expect("client is open").failed, 1);
     sleep(TTL).await;
     let guard = relock(&servers.healthy_client(), &ticket).await;
     assert!(!guard.expect("free").is_adopted());

@@ -1,4 +1,4 @@
-//! Publishing many jobs in one call: results, failing rows, other publishers, batches and node faults. Time is virtual.
+//! Tests `publish_many`: its results, failing rows, concurrent publishers, batches and node faults. Time is virtual.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, ready};
@@ -39,7 +39,11 @@ fn statuses<T>(results: Result<Vec<PublishResult<T, Error>>>) -> Vec<Status> {
         PublishResult::Done => Done,
         PublishResult::Failed(error) => Failed(Error::kind(&error)),
     };
-    results.expect("open").into_iter().map(status).collect()
+    results
+        .expect("client is open")
+        .into_iter()
+        .map(status)
+        .collect()
 }
 
 fn payment(client: &Client, row: usize) -> Once {
@@ -94,7 +98,7 @@ async fn each_row_has_its_result_in_input_order() {
         let jobs: Vec<_> = payments(&client, 0..5).collect();
         client.publish_many(jobs, (), send).await
     });
-    let results = publishing.await.expect("no panic").expect("open");
+    let results = publishing.await.expect("no panic").expect("client is open");
     use PublishResult::{Done, Held, Published};
     assert!(
         matches!(results[..], [Published(0), Held, Done, Held, Published(4)]),
@@ -156,7 +160,11 @@ async fn failing_and_hanging_sends_fail_only_their_rows() {
     let results = client.publish_many(payments(&client, rows), (), send).await;
     assert_eq!(start.elapsed().as_secs(), TTL.as_secs());
     let is_prompt = |result: &_| matches!(result, PublishResult::Published(Duration::ZERO));
-    assert!(results.as_ref().expect("open")[2..].iter().all(is_prompt));
+    assert!(
+        results.as_ref().expect("client is open")[2..]
+            .iter()
+            .all(is_prompt)
+    );
     assert_eq!(
         statuses(results)[..2],
         [ErrorKind::Timeout, ErrorKind::InvalidArgument].map(Failed)
@@ -167,12 +175,12 @@ async fn failing_and_hanging_sends_fail_only_their_rows() {
 #[tokio::test(start_paused = true)]
 async fn row_is_not_sent_again_while_its_send_is_overdue() {
     let client = Servers::start().healthy_client();
-    let first = BulkPublisher::new(&client).expect("open");
+    let first = BulkPublisher::new(&client).expect("client is open");
     first.add([(0, Ok((payment(&client, 0).into(), PublishOptions::new())))]);
     first.add([]);
-    let sending = first.start_next().await.expect("open").steps;
+    let sending = first.start_next().await.expect("client is open").steps;
     assert!(matches!(sending[..], [(0, Step::Send(_))]));
-    let overdue = first.start_next().await.expect("open").steps;
+    let overdue = first.start_next().await.expect("client is open").steps;
     assert!(matches!(overdue[..], [(0, Step::Failed(_))]));
     first.close();
     sleep(SECOND).await;
@@ -201,7 +209,7 @@ async fn unsent_jobs_of_a_dead_publisher_are_published_and_delay_no_other_row() 
         PublishResult::Published(seconds) => seconds,
         other => panic!("{other:?}"),
     };
-    let results = results.await.expect("open");
+    let results = results.await.expect("client is open");
     let seconds: Vec<_> = results.into_iter().map(sent_at).collect();
     assert_eq!(seconds[..WINDOW], [1; WINDOW]);
     assert_eq!(seconds[WINDOW], 0);
@@ -288,7 +296,7 @@ async fn cancelled_call_and_closed_client_leave_no_lock_and_no_completion() {
         timeout(SECOND, &mut call).await.expect_err("sends hang");
         assert_eq!(lock_counts(&servers), [WINDOW; 3]);
         if closes {
-            assert!(client.close(SECOND).await.expect("open"));
+            assert!(client.close(SECOND).await.expect("client is open"));
             assert_eq!(call.await.expect_err("closed").kind(), ErrorKind::Closed);
         } else {
             drop(call);
@@ -339,7 +347,10 @@ async fn each_error_in_an_outage_names_its_own_lock() {
     let servers = Servers::start();
     let client = client_without(&servers, &[0, 1]);
     let jobs = payments(&client, 0..2 * WINDOW);
-    let results = client.publish_many(jobs, (), accept).await.expect("open");
+    let results = client
+        .publish_many(jobs, (), accept)
+        .await
+        .expect("client is open");
     for (row, result) in results.iter().enumerate() {
         let PublishResult::Failed(error) = result else {
             panic!("row {row} has not failed");

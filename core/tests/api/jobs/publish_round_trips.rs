@@ -1,4 +1,4 @@
-//! The number of consecutive round trips that publishing takes. Every reply takes one unit of virtual time.
+//! Tests how many consecutive round trips publishing takes. Every reply takes one unit of virtual time.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn batch_of_duplicates_takes_two_round_trips() {
         };
         let send = |ticket, ()| keep(ticket);
         let first = worker.publish_many(jobs(&worker), (), send).await;
-        let [PublishResult::Published(ticket), ..] = &first.expect("open")[..] else {
+        let [PublishResult::Published(ticket), ..] = &first.expect("client is open")[..] else {
             panic!("the first job is new");
         };
         let guard = worker.adopt(ticket).await.expect("queued");

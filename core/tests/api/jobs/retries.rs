@@ -1,5 +1,5 @@
-//! The ticket before a retry, which returns if the worker dies before its acknowledgement or the broker loses the retry.
-//! Time is virtual.
+//! Tests the ticket of a job's previous attempt. The broker redelivers that ticket if the worker dies before its
+//! acknowledgement, or if the retry is lost. Time is virtual.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Run-once jobs in a queue that is longer than their tickets: takeovers, growing tickets and slow sends.
-//! Time is virtual.
+//! Tests run-once jobs that wait in their queue for longer than their ticket's TTL: takeovers, growing TTLs and slow
+//! sends. Time is virtual.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -310,7 +310,7 @@ async fn default_ticket_doubles_up_to_a_day_and_each_expiry_is_counted() {
     let client = Servers::start().healthy_client();
     let minutes = ttls_in_a_paused_queue(&client, PublishOptions::new(), 10).await;
     assert_eq!(minutes, [10, 20, 40, 80, 160, 320, 640, 1280, 1440, 1440]);
-    assert_eq!(client.stats().expect("open").tickets_expired, 9);
+    assert_eq!(client.stats().expect("client is open").tickets_expired, 9);
 }
 
 #[tokio::test(start_paused = true)]
@@ -346,7 +346,7 @@ async fn ticket_stays_long_until_a_job_arrives_in_time() {
     drop(deliver(&client, &third).await.expect("valid"));
     sleep(60 * MINUTE).await;
     assert_eq!(publish(&client).await.ttl(), TICKET_TTL);
-    assert_eq!(client.stats().expect("open").tickets_expired, 1);
+    assert_eq!(client.stats().expect("client is open").tickets_expired, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -423,6 +423,6 @@ async fn long_job_that_runs_inside_the_send_is_no_failure() {
         guard.complete().await
     };
     payment(&client).publish((), run).await.expect("no faults");
-    let stats = client.stats().expect("open");
+    let stats = client.stats().expect("client is open");
     assert_eq!((stats.failed, stats.lost), (0, 0));
 }

@@ -1,4 +1,4 @@
-//! One worker per ticket, for every lock type, over embedded nodes.
+//! Tests that a ticket has at most one worker at a time, for every lock type.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Turns of requeued jobs on embedded nodes. Time is virtual.
+//! Tests turns, which keep jobs in order if they are requeued because their lock is held. Time is virtual.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -26,14 +26,14 @@ fn hint_key() -> String {
 }
 
 async fn acquired<K>(lock: &Lock<K>, turn: Option<u64>) -> Guard {
-    match lock.acquire_in_turn(turn, ()).await.expect("responds") {
+    match lock.acquire_in_turn(turn, ()).await.expect("nodes respond") {
         Turn::Acquired(guard) => guard,
         later => panic!("{later:?}"),
     }
 }
 
 async fn later<K>(lock: &Lock<K>, turn: Option<u64>) -> (u64, Duration) {
-    match lock.acquire_in_turn(turn, ()).await.expect("responds") {
+    match lock.acquire_in_turn(turn, ()).await.expect("nodes respond") {
         Turn::Later { turn, delay } => (turn, delay),
         acquired => panic!("{acquired:?}"),
     }
@@ -97,7 +97,11 @@ async fn only_the_front_job_waits_in_its_worker_and_for_at_most_its_wait() {
     let running = measure(&lock, 5 * SECOND).await;
     let timed = async |turn, options: AcquireOptions| {
         let started = Instant::now();
-        match lock.acquire_in_turn(turn, options).await.expect("responds") {
+        match lock
+            .acquire_in_turn(turn, options)
+            .await
+            .expect("nodes respond")
+        {
             Turn::Later { turn, .. } => (turn, started.elapsed().as_millis() / 100),
             acquired => panic!("{acquired:?}"),
         }
@@ -128,7 +132,11 @@ async fn run_backlog(limit: u32, job_ms: &[u64]) -> (Duration, usize, Vec<usize>
         let (mut stored, mut requeues) = (None, 0);
         loop {
             let lock = &workers[(job + requeues) % workers.len()];
-            match lock.acquire_in_turn(stored, ()).await.expect("responds") {
+            match lock
+                .acquire_in_turn(stored, ())
+                .await
+                .expect("nodes respond")
+            {
                 Turn::Acquired(guard) => {
                     order.borrow_mut().push(job);
                     sleep(Duration::from_millis(job_ms[job])).await;
@@ -263,7 +271,7 @@ async fn listing_shows_the_backlog_even_while_the_lock_is_free() {
     let servers = Servers::start();
     let (client, lock) = (servers.healthy_client(), worker(&servers, 1));
     let backlogs = async || {
-        let listing = client.locks("", ()).await.expect("responds");
+        let listing = client.locks("", ()).await.expect("nodes respond");
         Vec::from_iter(listing.locks.iter().map(|lock| lock.backlog))
     };
     let guard = acquired(&lock, None).await;
@@ -284,11 +292,16 @@ async fn listing_forgets_the_parked_jobs_of_a_dead_worker() {
         worker(&servers, 1),
         worker(&servers, 1),
     );
-    dead.start_report_parked(1, 30).await.expect("open");
+    dead.start_report_parked(1, 30)
+        .await
+        .expect("client is open");
     for expected in [34, 34, 4] {
-        alive.start_report_parked(1, 4).await.expect("open");
+        alive
+            .start_report_parked(1, 4)
+            .await
+            .expect("client is open");
         sleep(Duration::from_secs(4)).await;
-        let listing = client.locks("", ()).await.expect("responds");
+        let listing = client.locks("", ()).await.expect("nodes respond");
         assert_eq!(listing.locks[0].backlog, expected);
     }
     sleep(Duration::from_secs(4)).await;
@@ -296,7 +309,7 @@ async fn listing_forgets_the_parked_jobs_of_a_dead_worker() {
         client
             .locks("", ())
             .await
-            .expect("responds")
+            .expect("nodes respond")
             .locks
             .is_empty()
     );

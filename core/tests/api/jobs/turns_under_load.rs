@@ -1,4 +1,5 @@
-//! Turns of requeued jobs with slow workers, and with other callers of the same lock. Time is virtual.
+//! Tests the turns (positions in line) of requeued jobs if workers are slow or other callers compete for the same lock.
+//! Time is virtual.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -16,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn deliver<K>(lock: &Lock<K>, turn: Option<u64>, late: Duration) -> Turn {
     let options = AcquireOptions::new().wait(Duration::ZERO);
     let pending = lock.start_acquire_for_job(turn, late, Duration::MAX, options);
-    pending.await.expect("responds")
+    pending.await.expect("nodes respond")
 }
 
 #[tokio::test(start_paused = true)]
@@ -27,7 +28,7 @@ async fn backlog_stops_filling_the_queue_of_a_slow_worker() {
     let (worker, finished) = (Semaphore::new(1), Cell::new(0));
     let wait_for_worker = async || {
         let ready = Instant::now();
-        let _busy = worker.acquire().await.expect("open");
+        let _busy = worker.acquire().await.expect("not closed");
         sleep(SECOND / 4).await;
         ready.elapsed()
     };
@@ -193,7 +194,7 @@ async fn check_job_never_waits<K, B>(lock: &Lock<K>, options: AcquireOptions, bu
         let started = Instant::now();
         let options = options.clone().wait(Duration::ZERO);
         let pending = lock.start_acquire_for_job(stored, Duration::ZERO, Duration::MAX, options);
-        let Turn::Later { turn, .. } = pending.await.expect("responds") else {
+        let Turn::Later { turn, .. } = pending.await.expect("nodes respond") else {
             panic!("the lock is held");
         };
         assert!(started.elapsed() < SECOND / 10, "{}", lock.name());

@@ -1,4 +1,4 @@
-//! Clocks: the lease goes by the clock that counts suspend, and the wall clock may say what it likes.
+//! Tests which clock a lease uses: the time that a machine is suspended counts, and changes of the wall clock do not.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A machine's clocks, which a test can set.
+/// The clocks of one machine. A test can simulate a suspend or shift the wall clock.
 struct Clocks {
     began: Instant,
     slept_ns: AtomicU64,
@@ -40,10 +40,10 @@ impl Clock for Clocks {
     }
 }
 
-/// Never the same bytes twice.
-pub(crate) struct Counting(pub(crate) AtomicU64, pub(crate) fn());
+/// An entropy source that returns consecutive numbers. It calls its function before each `fill`.
+pub(crate) struct CountingEntropy(pub(crate) AtomicU64, pub(crate) fn());
 
-impl Entropy for Counting {
+impl Entropy for CountingEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         self.1();
         for chunk in bytes.chunks_mut(8) {
@@ -53,25 +53,25 @@ impl Entropy for Counting {
     }
 }
 
-pub(crate) struct OnTokio;
+pub(crate) struct TokioSpawner;
 
-impl Spawn for OnTokio {
+impl Spawn for TokioSpawner {
     fn spawn(&self, task: Task) {
         drop(tokio::spawn(task));
     }
 }
 
-/// A machine of its own, and a client there of three servers elsewhere, whose clocks are right.
+/// Returns a client's clocks and the client. Its three servers use separate, correct clocks.
 fn machine() -> (Arc<Clocks>, Client) {
     machine_with(|| {})
 }
 
-/// Such a client, which runs `hold_up` whenever it draws random bytes, as for an owner token.
-pub(crate) fn client_that(hold_up: fn()) -> Client {
-    machine_with(hold_up).1
+/// Returns a client that calls `hook` whenever it generates random bytes, for example for an owner token.
+pub(crate) fn client_with_hook(hook: fn()) -> Client {
+    machine_with(hook).1
 }
 
-fn machine_with(hold_up: fn()) -> (Arc<Clocks>, Client) {
+fn machine_with(hook: fn()) -> (Arc<Clocks>, Client) {
     let clocks = || {
         Arc::new(Clocks {
             began: Instant::now(),
@@ -92,47 +92,47 @@ fn machine_with(hold_up: fn()) -> (Arc<Clocks>, Client) {
         }),
         more: None,
         clock: own.clone(),
-        entropy: Arc::new(Counting(AtomicU64::new(1), hold_up)),
-        spawner: Arc::new(OnTokio),
+        entropy: Arc::new(CountingEntropy(AtomicU64::new(1), hook)),
+        spawner: Arc::new(TokioSpawner),
         bugs: InjectedBugs::default(),
     });
     (own, client)
 }
 
-/// A suspended machine wakes up without its lock, and says so at once and once.
+/// After a suspend, the guard is no longer held. The loss is reported promptly and exactly once.
 #[tokio::test]
-async fn time_asleep_counts() {
+async fn lease_expires_while_the_machine_is_suspended() {
     let (clocks, client) = machine();
     let guard = client.mutex("a").acquire(()).await.expect("free");
-    let (said, heard) = mpsc::channel();
-    guard.on_lost(move |loss| said.send(loss).expect("open"));
+    let (sender, receiver) = mpsc::channel();
+    guard.on_lost(move |loss| sender.send(loss).expect("receiver exists"));
     assert!(guard.is_held());
     clocks.slept_ns.fetch_add(
-        u64::try_from(HOUR.as_nanos()).expect("small"),
+        u64::try_from(HOUR.as_nanos()).expect("fits"),
         Ordering::SeqCst,
     );
     let woke = Instant::now();
     assert!(
         !guard.is_held() && guard.remaining().is_zero(),
-        "before anybody told it"
+        "the guard detects the expiry before the loss is reported"
     );
     assert_eq!(guard.lost().await, Loss::Expired);
-    // 50 ms on a machine with nothing else to do.
+    // This takes 50 ms on an idle machine.
     assert!(
         woke.elapsed() < Duration::from_secs(2),
         "{:?}",
         woke.elapsed()
     );
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(heard.try_iter().collect::<Vec<_>>(), [Loss::Expired]);
+    assert_eq!(receiver.try_iter().collect::<Vec<_>>(), [Loss::Expired]);
 }
 
-/// A step of the wall clock changes nothing, and tokens go on rising.
+/// Fencing tokens must keep increasing even if the wall clock jumps back by years.
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn the_wall_clock_may_step() {
+async fn wall_clock_jump_affects_neither_the_lease_nor_the_token_order() {
     let (clocks, client) = machine();
-    let hour = i64::try_from(HOUR.as_micros()).expect("small");
+    let hour = i64::try_from(HOUR.as_micros()).expect("fits");
     let options = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let mut last = None;
     for step in [
@@ -155,7 +155,7 @@ async fn the_wall_clock_may_step() {
             after <= before && before - after < Duration::from_millis(1_000),
             "{step}"
         );
-        // Over the first renewal.
+        // Wait until the lease has been renewed.
         tokio::time::sleep(Duration::from_millis(1_600)).await;
         assert!(guard.is_held(), "{step}: {:?}", guard.loss());
         let token = guard.fencing_token();
@@ -175,7 +175,7 @@ async fn leases_that_are_due_within_10_ms_are_renewed_together() {
         guards.push(mutex.acquire(options.clone()).await.expect("free"));
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
     }
-    assert_eq!(client.stats().expect("open").renewed, 3);
+    assert_eq!(client.stats().expect("client is open").renewed, 3);
     assert_eq!(guards[0].remaining(), guards[1].remaining());
     assert!(guards[2].remaining() > guards[1].remaining());
 }

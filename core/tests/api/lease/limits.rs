@@ -1,12 +1,12 @@
-//! The terms of a lease at their bounds: waits, caps and renewals.
+//! Tests the limits of a lease and of waiting: `wait`, `waiters_max`, `hold_max`, `renewals_max` and `extend_for`.
 
 use std::time::Duration;
 
 use quorlock::{AcquireOptions, Client, ErrorKind, Loss};
 use tokio::time::timeout;
 
-/// Longer than anything takes unless it hangs.
-const LONG: Duration = Duration::from_secs(20);
+/// A time limit that only a hung call exceeds.
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -17,7 +17,7 @@ fn client(test: &str) -> Client {
 }
 
 #[tokio::test]
-async fn without_a_wait_a_held_lock_is_contended_whoever_holds_it() {
+async fn zero_wait_returns_contended_for_a_local_or_remote_holder() {
     let (here, there) = (client("contended"), client("contended"));
     let guard = here.mutex("a").acquire(()).await.expect("free");
     let waiting = here.mutex("a").start_acquire(().into());
@@ -31,7 +31,7 @@ async fn without_a_wait_a_held_lock_is_contended_whoever_holds_it() {
 }
 
 #[tokio::test]
-async fn more_waiters_than_allowed_are_refused_and_make_room_when_they_leave() {
+async fn calls_above_waiters_max_are_rejected_until_a_waiter_leaves() {
     let node = ["memory://terms-waiters"];
     let client = Client::builder()
         .waiters_max(3)
@@ -42,28 +42,36 @@ async fn more_waiters_than_allowed_are_refused_and_make_room_when_they_leave() {
         .map(|_| client.mutex("a").start_acquire(().into()))
         .collect();
     tokio::time::sleep(ms(50)).await;
-    let error = client.mutex("b").acquire(()).await.expect_err("full");
+    let error = client
+        .mutex("b")
+        .acquire(())
+        .await
+        .expect_err("too many waiters");
     assert_eq!(
         (error.kind(), error.operation()),
         (ErrorKind::QuorumUnavailable, Some("acquire"))
     );
-    let error = client.mutex("b").try_acquire(()).await.expect_err("full");
+    let error = client
+        .mutex("b")
+        .try_acquire(())
+        .await
+        .expect_err("too many waiters");
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable);
-    assert_eq!(client.stats().expect("open").failed, 2);
+    assert_eq!(client.stats().expect("client is open").failed, 2);
     drop(waiting.pop());
-    let next = timeout(LONG, async {
+    let next = timeout(HANG_TIMEOUT, async {
         loop {
             if let Ok(next) = client.mutex("b").acquire(()).await {
                 break next;
             }
         }
     });
-    drop(next.await.expect("room again"));
+    drop(next.await.expect("a waiter has left"));
     drop(guard);
     for waiter in waiting {
         waiter
             .await
-            .expect("its turn")
+            .expect("is served")
             .release()
             .await
             .expect("held");
@@ -71,14 +79,14 @@ async fn more_waiters_than_allowed_are_refused_and_make_room_when_they_leave() {
 }
 
 #[tokio::test]
-async fn a_lease_extended_by_hand_ends_at_its_cap_too() {
+async fn hold_max_also_ends_a_manually_extended_lease() {
     let client = client("by-hand");
     let options = AcquireOptions::new()
         .ttl(ms(1_200))
         .renew(false)
         .hold_max(ms(2_400));
     let guard = client.mutex("a").acquire(options).await.expect("free");
-    let lost = timeout(LONG, async {
+    let lost = timeout(HANG_TIMEOUT, async {
         loop {
             if guard.extend().await.is_err() {
                 break guard.lost().await;
@@ -90,11 +98,11 @@ async fn a_lease_extended_by_hand_ends_at_its_cap_too() {
 }
 
 #[tokio::test]
-async fn a_cap_as_long_as_the_ttl_and_a_single_renewal() {
+async fn smallest_hold_max_and_renewals_max_end_the_lease() {
     let client = client("caps");
     let lost = async |client: &Client, options| {
         let guard = client.mutex("a").acquire(options).await.expect("free");
-        let loss = timeout(LONG, guard.lost()).await.expect("lost");
+        let loss = timeout(HANG_TIMEOUT, guard.lost()).await.expect("lost");
         assert!(!guard.is_held());
         guard.release().await.expect("idempotent");
         loss
@@ -108,27 +116,29 @@ async fn a_cap_as_long_as_the_ttl_and_a_single_renewal() {
         .expect("valid");
     let options = AcquireOptions::new().ttl(ms(900));
     assert_eq!(lost(&once, options).await, Loss::RenewalLimit);
-    assert_eq!(once.stats().expect("open").renewed, 1);
+    assert_eq!(once.stats().expect("client is open").renewed, 1);
 }
 
 #[test]
-fn the_order_of_options_means_nothing() {
+fn hold_max_below_the_ttl_is_rejected_in_either_option_order() {
     let node = ["memory://terms-order"];
     let (long, short) = (Duration::from_secs(20), Duration::from_secs(5));
     for builder in [
         Client::builder().ttl(long).hold_max(short),
         Client::builder().hold_max(short).ttl(long),
     ] {
-        let error = builder.connect(node).expect_err("the cap is below the ttl");
+        let error = builder
+            .connect(node)
+            .expect_err("hold_max is below the TTL");
         assert_eq!(error.field(), Some("hold_ms_max"));
     }
-    // Where no cap was named, it is no obstacle.
+    // The default `hold_max` does not restrict the TTL.
     let day = Duration::from_secs(24 * 60 * 60);
     assert!(Client::builder().ttl(day).connect(node).is_ok());
 }
 
 #[tokio::test]
-async fn a_lease_is_extended_to_another_time_and_goes_on_with_it() {
+async fn extend_for_sets_the_ttl_of_later_extensions() {
     let client = client("retimed");
     let options = AcquireOptions::new().ttl(ms(900)).renew(false);
     let guard = client.mutex("a").acquire(options).await.expect("free");
@@ -136,24 +146,27 @@ async fn a_lease_is_extended_to_another_time_and_goes_on_with_it() {
         guard.extend_for(ttl).await.expect("held");
         let left = guard.remaining();
         assert!(left > ttl / 2 && left < ttl, "{left:?} of {ttl:?}");
-        let seen = client.inspect("a").await.expect("open");
-        // The key is there for longer than the guard counts on, and for no longer than was asked.
-        let key = seen.nodes[0].remaining.expect("there");
+        let seen = client.inspect("a").await.expect("client is open");
+        // The key lasts at least as long as the lease, and no longer than the requested TTL.
+        let key = seen.nodes[0].remaining.expect("the key exists");
         let left = guard.remaining();
         assert!(left <= key && key <= ttl, "{key:?} of {ttl:?}");
     }
     tokio::time::sleep(ms(600)).await;
     guard.extend().await.expect("still held");
-    assert!(guard.remaining() > ms(900), "not what it had at first");
+    assert!(
+        guard.remaining() > ms(900),
+        "the extension uses the new TTL"
+    );
     for ttl in [Duration::ZERO, ms(9), ms(86_400_001)] {
         let error = guard.extend_for(ttl).await.expect_err("out of bounds");
         assert_eq!(error.field(), Some("extend.ttl_ms"), "{error}");
     }
-    assert_eq!(timeout(LONG, guard.lost()).await, Ok(Loss::Expired));
+    assert_eq!(timeout(HANG_TIMEOUT, guard.lost()).await, Ok(Loss::Expired));
 }
 
 #[tokio::test]
-async fn the_background_renewal_goes_by_the_new_time() {
+async fn background_renewal_uses_the_ttl_from_extend_for() {
     let client = client("renewed-anew");
     let guard = client.mutex("a").acquire(()).await.expect("free");
     guard.extend_for(ms(900)).await.expect("held");
@@ -162,18 +175,18 @@ async fn the_background_renewal_goes_by_the_new_time() {
 }
 
 #[tokio::test]
-async fn the_next_caller_does_not_inherit_another_time() {
+async fn next_holder_does_not_inherit_the_ttl_from_extend_for() {
     let client = client("passed-on");
     let guard = client.mutex("a").acquire(()).await.expect("free");
     let waiting = client.mutex("a").start_acquire(().into());
     guard.extend_for(ms(60_000)).await.expect("held");
     guard.release().await.expect("held");
-    let next = timeout(LONG, waiting).await.expect("in time");
+    let next = timeout(HANG_TIMEOUT, waiting).await.expect("in time");
     assert!(next.expect("free").remaining() <= ms(10_000));
 }
 
 #[tokio::test]
-async fn an_error_says_who_of_this_process_has_the_lock() {
+async fn contention_error_reports_a_holder_in_the_same_client_or_process() {
     let (here, there) = (client("holder"), client("holder"));
     let elsewhere = client("another-node");
     let once = || AcquireOptions::new().wait(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! A lock passed on among the callers of one client.
+//! Tests local handover, in which a client passes a lock between its callers without releasing it on the nodes.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorlock::blocking::{Client, Guard};
 use quorlock::{AcquireOptions, ErrorKind, Released};
 
-use crate::lease::clocks::client_that;
+use crate::lease::clocks::client_with_hook;
 
 fn connect(test: &str, cohort: bool) -> Client {
     connect_async(test, cohort).into()
@@ -19,7 +19,7 @@ fn connect_async(test: &str, cohort: bool) -> quorlock::Client {
     client.expect("valid")
 }
 
-/// Lets `callers` threads take the lock `times` times each; the tokens in the order of the holders.
+/// Makes each of `callers` threads acquire the lock `times` times. Returns the fencing tokens in acquisition order.
 fn contend(client: &Client, callers: u64, times: u64) -> Vec<u64> {
     let tokens = Arc::new(Mutex::new(Vec::new()));
     thread::scope(|scope| {
@@ -27,7 +27,7 @@ fn contend(client: &Client, callers: u64, times: u64) -> Vec<u64> {
             scope.spawn(|| {
                 for _ in 0..times {
                     let guard = client.mutex("a").acquire(()).expect("free soon");
-                    tokens.lock().expect("whole").push(token(&guard));
+                    tokens.lock().expect("no panic").push(token(&guard));
                     assert!(guard.is_held());
                     assert_eq!(guard.release().expect("held"), Released::Released);
                     assert!(!guard.is_held());
@@ -36,23 +36,26 @@ fn contend(client: &Client, callers: u64, times: u64) -> Vec<u64> {
         }
     });
     Arc::into_inner(tokens)
-        .expect("done")
+        .expect("all threads have finished")
         .into_inner()
-        .expect("whole")
+        .expect("no panic")
 }
 
 fn token(guard: &Guard) -> u64 {
-    guard.fencing_token().expect("memory nodes count").get()
+    guard
+        .fencing_token()
+        .expect("embedded nodes support fencing")
+        .get()
 }
 
 #[test]
-fn holders_of_one_client_have_growing_tokens() {
+fn fencing_tokens_increase_across_local_handovers() {
     let client = connect("tokens", true);
     let tokens = contend(&client, 8, 50);
-    let stats = client.stats().expect("open");
+    let stats = client.stats().expect("client is open");
     assert_eq!((stats.acquired, stats.released), (400, 400));
     assert!(tokens.is_sorted_by(|one, next| one < next));
-    // Whoever comes from outside has a larger one than all of them.
+    // Another client gets a higher token than all of these holders.
     let other = connect("tokens", true);
     let guard = other.mutex("a").acquire(()).expect("free");
     assert!(token(&guard) > tokens[tokens.len() - 1]);
@@ -61,7 +64,7 @@ fn holders_of_one_client_have_growing_tokens() {
 /// A client passes a lock on for a limited time, so the number of rounds is repeatable only in virtual time.
 #[tokio::test(start_paused = true)]
 async fn holders_of_one_client_need_few_rounds() {
-    let client = client_that(|| {});
+    let client = client_with_hook(|| {});
     let mut callers = tokio::task::JoinSet::new();
     for _ in 0..8 {
         let mutex = client.mutex("a");
@@ -74,14 +77,14 @@ async fn holders_of_one_client_need_few_rounds() {
         });
     }
     callers.join_all().await;
-    let stats = client.stats().expect("open");
+    let stats = client.stats().expect("client is open");
     assert_eq!((stats.acquired, stats.released), (400, 400));
     assert!(stats.rounds < 100, "{} rounds", stats.rounds);
 }
 
 #[tokio::test(start_paused = true)]
 async fn tokens_are_reserved_ahead_only_if_the_previous_lease_was_handed_over() {
-    let client = client_that(|| {});
+    let client = client_with_hook(|| {});
     let mut guard = client.mutex("a").acquire(()).await.expect("free");
     let mut waiters = [(); 7]
         .map(|()| client.mutex("a").start_acquire(().into()))
@@ -91,22 +94,24 @@ async fn tokens_are_reserved_ahead_only_if_the_previous_lease_was_handed_over() 
     let holds = [(1, 0), (12, 15), (1, 16), (12, 15), (12, 16), (1, 0)];
     for (index, (hold_ms, reserved)) in holds.into_iter().enumerate() {
         tokio::time::sleep(Duration::from_millis(hold_ms)).await;
-        let token = guard.fencing_token().expect("memory nodes count");
-        let seen = client.inspect("a").await.expect("answered");
+        let token = guard
+            .fencing_token()
+            .expect("embedded nodes support fencing");
+        let seen = client.inspect("a").await.expect("nodes respond");
         let counter = seen.nodes[0].fencing_counter.expect("raised");
         assert_eq!(counter.get() - token.get(), reserved, "hold {index}");
         guard.release().await.expect("held");
         assert_eq!(guard.was_handed_over(), hold_ms == 1, "hold {index}");
-        guard = waiters.next().expect("waits").await.expect("its turn");
+        guard = waiters.next().expect("waits").await.expect("is served");
         assert!(guard.fencing_token() > Some(token));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn detach_removes_a_deferred_queue_position() {
-    let client = client_that(|| {});
+    let client = client_with_hook(|| {});
     let queued = async || {
-        let seen = client.inspect("a").await.expect("answered");
+        let seen = client.inspect("a").await.expect("nodes respond");
         seen.nodes
             .iter()
             .filter_map(|node| node.waiters)
@@ -118,7 +123,7 @@ async fn detach_removes_a_deferred_queue_position() {
     for (hold_ms, waiter) in [(1, second), (12, third)] {
         tokio::time::sleep(Duration::from_millis(hold_ms)).await;
         guard.release().await.expect("held");
-        guard = waiter.await.expect("its turn");
+        guard = waiter.await.expect("is served");
     }
     drop(fourth);
     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -128,15 +133,15 @@ async fn detach_removes_a_deferred_queue_position() {
 }
 
 #[test]
-fn switched_off_every_holder_asks_the_servers() {
+fn every_acquisition_contacts_the_nodes_if_local_handover_is_off() {
     let client = connect("off", false);
     let tokens = contend(&client, 4, 50);
     assert!(tokens.is_sorted_by(|one, next| one < next));
-    assert!(client.stats().expect("open").rounds >= 200);
+    assert!(client.stats().expect("client is open").rounds >= 200);
 }
 
 #[test]
-fn other_clients_have_their_turn() {
+fn local_handover_does_not_starve_other_clients() {
     let (many, one) = (connect("turn", true), connect("turn", true));
     let until = Instant::now() + Duration::from_millis(1500);
     thread::scope(|scope| {
@@ -157,7 +162,7 @@ fn other_clients_have_their_turn() {
 }
 
 #[test]
-fn who_gave_up_is_passed_over_and_nothing_stays_locked() {
+fn lock_is_not_handed_to_a_waiter_that_timed_out() {
     let (ours, theirs) = (connect("gone", true), connect("gone", true));
     let first = ours.mutex("a").acquire(()).expect("free");
     thread::scope(|scope| {
@@ -165,24 +170,24 @@ fn who_gave_up_is_passed_over_and_nothing_stays_locked() {
             let soon = AcquireOptions::new().wait(Duration::from_millis(30));
             ours.mutex("a").acquire(soon).map(drop)
         });
-        let error = gone.join().expect("ends").expect_err("held");
+        let error = gone.join().expect("no panic").expect_err("held");
         assert_eq!(error.kind(), ErrorKind::Timeout);
     });
     first.release().expect("held");
-    let guard = theirs.mutex("a").try_acquire(()).expect("answered");
-    assert!(guard.is_some(), "it was given back to the servers");
+    let guard = theirs.mutex("a").try_acquire(()).expect("nodes respond");
+    assert!(guard.is_some(), "the lock was released on the nodes");
 }
 
 #[test]
-fn a_lock_passed_on_can_be_handed_over_and_is_lost_like_any_other() {
+fn lock_from_a_local_handover_can_be_detached_and_adopted() {
     let (ours, theirs) = (connect("ticket", true), connect("ticket", true));
     let first = ours.mutex("a").acquire(()).expect("free");
     let (before, second) = thread::scope(|scope| {
-        let second = scope.spawn(|| ours.mutex("a").acquire(()).expect("passed on"));
+        let second = scope.spawn(|| ours.mutex("a").acquire(()).expect("handed over"));
         thread::sleep(Duration::from_millis(2));
         let before = token(&first);
         drop(first);
-        (before, second.join().expect("ends"))
+        (before, second.join().expect("no panic"))
     });
     assert!(token(&second) > before);
     let ticket = second.detach().expect("held");
@@ -191,10 +196,10 @@ fn a_lock_passed_on_can_be_handed_over_and_is_lost_like_any_other() {
     assert!(token(&adopted) > token(&second));
 }
 
-/// There is nothing to release of a lock that was lost, so its guard may stay for as long as it likes. It does not
-/// wait, and nothing is kept for it.
+/// An application may keep the guard of a lost lock indefinitely. That guard must not count as a waiter, so the client
+/// must not keep the lock for it.
 #[test]
-fn what_is_released_is_free_though_a_lost_guard_lives_on() {
+fn released_lock_is_free_while_a_lost_guard_still_exists() {
     let (ours, theirs) = (connect("lost", true), connect("lost", true));
     let brief = AcquireOptions::new()
         .ttl(Duration::from_millis(800))
@@ -211,16 +216,16 @@ fn what_is_released_is_free_though_a_lost_guard_lives_on() {
         let guard = ours.mutex("a").acquire(()).expect("free");
         assert_eq!(guard.release().expect("held"), Released::Released);
         let next = if round % 2 == 0 { &ours } else { &theirs };
-        let next = next.mutex("a").try_acquire(()).expect("answered");
-        let next = next.unwrap_or_else(|| panic!("round {round}: it was released"));
+        let next = next.mutex("a").try_acquire(()).expect("nodes respond");
+        let next = next.unwrap_or_else(|| panic!("round {round}: the released lock is still held"));
         next.complete().expect("held");
     }
     drop(lost);
 }
 
-/// Callers that come and give up all the time: each release is true when it is said.
+/// Waiters are cancelled around the time of each release. No cancelled waiter may keep the lock.
 #[test]
-fn what_is_released_is_free_though_others_gave_up_waiting() {
+fn released_lock_is_free_after_a_waiter_is_cancelled() {
     let (ours, theirs) = (connect_async("impatient", true), connect("impatient", true));
     let mutex = ours.mutex("a");
     let ours = Client::from(ours);
@@ -230,17 +235,21 @@ fn what_is_released_is_free_though_others_gave_up_waiting() {
         thread::sleep(Duration::from_micros(round % 10 * 20));
         drop(waiter);
         assert_eq!(guard.release().expect("held"), Released::Released);
-        assert_eq!(guard.release().expect("held"), Released::Released, "again");
-        // It was cancelled: had the lock been passed on to it in the last moment, it would be on its way back.
+        assert_eq!(
+            guard.release().expect("held"),
+            Released::Released,
+            "a repeated call has the same result"
+        );
+        // The waiter may have received the lock just before it was cancelled. Its release is then still in progress.
         let soon = AcquireOptions::new().wait(Duration::from_secs(5));
         drop(theirs.mutex("a").acquire(soon).expect("free soon"));
     }
 }
 
-/// Handing over takes a round; meanwhile the guard may be released, and the lock be the next caller's.
+/// `detach` takes a round trip. During that time, the guard can be released and the next caller can get the lock.
 #[tokio::test(start_paused = true)]
-async fn who_gave_the_lock_back_does_not_hand_it_over_any_more() {
-    let client = client_that(|| {});
+async fn detach_fails_if_the_guard_is_released_while_it_runs() {
+    let client = client_with_hook(|| {});
     let first = client.mutex("a").acquire(()).await.expect("free");
     let mutex = client.mutex("a");
     let next = tokio::spawn(async move { mutex.acquire(()).await });
@@ -249,6 +258,6 @@ async fn who_gave_the_lock_back_does_not_hand_it_over_any_more() {
     assert_eq!(first.release().await.expect("held"), Released::Released);
     let error = detaching.await.expect_err("released");
     assert_eq!(error.kind(), ErrorKind::NotHeld, "{error}");
-    let guard = next.await.expect("no panic").expect("its turn");
+    let guard = next.await.expect("no panic").expect("is served");
     assert!(guard.is_held());
 }

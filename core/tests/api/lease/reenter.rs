@@ -1,4 +1,4 @@
-//! A lock re-entered by its owner: several guards, one lease.
+//! Tests `Guard::reenter`, which creates additional guards for the same lease.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,43 +13,57 @@ fn client(test: &str) -> Client {
 }
 
 fn is_free(client: &Client) -> bool {
-    let other = client.mutex("a").try_acquire(()).expect("answered");
+    let other = client.mutex("a").try_acquire(()).expect("nodes respond");
     other.is_some_and(|guard| guard.release().is_ok())
 }
 
 #[test]
-fn the_lock_is_given_back_with_the_last_guard() {
+fn lock_is_released_with_the_last_guard() {
     let (ours, theirs) = (client("last"), client("last"));
     let outer = ours.mutex("a").acquire(()).expect("free");
     let inner = outer.reenter().expect("held");
     let third = inner.reenter().expect("held");
     assert_eq!(inner.fencing_token(), outer.fencing_token());
-    // The first to go is the guard that the others came from.
+    // Release the original guard first.
     assert_eq!(outer.release().expect("held"), Released::StillHeld);
-    assert_eq!(outer.release().expect("held"), Released::StillHeld, "again");
-    assert!(!outer.is_held() && outer.remaining().is_zero());
-    assert_eq!(outer.check().expect_err("over").kind(), ErrorKind::NotHeld);
     assert_eq!(
-        outer.reenter().expect_err("over").kind(),
+        outer.release().expect("held"),
+        Released::StillHeld,
+        "a repeated call has the same result"
+    );
+    assert!(!outer.is_held() && outer.remaining().is_zero());
+    assert_eq!(
+        outer.check().expect_err("released").kind(),
         ErrorKind::NotHeld
     );
-    assert_eq!(outer.extend().expect_err("over").kind(), ErrorKind::NotHeld);
+    assert_eq!(
+        outer.reenter().expect_err("released").kind(),
+        ErrorKind::NotHeld
+    );
+    assert_eq!(
+        outer.extend().expect_err("released").kind(),
+        ErrorKind::NotHeld
+    );
     assert!(inner.is_held() && third.is_held());
     assert!(!is_free(&theirs));
     drop(third);
     assert!(!is_free(&theirs));
     inner.extend().expect("held");
     assert_eq!(inner.release().expect("held"), Released::Released);
-    assert_eq!(inner.release().expect("held"), Released::Released, "again");
+    assert_eq!(
+        inner.release().expect("held"),
+        Released::Released,
+        "a repeated call has the same result"
+    );
     assert!(is_free(&theirs));
     assert_eq!(
-        inner.reenter().expect_err("over").kind(),
+        inner.reenter().expect_err("released").kind(),
         ErrorKind::NotHeld
     );
 }
 
 #[test]
-fn dropping_the_last_guard_gives_the_lock_back() {
+fn dropping_the_last_guard_releases_the_lock() {
     let (ours, theirs) = (client("drop"), client("drop"));
     let outer = ours.mutex("a").acquire(()).expect("free");
     let inner = outer.reenter().expect("held");
@@ -57,50 +71,57 @@ fn dropping_the_last_guard_gives_the_lock_back() {
     assert!(!is_free(&theirs));
     drop(inner);
     let soon = AcquireOptions::new().wait(Duration::from_secs(5));
-    drop(theirs.mutex("a").acquire(soon).expect("given back"));
+    drop(theirs.mutex("a").acquire(soon).expect("released"));
 }
 
 #[test]
-fn a_loss_reaches_every_guard_that_is_left() {
+fn loss_is_reported_to_every_unreleased_guard() {
     let ours = client("loss");
-    let terms = AcquireOptions::new()
+    let options = AcquireOptions::new()
         .ttl(Duration::from_millis(1_200))
         .renew(false);
-    let outer = ours.mutex("a").acquire(terms).expect("free");
-    let (inner, gone) = (
+    let outer = ours.mutex("a").acquire(options).expect("free");
+    let (inner, released) = (
         outer.reenter().expect("held"),
         outer.reenter().expect("held"),
     );
-    let heard = Arc::new(AtomicU32::new(0));
-    for (guard, worth) in [(&outer, 1), (&inner, 10), (&gone, 100)] {
-        let heard = Arc::clone(&heard);
+    let notified = Arc::new(AtomicU32::new(0));
+    for (guard, weight) in [(&outer, 1), (&inner, 10), (&released, 100)] {
+        let notified = Arc::clone(&notified);
         guard.on_lost(move |_| {
-            heard.fetch_add(worth, Ordering::SeqCst);
+            notified.fetch_add(weight, Ordering::SeqCst);
         });
     }
-    assert_eq!(gone.release().expect("held"), Released::StillHeld);
+    assert_eq!(released.release().expect("held"), Released::StillHeld);
     for _ in 0..1000 {
-        if heard.load(Ordering::SeqCst) >= 11 {
+        if notified.load(Ordering::SeqCst) >= 11 {
             break;
         }
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert_eq!(heard.load(Ordering::SeqCst), 11);
+    assert_eq!(notified.load(Ordering::SeqCst), 11);
     assert_eq!(outer.loss(), Some(Loss::Expired));
     assert_eq!(inner.loss(), Some(Loss::Expired));
-    assert_eq!(gone.loss(), None);
+    assert_eq!(released.loss(), None);
     assert_eq!(
         inner.check().expect_err("lost").kind(),
         ErrorKind::LeaseLost
     );
-    // The key outlives the validity by the drift.
+    // The key outlives the lease by the allowance for clock drift.
     std::thread::sleep(Duration::from_millis(50));
-    assert_eq!(inner.release().expect("a result"), Released::AlreadyExpired);
-    assert_eq!(outer.loss(), Some(Loss::Expired), "still");
+    assert_eq!(
+        inner.release().expect("not detached"),
+        Released::AlreadyExpired
+    );
+    assert_eq!(
+        outer.loss(),
+        Some(Loss::Expired),
+        "the loss is still reported after the release"
+    );
 }
 
 #[test]
-fn only_one_guard_can_hand_the_lock_over() {
+fn detach_is_rejected_while_a_second_guard_exists() {
     let ours = client("detach");
     let outer = ours.mutex("a").acquire(()).expect("free");
     let inner = outer.reenter().expect("held");
@@ -111,7 +132,7 @@ fn only_one_guard_can_hand_the_lock_over() {
     drop(inner);
     let ticket = outer.detach().expect("one guard");
     assert_eq!(
-        outer.reenter().expect_err("over").kind(),
+        outer.reenter().expect_err("released").kind(),
         ErrorKind::NotHeld
     );
     ours.adopt(&ticket)
@@ -121,7 +142,7 @@ fn only_one_guard_can_hand_the_lock_over() {
 }
 
 #[test]
-fn closing_releases_a_lock_whatever_guards_are_left() {
+fn close_releases_a_lock_that_has_several_guards() {
     let (ours, theirs) = (client("close"), client("close"));
     let outer = ours.mutex("a").acquire(()).expect("free");
     let inner = outer.reenter().expect("held");

@@ -1,4 +1,4 @@
-//! Leaders, over embedded nodes.
+//! Tests leader election: winning, resigning, term limits and errors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,51 +17,54 @@ fn client(test: &str) -> Client {
     Client::connect(nodes(test)).expect("valid")
 }
 
-fn built(test: &str, with: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Client {
+fn client_with(test: &str, with: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Client {
     with(Client::builder()).connect(nodes(test)).expect("valid")
 }
 
 #[tokio::test]
-async fn one_leads_and_hands_over_when_it_resigns() {
+async fn next_candidate_wins_when_the_leader_resigns() {
     let (ours, theirs) = (client("resign"), client("resign"));
-    let first = ours.elect("crown", ()).expect("open");
-    let tenure = first.won().await.expect("free");
-    assert!(first.is_leader() && tenure.is_held());
-    assert_eq!(first.fencing_token(), tenure.fencing_token());
-    let second = theirs.elect("crown", ()).expect("open");
+    let first = ours.elect("crown", ()).expect("client is open");
+    let term = first.won().await.expect("free");
+    assert!(first.is_leader() && term.is_held());
+    assert_eq!(first.fencing_token(), term.fencing_token());
+    let second = theirs.elect("crown", ()).expect("client is open");
     let error = second.won_within(Duration::from_millis(30)).await;
-    let error = error.expect_err("the first leads");
+    let error = error.expect_err("the first candidate is the leader");
     assert_eq!(
         (error.kind(), error.operation()),
         (ErrorKind::Timeout, Some("won"))
     );
     assert!(!second.is_leader() && second.fencing_token().is_none());
-    assert_eq!(first.resign().await.expect("ours"), Released::Released);
-    assert!(!first.is_leader() && !tenure.is_held());
-    assert_eq!(tenure.lost().await, Loss::Resigned);
+    assert_eq!(first.resign().await.expect("held"), Released::Released);
+    assert!(!first.is_leader() && !term.is_held());
+    assert_eq!(term.lost().await, Loss::Resigned);
     assert_eq!(
-        tenure.check().expect_err("over").kind(),
+        term.check().expect_err("resigned").kind(),
         ErrorKind::LeaseLost
     );
     let next = second.won_within(SOON).await.expect("handed over");
-    assert!(next.fencing_token() > tenure.fencing_token());
+    assert!(next.fencing_token() > term.fencing_token());
     assert_eq!(
-        first.won().await.expect_err("over").kind(),
+        first.won().await.expect_err("resigned").kind(),
         ErrorKind::NotHeld
     );
-    assert!(first.resign().await.is_ok(), "again");
+    assert!(
+        first.resign().await.is_ok(),
+        "a repeated call has the same result"
+    );
 }
 
 #[tokio::test]
-async fn dropping_and_closing_hand_over_as_well() {
+async fn next_candidate_wins_when_the_leader_is_dropped_or_its_client_closes() {
     let (one, two, three) = (client("drop"), client("drop"), client("drop"));
-    let first = one.elect("crown", ()).expect("open");
-    let tenure = first.won().await.expect("free");
-    let second = two.elect("crown", ()).expect("open");
+    let first = one.elect("crown", ()).expect("client is open");
+    let term = first.won().await.expect("free");
+    let second = two.elect("crown", ()).expect("client is open");
     drop(first);
-    assert!(!tenure.is_held());
+    assert!(!term.is_held());
     drop(second.won_within(SOON).await.expect("handed over"));
-    let third = three.elect("crown", ()).expect("open");
+    let third = three.elect("crown", ()).expect("client is open");
     assert!(two.close(SOON).await.expect("closes"), "the campaign ends");
     assert!(!second.is_leader());
     assert_eq!(
@@ -79,11 +82,11 @@ async fn dropping_and_closing_hand_over_as_well() {
 #[tokio::test]
 async fn a_candidate_that_resigns_while_it_waits_leaves_the_queue() {
     let (ours, theirs) = (client("waits"), client("waits"));
-    let leader = ours.elect("crown", ()).expect("open");
+    let leader = ours.elect("crown", ()).expect("client is open");
     drop(leader.won().await.expect("free"));
-    let waiting = theirs.elect("crown", ()).expect("open");
+    let waiting = theirs.elect("crown", ()).expect("client is open");
     let waiters = async || {
-        let seen = ours.inspect("crown").await.expect("open");
+        let seen = ours.inspect("crown").await.expect("client is open");
         seen.nodes
             .iter()
             .filter_map(|node| node.waiters)
@@ -93,7 +96,7 @@ async fn a_candidate_that_resigns_while_it_waits_leaves_the_queue() {
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     assert_eq!(
-        waiting.resign().await.expect("ours"),
+        waiting.resign().await.expect("held"),
         Released::AlreadyExpired
     );
     while waiters().await > 0 {
@@ -103,61 +106,67 @@ async fn a_candidate_that_resigns_while_it_waits_leaves_the_queue() {
 }
 
 #[tokio::test]
-async fn the_limits_of_ordinary_locks_do_not_end_a_leadership() {
+async fn client_limits_on_hold_time_and_renewals_do_not_apply_to_a_leader() {
     let short = |builder: ClientBuilder| {
         let ttl = Duration::from_millis(1_500);
         builder.ttl(ttl).hold_max(ttl).renewals_max(1).renew(false)
     };
-    let ours = built("limits", short);
-    let election = ours.elect("crown", ()).expect("open");
-    let tenure = election.won().await.expect("free");
+    let ours = client_with("limits", short);
+    let election = ours.elect("crown", ()).expect("client is open");
+    let term = election.won().await.expect("free");
     tokio::time::sleep(Duration::from_millis(3_500)).await;
-    assert!(tenure.is_held(), "{:?}", tenure.loss());
-    assert_eq!(election.fencing_token(), tenure.fencing_token());
-    // A guard of the tenure is not the tenure.
-    assert_eq!(tenure.release().await.expect("ours"), Released::StillHeld);
+    assert!(term.is_held(), "{:?}", term.loss());
+    assert_eq!(election.fencing_token(), term.fencing_token());
+    // Releasing the guard of a term does not end the term.
+    assert_eq!(term.release().await.expect("held"), Released::StillHeld);
     assert!(election.is_leader());
-    let tenure = election.won().await.expect("leads");
+    let term = election.won().await.expect("leads");
     assert_eq!(
-        tenure.detach().await.expect_err("no").field(),
+        term.detach()
+            .await
+            .expect_err("a term cannot be detached")
+            .field(),
         Some("guard")
     );
 }
 
 #[tokio::test]
-async fn leaders_take_turns_where_a_tenure_has_an_end() {
+async fn leaders_alternate_if_hold_max_limits_the_term() {
     let ttl = Duration::from_millis(1_200);
     let turns = || AcquireOptions::new().ttl(ttl).hold_max(ttl * 2);
     let (ours, theirs) = (client("turns"), client("turns"));
-    let first = ours.elect("crown", turns()).expect("open");
-    let tenure = first.won().await.expect("free");
-    let second = theirs.elect("crown", turns()).expect("open");
-    let next = second.won_within(SOON).await.expect("its turn");
-    assert_eq!(tenure.loss(), Some(Loss::HoldLimit));
+    let first = ours.elect("crown", turns()).expect("client is open");
+    let term = first.won().await.expect("free");
+    let second = theirs.elect("crown", turns()).expect("client is open");
+    let next = second.won_within(SOON).await.expect("is served");
+    assert_eq!(term.loss(), Some(Loss::HoldLimit));
     let again = first.won_within(SOON).await.expect("elected again");
-    assert!(next.fencing_token() > tenure.fencing_token());
+    assert!(next.fencing_token() > term.fencing_token());
     assert!(again.fencing_token() > next.fencing_token());
 }
 
 #[tokio::test]
-async fn a_dead_locked_process_does_not_win_again_before_it_answers() {
+async fn candidate_with_a_stalled_event_loop_does_not_win_until_it_responds() {
     let answers = Arc::new(AtomicBool::new(false));
     let pulse = Pulse::new(|| {});
     let silence = Duration::from_millis(100);
-    let felt = pulse.clone();
-    let ours = built("silent", |builder| {
+    let watchdog = pulse.clone();
+    let ours = client_with("silent", |builder| {
         builder
             .ttl(Duration::from_millis(900))
-            .pulse(&felt, silence)
+            .pulse(&watchdog, silence)
     });
-    let election = ours.elect("crown", ()).expect("open");
-    let tenure = election.won().await.expect("free");
-    assert_eq!(tenure.lost().await, Loss::HostSilent);
-    // Somebody who answers can be elected meanwhile.
-    let theirs = client("silent").elect("crown", ()).expect("open");
+    let election = ours.elect("crown", ()).expect("client is open");
+    let term = election.won().await.expect("free");
+    assert_eq!(term.lost().await, Loss::HostSilent);
+    // A responsive candidate can win in the meantime.
+    let theirs = client("silent").elect("crown", ()).expect("client is open");
     drop(theirs.won_within(SOON).await.expect("free again"));
     drop(theirs);
-    let error = election.won_within(silence * 2).await.expect_err("silent");
+    let error = election
+        .won_within(silence * 2)
+        .await
+        .expect_err("the event loop is stalled");
     assert_eq!(error.kind(), ErrorKind::Timeout);
     answers.store(true, Ordering::SeqCst);
     let beating = tokio::spawn(async move {
@@ -166,26 +175,35 @@ async fn a_dead_locked_process_does_not_win_again_before_it_answers() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
-    drop(election.won_within(SOON).await.expect("it answers"));
+    drop(
+        election
+            .won_within(SOON)
+            .await
+            .expect("the event loop responds"),
+    );
     beating.abort();
 }
 
 #[tokio::test]
-async fn everybody_sees_who_leads() {
-    let ours = built("label", |builder| builder.owner("number one"));
-    let theirs = client("label").elect("crown", ()).expect("open");
+async fn leader_returns_the_label_of_the_current_leader() {
+    let ours = client_with("label", |builder| builder.owner("number one"));
+    let theirs = client("label").elect("crown", ()).expect("client is open");
     drop(theirs.won().await.expect("free"));
-    theirs.resign().await.expect("ours");
-    assert_eq!(theirs.leader().await.expect("answered"), None);
-    let election = ours.elect("crown", ()).expect("open");
+    theirs.resign().await.expect("held");
+    assert_eq!(theirs.leader().await.expect("nodes respond"), None);
+    let election = ours.elect("crown", ()).expect("client is open");
     drop(election.won().await.expect("free"));
-    let seen = theirs.leader().await.expect("answered").expect("somebody");
+    let seen = theirs
+        .leader()
+        .await
+        .expect("nodes respond")
+        .expect("there is a leader");
     assert!(seen.ends_with("/rust/number one"), "{seen}");
     assert!(election.trouble().is_none());
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_for_a_leader_is_refused() {
+async fn invalid_election_options_are_rejected() {
     let ours = client("refused");
     for (options, field) in [
         (AcquireOptions::new().wait(SOON), "acquire.wait_ms"),
@@ -196,7 +214,7 @@ async fn what_makes_no_sense_for_a_leader_is_refused() {
             "acquire.hold_ms_max",
         ),
     ] {
-        let error = ours.elect("crown", options).expect_err("refused");
+        let error = ours.elect("crown", options).expect_err("invalid option");
         assert_eq!(error.kind(), ErrorKind::InvalidArgument);
         assert_eq!(error.field(), Some(field));
     }
@@ -208,11 +226,11 @@ async fn what_makes_no_sense_for_a_leader_is_refused() {
 }
 
 #[tokio::test]
-async fn a_candidate_tells_why_it_is_not_elected_and_goes_on() {
-    // Nobody listens there.
+async fn candidate_reports_unreachable_nodes_without_becoming_leader() {
+    // No server listens on this port.
     let ours = Client::builder().wait(Duration::ZERO);
     let ours = ours.connect(["redis://127.0.0.1:9"]).expect("valid");
-    let election = ours.elect("crown", ()).expect("open");
+    let election = ours.elect("crown", ()).expect("client is open");
     let trouble = loop {
         if let Some(trouble) = election.trouble() {
             break trouble;
@@ -220,37 +238,37 @@ async fn a_candidate_tells_why_it_is_not_elected_and_goes_on() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     };
     assert_eq!(trouble.kind(), ErrorKind::QuorumUnavailable, "{trouble}");
-    let error = election.leader().await.expect_err("no answer");
+    let error = election.leader().await.expect_err("unreachable");
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable);
     assert!(!election.is_leader());
     assert!(ours.close(SOON).await.expect("closes"));
 }
 
 #[test]
-fn threads_have_it_as_well() {
+fn blocking_client_supports_elections() {
     let client = blocking::Client::connect(nodes("threads")).expect("valid");
-    let election = client.elect("crown", ()).expect("open");
-    let tenure = election.won().expect("free");
-    assert!(tenure.is_held() && election.is_leader());
-    assert_eq!(election.fencing_token(), tenure.fencing_token());
-    assert!(election.leader().expect("answered").is_some());
+    let election = client.elect("crown", ()).expect("client is open");
+    let term = election.won().expect("free");
+    assert!(term.is_held() && election.is_leader());
+    assert_eq!(election.fencing_token(), term.fencing_token());
+    assert!(election.leader().expect("nodes respond").is_some());
     assert!(election.won_within(SOON).is_ok() && election.trouble().is_none());
-    assert_eq!(election.resign().expect("ours"), Released::Released);
-    assert!(!tenure.is_held());
+    assert_eq!(election.resign().expect("held"), Released::Released);
+    assert!(!term.is_held());
 }
 
-/// Its campaigns of ten seconds each ended as failures: for ever, in every process but one.
+/// A follower's attempts time out for as long as another process leads. These timeouts must not count as failures.
 #[tokio::test]
-async fn to_wait_for_another_leader_is_no_failure() {
+async fn waiting_for_another_leader_does_not_count_as_a_failure() {
     let ours = client("standby");
-    let theirs = built("standby", |builder| {
+    let theirs = client_with("standby", |builder| {
         builder.wait(Duration::from_millis(100))
     });
-    let first = ours.elect("crown", ()).expect("open");
+    let first = ours.elect("crown", ()).expect("client is open");
     drop(first.won().await.expect("free"));
-    let second = theirs.elect("crown", ()).expect("open");
+    let second = theirs.elect("crown", ()).expect("client is open");
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(theirs.stats().expect("open").failed, 0);
-    first.resign().await.expect("ours");
+    assert_eq!(theirs.stats().expect("client is open").failed, 0);
+    first.resign().await.expect("held");
     drop(second.won_within(SOON).await.expect("handed over"));
 }

@@ -1,23 +1,23 @@
-//! All locks are one type: its names stay types of their own, with their methods, and `Lock` is any of them.
+//! Tests that the lock types are distinct Rust types with their own methods, and that `Lock` can hold any of them.
 
 use std::fmt::Debug;
 
 use quorlock::{AcquireOptions, Lock, Mode, ModeLock, Multi, Mutex, Semaphore, blocking};
 
-/// What a program may implement for each lock by itself.
-trait Noun: Clone + Debug + Send + Sync + 'static {
-    const NOUN: &str;
+/// A trait that an application implements separately for each lock type. This compiles only if the types are distinct.
+trait TypeName: Clone + Debug + Send + Sync + 'static {
+    const NAME: &str;
 }
 
-macro_rules! nouns {
-    ($($lock:ty: $noun:literal)*) => { $(
-        impl Noun for $lock {
-            const NOUN: &str = $noun;
+macro_rules! type_names {
+    ($($lock:ty: $name:literal)*) => { $(
+        impl TypeName for $lock {
+            const NAME: &str = $name;
         }
     )* };
 }
 
-nouns! {
+type_names! {
     Mutex: "Mutex"
     Multi: "Multi"
     Semaphore: "Semaphore"
@@ -28,22 +28,22 @@ nouns! {
     blocking::ModeLock: "ModeLock"
 }
 
-fn assert_shows_its_noun<L: Noun>(lock: &L) {
+fn assert_debug_contains_type_name<L: TypeName>(lock: &L) {
     let shown = format!("{lock:?}");
-    assert!(shown.contains(L::NOUN), "{shown}");
+    assert!(shown.contains(L::NAME), "{shown}");
 }
 
 #[test]
-fn each_name_is_a_type_of_its_own_with_its_methods() {
+fn lock_types_are_distinct_and_have_their_specific_methods() {
     let client = blocking::Client::connect(["memory://kinds"]).expect("a client");
     let mutex = client.mutex("a");
     let multi = client.multi(["a", "b"]);
     let semaphore = client.semaphore("a", 3);
     let reader = client.rwlock("a").read();
-    assert_shows_its_noun(&mutex);
-    assert_shows_its_noun(&multi);
-    assert_shows_its_noun(&semaphore);
-    assert_shows_its_noun(&reader);
+    assert_debug_contains_type_name(&mutex);
+    assert_debug_contains_type_name(&multi);
+    assert_debug_contains_type_name(&semaphore);
+    assert_debug_contains_type_name(&reader);
 
     assert_eq!(blocking::Mutex::name(&mutex), "a");
     assert_eq!(blocking::Multi::names(&multi), ["a", "b"]);
@@ -55,20 +55,20 @@ fn each_name_is_a_type_of_its_own_with_its_methods() {
         blocking::Semaphore::acquire(&semaphore, ()),
         blocking::ModeLock::acquire(&reader, ()),
     ] {
-        held.expect("free").release().expect("ours");
+        held.expect("free").release().expect("held");
     }
     let sum = blocking::Multi::using(&multi, (), |guard| guard.resources().len());
     assert_eq!(sum.expect("free"), 2);
     assert_eq!(
         blocking::Semaphore::inspect(&semaphore)
-            .expect("open")
+            .expect("client is open")
             .quorum,
         1
     );
 }
 
 #[tokio::test]
-async fn locks_of_every_kind_go_into_one_list() {
+async fn into_any_converts_every_lock_type_to_one_type() {
     let client = quorlock::Client::connect(["memory://kinds-any"]).expect("a client");
     let locks: [Lock; 4] = [
         client.mutex("a").into_any(),
@@ -87,6 +87,9 @@ async fn locks_of_every_kind_go_into_one_list() {
     assert_eq!(held[3].mode(), Some(Mode::Write));
 
     let permits = AcquireOptions::new().permits(2);
-    let refused = locks[0].acquire(permits).await.expect_err("no permits");
-    assert_eq!(refused.field(), Some("permits"));
+    let error = locks[0]
+        .acquire(permits)
+        .await
+        .expect_err("a mutex has no permits");
+    assert_eq!(error.field(), Some("permits"));
 }

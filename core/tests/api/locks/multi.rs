@@ -1,4 +1,4 @@
-//! Several resources as one lock, as users call it, over embedded nodes.
+//! Tests the multi-resource lock, which acquires several names together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,12 +16,12 @@ fn within(ms: u64) -> AcquireOptions {
 }
 
 async fn is_free(client: &Client, name: &str) -> bool {
-    let seen = client.inspect(name).await.expect("open");
+    let seen = client.inspect(name).await.expect("client is open");
     seen.nodes.iter().all(|node| node.owner.is_none())
 }
 
 #[tokio::test]
-async fn all_or_none_beside_the_mutexes_of_the_same_names() {
+async fn multi_lock_acquires_all_names_or_none_and_excludes_their_mutexes() {
     for count in [1, 2, 3, 5] {
         let name = format!("all-{count}");
         let (ours, theirs) = (client(&name, count), client(&name, count));
@@ -33,18 +33,21 @@ async fn all_or_none_beside_the_mutexes_of_the_same_names() {
         assert!(both.slots().is_empty());
         for held in ["a", "b"] {
             let theirs = theirs.mutex(held).try_acquire(()).await;
-            assert!(theirs.expect("answered").is_none(), "{held}");
+            assert!(theirs.expect("nodes respond").is_none(), "{held}");
         }
         let overlapping = theirs.multi(["b", "c"]);
         assert!(
             overlapping
                 .try_acquire(())
                 .await
-                .expect("answered")
+                .expect("nodes respond")
                 .is_none()
         );
-        assert!(is_free(&theirs, "c").await, "what was free was not kept");
-        assert_eq!(both.release().await.expect("ours"), Released::Released);
+        assert!(
+            is_free(&theirs, "c").await,
+            "the failed attempt released the free name"
+        );
+        assert_eq!(both.release().await.expect("held"), Released::Released);
         let next = overlapping.acquire(()).await.expect("free");
         assert!(next.fencing_token() > both.fencing_token());
         let single = theirs.mutex("a").acquire(()).await.expect("free");
@@ -54,47 +57,47 @@ async fn all_or_none_beside_the_mutexes_of_the_same_names() {
 }
 
 #[tokio::test]
-async fn a_token_is_past_those_of_every_name() {
+async fn fencing_token_exceeds_the_earlier_tokens_of_every_name() {
     let client = client("token", 5);
     for names in [["a", "b"], ["b", "c"], ["c", "a"]] {
         let mut largest = None;
         for name in names {
             let single = client.mutex(name).acquire(()).await.expect("free");
             largest = largest.max(single.fencing_token());
-            single.release().await.expect("ours");
+            single.release().await.expect("held");
         }
         let both = client.multi(names).acquire(()).await.expect("free");
         assert!(both.fencing_token() > largest);
         let token = both.fencing_token();
-        both.release().await.expect("ours");
+        both.release().await.expect("held");
         for name in names {
             let single = client.mutex(name).acquire(()).await.expect("free");
             assert!(single.fencing_token() > token, "{name}");
-            single.release().await.expect("ours");
+            single.release().await.expect("held");
         }
     }
 }
 
 #[tokio::test]
-async fn a_waiter_holds_nothing_and_gets_all() {
+async fn waiter_holds_no_name_until_all_are_free() {
     let (ours, theirs) = (client("waiter", 5), client("waiter", 5));
     let b = ours.mutex("b").acquire(()).await.expect("free");
     let waiting =
         tokio::spawn(async move { theirs.multi(["a", "b", "c"]).acquire(within(10_000)).await });
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(is_free(&ours, "a").await && is_free(&ours, "c").await);
-    // What it waits for next is another's by then.
+    // When "b" is released, "c" is held, so the waiter must continue to wait.
     let c = ours.mutex("c").acquire(()).await.expect("free");
-    b.release().await.expect("ours");
+    b.release().await.expect("held");
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!waiting.is_finished());
-    c.release().await.expect("ours");
+    c.release().await.expect("held");
     let all = waiting.await.expect("no panic").expect("in time");
     assert_eq!(all.resources(), ["a", "b", "c"]);
 }
 
 #[tokio::test]
-async fn different_orders_do_not_block_each_other() {
+async fn different_name_orders_do_not_deadlock() {
     let sum = Arc::new(AtomicU32::new(0));
     let sets = [
         ["a", "b"],
@@ -128,7 +131,7 @@ async fn different_orders_do_not_block_each_other() {
     assert_eq!(sum.load(Ordering::SeqCst), 60);
     let client = client("orders", 3);
     for name in ["a", "b", "c"] {
-        let seen = client.inspect(name).await.expect("open");
+        let seen = client.inspect(name).await.expect("client is open");
         assert!(
             seen.nodes.iter().all(|node| node.waiters == Some(0)),
             "{seen:?}"
@@ -137,7 +140,7 @@ async fn different_orders_do_not_block_each_other() {
 }
 
 #[tokio::test]
-async fn renewal_and_extension_keep_all_of_it() {
+async fn renewal_and_extension_keep_every_name() {
     let (ours, theirs) = (client("renewal", 3), client("renewal", 3));
     let options = AcquireOptions::new().ttl(Duration::from_millis(900));
     let both = ours.multi(["a", "b"]).acquire(options).await.expect("free");
@@ -146,59 +149,59 @@ async fn renewal_and_extension_keep_all_of_it() {
     assert!(both.is_held());
     for name in ["a", "b"] {
         let theirs = theirs.mutex(name).try_acquire(()).await;
-        assert!(theirs.expect("answered").is_none(), "{name}");
+        assert!(theirs.expect("nodes respond").is_none(), "{name}");
     }
 }
 
 #[tokio::test]
-async fn a_ticket_hands_all_of_it_over() {
+async fn ticket_transfers_every_name() {
     let (ours, theirs) = (client("ticket", 3), client("ticket", 3));
     let both = ours.multi(["x,y", "ü"]).acquire(()).await.expect("free");
     let text = both.detach().await.expect("held").encode();
     assert!(text.starts_with("qlt2:"), "{text}");
-    let ticket = Ticket::decode(&text).expect("own text");
-    let adopted = theirs.adopt(&ticket).await.expect("first");
+    let ticket = Ticket::decode(&text).expect("a valid ticket");
+    let adopted = theirs.adopt(&ticket).await.expect("unused");
     assert_eq!(adopted.resources(), ["x,y", "ü"]);
     assert!(adopted.fencing_token() > ticket.fencing_token());
     let error = ours.adopt(&ticket).await.expect_err("in use");
     assert_eq!(error.kind(), ErrorKind::NotHeld);
-    adopted.release().await.expect("ours");
+    adopted.release().await.expect("held");
     assert!(is_free(&ours, "x,y").await && is_free(&ours, "ü").await);
-    let error = ours.adopt(&ticket).await.expect_err("used up");
+    let error = ours.adopt(&ticket).await.expect_err("spent");
     assert!(error.message().contains("work is done"), "{error}");
 }
 
 #[tokio::test]
-async fn a_call_given_up_leaves_nothing() {
+async fn timed_out_call_leaves_no_key_and_no_waiter() {
     let (ours, theirs) = (client("given-up", 3), client("given-up", 3));
     let held = ours.mutex("b").acquire(()).await.expect("free");
     let error = theirs.multi(["a", "b"]).acquire(within(150)).await;
     assert_eq!(error.expect_err("held").kind(), ErrorKind::Timeout);
     for name in ["a", "b"] {
-        let seen = ours.inspect(name).await.expect("open");
+        let seen = ours.inspect(name).await.expect("client is open");
         assert!(
             seen.nodes.iter().all(|node| node.waiters == Some(0)),
             "{seen:?}"
         );
     }
     assert!(is_free(&ours, "a").await);
-    held.release().await.expect("ours");
+    held.release().await.expect("held");
     let both = ours.multi(["a", "b"]).acquire(()).await.expect("free");
     drop(both);
 }
 
 #[test]
-fn what_is_wrong_is_told_before_any_io() {
+fn invalid_arguments_are_rejected_before_any_io() {
     let client = blocking::Client::connect(["memory://multi-wrong"]).expect("valid");
     let many: Vec<String> = (0..65).map(|number| number.to_string()).collect();
     let none: [&str; 0] = [];
-    let wrong = [client.multi(none), client.multi(many)];
-    for multi in wrong {
-        let error = multi.acquire(()).expect_err("wrong");
+    let invalid = [client.multi(none), client.multi(many)];
+    for multi in invalid {
+        let error = multi.acquire(()).expect_err("invalid");
         let found = (error.kind(), error.field());
         assert_eq!(found, (ErrorKind::InvalidArgument, Some("names")));
     }
-    let error = client.multi(["a", ""]).acquire(()).expect_err("wrong");
+    let error = client.multi(["a", ""]).acquire(()).expect_err("invalid");
     assert_eq!(error.field(), Some("names[1]"));
     for options in [
         AcquireOptions::new().permits(1),
@@ -207,9 +210,12 @@ fn what_is_wrong_is_told_before_any_io() {
         let error = client
             .multi(["a", "b"])
             .acquire(options.clone())
-            .expect_err("none");
+            .expect_err("permits apply only to semaphores");
         assert_eq!(error.field(), Some("permits"));
-        let error = client.mutex("a").acquire(options).expect_err("none");
+        let error = client
+            .mutex("a")
+            .acquire(options)
+            .expect_err("permits apply only to semaphores");
         assert_eq!(error.field(), Some("permits"));
     }
     let one = client.multi(["a"]).acquire(()).expect("free");
@@ -218,7 +224,7 @@ fn what_is_wrong_is_told_before_any_io() {
         client
             .mutex("a")
             .try_acquire(())
-            .expect("answered")
+            .expect("nodes respond")
             .is_none()
     );
 }

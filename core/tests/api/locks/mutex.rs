@@ -1,4 +1,4 @@
-//! The mutex as users call it, over embedded nodes.
+//! Tests the mutex: exclusion, waiting order, renewal, tickets, cancellation and closing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -32,7 +32,7 @@ async fn one_holder_at_a_time_for_every_number_of_nodes() {
                 .mutex("a")
                 .try_acquire(())
                 .await
-                .expect("answered")
+                .expect("nodes respond")
                 .is_none()
         );
         let error = theirs
@@ -41,21 +41,21 @@ async fn one_holder_at_a_time_for_every_number_of_nodes() {
             .await
             .expect_err("held");
         assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
-        assert_eq!(guard.release().await.expect("ours"), Released::Released);
-        assert_eq!(guard.release().await.expect("ours"), Released::Released);
+        assert_eq!(guard.release().await.expect("held"), Released::Released);
+        assert_eq!(guard.release().await.expect("held"), Released::Released);
         assert!(!guard.is_held());
         let again = theirs
             .mutex("a")
             .try_acquire(())
             .await
-            .expect("answered")
+            .expect("nodes respond")
             .expect("free");
         assert!(again.fencing_token() > guard.fencing_token());
     }
 }
 
 #[tokio::test]
-async fn waiters_are_served_in_order_over_clients() {
+async fn waiters_of_different_clients_are_served_in_order() {
     let holder = client("order", 5);
     let guard = holder.mutex("a").acquire(()).await.expect("free");
     let served = Arc::new(AtomicU32::new(0));
@@ -69,12 +69,12 @@ async fn waiters_are_served_in_order_over_clients() {
                 .await
                 .expect("in time");
             assert_eq!(served.fetch_add(1, Ordering::SeqCst), turn);
-            guard.release().await.expect("ours");
+            guard.release().await.expect("held");
         }));
         while holder
             .inspect("a")
             .await
-            .expect("open")
+            .expect("client is open")
             .nodes
             .iter()
             .all(|node| node.waiters != Some(u64::from(turn) + 1))
@@ -82,14 +82,14 @@ async fn waiters_are_served_in_order_over_clients() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
-    guard.release().await.expect("ours");
+    guard.release().await.expect("held");
     for waiter in waiters {
         waiter.await.expect("no panic");
     }
 }
 
 #[tokio::test]
-async fn local_callers_share_one_place() {
+async fn concurrent_callers_of_one_client_exclude_each_other() {
     let client = client("local", 3);
     let sum = Arc::new(AtomicU32::new(0));
     let tasks: Vec<_> = (0..200)
@@ -119,13 +119,13 @@ async fn renewal_outlives_the_ttl_and_ends_with_the_release() {
     let guard = client.mutex("a").acquire(short).await.expect("free");
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(guard.is_held());
-    guard.release().await.expect("ours");
+    guard.release().await.expect("held");
     tokio::time::sleep(Duration::from_millis(400)).await;
     assert!(
         client
             .inspect("a")
             .await
-            .expect("open")
+            .expect("client is open")
             .nodes
             .iter()
             .all(|node| node.owner.is_none())
@@ -133,17 +133,17 @@ async fn renewal_outlives_the_ttl_and_ends_with_the_release() {
 }
 
 #[tokio::test]
-async fn an_embedded_node_shows_the_holders_token_whoever_tried_meanwhile() {
+async fn failed_attempt_does_not_raise_the_fencing_counter_of_an_embedded_node() {
     let client = client("shown-token", 1);
     let guard = client.mutex("a").acquire(()).await.expect("free");
     let tried = client.mutex("a").try_acquire(()).await;
-    assert!(tried.expect("answered").is_none());
-    let view = client.inspect("a").await.expect("answered");
+    assert!(tried.expect("nodes respond").is_none());
+    let view = client.inspect("a").await.expect("nodes respond");
     assert_eq!(view.nodes[0].fencing_counter, guard.fencing_token());
 }
 
 #[tokio::test]
-async fn the_cap_on_hold_time_ends_the_lease() {
+async fn hold_max_ends_the_lease() {
     let client = client("cap", 3);
     let capped = AcquireOptions::new()
         .ttl(Duration::from_millis(1_500))
@@ -159,9 +159,9 @@ async fn the_cap_on_hold_time_ends_the_lease() {
     );
 }
 
-/// Found by the scenarios: it was said to have expired.
+/// The loss must be reported as `RenewalLimit`, not as `Expired`.
 #[tokio::test]
-async fn the_cap_on_renewals_ends_the_lease_and_is_named() {
+async fn renewals_max_ends_the_lease_with_renewal_limit() {
     let client = Client::builder()
         .renewals_max(2)
         .connect(nodes("renewals", 3))
@@ -186,12 +186,12 @@ async fn a_ticket_is_adopted_once_and_spent() {
     let text = guard.detach().await.expect("held").encode();
     assert!(!guard.is_held());
     assert_eq!(
-        guard.release().await.expect_err("gone").kind(),
+        guard.release().await.expect_err("detached").kind(),
         ErrorKind::NotHeld
     );
     drop(guard);
-    let ticket = Ticket::decode(&text).expect("own text");
-    let adopted = worker.adopt(&ticket).await.expect("first");
+    let ticket = Ticket::decode(&text).expect("a valid ticket");
+    let adopted = worker.adopt(&ticket).await.expect("unused");
     assert!(adopted.is_adopted() && adopted.fencing_token() > first);
     let error = other.adopt(&ticket).await.expect_err("in use");
     assert_eq!(error.kind(), ErrorKind::NotHeld);
@@ -199,28 +199,31 @@ async fn a_ticket_is_adopted_once_and_spent() {
         error.message().contains("already adopted this ticket"),
         "{error}"
     );
-    adopted.release().await.expect("ours");
+    adopted.release().await.expect("held");
     let error = other.adopt(&ticket).await.expect_err("spent");
     assert!(error.message().contains("work is done"), "{error}");
 }
 
-/// How long a job may wait in its queue says nothing of how soon others may have the lock of a worker that died.
+/// A ticket's TTL covers the time in the job queue. It must not keep the lock blocked after a worker has died.
 #[tokio::test]
 async fn an_adopted_lock_has_the_ttl_of_its_client() {
     let (publisher, worker) = (client("adopted-ttl", 3), client("adopted-ttl", 3));
     let guard = publisher.mutex("a").acquire(()).await.expect("free");
     let hour = Duration::from_secs(3600);
     let ticket = guard.detach_for(hour).await.expect("held");
-    let adopted = worker.adopt(&ticket).await.expect("first");
+    let adopted = worker.adopt(&ticket).await.expect("unused");
     let ttl = Duration::from_secs(10);
     assert!(adopted.remaining() <= ttl);
-    let seen = worker.inspect("a").await.expect("open");
+    let seen = worker.inspect("a").await.expect("client is open");
     let left = seen.nodes.iter().filter_map(|node| node.remaining).max();
-    assert!(left.expect("held") <= ttl, "also if this process dies now");
+    assert!(
+        left.expect("held") <= ttl,
+        "the keys also have the client's TTL"
+    );
 }
 
 #[tokio::test]
-async fn a_ticket_that_has_run_out_is_locked_afresh_and_used_up_with_that() {
+async fn relock_acquires_an_expired_ticket_and_its_release_spends_the_ticket() {
     let (publisher, worker) = (client("relock", 5), client("relock", 5));
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = publisher.mutex("a").acquire(short).await.expect("free");
@@ -228,27 +231,33 @@ async fn a_ticket_that_has_run_out_is_locked_afresh_and_used_up_with_that() {
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     let error = worker.adopt(&ticket).await.expect_err("too late");
     assert!(error.message().contains("has expired"), "{error}");
-    let afresh = || within(0).relock(true);
-    let failed = worker.adopt_with(&ticket, afresh()).await.expect("free");
+    let relock = || within(0).relock(true);
+    let failed = worker.adopt_with(&ticket, relock()).await.expect("free");
     assert!(failed.fencing_token() > guard.fencing_token());
-    assert!(!failed.is_adopted(), "others may have had it");
-    let busy = publisher.adopt_with(&ticket, afresh()).await;
-    assert_eq!(busy.expect_err("at work").kind(), ErrorKind::NotHeld);
-    // Its work was not done.
+    assert!(
+        !failed.is_adopted(),
+        "another client may have held the lock in between"
+    );
+    let busy = publisher.adopt_with(&ticket, relock()).await;
+    assert_eq!(
+        busy.expect_err("another worker is running").kind(),
+        ErrorKind::NotHeld
+    );
+    // The job fails, so the ticket stays usable.
     failed.abandon();
-    let done = worker.adopt_with(&ticket, afresh()).await.expect("free");
-    assert_eq!(done.release().await.expect("ours"), Released::Released);
-    let error = publisher.adopt_with(&ticket, afresh()).await;
+    let done = worker.adopt_with(&ticket, relock()).await.expect("free");
+    assert_eq!(done.release().await.expect("held"), Released::Released);
+    let error = publisher.adopt_with(&ticket, relock()).await;
     let error = error.expect_err("spent");
     assert!(error.message().contains("work is done"), "{error}");
     let other = publisher.mutex("a").acquire(()).await.expect("free");
-    let error = publisher.mutex("b").acquire(afresh()).await;
+    let error = publisher.mutex("b").acquire(relock()).await;
     assert_eq!(error.expect_err("no ticket").field(), Some("relock"));
     drop(other);
 }
 
 #[tokio::test]
-async fn four_deliveries_one_adopter() {
+async fn only_one_of_four_concurrent_adopters_gets_the_lock() {
     for round in 0..30 {
         let name = format!("deliveries-{round}");
         let publisher = client(&name, 5);
@@ -284,8 +293,8 @@ async fn cancelled_and_dropped_calls_leave_nothing() {
         drop(guard);
     }
     let guard = ours.mutex("a").acquire(within(5_000)).await.expect("free");
-    guard.release().await.expect("ours");
-    let view = ours.inspect("a").await.expect("open");
+    guard.release().await.expect("held");
+    let view = ours.inspect("a").await.expect("client is open");
     assert!(
         view.nodes
             .iter()
@@ -295,10 +304,10 @@ async fn cancelled_and_dropped_calls_leave_nothing() {
 }
 
 #[tokio::test]
-async fn close_releases_and_refuses() {
+async fn close_releases_locks_and_rejects_new_calls() {
     let (closing, other) = (client("close", 3), client("close", 3));
     let guard = closing.mutex("a").acquire(()).await.expect("free");
-    assert!(closing.close(Duration::from_secs(5)).await.expect("own"));
+    assert!(closing.close(Duration::from_secs(5)).await.expect("closes"));
     assert!(!guard.is_held());
     assert_eq!(
         closing
@@ -314,23 +323,34 @@ async fn close_releases_and_refuses() {
             .mutex("a")
             .try_acquire(())
             .await
-            .expect("answered")
+            .expect("nodes respond")
             .is_some()
     );
 }
 
-/// Found by the scenarios: a caller that waited kept `close` waiting for its whole limit.
+/// A waiting caller must not make `close` wait for its whole time limit.
 #[tokio::test]
-async fn close_ends_those_who_wait() {
+async fn close_fails_waiting_calls() {
     let (closing, other) = (client("close-waiting", 3), client("close-waiting", 3));
     let guard = other.mutex("a").acquire(()).await.expect("free");
     let mutex = closing.mutex("a");
     let waiting = tokio::spawn(async move { mutex.acquire(within(60_000)).await });
-    while (other.inspect("a").await.expect("open").nodes.iter()).all(|node| node.waiters == Some(0))
+    while (other
+        .inspect("a")
+        .await
+        .expect("client is open")
+        .nodes
+        .iter())
+    .all(|node| node.waiters == Some(0))
     {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    assert!(closing.close(Duration::from_secs(30)).await.expect("own"));
+    assert!(
+        closing
+            .close(Duration::from_secs(30))
+            .await
+            .expect("closes")
+    );
     let error = waiting.await.expect("no panic").expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::Closed);
     assert!(
@@ -339,11 +359,11 @@ async fn close_ends_those_who_wait() {
             .starts_with("acquire \"a\": the client was closed"),
         "{error}"
     );
-    guard.release().await.expect("ours");
+    guard.release().await.expect("held");
 }
 
 #[test]
-fn blocking_calls_work_from_any_thread_and_refuse_to_block_a_runtime() {
+fn blocking_calls_work_on_threads_and_are_rejected_in_an_async_runtime() {
     let client = blocking::Client::connect(nodes("blocking", 3)).expect("valid");
     let sum = Arc::new(AtomicU32::new(0));
     let threads: Vec<_> = (0..8)
@@ -358,7 +378,7 @@ fn blocking_calls_work_from_any_thread_and_refuse_to_block_a_runtime() {
                     let seen = sum.load(Ordering::SeqCst);
                     std::thread::yield_now();
                     sum.store(seen + 1, Ordering::SeqCst);
-                    guard.release().expect("ours");
+                    guard.release().expect("held");
                 }
             })
         })
@@ -378,7 +398,7 @@ fn blocking_calls_work_from_any_thread_and_refuse_to_block_a_runtime() {
 }
 
 #[tokio::test]
-async fn bad_input_is_named_before_any_io() {
+async fn invalid_arguments_are_rejected_before_any_io() {
     let client = client("bad", 1);
     for name in ["".to_owned(), "x".repeat(1025)] {
         let error = client.mutex(name).acquire(()).await.expect_err("bad name");
@@ -391,7 +411,7 @@ async fn bad_input_is_named_before_any_io() {
         .mutex("a")
         .acquire(AcquireOptions::new().ttl(Duration::ZERO))
         .await
-        .expect_err("ttl");
+        .expect_err("invalid TTL");
     assert_eq!(error.field(), Some("acquire.ttl_ms"));
     assert!(
         error
@@ -401,28 +421,28 @@ async fn bad_input_is_named_before_any_io() {
     );
 }
 
-/// Found by the simulation: a ticket handed on was adopted once more, much later, from stale keys.
+/// Otherwise, stale keys could allow a second adoption of the first ticket much later.
 #[tokio::test]
-async fn a_ticket_whose_lock_was_handed_on_is_used_up() {
+async fn detaching_an_adopted_lock_spends_its_ticket() {
     let (publisher, relay, other) = (client("relay", 3), client("relay", 3), client("relay", 3));
     let guard = publisher.mutex("a").acquire(()).await.expect("free");
     let first = guard.detach().await.expect("held");
     let second = relay
         .adopt(&first)
         .await
-        .expect("first")
+        .expect("unused")
         .detach()
         .await
         .expect("held");
-    let error = other.adopt(&first).await.expect_err("used up");
+    let error = other.adopt(&first).await.expect_err("spent");
     assert!(error.message().contains("work is done"), "{error}");
     let guard = other.adopt(&second).await.expect("not used yet");
-    guard.release().await.expect("ours");
+    guard.release().await.expect("held");
 }
 
-/// The next try of a job goes on with the lock of the last one, which may have had to take it afresh.
+/// A job's retry continues with the lock of the previous attempt, even if that attempt had to reacquire the lock.
 #[tokio::test]
-async fn a_lock_taken_afresh_is_handed_on_like_any_other() {
+async fn relocked_lock_can_be_detached_again() {
     let (publisher, worker, other) = (
         client("afresh", 3),
         client("afresh", 3),
@@ -432,13 +452,17 @@ async fn a_lock_taken_afresh_is_handed_on_like_any_other() {
     let guard = publisher.mutex("a").acquire(short).await.expect("free");
     let first = guard.detach().await.expect("held");
     tokio::time::sleep(Duration::from_millis(1_300)).await;
-    let afresh = within(0).relock(true);
-    let failed = worker.adopt_with(&first, afresh).await.expect("free");
+    let relock = within(0).relock(true);
+    let failed = worker.adopt_with(&first, relock).await.expect("free");
     let next = failed.detach().await.expect("held");
-    let error = other.adopt(&first).await.expect_err("used up");
+    let error = other.adopt(&first).await.expect_err("spent");
     assert!(error.message().contains("work is done"), "{error}");
-    let taken = other.mutex("a").try_acquire(()).await.expect("answered");
-    assert!(taken.is_none(), "it waits for the next try");
+    let taken = other
+        .mutex("a")
+        .try_acquire(())
+        .await
+        .expect("nodes respond");
+    assert!(taken.is_none(), "the new ticket keeps the lock");
     let guard = other.adopt(&next).await.expect("not used yet");
-    assert_eq!(guard.release().await.expect("ours"), Released::Released);
+    assert_eq!(guard.release().await.expect("held"), Released::Released);
 }

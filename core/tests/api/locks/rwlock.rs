@@ -1,4 +1,4 @@
-//! The read/write lock over embedded nodes: modes, phases, upgrades, hand-over, endings.
+//! Tests the read/write lock: compatible modes, waiting order, upgrades, tickets and expiry.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn token(guard: &Guard) -> FencingToken {
 }
 
 #[tokio::test]
-async fn which_modes_go_together() {
+async fn reader_is_compatible_only_with_readers_and_an_upgradeable_holder() {
     use Mode::{Read, Upgradeable, Write};
     let (one, other) = (client("together", 3), client("together", 3));
     for first in [Read, Upgradeable, Write] {
@@ -28,30 +28,30 @@ async fn which_modes_go_together() {
             let guard = one.rwlock(&name).in_mode(first).acquire(()).await;
             let guard = guard.expect("free");
             assert_eq!(guard.mode(), Some(first));
-            let beside = other.rwlock(&name).in_mode(second).try_acquire(()).await;
-            let beside = beside.expect("the nodes answer");
-            let may = matches!(
+            let concurrent = other.rwlock(&name).in_mode(second).try_acquire(()).await;
+            let concurrent = concurrent.expect("nodes respond");
+            let is_compatible = matches!(
                 (first, second),
                 (Read, Read | Upgradeable) | (Upgradeable, Read)
             );
-            assert_eq!(beside.is_some(), may, "{name}");
-            if let Some(beside) = &beside {
-                assert!(beside.is_held() && guard.is_held());
+            assert_eq!(concurrent.is_some(), is_compatible, "{name}");
+            if let Some(concurrent) = &concurrent {
+                assert!(concurrent.is_held() && guard.is_held());
             }
-            drop(beside);
-            assert_eq!(guard.release().await.expect("ours"), Released::Released);
+            drop(concurrent);
+            assert_eq!(guard.release().await.expect("held"), Released::Released);
             let alone = other.rwlock(&name).write().acquire(waiting(5000)).await;
-            drop(alone.expect("nothing is left"));
+            drop(alone.expect("free"));
         }
     }
 }
 
 #[tokio::test]
-async fn a_mutex_of_the_same_name_is_another_lock() {
+async fn mutex_with_the_same_name_is_a_separate_lock() {
     let client = client("mutex", 3);
     let _mutex = client.mutex("a").acquire(()).await.expect("free");
     let write = client.rwlock("a").write().try_acquire(()).await;
-    let write = write.expect("the nodes answer").expect("free");
+    let write = write.expect("nodes respond").expect("free");
     assert_eq!(write.resource(), "a");
     assert!(
         client
@@ -76,24 +76,24 @@ async fn tokens_grow_from_holder_to_holder_in_every_mode() {
         assert!(token(&guard) > last, "{mode:?}");
         last = token(&guard);
         if mode == Mode::Upgradeable {
-            guard.upgrade(()).await.expect("nobody reads");
+            guard.upgrade(()).await.expect("no readers");
             assert!(token(&guard) > last);
             last = token(&guard);
         }
-        guard.release().await.expect("ours");
+        guard.release().await.expect("held");
     }
 }
 
 #[tokio::test]
-async fn a_waiting_writer_keeps_new_readers_out_and_gets_in() {
+async fn waiting_writer_blocks_new_readers_and_is_served_first() {
     let (reading, writing) = (client("waiting", 3), client("waiting", 3));
     let inside = reading.rwlock("a").read().acquire(()).await.expect("free");
     let writer = writing.rwlock("a").write();
     let writer = tokio::spawn(async move { writer.acquire(waiting(10_000)).await });
     let read = reading.rwlock("a").read();
-    // Readers come and go until the intent stands.
+    // New readers succeed until the writer has registered its intent to write.
     loop {
-        match read.try_acquire(()).await.expect("the nodes answer") {
+        match read.try_acquire(()).await.expect("nodes respond") {
             Some(guard) => drop(guard),
             None => break,
         }
@@ -102,15 +102,15 @@ async fn a_waiting_writer_keeps_new_readers_out_and_gets_in() {
     let late = tokio::spawn(async move { read.acquire(waiting(10_000)).await });
     sleep(Duration::from_millis(100)).await;
     assert!(!writer.is_finished() && !late.is_finished());
-    inside.release().await.expect("ours");
-    let writer = writer.await.expect("no panic").expect("its turn");
+    inside.release().await.expect("held");
+    let writer = writer.await.expect("no panic").expect("is served");
     assert!(!late.is_finished());
-    writer.release().await.expect("ours");
-    drop(late.await.expect("no panic").expect("its turn"));
+    writer.release().await.expect("held");
+    drop(late.await.expect("no panic").expect("is served"));
 }
 
 #[tokio::test]
-async fn readers_that_were_refused_go_before_the_next_writer() {
+async fn waiting_readers_are_served_before_the_next_writer() {
     let clients: Vec<Client> = (0..6).map(|_| client("phases", 3)).collect();
     let first = clients[0]
         .rwlock("a")
@@ -127,35 +127,38 @@ async fn readers_that_were_refused_go_before_the_next_writer() {
     });
     let readers: Vec<_> = readers.collect();
     sleep(Duration::from_millis(150)).await;
-    first.release().await.expect("ours");
+    first.release().await.expect("held");
     let mut held = Vec::new();
     for reader in readers {
-        held.push(reader.await.expect("no panic").expect("its turn"));
+        held.push(reader.await.expect("no panic").expect("is served"));
         assert!(!second.is_finished(), "the writer came later");
     }
     drop(held);
-    let second = second.await.expect("no panic").expect("its turn");
+    let second = second.await.expect("no panic").expect("is served");
     assert!(second.is_held());
 }
 
 #[tokio::test]
-async fn a_writer_that_gives_up_lets_the_readers_in() {
+async fn writer_that_times_out_or_is_cancelled_stops_blocking_readers() {
     let (reading, writing) = (client("gives-up", 3), client("gives-up", 3));
     let _inside = reading.rwlock("a").read().acquire(()).await.expect("free");
     let error = writing.rwlock("a").write().acquire(waiting(300)).await;
-    assert_eq!(error.expect_err("read").kind(), ErrorKind::Timeout);
-    // Well before its intent would have run out.
+    assert_eq!(
+        error.expect_err("a reader holds the lock").kind(),
+        ErrorKind::Timeout
+    );
+    // This wait is much shorter than the TTL of the writer's intent.
     let soon = reading.rwlock("a").read().acquire(waiting(450)).await;
-    drop(soon.expect("nobody waits to write"));
+    drop(soon.expect("no writer is waiting"));
     let acquiring = writing.rwlock("a").write();
     let cancelled = timeout(Duration::from_millis(300), acquiring.acquire(())).await;
     assert!(cancelled.is_err());
     let soon = reading.rwlock("a").read().acquire(waiting(450)).await;
-    drop(soon.expect("nobody waits to write"));
+    drop(soon.expect("no writer is waiting"));
 }
 
 #[tokio::test]
-async fn an_upgrade_waits_for_the_readers_and_then_is_alone() {
+async fn upgrade_waits_for_readers_and_then_excludes_them() {
     let (one, other) = (client("upgrade", 3), client("upgrade", 3));
     let guard = one
         .rwlock("a")
@@ -163,8 +166,16 @@ async fn an_upgrade_waits_for_the_readers_and_then_is_alone() {
         .acquire(())
         .await
         .expect("free");
-    let reader = other.rwlock("a").read().acquire(()).await.expect("beside");
-    let error = guard.upgrade(waiting(0)).await.expect_err("somebody reads");
+    let reader = other
+        .rwlock("a")
+        .read()
+        .acquire(())
+        .await
+        .expect("compatible");
+    let error = guard
+        .upgrade(waiting(0))
+        .await
+        .expect_err("a reader holds the lock");
     assert_eq!(error.kind(), ErrorKind::Contended);
     assert_eq!(
         (guard.mode(), guard.is_held()),
@@ -174,52 +185,57 @@ async fn an_upgrade_waits_for_the_readers_and_then_is_alone() {
     let error = guard
         .upgrade(waiting(250))
         .await
-        .expect_err("somebody reads");
+        .expect_err("a reader holds the lock");
     assert_eq!(error.kind(), ErrorKind::Timeout);
     assert_eq!(error.operation(), Some("upgrade"));
     let again = other.rwlock("a").read().acquire(waiting(2000)).await;
-    drop(again.expect("an upgrade that failed keeps nobody out"));
+    drop(again.expect("a failed upgrade does not block readers"));
     let leaving = async {
         sleep(Duration::from_millis(250)).await;
-        reader.release().await.expect("ours");
+        reader.release().await.expect("held");
     };
     let (upgraded, ()) = tokio::join!(guard.upgrade(waiting(10_000)), leaving);
-    upgraded.expect("nobody reads any more");
+    upgraded.expect("the reader has left");
     assert_eq!(guard.mode(), Some(Mode::Write));
     assert!(token(&guard) > before && guard.is_held());
     let read = other.rwlock("a").read();
-    assert!(read.try_acquire(()).await.expect("answers").is_none());
-    guard.upgrade(()).await.expect("it is a writer already");
-    guard.downgrade().await.expect("it is held");
+    assert!(read.try_acquire(()).await.expect("nodes respond").is_none());
+    guard.upgrade(()).await.expect("already a writer");
+    guard.downgrade().await.expect("held");
     assert_eq!(guard.mode(), Some(Mode::Read));
-    let beside = read
+    let concurrent = read
         .acquire(waiting(2000))
         .await
-        .expect("readers go together");
+        .expect("readers are compatible");
     guard.extend().await.expect("held as a reader");
-    drop(beside);
-    assert_eq!(guard.release().await.expect("ours"), Released::Released);
+    drop(concurrent);
+    assert_eq!(guard.release().await.expect("held"), Released::Released);
 }
 
 #[tokio::test]
-async fn readers_are_upgraded_only_where_they_are_alone() {
+async fn plain_reader_can_upgrade_only_if_it_is_the_only_holder() {
     let (one, other) = (client("try", 3), client("try", 3));
     let guard = one.rwlock("a").read().acquire(()).await.expect("free");
-    let reader = other.rwlock("a").read().acquire(()).await.expect("beside");
+    let reader = other
+        .rwlock("a")
+        .read()
+        .acquire(())
+        .await
+        .expect("compatible");
     let error = guard
         .upgrade(waiting(5000))
         .await
-        .expect_err("somebody reads");
+        .expect_err("a reader holds the lock");
     assert_eq!(error.kind(), ErrorKind::Contended);
     assert!(guard.is_held() && guard.mode() == Some(Mode::Read));
-    reader.release().await.expect("ours");
-    guard.upgrade(()).await.expect("it is alone");
+    reader.release().await.expect("held");
+    guard.upgrade(()).await.expect("the only holder");
     assert_eq!(guard.mode(), Some(Mode::Write));
     guard.extend().await.expect("held as a writer");
 }
 
 #[tokio::test]
-async fn what_cannot_be_upgraded_says_so() {
+async fn invalid_upgrade_downgrade_and_name_are_rejected() {
     let client = client("refused", 1);
     let mutex = client.mutex("a").acquire(()).await.expect("free");
     let error = mutex.upgrade(()).await.expect_err("a mutex");
@@ -235,9 +251,9 @@ async fn what_cannot_be_upgraded_says_so() {
         guard.downgrade().await.expect_err("two guards").field(),
         Some("guard")
     );
-    inner.release().await.expect("ours");
+    inner.release().await.expect("held");
     guard.downgrade().await.expect("one guard");
-    guard.release().await.expect("ours");
+    guard.release().await.expect("held");
     assert_eq!(
         guard.upgrade(()).await.expect_err("released").kind(),
         ErrorKind::NotHeld
@@ -264,17 +280,22 @@ async fn a_cancelled_upgrade_changes_nothing() {
         .acquire(())
         .await
         .expect("free");
-    let _reader = other.rwlock("a").read().acquire(()).await.expect("beside");
-    let given_up = timeout(Duration::from_millis(250), guard.upgrade(waiting(10_000))).await;
-    assert!(given_up.is_err());
-    let beside = other.rwlock("a").read().acquire(waiting(2000)).await;
-    drop(beside.expect("the intent is taken back"));
+    let _reader = other
+        .rwlock("a")
+        .read()
+        .acquire(())
+        .await
+        .expect("compatible");
+    let cancelled = timeout(Duration::from_millis(250), guard.upgrade(waiting(10_000))).await;
+    assert!(cancelled.is_err());
+    let concurrent = other.rwlock("a").read().acquire(waiting(2000)).await;
+    drop(concurrent.expect("the intent to write was removed"));
     assert_eq!(guard.mode(), Some(Mode::Upgradeable));
     guard.extend().await.expect("still held");
 }
 
 #[tokio::test]
-async fn every_mode_is_handed_over() {
+async fn ticket_transfers_the_lock_in_every_mode() {
     let (one, other) = (client("tickets", 3), client("tickets", 3));
     for mode in [Mode::Read, Mode::Upgradeable, Mode::Write] {
         let name = mode.name();
@@ -287,27 +308,27 @@ async fn every_mode_is_handed_over() {
         let before = token(&guard);
         let text = guard.detach().await.expect("held").encode();
         assert!(text.contains(&format!(":rwlock:{name}:{name}:")), "{name}");
-        let ticket = Ticket::decode(&text).expect("own text");
+        let ticket = Ticket::decode(&text).expect("a valid ticket");
         let adopted = other.adopt(&ticket).await.expect("the first adopter");
         assert_eq!(adopted.mode(), Some(mode));
         assert!(adopted.is_adopted() && token(&adopted) > before);
         let again = one.adopt(&ticket).await.expect_err("a redelivery");
         assert_eq!(again.kind(), ErrorKind::NotHeld);
         let writer = one.rwlock(name).write().try_acquire(()).await;
-        assert!(writer.expect("the nodes answer").is_none());
+        assert!(writer.expect("nodes respond").is_none());
         if mode == Mode::Upgradeable {
-            adopted.upgrade(()).await.expect("nobody reads");
+            adopted.upgrade(()).await.expect("no readers");
         }
-        assert_eq!(adopted.release().await.expect("ours"), Released::Released);
-        let error = one.adopt(&ticket).await.expect_err("used up");
+        assert_eq!(adopted.release().await.expect("held"), Released::Released);
+        let error = one.adopt(&ticket).await.expect_err("spent");
         assert!(error.to_string().contains("its work is done"), "{error}");
         let free = one.rwlock(name).write().try_acquire(()).await;
-        drop(free.expect("the nodes answer").expect("nothing is left"));
+        drop(free.expect("nodes respond").expect("free"));
     }
 }
 
 #[tokio::test]
-async fn the_dead_free_their_places_by_their_own_time() {
+async fn dead_holder_expires_after_its_ttl_in_every_mode() {
     let (dying, living) = (client("dead", 3), client("dead", 3));
     let short = AcquireOptions::new()
         .ttl(Duration::from_millis(150))
@@ -315,34 +336,34 @@ async fn the_dead_free_their_places_by_their_own_time() {
     for mode in [Mode::Read, Mode::Upgradeable, Mode::Write] {
         let guard = dying.rwlock("a").in_mode(mode).acquire(short.clone()).await;
         let guard = guard.expect("free");
-        // Nobody gives it back.
+        // Simulate a crash, which does not release the lock.
         std::mem::forget(guard);
         let writer = living.rwlock("a").write().acquire(waiting(5000)).await;
         writer
-            .expect("its time is over")
+            .expect("the dead holder has expired")
             .release()
             .await
-            .expect("ours");
+            .expect("held");
     }
-    // One reader's death does not wait for another's life.
+    // Each reader expires separately, even while another reader keeps renewing.
     let living_reader = living.rwlock("a").read().acquire(()).await.expect("free");
     let dead = dying
         .rwlock("a")
         .read()
         .acquire(short)
         .await
-        .expect("beside");
+        .expect("compatible");
     assert!(dead.remaining() < living_reader.remaining());
     let loss = timeout(Duration::from_secs(5), dead.lost()).await;
-    loss.expect("it is lost in time");
+    loss.expect("the lease expires in time");
     living_reader.extend().await.expect("still held");
-    living_reader.release().await.expect("ours");
+    living_reader.release().await.expect("held");
     let writer = living.rwlock("a").write().acquire(waiting(5000)).await;
-    drop(writer.expect("nobody is left"));
+    drop(writer.expect("free"));
 }
 
 #[tokio::test]
-async fn inspect_shows_who_holds_it_and_how() {
+async fn inspect_shows_each_holder_and_its_mode() {
     let (one, other) = (client("inspect", 3), client("inspect", 3));
     let guard = one
         .rwlock("a")
@@ -350,9 +371,14 @@ async fn inspect_shows_who_holds_it_and_how() {
         .acquire(())
         .await
         .expect("free");
-    let _reader = other.rwlock("a").read().acquire(()).await.expect("beside");
+    let _reader = other
+        .rwlock("a")
+        .read()
+        .acquire(())
+        .await
+        .expect("compatible");
     let seen = one.inspect("a").await.expect("the client is open");
-    assert!(seen.holder.is_none(), "the mutex of the name is free");
+    assert!(seen.holder.is_none(), "the mutex with this name is free");
     for node in &seen.nodes {
         let modes: Vec<Mode> = node.sharers.iter().map(|sharer| sharer.mode).collect();
         assert_eq!(modes, [Mode::Upgradeable, Mode::Read]);
@@ -369,7 +395,7 @@ async fn inspect_shows_who_holds_it_and_how() {
                 .all(|sharer| !sharer.remaining.is_zero())
         );
     }
-    guard.release().await.expect("ours");
+    guard.release().await.expect("held");
 }
 
 #[tokio::test]
@@ -385,7 +411,7 @@ async fn renewal_keeps_all_modes_through_upgrades() {
         .expect("free");
     for _ in 0..2 {
         sleep(Duration::from_millis(1_500)).await;
-        guard.upgrade(()).await.expect("nobody reads");
+        guard.upgrade(()).await.expect("no readers");
         sleep(Duration::from_millis(1_500)).await;
         assert!(guard.is_held(), "{:?}", guard.loss());
         guard.downgrade().await.expect("held");
@@ -410,21 +436,21 @@ async fn many_tasks_of_many_clients_exclude_each_other() {
                         .write()
                         .acquire(waiting(30_000))
                         .await
-                        .expect("its turn");
+                        .expect("is served");
                     assert_eq!(inside.swap(-1, Ordering::SeqCst), 0);
                     sleep(Duration::from_millis(1)).await;
                     inside.store(0, Ordering::SeqCst);
-                    guard.release().await.expect("ours");
+                    guard.release().await.expect("held");
                 } else {
                     let guard = lock
                         .read()
                         .acquire(waiting(30_000))
                         .await
-                        .expect("its turn");
+                        .expect("is served");
                     assert!(inside.fetch_add(1, Ordering::SeqCst) >= 0);
                     sleep(Duration::from_millis(1)).await;
                     inside.fetch_sub(1, Ordering::SeqCst);
-                    guard.release().await.expect("ours");
+                    guard.release().await.expect("held");
                 }
             }
         }));
@@ -435,17 +461,17 @@ async fn many_tasks_of_many_clients_exclude_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_waits_to_be_upgraded_is_renewed_meanwhile() {
+async fn lease_is_renewed_while_its_upgrade_waits() {
     let builder = Client::builder().ttl(Duration::from_secs(3));
     let client = builder.connect(["memory://rwlock-patient"]).expect("valid");
     let lock = client.rwlock("page");
     let reader = lock.read().acquire(()).await.expect("free");
-    let writer = lock.upgradeable().acquire(()).await.expect("beside it");
+    let writer = lock.upgradeable().acquire(()).await.expect("compatible");
     let leaves = async {
         tokio::time::sleep(Duration::from_millis(3_500)).await;
         reader.release().await.expect("held");
     };
     let (upgraded, ()) = tokio::join!(writer.upgrade(()), leaves);
     upgraded.expect("the reader has left");
-    writer.check().expect("held all the while");
+    writer.check().expect("still held");
 }

@@ -1,4 +1,4 @@
-//! The semaphore as users call it, over embedded nodes.
+//! Tests the semaphore: its limit, acquiring several permits, waiting order, expiry and tickets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,11 +19,11 @@ fn permits(permits: u32) -> AcquireOptions {
     AcquireOptions::new().permits(permits)
 }
 
-/// How many wait on any node, once that is so many.
-async fn until_so_many_wait(semaphore: &Semaphore, many: u64) {
+/// Waits until a node reports exactly `count` waiters.
+async fn wait_for_waiters(semaphore: &Semaphore, count: u64) {
     loop {
-        let seen = semaphore.inspect().await.expect("open");
-        if seen.nodes.iter().any(|node| node.waiters == Some(many)) {
+        let seen = semaphore.inspect().await.expect("client is open");
+        if seen.nodes.iter().any(|node| node.waiters == Some(count)) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -31,7 +31,7 @@ async fn until_so_many_wait(semaphore: &Semaphore, many: u64) {
 }
 
 #[tokio::test]
-async fn as_many_holders_as_permits() {
+async fn each_permit_has_one_holder_and_further_attempts_fail() {
     for count in [1, 2, 3, 5] {
         let test = format!("as-many-{count}");
         let clients: Vec<Client> = (0..4).map(|_| client(&test, count)).collect();
@@ -48,21 +48,27 @@ async fn as_many_holders_as_permits() {
         assert_eq!(slots, (0..10).collect::<Vec<_>>());
         for client in &clients {
             let semaphore = client.semaphore("s", 10);
-            assert!(semaphore.try_acquire(()).await.expect("answered").is_none());
+            assert!(
+                semaphore
+                    .try_acquire(())
+                    .await
+                    .expect("nodes respond")
+                    .is_none()
+            );
         }
         let error = clients[0].semaphore("s", 10).acquire(within(20)).await;
         assert_eq!(error.expect_err("full").kind(), ErrorKind::Timeout);
         let freed = held.swap_remove(3);
-        assert_eq!(freed.release().await.expect("ours"), Released::Released);
+        assert_eq!(freed.release().await.expect("held"), Released::Released);
         let next = clients[1].semaphore("s", 10).try_acquire(()).await;
-        let next = next.expect("answered").expect("one is free");
+        let next = next.expect("nodes respond").expect("one is free");
         assert_eq!(next.slots(), freed.slots());
         assert!(next.fencing_token() > freed.fencing_token());
     }
 }
 
 #[tokio::test]
-async fn never_more_than_the_limit() {
+async fn concurrent_holders_reach_but_never_exceed_the_limit() {
     for limit in [1, 2, 4] {
         let (inside, most) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
         let tasks: Vec<_> = (0..8)
@@ -89,10 +95,10 @@ async fn never_more_than_the_limit() {
         assert_eq!(
             most.load(Ordering::SeqCst),
             limit,
-            "and all of them are used"
+            "the peak number of holders equals the limit"
         );
         let semaphore = client(&format!("never-more-{limit}"), 3).semaphore("s", limit);
-        let seen = semaphore.inspect().await.expect("open");
+        let seen = semaphore.inspect().await.expect("client is open");
         assert!(seen.slots.is_empty(), "{seen:?}");
         assert!(
             seen.nodes.iter().all(|node| node.waiters == Some(0)),
@@ -102,7 +108,7 @@ async fn never_more_than_the_limit() {
 }
 
 #[tokio::test]
-async fn several_permits_all_or_none() {
+async fn several_permits_are_acquired_together_or_not_at_all() {
     let (ours, theirs) = (client("weighted", 5), client("weighted", 5));
     let three = ours
         .semaphore("s", 4)
@@ -115,18 +121,18 @@ async fn several_permits_all_or_none() {
         semaphore
             .try_acquire(permits(2))
             .await
-            .expect("answered")
+            .expect("nodes respond")
             .is_none()
     );
     let one = semaphore
         .try_acquire(())
         .await
-        .expect("answered")
+        .expect("nodes respond")
         .expect("one is free");
-    let seen = semaphore.inspect().await.expect("open");
+    let seen = semaphore.inspect().await.expect("client is open");
     assert_eq!(seen.slots.len(), 4);
     drop(one);
-    assert_eq!(three.release().await.expect("ours"), Released::Released);
+    assert_eq!(three.release().await.expect("held"), Released::Released);
     let all = semaphore
         .acquire(permits(4).wait(Duration::from_secs(5)))
         .await
@@ -149,15 +155,21 @@ async fn local_callers_use_all_permits() {
         held.push(
             task.await
                 .expect("no panic")
-                .expect("answered")
+                .expect("nodes respond")
                 .expect("enough for all"),
         );
     }
-    assert!(semaphore.try_acquire(()).await.expect("answered").is_none());
+    assert!(
+        semaphore
+            .try_acquire(())
+            .await
+            .expect("nodes respond")
+            .is_none()
+    );
 }
 
 #[tokio::test]
-async fn waiters_are_served_in_order_and_a_large_one_is_not_passed_for_ever() {
+async fn waiter_for_many_permits_is_overtaken_at_most_16_times() {
     let holder = client("order", 3).semaphore("s", 4);
     let mut held = Vec::new();
     for _ in 0..4 {
@@ -166,14 +178,14 @@ async fn waiters_are_served_in_order_and_a_large_one_is_not_passed_for_ever() {
     let large = client("order", 3).semaphore("s", 4);
     let waiting = large.clone();
     let large_one = tokio::spawn(async move { waiting.acquire(permits(4)).await });
-    until_so_many_wait(&holder, 1).await;
+    wait_for_waiters(&holder, 1).await;
     let mut passed = 0;
-    // One slot goes from hand to hand past the large one, but only so often.
+    // Waiters for one permit overtake the large waiter, but only a limited number of times.
     loop {
         let small = client("order", 3).semaphore("s", 4);
         let small = tokio::spawn(async move { small.acquire(within(500)).await });
-        until_so_many_wait(&holder, 2).await;
-        held.pop().expect("held").release().await.expect("ours");
+        wait_for_waiters(&holder, 2).await;
+        held.pop().expect("held").release().await.expect("held");
         match small.await.expect("no panic") {
             Ok(guard) => held.push(guard),
             Err(error) => {
@@ -185,20 +197,20 @@ async fn waiters_are_served_in_order_and_a_large_one_is_not_passed_for_ever() {
     }
     assert_eq!(passed, 16);
     for guard in held {
-        guard.release().await.expect("ours");
+        guard.release().await.expect("held");
     }
     let all = large_one.await.expect("no panic").expect("in time");
     assert_eq!(all.slots().len(), 4);
 }
 
 #[tokio::test]
-async fn the_limit_grows_at_once_and_shrinks_as_holders_leave() {
+async fn higher_limit_applies_immediately_and_lower_limit_as_holders_release() {
     let (old, new) = (client("limits", 3), client("limits", 3));
     let mut held = Vec::new();
     for _ in 0..2 {
         held.push(old.semaphore("s", 2).acquire(()).await.expect("free"));
     }
-    // Larger, beside holders with the smaller limit.
+    // A client with a higher limit gets the additional permits.
     let mut more = Vec::new();
     for _ in 0..2 {
         more.push(
@@ -212,15 +224,15 @@ async fn the_limit_grows_at_once_and_shrinks_as_holders_leave() {
         new.semaphore("s", 4)
             .try_acquire(())
             .await
-            .expect("answered")
+            .expect("nodes respond")
             .is_none()
     );
-    // Smaller again: what is held above stays until it is given back, and is not taken anew.
+    // With the lower limit, the slots above it stay held until they are released, and are not acquired again.
     assert!(
         old.semaphore("s", 2)
             .try_acquire(())
             .await
-            .expect("answered")
+            .expect("nodes respond")
             .is_none()
     );
     drop(more.pop());
@@ -228,10 +240,10 @@ async fn the_limit_grows_at_once_and_shrinks_as_holders_leave() {
         old.semaphore("s", 2)
             .try_acquire(())
             .await
-            .expect("answered")
+            .expect("nodes respond")
             .is_none()
     );
-    held.pop().expect("held").release().await.expect("ours");
+    held.pop().expect("held").release().await.expect("held");
     let next = old
         .semaphore("s", 2)
         .acquire(within(2_000))
@@ -241,7 +253,7 @@ async fn the_limit_grows_at_once_and_shrinks_as_holders_leave() {
 }
 
 #[tokio::test]
-async fn a_dead_holder_frees_its_slots_by_its_own_ttl() {
+async fn slots_of_a_dead_holder_expire_after_its_ttl() {
     let (dead, ours) = (client("dead", 3), client("dead", 3));
     let brief = permits(2).ttl(Duration::from_millis(200)).renew(false);
     let gone = dead.semaphore("s", 3).acquire(brief).await.expect("free");
@@ -258,7 +270,7 @@ async fn a_dead_holder_frees_its_slots_by_its_own_ttl() {
 }
 
 #[tokio::test]
-async fn a_ticket_hands_the_slots_over() {
+async fn ticket_transfers_the_same_slots() {
     let (ours, theirs) = (client("ticket", 3), client("ticket", 3));
     for wanted in [1, 2] {
         let guard = ours
@@ -268,16 +280,16 @@ async fn a_ticket_hands_the_slots_over() {
             .expect("free");
         let slots = guard.slots().to_vec();
         let text = guard.detach().await.expect("held").encode();
-        let ticket = Ticket::decode(&text).expect("own text");
+        let ticket = Ticket::decode(&text).expect("a valid ticket");
         assert_eq!(ticket.resource(), "s");
-        let adopted = theirs.adopt(&ticket).await.expect("first");
+        let adopted = theirs.adopt(&ticket).await.expect("unused");
         assert_eq!(adopted.slots(), slots);
         assert!(adopted.fencing_token() > ticket.fencing_token());
         assert_eq!(
             ours.adopt(&ticket).await.expect_err("in use").kind(),
             ErrorKind::NotHeld
         );
-        assert_eq!(adopted.release().await.expect("ours"), Released::Released);
+        assert_eq!(adopted.release().await.expect("held"), Released::Released);
     }
     let all = theirs
         .semaphore("s", 3)
@@ -287,28 +299,31 @@ async fn a_ticket_hands_the_slots_over() {
 }
 
 #[tokio::test]
-async fn a_mutex_of_the_same_name_is_another_lock() {
+async fn mutex_with_the_same_name_is_a_separate_lock() {
     let client = client("names", 3);
     let _mutex = client.mutex("s").acquire(()).await.expect("free");
     let permit = client.semaphore("s", 1).acquire(()).await.expect("free");
     assert_eq!((permit.resource(), permit.resources()), ("s", vec!["s"]));
     let other = client.semaphore("t", 1).try_acquire(()).await;
-    assert!(other.expect("answered").is_some());
+    assert!(other.expect("nodes respond").is_some());
 }
 
 #[test]
-fn what_is_wrong_is_told_before_any_io() {
+fn invalid_arguments_are_rejected_and_the_maximum_limit_works() {
     let client = blocking::Client::connect(["memory://semaphore-wrong"]).expect("valid");
     for (limit, wanted) in [(0, 1), (1001, 1), (3, 0), (3, 4)] {
         let error = client
             .semaphore("s", limit)
             .acquire(permits(wanted))
-            .expect_err("wrong");
+            .expect_err("invalid");
         let found = (error.kind(), error.field());
         assert_eq!(found, (ErrorKind::InvalidArgument, Some("permits")));
         assert_eq!(error.resource(), Some("s"));
     }
-    let error = client.semaphore("", 1).try_acquire(()).expect_err("wrong");
+    let error = client
+        .semaphore("", 1)
+        .try_acquire(())
+        .expect_err("invalid");
     assert_eq!(error.field(), Some("name"));
     let mut held = Vec::new();
     for _ in 0..1000 {
@@ -318,18 +333,18 @@ fn what_is_wrong_is_told_before_any_io() {
         client
             .semaphore("s", 1000)
             .try_acquire(())
-            .expect("answered")
+            .expect("nodes respond")
             .is_none()
     );
 }
 
 #[tokio::test]
-async fn who_wants_few_may_pass_a_caller_of_the_same_client_that_wants_many() {
+async fn small_request_can_overtake_a_large_request_of_the_same_client() {
     let semaphore = client("local-weights", 3).semaphore("s", 4);
     let held = semaphore.acquire(()).await.expect("free");
     let waiting = semaphore.clone();
     let large = tokio::spawn(async move { waiting.acquire(permits(4)).await });
-    until_so_many_wait(&semaphore, 1).await;
+    wait_for_waiters(&semaphore, 1).await;
     let small = semaphore.acquire(within(2_000)).await;
     drop(small.expect("three are free"));
     drop(held);

@@ -1,4 +1,4 @@
-//! Names: any that fits is a lock of its own, whatever Quorlock writes beside other locks.
+//! Tests that every valid name is a separate lock, whose keys never collide with the keys of another lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,32 +14,32 @@ impl Entropy for Ones {
     }
 }
 
-/// Every key that stands for the resource, the lock first.
+/// Returns the keys that belong only to this resource, starting with the lock key.
 fn keys_of(keys: &Keys) -> Vec<String> {
     let token = OwnerToken::random(&Ones, &OwnerLabel::new("h", 1, "rust", ""));
     let spent = keys.ticket_mark(&TicketId::random(&Ones));
     let own = [keys.lock().to_string(), keys.queue().to_string()];
-    let beside = [keys.heartbeats().to_string(), keys.tombstone(&token), spent];
-    own.into_iter().chain(beside).collect()
+    let auxiliary = [keys.heartbeats().to_string(), keys.tombstone(&token), spent];
+    own.into_iter().chain(auxiliary).collect()
 }
 
-/// No two resources share a key that is theirs alone, and no name is another's key.
+/// No two resources share a key, and no valid name equals an auxiliary key of another resource.
 #[test]
-fn no_name_is_beside_another() {
+fn keys_of_different_names_never_collide() {
     for prefix in ["", "app:"] {
         let mut names: Vec<String> = [
             "a", "{a}", "{{a}", "a}", "{a}b", "a{b}", "{a}:x", "{}", "}{",
         ]
         .map(str::to_owned)
         .to_vec();
-        // Names that look like what stands beside these, twice over.
+        // Add names that equal the auxiliary keys of these names, and repeat that once.
         for _ in 0..2 {
             for name in names.clone() {
                 let Ok(keys) = Keys::new(prefix, &name) else {
                     continue;
                 };
-                let beside = keys_of(&keys).into_iter().chain([keys.fence().to_string()]);
-                names.extend(beside.map(|key| key.trim_start_matches(prefix).to_owned()));
+                let auxiliary = keys_of(&keys).into_iter().chain([keys.fence().to_string()]);
+                names.extend(auxiliary.map(|key| key.trim_start_matches(prefix).to_owned()));
             }
         }
         names.sort();
@@ -50,12 +50,16 @@ fn no_name_is_beside_another() {
                 Ok(keys) => {
                     for key in keys_of(&keys) {
                         let other = owners.insert(key.clone(), name.clone());
-                        assert_eq!(other, None, "{key:?} is of {name:?} as well");
+                        assert_eq!(other, None, "{key:?} also belongs to {name:?}");
                     }
                 }
                 Err(error) => {
-                    let said = (error.kind(), error.field());
-                    assert_eq!(said, (ErrorKind::InvalidArgument, Some("name")), "{name:?}");
+                    let found = (error.kind(), error.field());
+                    assert_eq!(
+                        found,
+                        (ErrorKind::InvalidArgument, Some("name")),
+                        "{name:?}"
+                    );
                     assert!(name.starts_with("quorlock:"), "{name:?}: {error}");
                 }
             }
@@ -64,22 +68,26 @@ fn no_name_is_beside_another() {
 }
 
 #[tokio::test]
-async fn a_waiter_for_one_name_holds_up_no_other() {
+async fn waiter_for_a_name_in_braces_does_not_block_the_plain_name() {
     let client = || Client::connect(["memory://names-queue"]).expect("valid");
     let (holder, waiting, other) = (client(), client(), client());
     let guard = holder.mutex("{a}").acquire(()).await.expect("free");
     let waiter = tokio::spawn(async move { waiting.mutex("{a}").acquire(()).await });
-    while holder.inspect("{a}").await.expect("open").nodes[0].waiters != Some(1) {
+    while holder.inspect("{a}").await.expect("client is open").nodes[0].waiters != Some(1) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let found = other.mutex("a").try_acquire(()).await.expect("answered");
-    assert!(found.is_some(), "nobody has or wants \"a\"");
+    let found = other
+        .mutex("a")
+        .try_acquire(())
+        .await
+        .expect("nodes respond");
+    assert!(found.is_some(), "\"a\" has no holder and no waiter");
     guard.release().await.expect("held");
-    drop(waiter.await.expect("no panic").expect("its turn"));
+    drop(waiter.await.expect("no panic").expect("is served"));
 }
 
 #[tokio::test]
-async fn names_of_any_shape_lock_apart() {
+async fn names_with_special_characters_are_separate_locks() {
     let long = "x".repeat(1024);
     let names = [
         "a",
@@ -127,7 +135,7 @@ async fn names_of_any_shape_lock_apart() {
 }
 
 #[test]
-fn the_longest_prefix_and_the_longest_name() {
+fn key_prefix_and_name_have_length_limits() {
     let prefixed = |bytes: usize| {
         Client::builder()
             .key_prefix("p".repeat(bytes))
@@ -135,9 +143,12 @@ fn the_longest_prefix_and_the_longest_name() {
             .connect(["memory://names-long"])
     };
     assert!(prefixed(256).is_ok());
-    assert_eq!(prefixed(257).expect_err("long").field(), Some("key_prefix"));
+    assert_eq!(
+        prefixed(257).expect_err("too long").field(),
+        Some("key_prefix")
+    );
     let client = quorlock::blocking::Client::from(prefixed(256).expect("valid"));
     let name = |bytes: usize| client.mutex("n".repeat(bytes)).acquire(());
     name(768).expect("fits").release().expect("held");
-    assert_eq!(name(769).expect_err("long").field(), Some("name"));
+    assert_eq!(name(769).expect_err("too long").field(), Some("name"));
 }

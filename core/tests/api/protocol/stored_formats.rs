@@ -1,8 +1,8 @@
-//! `tests/vectors/formats.json` pins what stands on servers and in queues without a number of its own: every release
-//! has to find there what the ones before it wrote.
+//! Tests the stored formats that have no version number against `tests/vectors/formats.json`. Every release must be
+//! able to read the keys and job messages that earlier releases wrote.
 //!
-//! `QUORLOCK_BLESS=1` fills in new rows. A row that is there already never changes: `docs/internals/wire-format.md` says how a
-//! format is changed.
+//! `QUORLOCK_BLESS=1` fills in new rows. Never change an existing row. `docs/internals/wire-format.md` explains how to
+//! change a format.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ use quorlock::testing::types::{
 };
 use serde_json::{Value, json};
 
-use crate::vectors::{Row, hold, rows, text, with};
+use crate::vectors::{Row, assert_file_matches, rows, text, with_results};
 
 const FILE: &str = "formats.json";
 
-/// What the clock of the server shows, in microseconds.
+/// The server's Unix time in microseconds.
 const NOW: u64 = 1_795_000_000_000_000;
 
-const ABLE: Capabilities = Capabilities {
+const CAPABILITIES: Capabilities = Capabilities {
     scripts: true,
     time: true,
     fencing: true,
@@ -47,54 +47,59 @@ const ABLE: Capabilities = Capabilities {
 };
 
 #[test]
-fn formats() {
+fn stored_formats_match_the_vectors() {
     let of = |table: &str, inputs: &[&str], result: fn(&Row) -> Value| {
         let rows = rows(FILE, table).into_iter();
-        rows.map(|row| with(&row, inputs, result(&row)))
+        rows.map(|row| with_results(&row, inputs, result(&row)))
             .collect::<Vec<_>>()
     };
-    let as_it_is = |table| rows(FILE, table).into_iter().map(Value::from).collect();
+    let unchanged = |table| rows(FILE, table).into_iter().map(Value::from).collect();
     let about = "What stands on servers and in queues without a number of its own. A row that is here never changes.";
     let tables = [
         ("stored", of("stored", &["case", "cluster"], stored)),
         ("names", of("names", &["prefix"], names)),
-        ("homes", of("homes", &["case", "nodes"], homes)),
+        ("homes", of("homes", &["case", "nodes"], queue_nodes)),
         ("markers", of("markers", &["case", "text"], marker)),
         ("tickets", of("tickets", &["case"], ticket)),
-        ("jobs", as_it_is("jobs")),
-        ("pickles", as_it_is("pickles")),
+        ("jobs", unchanged("jobs")),
+        ("pickles", unchanged("pickles")),
     ];
-    hold(FILE, about, &tables);
+    assert_file_matches(FILE, about, &tables);
 }
 
-/// The same byte over and over.
-struct Same(u8);
+/// An entropy source that repeats one byte.
+struct RepeatedByte(u8);
 
-impl Entropy for Same {
+impl Entropy for RepeatedByte {
     fn fill(&self, bytes: &mut [u8]) {
         bytes.fill(self.0);
     }
 }
 
 fn owner(number: u8) -> OwnerToken {
-    OwnerToken::random(&Same(number), &OwnerLabel::new("host", 7, "rust", "me"))
+    OwnerToken::random(
+        &RepeatedByte(number),
+        &OwnerLabel::new("host", 7, "rust", "me"),
+    )
 }
 
 fn ttl() -> Ttl {
     Ttl::from_millis(10_000).expect("in bounds")
 }
 
-/// One server, and what is said to it.
+/// An in-memory server that runs commands directly.
 struct Server {
     store: MemoryStore,
-    can: Capabilities,
+    capabilities: Capabilities,
 }
 
 impl Server {
     fn run(&mut self, command: Command) -> Reply {
         let (request, mut listens) = (command.into(), |_: &ClientId, _| true);
-        let said = self.store.run(NOW, &request, &self.can, &mut listens);
-        said.expect("no fault")
+        let reply = self
+            .store
+            .run(NOW, &request, &self.capabilities, &mut listens);
+        reply.expect("no fault")
     }
 
     fn acquire(&mut self, keys: &Keys, by: u8) {
@@ -102,14 +107,14 @@ impl Server {
     }
 
     fn poll(&mut self, keys: &Keys, by: u8) {
-        self.run(Command::Poll(claim(keys, by), place(by)));
+        self.run(Command::Poll(claim(keys, by), position(by)));
     }
 
     fn adopt(&mut self, keys: &Keys, from: u8, to: u8) {
         self.run(Command::Adopt {
             claim: claim(keys, to),
             from: owner(from),
-            ticket: TicketId::random(&Same(9)),
+            ticket: TicketId::random(&RepeatedByte(9)),
             job: None,
             retention_ms: 10_000,
             takes_free: false,
@@ -129,7 +134,7 @@ impl Server {
         assert!(matches!(reply, Reply::Runs(entries) if entries.contains(&entry)));
     }
 
-    /// The same about a read/write lock, by an owner that claims it in this mode.
+    /// Runs `command` on a read/write lock, for an owner in `mode`.
     fn shared(&mut self, mode: Mode, command: Command) {
         self.run(Command::RwLock(RwState::initial(mode), Box::new(command)));
     }
@@ -147,7 +152,7 @@ fn claim(keys: &Keys, by: u8) -> Claim {
     }
 }
 
-fn place(number: u8) -> QueuePosition {
+fn position(number: u8) -> QueuePosition {
     QueuePosition {
         waiter: WaiterId {
             client: ClientId("client".into()),
@@ -173,13 +178,13 @@ fn release(keys: &Keys, by: u8, tombstone_ms: u64, spent: Option<SpentTicket>) -
     }
 }
 
-/// Everything that stands on a server in this case.
+/// Runs the commands for the row's case, and returns all keys that the server then stores.
 fn stored(row: &Row) -> Value {
     let mut server = Server {
         store: MemoryStore::default(),
-        can: Capabilities {
+        capabilities: Capabilities {
             sharded: row["cluster"] == true,
-            ..ABLE
+            ..CAPABILITIES
         },
     };
     let key = |name| Keys::new("app:", name).expect("valid");
@@ -189,7 +194,7 @@ fn stored(row: &Row) -> Value {
     };
     let shared = |name| Keys::rwlock("app:", name).expect("valid");
     let work = SpentTicket {
-        ticket: TicketId::random(&Same(9)),
+        ticket: TicketId::random(&RepeatedByte(9)),
         from: owner(1),
         retention_ms: 10_000,
         job: None,
@@ -240,7 +245,7 @@ fn stored(row: &Row) -> Value {
         }
         "a published job that a worker has tried" => {
             let label = OwnerLabel::new("host", 7, "rust", "me");
-            let token = OwnerToken::for_publisher(&Same(1), &label, NOW);
+            let token = OwnerToken::for_publisher(&RepeatedByte(1), &label, NOW);
             let mark = TicketId::published_by(&token);
             server.run(Command::Acquire(Claim {
                 token,
@@ -258,7 +263,7 @@ fn stored(row: &Row) -> Value {
         }
         "a running job" => {
             let label = OwnerLabel::new("host", 7, "rust", "me");
-            let token = OwnerToken::stamped(&Same(1), &label, NOW).with_job_mark();
+            let token = OwnerToken::stamped(&RepeatedByte(1), &label, NOW).with_job_mark();
             server.run(Command::Acquire(Claim {
                 token,
                 ..claim(&door, 1)
@@ -349,12 +354,12 @@ fn stored(row: &Row) -> Value {
         }
         "a semaphore that others wait for" => {
             server.acquire(&slots("pool", 2, &[0, 2]), 1);
-            // One wants more than there are, and is passed by the next.
+            // The first waiter requests more permits than are free, so the second waiter overtakes it.
             server.poll(&slots("pool", 2, &[]), 2);
             server.poll(&slots("pool", 1, &[]), 3);
             server.run(Command::Leave {
                 keys: slots("pool", 1, &[]),
-                waiter: place(3).waiter,
+                waiter: position(3).waiter,
             });
         }
         "a semaphore's waiter that has its slot on the queue node" => {
@@ -372,12 +377,15 @@ fn stored(row: &Row) -> Value {
         "a writer whom others wait for" => {
             let lock = shared("door");
             server.shared(Mode::Write, Command::Acquire(claim(&lock, 1)));
-            server.shared(Mode::Read, Command::Poll(claim(&lock, 2), place(2)));
-            server.shared(Mode::Write, Command::Poll(claim(&lock, 3), place(3)));
-            server.shared(Mode::Upgradeable, Command::Poll(claim(&lock, 4), place(4)));
+            server.shared(Mode::Read, Command::Poll(claim(&lock, 2), position(2)));
+            server.shared(Mode::Write, Command::Poll(claim(&lock, 3), position(3)));
+            server.shared(
+                Mode::Upgradeable,
+                Command::Poll(claim(&lock, 4), position(4)),
+            );
             server.run(Command::WriteIntent {
                 keys: lock,
-                waiter: place(5).waiter,
+                waiter: position(5).waiter,
                 upgrades: true,
                 heartbeat_ms: 600,
             });
@@ -390,7 +398,7 @@ fn stored(row: &Row) -> Value {
         "readers whose turn has come" => {
             let lock = shared("door");
             server.shared(Mode::Write, Command::Acquire(claim(&lock, 1)));
-            server.shared(Mode::Read, Command::Poll(claim(&lock, 2), place(2)));
+            server.shared(Mode::Read, Command::Poll(claim(&lock, 2), position(2)));
             let done = release(&lock, 1, 0, None);
             server.shared(Mode::Write, Command::Release(done));
         }
@@ -408,35 +416,37 @@ fn names(row: &Row) -> Value {
     })
 }
 
-/// What each node is called, and which of them keeps the queue of some locks.
-fn homes(row: &Row) -> Value {
+/// Returns the normalised address of each node, and the index of the queue node for some sample locks.
+fn queue_nodes(row: &Row) -> Value {
     let nodes = row["nodes"].as_array().expect("a list");
-    let called: Vec<String> = nodes
+    let addresses: Vec<String> = nodes
         .iter()
         .map(|node| {
             let node = NodeAddress::parse("nodes", node.as_str().expect("a string"));
             node.expect("an address").to_string()
         })
         .collect();
-    let homes = NodeRanking::new(called.iter().map(String::as_str));
-    let home = |name: &str| {
+    let ranking = NodeRanking::new(addresses.iter().map(String::as_str));
+    let queue_node = |name: &str| {
         let keys = Keys::new("app:", name).expect("valid");
-        homes.first(keys.hash(), |_| true).expect("somebody")
+        ranking
+            .first(keys.hash(), |_| true)
+            .expect("at least one node")
     };
     let names = ["door", "invoice:42", "invoice:43", "{user42}:cart", "ü"];
-    let homes = names.map(|name| (name.to_owned(), json!(home(name))));
-    json!({ "called": called, "homes": serde_json::Map::from_iter(homes) })
+    let indexes = names.map(|name| (name.to_owned(), json!(queue_node(name))));
+    json!({ "called": addresses, "homes": serde_json::Map::from_iter(indexes) })
 }
 
-/// What a marker says that stands on a server.
+/// Stores the row's restart marker on a server, and returns its parsed fields.
 fn marker(row: &Row) -> Value {
     let mut server = Server {
         store: MemoryStore::default(),
-        can: ABLE,
+        capabilities: CAPABILITIES,
     };
     let (key, text) = (marker_key(""), text(row, "text"));
     server.store.set_foreign(NOW, &key, text.as_bytes(), None);
-    let look = MarkerUpdate {
+    let update = MarkerUpdate {
         key: key.into(),
         op: MarkerOp::Refresh,
         ttl: ttl(),
@@ -448,7 +458,7 @@ fn marker(row: &Row) -> Value {
         promotion: None,
         reader: None,
     };
-    match server.run(Command::Marker(look)) {
+    match server.run(Command::Marker(update)) {
         Reply::Marker(marker) => json!({
             "state": marker.state.letter(),
             "id": marker.id,
@@ -461,7 +471,7 @@ fn marker(row: &Row) -> Value {
     }
 }
 
-/// The text of a ticket, which every release reads and writes alike.
+/// Decodes the row's ticket and encodes it again. Every release must produce the same string.
 fn ticket(row: &Row) -> Value {
     let text = row.get("text").and_then(Value::as_str).unwrap_or_default();
     let ticket = Ticket::decode(text).expect("a ticket");

@@ -1,4 +1,4 @@
-//! A free lock is never reported as held. Time is virtual.
+//! Tests that a free lock is never reported as held if nodes stall or replies are lost. Time is virtual.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

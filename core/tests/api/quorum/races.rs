@@ -1,4 +1,5 @@
-//! Orders of events that hardly ever come by themselves, over embedded nodes whose ways the test controls.
+//! Tests rare races by forcing events into a specific order. Each test controls the connections between its clients and
+//! the embedded nodes.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -17,16 +18,16 @@ use quorlock::{AcquireOptions, Client, ErrorKind, Fault, FaultClass, Guard, Mode
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Commands run and are answered.
-const OPEN: u8 = 0;
-/// The next command that renews runs; its answer is lost, and the node with it.
-const LAST_WORD: u8 = 1;
-/// Out of reach.
-const AWAY: u8 = 2;
-/// Commands run at once and are answered late.
+/// Connection mode: the node runs each command and replies.
+const HEALTHY: u8 = 0;
+/// Connection mode: the node runs the next renewal, the reply is lost, and the node becomes unreachable.
+const FAILS_AT_RENEWAL: u8 = 1;
+/// Connection mode: the node is unreachable.
+const UNREACHABLE: u8 = 2;
+/// Connection mode: the node runs each command immediately, and replies after [`REPLY_DELAY`].
 const SLOW: u8 = 3;
-/// So late.
-const LATE: Duration = Duration::from_millis(600);
+/// The delay of a reply in the mode [`SLOW`].
+const REPLY_DELAY: Duration = Duration::from_millis(600);
 
 struct Clocks(Instant);
 
@@ -37,7 +38,7 @@ impl Clock for Clocks {
 
     fn wall_micros(&self) -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        u64::try_from(since.expect("after 1970").as_micros()).expect("soon")
+        u64::try_from(since.expect("after 1970").as_micros()).expect("fits")
     }
 
     fn max_sleep(&self) -> Duration {
@@ -47,9 +48,9 @@ impl Clock for Clocks {
 
 /// Returns a fixed sequence of distinct bytes. All clients of the same servers must share one instance.
 #[derive(Default)]
-pub(crate) struct Counting(AtomicU64);
+pub(crate) struct CountingEntropy(AtomicU64);
 
-impl Entropy for Counting {
+impl Entropy for CountingEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let count = self.0.fetch_add(1, Ordering::SeqCst) + 1;
@@ -60,13 +61,13 @@ impl Entropy for Counting {
 }
 
 thread_local! {
-    /// Tasks under way that this thread began.
+    /// The number of running tasks that this thread has spawned.
     static TASKS: Cell<i64> = const { Cell::new(0) };
 }
 
-pub(crate) struct OnTokio;
+pub(crate) struct TokioSpawner;
 
-impl Spawn for OnTokio {
+impl Spawn for TokioSpawner {
     fn spawn(&self, task: Task) {
         TASKS.with(|tasks| tasks.set(tasks.get() + 1));
         drop(tokio::spawn(async move {
@@ -78,23 +79,23 @@ impl Spawn for OnTokio {
 
 type Hook = Box<dyn FnOnce() + Send>;
 
-/// The way of one client to one server.
-struct Road {
+/// The connection from one client to one server.
+struct Connection {
     state: AtomicU8,
     link: watch::Sender<ConnectionState>,
     up: ConnectionState,
-    /// How many commands were handed in.
-    said: AtomicU64,
-    /// Called ahead of the next renewal.
+    /// The number of submitted commands.
+    submitted: AtomicU64,
+    /// Runs once, before the next renewal.
     at_renewal: Mutex<Option<Hook>>,
 }
 
-impl Road {
+impl Connection {
     fn set(&self, state: u8) {
         self.state.store(state, Ordering::SeqCst);
-        let away = || ConnectionState::Down(Fault::refused(FaultClass::Unreachable, "away"));
-        let link = if state == AWAY {
-            away()
+        let down = || ConnectionState::Down(Fault::refused(FaultClass::Unreachable, "away"));
+        let link = if state == UNREACHABLE {
+            down()
         } else {
             self.up.clone()
         };
@@ -102,21 +103,21 @@ impl Road {
     }
 }
 
-struct OnRoad {
+struct ControlledNode {
     node: MemoryNode,
-    road: Arc<Road>,
+    connection: Arc<Connection>,
 }
 
-impl Node for OnRoad {
+impl Node for ControlledNode {
     fn address(&self) -> &str {
         self.node.address()
     }
 
     fn submit(&self, mut submission: Submission) {
-        self.road.said.fetch_add(1, Ordering::SeqCst);
+        self.connection.submitted.fetch_add(1, Ordering::SeqCst);
         let renews = matches!(**submission.command, Command::Extend { .. });
         let hook = self
-            .road
+            .connection
             .at_renewal
             .lock()
             .expect("no panic")
@@ -124,26 +125,26 @@ impl Node for OnRoad {
         if let Some(hook) = hook {
             hook();
         }
-        match self.road.state.load(Ordering::SeqCst) {
-            AWAY => {
+        match self.connection.state.load(Ordering::SeqCst) {
+            UNREACHABLE => {
                 let fault = Fault::refused(FaultClass::Unreachable, "away");
                 submission.responder.respond(Err(fault));
             }
-            LAST_WORD if renews => {
+            FAILS_AT_RENEWAL if renews => {
                 let lost = Responder::new(0, Mailbox::new());
                 let Submission {
                     command,
                     connect_by,
-                    cancelled: void,
+                    cancelled,
                     responder: answer,
                 } = submission;
                 self.node.submit(Submission {
                     command,
                     connect_by,
-                    cancelled: void,
+                    cancelled,
                     responder: lost,
                 });
-                self.road.set(AWAY);
+                self.connection.set(UNREACHABLE);
                 let fault = Fault::unresolved(FaultClass::Disconnected, "the answer was lost");
                 answer.respond(Err(fault));
             }
@@ -154,7 +155,7 @@ impl Node for OnRoad {
                 self.node.submit(submission);
                 drop(tokio::spawn(async move {
                     let answered = mailbox.next().await;
-                    sleep(LATE).await;
+                    sleep(REPLY_DELAY).await;
                     late.respond(answered.result);
                 }));
             }
@@ -163,7 +164,7 @@ impl Node for OnRoad {
     }
 
     fn connection_state(&self) -> watch::Receiver<ConnectionState> {
-        self.road.link.subscribe()
+        self.connection.link.subscribe()
     }
 
     fn capabilities(&self) -> Option<Capabilities> {
@@ -182,71 +183,76 @@ fn servers(count: usize) -> Vec<Arc<MemoryServer>> {
         .collect()
 }
 
-/// A client of these servers, and its ways to them.
-fn client(servers: &[Arc<MemoryServer>]) -> (Client, Vec<Arc<Road>>) {
-    static ENTROPY: LazyLock<Arc<Counting>> = LazyLock::new(Arc::default);
-    let (servers, roads) = (servers.to_vec(), Arc::new(Mutex::new(Vec::new())));
-    let made = Arc::clone(&roads);
+/// Returns a client of `servers`, and its connection to each server.
+fn client(servers: &[Arc<MemoryServer>]) -> (Client, Vec<Arc<Connection>>) {
+    static ENTROPY: LazyLock<Arc<CountingEntropy>> = LazyLock::new(Arc::default);
+    let (servers, connections) = (servers.to_vec(), Arc::new(Mutex::new(Vec::new())));
+    let made = Arc::clone(&connections);
     let client = Client::from_parts(Parts {
         settings: Settings {
-            node_timeout: Some(LATE * 3),
+            node_timeout: Some(REPLY_DELAY * 3),
             ..Settings::default()
         },
         nodes: Box::new(move |id, wake| {
             let node = |(number, server): (usize, &Arc<MemoryServer>)| -> Arc<dyn Node> {
                 let node = server.connect(format!("memory://{number}"), id.clone(), wake.clone());
                 let up = node.connection_state().borrow().clone();
-                let road = Arc::new(Road {
-                    state: AtomicU8::new(OPEN),
+                let connection = Arc::new(Connection {
+                    state: AtomicU8::new(HEALTHY),
                     link: watch::Sender::new(up.clone()),
                     up,
-                    said: AtomicU64::new(0),
+                    submitted: AtomicU64::new(0),
                     at_renewal: Mutex::default(),
                 });
-                made.lock().expect("no panic").push(Arc::clone(&road));
-                Arc::new(OnRoad { node, road })
+                made.lock().expect("no panic").push(Arc::clone(&connection));
+                Arc::new(ControlledNode { node, connection })
             };
             servers.iter().enumerate().map(node).collect()
         }),
         more: None,
         clock: Arc::new(Clocks(Instant::now())),
-        entropy: Arc::<Counting>::clone(&ENTROPY),
-        spawner: Arc::new(OnTokio),
+        entropy: Arc::<CountingEntropy>::clone(&ENTROPY),
+        spawner: Arc::new(TokioSpawner),
         bugs: InjectedBugs::default(),
     });
-    let roads = roads.lock().expect("no panic").clone();
-    (client, roads)
+    let connections = connections.lock().expect("no panic").clone();
+    (client, connections)
 }
 
-/// A lock that is being won on the list before would be one that no later list knows of.
+/// If the change did not wait, a lock that is being acquired on the old nodes would never move to the new nodes.
 #[tokio::test]
-async fn a_list_is_changed_once_what_was_being_won_on_the_last_one_has_followed() {
+async fn change_nodes_waits_for_an_acquisition_in_progress() {
     let servers = servers(3);
-    let (client, roads) = client(&servers);
-    roads[1..].iter().for_each(|road| road.set(SLOW));
+    let (client, connections) = client(&servers);
+    connections[1..]
+        .iter()
+        .for_each(|connection| connection.set(SLOW));
     let acquiring = tokio::spawn({
         let lock = client.mutex("a");
         async move { lock.acquire(()).await }
     });
-    sleep(LATE / 6).await;
+    sleep(REPLY_DELAY / 6).await;
     let began = Instant::now();
     let two = ["memory://node-0", "memory://node-1"];
     client.change_nodes(two, None).await.expect("one step");
-    assert!(began.elapsed() > LATE / 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() > REPLY_DELAY / 2, "{:?}", began.elapsed());
     let guard = acquiring.await.expect("no panic").expect("free");
     assert!(guard.is_held());
-    // It gave its key back on the one that was removed.
+    // The client deletes its key on the removed node.
     for _ in 0..300 {
-        if held(&servers[2..], "a") == 0 {
+        if key_count(&servers[2..], "a") == 0 {
             break;
         }
         sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!((held(&servers[..2], "a"), held(&servers[2..], "a")), (2, 0));
+    assert_eq!(
+        (key_count(&servers[..2], "a"), key_count(&servers[2..], "a")),
+        (2, 0)
+    );
 }
 
-/// On how many servers the key is.
-fn held(servers: &[Arc<MemoryServer>], key: &str) -> usize {
+/// Returns the number of servers that have `key`.
+fn key_count(servers: &[Arc<MemoryServer>], key: &str) -> usize {
     let has = |server: &&Arc<MemoryServer>| {
         let locks = server.with_store(|store, now| store.dump(now));
         locks.iter().any(|lock| lock.key == key)
@@ -256,7 +262,7 @@ fn held(servers: &[Arc<MemoryServer>], key: &str) -> usize {
 
 async fn is_free_soon(servers: &[Arc<MemoryServer>], key: &str) -> bool {
     for _ in 0..300 {
-        if held(servers, key) == 0 {
+        if key_count(servers, key) == 0 {
             return true;
         }
         sleep(Duration::from_millis(10)).await;
@@ -266,113 +272,125 @@ async fn is_free_soon(servers: &[Arc<MemoryServer>], key: &str) -> bool {
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The ticket was to live for a day. All nodes hear of it, and only the first can say so.
-async fn hand_over_in_vain(guard: &Guard, roads: &[Arc<Road>]) {
-    roads[1..].iter().for_each(|road| road.set(LAST_WORD));
+/// Makes a `detach` with a TTL of one day fail. All nodes extend the key, but only the first node's reply arrives.
+async fn fail_detach(guard: &Guard, connections: &[Arc<Connection>]) {
+    connections[1..]
+        .iter()
+        .for_each(|connection| connection.set(FAILS_AT_RENEWAL));
     let error = guard.detach_for(DAY).await;
     let error = error.expect_err("two answers are lost");
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
 }
 
-/// The clean-up went on for two ttl of the lease, and the keys lived for as long as the ticket was to.
+/// The keys have the ticket's TTL, so the cleanup must continue for longer than two TTLs of the lease.
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn a_hand_over_that_failed_is_cleaned_up_however_long_its_ticket_was_to_live() {
+async fn failed_detach_is_cleaned_up_after_an_outage_of_several_lease_ttls() {
     let servers = servers(3);
-    let (client, roads) = client(&servers);
+    let (client, connections) = client(&servers);
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = client.mutex("a").acquire(short).await.expect("free");
-    hand_over_in_vain(&guard, &roads).await;
+    fail_detach(&guard, &connections).await;
     drop(guard);
     sleep(Duration::from_secs(6)).await;
-    roads[1..].iter().for_each(|road| road.set(OPEN));
-    assert!(is_free_soon(&servers, "a").await, "it stays taken");
+    connections[1..]
+        .iter()
+        .for_each(|connection| connection.set(HEALTHY));
+    assert!(is_free_soon(&servers, "a").await, "the key was not deleted");
 }
 
-/// The node counted as one that never had the key, which the hand-over had set there.
+/// The last node missed the acquisition, but the failed `detach` writes the key there. The cleanup must include it.
 #[tokio::test]
-async fn what_a_failed_hand_over_filled_in_is_cleaned_up() {
+async fn key_that_a_failed_detach_created_is_cleaned_up() {
     let servers = servers(3);
-    let (client, roads) = client(&servers);
-    roads[2].set(AWAY);
+    let (client, connections) = client(&servers);
+    connections[2].set(UNREACHABLE);
     let guard = client.mutex("a").acquire(()).await.expect("free");
-    hand_over_in_vain(&guard, &roads).await;
+    fail_detach(&guard, &connections).await;
     drop(guard);
     sleep(Duration::from_millis(100)).await;
-    roads[1..].iter().for_each(|road| road.set(OPEN));
-    assert!(is_free_soon(&servers, "a").await, "it stays taken");
+    connections[1..]
+        .iter()
+        .for_each(|connection| connection.set(HEALTHY));
+    assert!(is_free_soon(&servers, "a").await, "the key was not deleted");
 }
 
-/// Nothing made the keys live shorter again, where nobody renews: should the process die, the lock is nobody's
-/// for a day.
+/// Without renewal, no later request shortens the TTL. If the process died, the lock would be blocked for a day.
 #[tokio::test]
-async fn a_hand_over_that_failed_does_not_leave_long_keys() {
+async fn failed_detach_restores_the_short_ttl() {
     let servers = servers(3);
-    let (client, roads) = client(&servers);
+    let (client, connections) = client(&servers);
     let plain = AcquireOptions::new()
         .ttl(Duration::from_millis(1_200))
         .renew(false);
     let guard = client.mutex("a").acquire(plain).await.expect("free");
-    hand_over_in_vain(&guard, &roads).await;
-    // As if the process had died, which releases nothing.
+    fail_detach(&guard, &connections).await;
+    // Simulate a crash, which does not release the lock.
     std::mem::forget(guard);
-    assert!(is_free_soon(&servers[..1], "a").await, "this one answered");
+    assert!(
+        is_free_soon(&servers[..1], "a").await,
+        "the reachable node still has the key"
+    );
 }
 
-/// On a runtime of several threads a renewal in the old mode came behind the downgrade: every node had heard of
-/// something newer, and the lease was given up as lost.
+/// On a multi-threaded runtime, a renewal in write mode can arrive after the downgrade. The nodes reject that renewal
+/// as outdated, which must not count as a lost lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_downgrade_beside_a_renewal_loses_nothing() {
+async fn downgrade_that_overtakes_a_renewal_keeps_the_lock() {
     let servers = servers(3);
-    let (client, roads) = client(&servers);
+    let (client, connections) = client(&servers);
     let options = AcquireOptions::new().ttl(Duration::from_secs(3));
     let guard = client.rwlock("a").write().acquire(options).await;
     let guard = Arc::new(guard.expect("free"));
     let (here, ours) = (tokio::runtime::Handle::current(), Arc::clone(&guard));
-    *roads[0].at_renewal.lock().expect("no panic") = Some(Box::new(move || {
-        let (said, heard) = mpsc::channel();
-        // Not from this thread of the runtime, which waits here for the downgrade to overtake it.
+    *connections[0].at_renewal.lock().expect("no panic") = Some(Box::new(move || {
+        let (sender, receiver) = mpsc::channel();
+        // Downgrade from another thread, because this runtime thread blocks until the downgrade has overtaken the
+        // renewal.
         std::thread::spawn(move || {
             let _here = here.enter();
-            let told = move |done| drop(said.send(done));
-            drop(ours.start_downgrade().deliver(told));
+            let on_result = move |done| drop(sender.send(done));
+            drop(ours.start_downgrade().deliver(on_result));
             std::thread::sleep(Duration::from_secs(1));
         });
-        drop(heard.recv_timeout(Duration::from_millis(300)));
+        drop(receiver.recv_timeout(Duration::from_millis(300)));
     }));
     sleep(Duration::from_millis(1800)).await;
-    assert_eq!(guard.mode(), Some(Mode::Read), "it was downgraded");
+    assert_eq!(guard.mode(), Some(Mode::Read), "the lock was downgraded");
     assert_eq!(guard.loss(), None);
     assert!(guard.is_held());
 }
 
-/// The home, which did not know of a holder, offered its slot, and nobody asked for another.
+/// The queue node has lost its data, so it offers a slot that is held. The client must then try another slot.
 #[tokio::test]
-async fn a_slot_that_only_the_home_takes_for_free_hides_no_other() {
+async fn free_slot_is_found_if_the_queue_node_offers_a_held_slot() {
     let servers = servers(3);
     let holder = client(&servers).0;
     let _held = holder.semaphore("s", 3).acquire(()).await.expect("free");
-    let home = Keys::semaphore("", "s", 3, 1).expect("valid").hash() % 3;
-    servers[usize::try_from(home).expect("small")].with_store(|store, _| store.wipe());
-    let mut refused = 0;
+    let queue_node = Keys::semaphore("", "s", 3, 1).expect("valid").hash() % 3;
+    servers[usize::try_from(queue_node).expect("fits")].with_store(|store, _| store.wipe());
+    let mut failures = 0;
     for _ in 0..20 {
         let other = client(&servers).0;
         let slot = other
             .semaphore("s", 3)
             .try_acquire(())
             .await
-            .expect("answered");
+            .expect("nodes respond");
         match slot {
             Some(slot) => drop(slot.release().await.expect("held")),
-            None => refused += 1,
+            None => failures += 1,
         }
     }
-    assert_eq!(refused, 0, "of 20, with two slots of three free");
+    assert_eq!(
+        failures, 0,
+        "attempts failed although two of three slots are free"
+    );
 }
 
-/// A semaphore's queue had the name of another lock's.
+/// The queue key of the semaphore `{user}` must differ from the queue key of the mutex `{user}:slots`.
 #[tokio::test]
-async fn a_semaphore_s_queue_is_no_other_lock_s() {
+async fn semaphore_does_not_share_its_queue_with_a_similarly_named_mutex() {
     let servers = servers(1);
     let (one, other) = (client(&servers).0, client(&servers).0);
     let _held = one.semaphore("{user}", 1).acquire(()).await.expect("free");
@@ -383,11 +401,11 @@ async fn a_semaphore_s_queue_is_no_other_lock_s() {
         .mutex("{user}:slots")
         .try_acquire(())
         .await
-        .expect("answered");
-    assert!(free.is_some(), "nobody has it, and nobody waits for it");
+        .expect("nodes respond");
+    assert!(free.is_some(), "the mutex has no holder and no waiter");
 }
 
-/// One server under two names voted twice.
+/// A server that appears twice in the node list must not get two votes.
 #[tokio::test]
 async fn a_server_listed_twice_does_not_adopt_twice() {
     let servers = servers(3);
@@ -395,62 +413,66 @@ async fn a_server_listed_twice_does_not_adopt_twice() {
     let guard = publisher.mutex("a").acquire(()).await.expect("free");
     let ticket = guard.detach().await.expect("held");
     let [first, second, third] = &servers[..] else {
-        panic!("three")
+        panic!("expected three servers")
     };
-    let (twice, roads) = client(&[Arc::clone(first), Arc::clone(first), Arc::clone(second)]);
-    roads[2].set(AWAY);
+    let (twice, connections) = client(&[Arc::clone(first), Arc::clone(first), Arc::clone(second)]);
+    connections[2].set(UNREACHABLE);
     let one = twice.adopt(&ticket).await;
     let right = client(&[Arc::clone(first), Arc::clone(second), Arc::clone(third)]).0;
     let other = right.adopt(&ticket).await;
     let both = [&one, &other].map(|guard| guard.as_ref().is_ok_and(|guard| guard.is_held()));
-    assert_ne!(both, [true, true], "two hold the lock");
+    assert_ne!(both, [true, true], "both clients hold the lock");
     assert_eq!(one.expect_err("listed twice").kind(), ErrorKind::Config);
 }
 
-/// Each home knew the other name's holder only, and sent the waiter there, without a rest.
+/// Each name's queue node has only the key of the other name. The waiter must not switch between these nodes in a busy
+/// loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiter_for_two_names_does_not_run_between_their_homes() {
+async fn multi_lock_waiter_does_not_spin_between_two_queue_nodes() {
     let servers = servers(3);
-    let home = |name: &str| Keys::new("", name).expect("valid").hash() % 3;
+    let queue_node = |name: &str| Keys::new("", name).expect("valid").hash() % 3;
     let other = ('b'..='z')
         .map(String::from)
-        .find(|name| home(name) != home("a"));
-    let names = ["a".to_owned(), other.expect("there is one")];
-    let (holder, roads) = client(&servers);
+        .find(|name| queue_node(name) != queue_node("a"));
+    let names = [
+        "a".to_owned(),
+        other.expect("a name with another queue node"),
+    ];
+    let (holder, connections) = client(&servers);
     let mut held = Vec::new();
     for name in &names {
-        let home = &roads[usize::try_from(home(name)).expect("small")];
-        home.set(AWAY);
+        let queue_node = &connections[usize::try_from(queue_node(name)).expect("fits")];
+        queue_node.set(UNREACHABLE);
         held.push(holder.mutex(name).acquire(()).await.expect("free"));
-        home.set(OPEN);
+        queue_node.set(HEALTHY);
     }
-    let (waiting, roads) = client(&servers);
+    let (waiting, connections) = client(&servers);
     let wait = AcquireOptions::new().wait(Duration::from_millis(500));
     let error = waiting.multi(names).acquire(wait).await.expect_err("held");
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
-    let said: u64 = roads
+    let submitted: u64 = connections
         .iter()
-        .map(|road| road.said.load(Ordering::SeqCst))
+        .map(|connection| connection.submitted.load(Ordering::SeqCst))
         .sum();
-    assert!(said < 500, "{said} commands in half a second");
+    assert!(submitted < 500, "{submitted} commands in half a second");
 }
 
-/// Each job that was adopted beside a node out of reach left a task that asked for it twice a second, for twice as
-/// long as its ticket was good.
+/// If each adoption kept a task that retries the unreachable node, these tasks would accumulate for twice the ticket's
+/// TTL.
 #[tokio::test(start_paused = true)]
-async fn jobs_done_beside_a_node_that_is_gone_do_not_pile_up() {
+async fn cleanup_tasks_do_not_accumulate_while_a_node_is_unreachable() {
     let servers = servers(3);
     let ((publisher, one), (consumer, other)) = (client(&servers), client(&servers));
-    one[2].set(AWAY);
-    other[2].set(AWAY);
+    one[2].set(UNREACHABLE);
+    other[2].set(UNREACHABLE);
     let before = TASKS.with(Cell::get);
     for job in 0..100 {
         let guard = publisher.mutex(format!("job:{job}")).acquire(()).await;
         let ticket = guard.expect("free").detach_for(DAY).await.expect("held");
-        let guard = consumer.adopt(&ticket).await.expect("the first");
+        let guard = consumer.adopt(&ticket).await.expect("unused");
         guard.release().await.expect("held");
     }
     sleep(Duration::from_secs(15 * 60)).await;
     let left = TASKS.with(Cell::get) - before;
-    assert!(left < 10, "{left} tasks a quarter of an hour later");
+    assert!(left < 10, "{left} tasks remain after 15 minutes");
 }

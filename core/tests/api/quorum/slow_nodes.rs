@@ -1,4 +1,6 @@
-//! Calls on embedded nodes that delay or lose single requests, or have restrictions. Time is virtual.
+//! Tests calls on nodes that delay or lose requests, deny fencing or cannot vote yet. Time is virtual.
+//!
+//! This file also defines [`Servers`] and [`Delivery`], with which other test modules inject faults.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -20,7 +22,7 @@ use quorlock::{
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::quorum::races::{Counting, OnTokio};
+use crate::quorum::races::{CountingEntropy, TokioSpawner};
 
 const NODES: [&str; 3] = ["memory://0", "memory://1", "memory://2"];
 
@@ -158,11 +160,12 @@ impl Node for FaultyNode {
     }
 }
 
+/// Three embedded servers on a virtual clock. Creates clients whose requests a test can delay or drop.
 pub(crate) struct Servers {
     clock: Arc<VirtualClock>,
     all: [Arc<MemoryServer>; 3],
     /// Separate for each test, so that jitter and client ids do not depend on concurrent tests.
-    entropy: Arc<Counting>,
+    entropy: Arc<CountingEntropy>,
     /// The nodes whose grants carry no fencing counter for clients created from now on.
     denying_fencing: &'static [usize],
     /// The nodes that the restart guard holds back for clients created from now on.
@@ -239,7 +242,7 @@ impl Servers {
             more: None,
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
-            spawner: Arc::new(OnTokio),
+            spawner: Arc::new(TokioSpawner),
             bugs: InjectedBugs::default(),
         })
     }
@@ -290,11 +293,11 @@ impl Requests {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_polls_in_time_after_an_attempt_that_waited_for_slow_nodes() {
     let (servers, requests) = (Servers::start(), Requests::default());
-    let home = queue_node(&Keys::new("", "a").expect("valid"));
+    let queue_index = queue_node(&Keys::new("", "a").expect("valid"));
     let recorded = requests.clone();
     let waiter = servers.client(move |node, command| {
         recorded.record(node, command);
-        match node == home {
+        match node == queue_index {
             true => Delivery::Normal,
             false => Delivery::LateReply(Duration::from_millis(500)),
         }
@@ -304,15 +307,15 @@ async fn a_waiter_polls_in_time_after_an_attempt_that_waited_for_slow_nodes() {
 
     let waited = waiter.mutex("a").acquire(within(8)).await;
     assert_eq!(waited.expect_err("held").kind(), ErrorKind::Timeout);
-    requests.assert_position_never_expired(home);
+    requests.assert_position_never_expired(queue_index);
 }
 
 /// Returns whether a waiter that lacks one node leaves the queue within a second, while a rival has the key on another
 /// node. The rival replaces its key after each `attempt`.
 async fn waiter_leaves_behind_rival(attempt: Duration) -> bool {
     let servers = Servers::start();
-    let home = queue_node(&Keys::new("", "a").expect("valid"));
-    let (contested, down) = ((home + 1) % 3, (home + 2) % 3);
+    let queue_index = queue_node(&Keys::new("", "a").expect("valid"));
+    let (contested, down) = ((queue_index + 1) % 3, (queue_index + 2) % 3);
     let settings = Settings {
         node_timeout: Some(Duration::from_secs(4)),
         ..Settings::default()
@@ -362,14 +365,14 @@ async fn waiter_leaves_the_queue_while_one_owner_has_its_deciding_vote() {
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_waiter_keeps_polling_a_queue_node_that_had_a_stale_key() {
     let (servers, requests) = (Servers::start(), Requests::default());
-    let home = queue_node(&Keys::semaphore("", "a", 1, 1).expect("valid"));
+    let queue_index = queue_node(&Keys::semaphore("", "a", 1, 1).expect("valid"));
     let recorded = requests.clone();
     let waiter = servers.client(move |node, command| {
         recorded.record(node, command);
         Delivery::Normal
     });
     let holder = servers.client(move |node, command| match command {
-        Command::Release(_) if node == home => Delivery::Stalled,
+        Command::Release(_) if node == queue_index => Delivery::Stalled,
         _ => Delivery::Normal,
     });
     let (ours, theirs) = (waiter.semaphore("a", 1), holder.semaphore("a", 1));
@@ -384,7 +387,7 @@ async fn a_semaphore_waiter_keeps_polling_a_queue_node_that_had_a_stale_key() {
 
     let waited = ours.acquire(within(3)).await;
     assert_eq!(waited.expect_err("held").kind(), ErrorKind::Timeout);
-    requests.assert_position_never_expired(home);
+    requests.assert_position_never_expired(queue_index);
 }
 
 /// Returns true for the request with which a relock registers the new holder as the ticket's worker.

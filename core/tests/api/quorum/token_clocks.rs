@@ -1,4 +1,4 @@
-//! Fencing tokens and `health` when the clocks of servers or clients are wrong. All tests run in virtual time.
+//! Tests fencing tokens and `health` if the clocks of servers or clients are incorrect. Time is virtual.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use quorlock::{Client, Guard, Warning};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::lease::clocks::{Counting, OnTokio};
+use crate::lease::clocks::{CountingEntropy, TokioSpawner};
 
 const SECOND: i64 = 1_000_000;
 const HOUR: i64 = 3600 * SECOND;
@@ -159,8 +159,8 @@ impl Setup {
             }),
             more: None,
             clock: client_clock.clone(),
-            entropy: Arc::new(Counting(AtomicU64::new(1), || {})),
-            spawner: Arc::new(OnTokio),
+            entropy: Arc::new(CountingEntropy(AtomicU64::new(1), || {})),
+            spawner: Arc::new(TokioSpawner),
             bugs: InjectedBugs::default(),
         });
         Setup {
@@ -214,7 +214,7 @@ impl Setup {
 
     async fn wrong_clocks(&self) -> Vec<(String, i64)> {
         sleep(Duration::from_millis(1)).await;
-        let warnings = self.client.health().await.expect("open").warnings;
+        let warnings = self.client.health().await.expect("client is open").warnings;
         let wrong = warnings.into_iter().filter_map(|warning| match warning {
             Warning::WrongClock(node, ahead_ms) => Some((node, ahead_ms)),
             _ => None,

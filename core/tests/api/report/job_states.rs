@@ -1,4 +1,4 @@
-//! Inspection explains a job, and the statistics count what publishing has done with it. Time is virtual.
+//! Tests the job state that inspection reports, and the statistics that publishing updates. Time is virtual.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use crate::quorum::slow_nodes::Servers;
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: u64 = 24 * 60 * 60;
 
-struct Shop {
+struct Fixture {
     servers: Servers,
     client: Client,
     started: Instant,
 }
 
-impl Shop {
-    fn new() -> Shop {
+impl Fixture {
+    fn new() -> Fixture {
         let servers = Servers::start();
         let (client, started) = (servers.healthy_client(), Instant::now());
-        Shop {
+        Fixture {
             servers,
             client,
             started,
@@ -53,7 +53,12 @@ impl Shop {
 
     /// Returns the job's state, with its age and its remaining time in rounded seconds.
     async fn job(&self, name: &str) -> Option<(JobState, Option<u64>, Option<u64>)> {
-        let job = self.client.inspect_all(name).await.expect("open").job;
+        let job = self
+            .client
+            .inspect_all(name)
+            .await
+            .expect("client is open")
+            .job;
         let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64().round() as u64);
         Some((
             job.job_state?,
@@ -68,7 +73,7 @@ impl Shop {
 
     /// Returns the numbers of published jobs, of jobs skipped as queued, and of jobs skipped as done.
     fn counts(&self) -> [u64; 3] {
-        let stats = self.client.stats().expect("open");
+        let stats = self.client.stats().expect("client is open");
         [
             stats.jobs_published,
             stats.jobs_skipped_queued,
@@ -87,25 +92,25 @@ fn known(state: JobState, age: u64, left: u64) -> Option<(JobState, Option<u64>,
 
 #[tokio::test(start_paused = true)]
 async fn job_shows_each_state_with_its_times() {
-    let shop = Shop::new();
-    assert_eq!(shop.job("a").await, None);
+    let fixture = Fixture::new();
+    assert_eq!(fixture.job("a").await, None);
     let send = async |ticket| {
-        shop.pass(2).await;
-        assert_eq!(shop.job("a").await, known(JobState::Sending, 2, 8));
+        fixture.pass(2).await;
+        assert_eq!(fixture.job("a").await, known(JobState::Sending, 2, 8));
         keep(ticket).await
     };
-    let ticket = shop
+    let ticket = fixture
         .once("a")
         .publish((), send)
         .await
         .expect("sent")
         .expect("new");
-    shop.pass(100).await;
-    assert_eq!(shop.job("a").await, known(JobState::Queued, 100, 500));
+    fixture.pass(100).await;
+    assert_eq!(fixture.job("a").await, known(JobState::Queued, 100, 500));
 
-    let guard = shop.deliver(&ticket).await;
-    shop.pass(30).await;
-    let running = shop.job("a").await;
+    let guard = fixture.deliver(&ticket).await;
+    fixture.pass(30).await;
+    let running = fixture.job("a").await;
     assert!(
         matches!(running, Some((JobState::Running, Some(30), Some(1..=10)))),
         "{running:?}"
@@ -113,91 +118,112 @@ async fn job_shows_each_state_with_its_times() {
 
     let options = PublishOptions::new().ticket_ttl(5 * MINUTE);
     let retry = guard.publish(options, keep).await.expect("sent");
-    shop.pass(20).await;
-    assert_eq!(shop.job("a").await, known(JobState::Queued, 20, 280));
+    fixture.pass(20).await;
+    assert_eq!(fixture.job("a").await, known(JobState::Queued, 20, 280));
 
-    shop.deliver(&retry).await.complete().await.expect("held");
-    shop.pass(50).await;
-    assert_eq!(shop.job("a").await, known(JobState::Done, 50, DAY - 50));
-    assert_eq!(shop.counts(), [1, 0, 0]);
+    fixture
+        .deliver(&retry)
+        .await
+        .complete()
+        .await
+        .expect("held");
+    fixture.pass(50).await;
+    assert_eq!(fixture.job("a").await, known(JobState::Done, 50, DAY - 50));
+    assert_eq!(fixture.counts(), [1, 0, 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn expired_ticket_is_counted_and_its_job_is_running() {
-    let shop = Shop::new();
-    let alone = shop.publish("alone").await.expect("new");
-    let replaced = shop.publish("replaced").await.expect("new");
+    let fixture = Fixture::new();
+    let alone = fixture.publish("alone").await.expect("new");
+    let replaced = fixture.publish("replaced").await.expect("new");
     let options = PublishOptions::new().ticket_ttl(MINUTE);
-    let mutex = shop.client.mutex("mutex").publish(options, keep).await;
+    let mutex = fixture.client.mutex("mutex").publish(options, keep).await;
     let mutex = mutex.expect("sent").expect("free");
-    shop.pass(601).await;
-    assert_eq!(shop.job("alone").await, None);
-    let displaced = shop.publish("replaced").await.expect("expired");
+    fixture.pass(601).await;
+    assert_eq!(fixture.job("alone").await, None);
+    let displaced = fixture.publish("replaced").await.expect("expired");
 
     for (count, ticket) in (1..).zip([alone, replaced, mutex]) {
-        let guard = shop.deliver(&ticket).await;
-        assert_eq!(shop.state(ticket.resource()).await, Some(JobState::Running));
-        assert_eq!(shop.client.stats().expect("open").tickets_late, count);
+        let guard = fixture.deliver(&ticket).await;
+        assert_eq!(
+            fixture.state(ticket.resource()).await,
+            Some(JobState::Running)
+        );
+        assert_eq!(
+            fixture.client.stats().expect("client is open").tickets_late,
+            count
+        );
         guard.abandon();
     }
-    shop.pass(1).await;
+    fixture.pass(1).await;
     // This ticket lost its lock to the takeover, and has not expired.
-    let _guard = shop.deliver(&displaced).await;
-    let stats = shop.client.stats().expect("open");
+    let _guard = fixture.deliver(&displaced).await;
+    let stats = fixture.client.stats().expect("client is open");
     assert_eq!((stats.tickets_late, stats.tickets_expired), (3, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn mutex_has_a_job_only_from_its_ticket_until_its_release() {
-    let shop = Shop::new();
-    let guard = shop.client.mutex("a").acquire(()).await.expect("free");
-    assert_eq!(shop.job("a").await, None);
+    let fixture = Fixture::new();
+    let guard = fixture.client.mutex("a").acquire(()).await.expect("free");
+    assert_eq!(fixture.job("a").await, None);
     let ticket = guard.detach().await.expect("held");
-    assert_eq!(shop.state("a").await, Some(JobState::Queued));
-    let guard = shop.client.adopt(&ticket).await.expect("valid");
-    assert_eq!(shop.state("a").await, Some(JobState::Running));
+    assert_eq!(fixture.state("a").await, Some(JobState::Queued));
+    let guard = fixture.client.adopt(&ticket).await.expect("valid");
+    assert_eq!(fixture.state("a").await, Some(JobState::Running));
     guard.complete().await.expect("held");
-    assert_eq!(shop.job("a").await, None);
+    assert_eq!(fixture.job("a").await, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn run_once_lock_without_a_queue_is_running_and_then_done() {
-    let shop = Shop::new();
-    let guard = shop.once("a").begin(()).await.expect("free").expect("new");
-    assert_eq!(shop.state("a").await, Some(JobState::Running));
+    let fixture = Fixture::new();
+    let guard = fixture
+        .once("a")
+        .begin(())
+        .await
+        .expect("free")
+        .expect("new");
+    assert_eq!(fixture.state("a").await, Some(JobState::Running));
     guard.complete().await.expect("held");
-    shop.pass(7).await;
-    assert_eq!(shop.job("a").await, known(JobState::Done, 7, DAY - 7));
+    fixture.pass(7).await;
+    assert_eq!(fixture.job("a").await, known(JobState::Done, 7, DAY - 7));
 }
 
 #[tokio::test(start_paused = true)]
 async fn completion_by_an_earlier_release_has_no_age() {
-    let shop = Shop::new();
+    let fixture = Fixture::new();
     let mark = Keys::new("", "a")
         .expect("valid")
         .ticket_mark(&TicketId::once());
-    (shop.servers).each_store(|store, now| store.set_foreign(now, &mark, b"spent", Some(60_000)));
-    assert_eq!(shop.job("a").await, Some((JobState::Done, None, Some(60))));
+    (fixture.servers)
+        .each_store(|store, now| store.set_foreign(now, &mark, b"spent", Some(60_000)));
+    assert_eq!(
+        fixture.job("a").await,
+        Some((JobState::Done, None, Some(60)))
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn single_and_bulk_publishing_count_each_job_once() {
-    let shop = Shop::new();
-    let done = shop.publish("done").await.expect("new");
-    shop.deliver(&done).await.complete().await.expect("held");
+    let fixture = Fixture::new();
+    let done = fixture.publish("done").await.expect("new");
+    fixture.deliver(&done).await.complete().await.expect("held");
     for name in ["queued", "queued", "done"] {
-        shop.publish(name).await;
+        fixture.publish(name).await;
     }
     let failing = async |ticket: Ticket| Ticket::decode(ticket.id());
-    assert!(shop.once("failed").publish((), failing).await.is_err());
-    assert_eq!(shop.counts(), [2, 1, 1]);
+    assert!(fixture.once("failed").publish((), failing).await.is_err());
+    assert_eq!(fixture.counts(), [2, 1, 1]);
 
-    let jobs = ["new", "queued", "done", "new"].map(|name| (shop.once(name), ()));
+    let jobs = ["new", "queued", "done", "new"].map(|name| (fixture.once(name), ()));
     let send = |_, ()| async { Ok::<_, Error>(()) };
-    shop.client
+    fixture
+        .client
         .publish_many(jobs, (), send)
         .await
-        .expect("open");
-    assert_eq!(shop.counts(), [3, 3, 2]);
-    assert_eq!(shop.job("new").await, known(JobState::Queued, 0, 600));
+        .expect("client is open");
+    assert_eq!(fixture.counts(), [3, 3, 2]);
+    assert_eq!(fixture.job("new").await, known(JobState::Queued, 0, 600));
 }

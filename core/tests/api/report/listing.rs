@@ -1,4 +1,4 @@
-//! `locks` over embedded nodes.
+//! Tests `Client::locks`, which lists locks with their holders and waiters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,12 +8,12 @@ use quorlock::{AcquireOptions, Client, HolderState, ListOptions, ListedLock};
 use tokio::time::{sleep, timeout};
 
 use crate::acquire::break_lock::{
-    KINDS, MINUTE, because, client, client_of, renew_until_lost, try_acquire,
+    KINDS, MINUTE, break_options, client, client_of, renew_until_lost, try_acquire,
 };
 
 async fn list(client: &Client, prefix: &str) -> Vec<ListedLock> {
     let listing = client.locks(prefix, ListOptions::new()).await;
-    listing.expect("answered").locks
+    listing.expect("nodes respond").locks
 }
 
 fn names(locks: &[ListedLock]) -> Vec<&str> {
@@ -105,7 +105,7 @@ async fn the_prefix_is_literal_and_held_over_filters() {
         client
             .locks("", options)
             .await
-            .expect("answered")
+            .expect("nodes respond")
             .locks
             .is_empty()
     );
@@ -151,7 +151,7 @@ async fn tickets_broken_holders_and_minorities_are_marked() {
     let publisher = holder.mutex("ticket").acquire(()).await.expect("free");
     let ticket = publisher.detach().await.expect("held");
     let broken = holder.mutex("broken").acquire(()).await.expect("free");
-    let _breaking = operator.start_break_lock("broken", because("it hangs"));
+    let _breaking = operator.start_break_lock("broken", break_options("it hangs"));
     renew_until_lost(&broken).await;
     let one_node = client_of("states", "stray", &[0]);
     let _stray = one_node.mutex("minority").acquire(()).await.expect("free");

@@ -1,4 +1,4 @@
-//! Settings that are valid, but probably a mistake.
+//! Tests the warnings about settings that are valid, but probably a mistake.
 
 use std::sync::mpsc;
 
@@ -13,7 +13,7 @@ async fn warnings(url: &str, prefix: &str) -> Vec<String> {
         }
     });
     let client = builder.connect([url]).expect("valid");
-    let health = client.health().await.expect("open");
+    let health = client.health().await.expect("client is open");
     let names: Vec<String> = names.try_iter().collect();
     for name in &names {
         assert!(health.warnings.iter().any(|one| one.name() == name));

@@ -1,4 +1,4 @@
-//! The gauges of `stats`, and the event fields that the metrics of the bindings use.
+//! Tests the gauges of `stats`, and the event fields that the bindings use for metrics.
 
 use std::time::{Duration, Instant};
 
@@ -6,13 +6,13 @@ use quorlock::{AcquireOptions, Client, ClientBuilder, Event, EventKind};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
-use crate::acquire::break_lock::{KINDS, MINUTE, because, client, try_acquire};
+use crate::acquire::break_lock::{KINDS, MINUTE, break_options, client, try_acquire};
 
 /// Waits until the client's gauges `holding` and `waiting` have the expected values.
 async fn gauges_become(client: &Client, expected: (u64, u64)) {
     let gauges = || client.stats().map(|stats| (stats.holding, stats.waiting));
     let settled = async {
-        while gauges().expect("open") != expected {
+        while gauges().expect("client is open") != expected {
             sleep(Duration::from_millis(2)).await;
         }
     };
@@ -36,7 +36,7 @@ fn observed(
 }
 
 #[tokio::test]
-async fn holding_falls_however_a_lock_ends() {
+async fn holding_gauge_decreases_on_release_detach_loss_and_drop() {
     let client = client("holding", "worker");
     let mut guards = Vec::new();
     for kind in KINDS {
@@ -51,13 +51,13 @@ async fn holding_falls_however_a_lock_ends() {
     gauges_become(&client, (3, 0)).await;
     guards.truncate(4);
     gauges_become(&client, (1, 0)).await;
-    guards[2].release().await.expect("never detached");
+    guards[2].release().await.expect("not detached");
     let _adopted = client.adopt(&ticket).await.expect("unused");
     gauges_become(&client, (2, 0)).await;
 }
 
 #[tokio::test]
-async fn waiting_counts_calls_until_they_succeed_or_are_cancelled() {
+async fn waiting_gauge_counts_calls_until_they_succeed_or_are_cancelled() {
     let (holder, client) = (client("waiting", "worker"), client("waiting", "waiter"));
     let guard = holder.mutex("a").acquire(()).await.expect("free");
     let _candidate = client.elect("b", ()).expect("valid");
@@ -85,7 +85,7 @@ async fn a_lost_event_has_the_time_held_and_who_broke_the_lock() {
     let (started, held) = (Instant::now(), Duration::from_millis(30));
     let _guard = client.mutex("a").acquire(()).await.expect("free");
     sleep(held).await;
-    let _breaking = client.start_break_lock("a", because("it hangs"));
+    let _breaking = client.start_break_lock("a", break_options("it hangs"));
     let event = events.recv().await.expect("the client is open");
     assert_eq!(event.detail, "broken");
     assert!(

@@ -1,5 +1,5 @@
-//! What bindings stand on: results delivered to a callback, calls given up from elsewhere, events,
-//! counts, and the pulse of the caller's loop.
+//! Tests the API that the language bindings use: result callbacks, cancellation from another thread, events, statistics
+//! and the event-loop watchdog (`Pulse`).
 
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
@@ -13,58 +13,55 @@ const SOON: Duration = Duration::from_secs(10);
 #[test]
 fn a_result_is_delivered_on_the_engine_thread() {
     let client = Client::connect(["memory://bridge-deliver"]).expect("valid");
-    let (said, heard) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let pending = client.mutex("a").start_acquire(().into());
     let canceller = pending.deliver(move |done| {
         let thread = std::thread::current().name().map(str::to_owned);
-        said.send((done, thread)).expect("open");
+        sender.send((done, thread)).expect("receiver exists");
     });
-    let (done, thread) = heard.recv_timeout(SOON).expect("delivered");
+    let (done, thread) = receiver.recv_timeout(SOON).expect("delivered");
     assert!(done.expect("free").is_held());
     assert!(thread.is_some());
     canceller.cancel();
 }
 
 #[test]
-fn a_waiting_call_can_be_given_up_from_another_thread() {
+fn waiting_call_can_be_cancelled_from_another_thread() {
     let client = Client::connect(["memory://bridge-cancel"]).expect("valid");
     let holder = BlockingClient::from(client.clone());
     let guard = holder.mutex("a").acquire(()).expect("free");
-    let (said, heard) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let canceller = client
         .mutex("a")
         .start_acquire(().into())
-        .deliver(move |done| said.send(done.map(drop)).expect("open"));
-    assert!(heard.recv_timeout(Duration::from_millis(50)).is_err());
+        .deliver(move |done| sender.send(done.map(drop)).expect("receiver exists"));
+    assert!(receiver.recv_timeout(Duration::from_millis(50)).is_err());
     std::thread::spawn(move || canceller.cancel());
-    let error = heard
+    let error = receiver
         .recv_timeout(SOON)
         .expect("delivered")
-        .expect_err("given up");
+        .expect_err("cancelled");
     assert_eq!(error.kind(), ErrorKind::Cancelled);
     guard.release().expect("held");
-    let next = holder
-        .mutex("a")
-        .acquire(())
-        .expect("nobody waits any more");
+    let next = holder.mutex("a").acquire(()).expect("the queue is empty");
     next.release().expect("held");
 }
 
 #[test]
-fn a_release_given_up_at_once_still_goes_on() {
+fn release_completes_even_if_its_call_is_dropped_immediately() {
     let client = Client::connect(["memory://bridge-release"]).expect("valid");
     let mutex = client.mutex("a");
     for _ in 0..50 {
         let guard = mutex.start_acquire(().into()).wait().expect("free");
         drop(guard.start_release());
         let next = mutex.start_acquire(().into()).wait();
-        drop(next.expect("given back, though the guard is there"));
+        drop(next.expect("released although the guard still exists"));
         drop(guard);
     }
 }
 
 #[test]
-fn waiting_in_slices_gets_the_result() {
+fn repeated_wait_for_returns_the_result() {
     let client = Client::connect(["memory://bridge-slices"]).expect("valid");
     let mut pending = client.mutex("a").start_acquire(().into());
     let guard = loop {
@@ -76,17 +73,17 @@ fn waiting_in_slices_gets_the_result() {
 }
 
 #[test]
-fn events_and_counts_tell_what_happened() {
+fn events_and_stats_record_each_operation() {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let keep = Arc::clone(&seen);
     let client = Client::builder()
         .on_event(move |event| {
-            let said = (
+            let entry = (
                 event.kind.name(),
                 event.resource.clone(),
                 event.detail.to_string(),
             );
-            keep.lock().expect("no panic").push(said);
+            keep.lock().expect("no panic").push(entry);
         })
         .connect(["memory://bridge-events"])
         .expect("valid");
@@ -96,15 +93,15 @@ fn events_and_counts_tell_what_happened() {
         client
             .mutex("a")
             .try_acquire(())
-            .expect("answered")
+            .expect("nodes respond")
             .is_none()
     );
     guard.extend().expect("held");
     let ticket = guard.detach().expect("held");
-    let adopted = client.adopt(&ticket).expect("fresh");
+    let adopted = client.adopt(&ticket).expect("unused");
     adopted.release().expect("held");
     client.adopt(&ticket).expect_err("spent");
-    let stats = client.stats().expect("open");
+    let stats = client.stats().expect("client is open");
     let counts = [
         stats.acquired,
         stats.contended,
@@ -146,12 +143,12 @@ fn events_and_counts_tell_what_happened() {
 }
 
 #[test]
-fn a_loop_that_answers_keeps_its_lock_and_a_silent_one_loses_it() {
+fn lock_is_lost_only_if_the_event_loop_stops_responding() {
     let options = || AcquireOptions::new().ttl(Duration::from_millis(900));
     let hold = |answers: bool| {
         let (ask, asked) = mpsc::channel();
         let ask = Mutex::new(ask);
-        // A host that has gone does not listen any more.
+        // The send fails if the receiver was dropped, which simulates an event loop that has stopped.
         let pulse = Pulse::new(move || ask.lock().expect("no panic").send(()).unwrap_or_default());
         let client = Client::builder()
             .pulse(&pulse, Duration::from_millis(1_200))
@@ -162,9 +159,9 @@ fn a_loop_that_answers_keeps_its_lock_and_a_silent_one_loses_it() {
         }
         let client = BlockingClient::from(client);
         let guard = client.mutex("a").acquire(options()).expect("free");
-        let (said, heard) = mpsc::channel();
-        guard.on_lost(move |loss| said.send(loss).expect("open"));
-        heard
+        let (sender, receiver) = mpsc::channel();
+        guard.on_lost(move |loss| sender.send(loss).expect("receiver exists"));
+        receiver
             .recv_timeout(if answers {
                 Duration::from_millis(4_500)
             } else {
@@ -177,7 +174,7 @@ fn a_loop_that_answers_keeps_its_lock_and_a_silent_one_loses_it() {
 }
 
 #[test]
-fn a_silence_too_short_is_refused() {
+fn watchdog_timeout_below_the_minimum_is_rejected() {
     let pulse = Pulse::new(|| {});
     let built = Client::builder()
         .pulse(&pulse, Duration::from_millis(99))
@@ -189,29 +186,32 @@ fn a_silence_too_short_is_refused() {
 }
 
 #[test]
-fn an_abandoned_lock_does_not_use_its_ticket_up() {
+fn abandon_does_not_spend_the_ticket_but_release_does() {
     let client = BlockingClient::connect(["memory://bridge-abandon"]).expect("valid");
     let hand_over = || {
         let ticket = client.mutex("a").acquire(()).expect("free").detach();
         let ticket = ticket.expect("held");
-        (client.adopt(&ticket).expect("fresh"), ticket)
+        (client.adopt(&ticket).expect("unused"), ticket)
     };
-    let said = |ticket| {
-        let refused = client.adopt(ticket).map(drop).expect_err("used");
-        refused.message().contains("work is done")
+    let is_spent = |ticket| {
+        let error = client
+            .adopt(ticket)
+            .map(drop)
+            .expect_err("already adopted once");
+        error.message().contains("work is done")
     };
     let (guard, ticket) = hand_over();
     guard.abandon();
     assert!(!guard.is_held());
-    drop(client.mutex("a").acquire(()).expect("given back"));
-    assert!(!said(&ticket));
+    drop(client.mutex("a").acquire(()).expect("released"));
+    assert!(!is_spent(&ticket));
     let (guard, ticket) = hand_over();
     guard.release().expect("held");
-    assert!(said(&ticket));
+    assert!(is_spent(&ticket));
 }
 
 #[test]
-fn a_lock_taken_right_after_a_long_silence_is_kept() {
+fn lock_acquired_right_after_an_event_loop_stall_is_kept() {
     let pulse = Pulse::new(|| {});
     let client = Client::builder()
         .pulse(&pulse, Duration::from_millis(600))
@@ -221,7 +221,7 @@ fn a_lock_taken_right_after_a_long_silence_is_kept() {
     let first = client.mutex("a").acquire(options.clone()).expect("free");
     std::thread::sleep(Duration::from_millis(2_100));
     assert_eq!(first.loss(), Some(Loss::HostSilent));
-    // The loop goes on, and takes a lock before it comes to answering.
+    // The event loop resumes, and acquires a lock before it responds to the watchdog.
     let second = client.mutex("b").acquire(options).expect("free");
     std::thread::sleep(Duration::from_millis(20));
     pulse.beat();
@@ -229,24 +229,24 @@ fn a_lock_taken_right_after_a_long_silence_is_kept() {
 }
 
 #[test]
-fn what_became_of_a_release_is_told_to_whoever_asks_later() {
+fn repeated_release_returns_the_result_of_the_earlier_release() {
     let client = Client::connect(["memory://bridge-told"]).expect("valid");
     let take = || {
         let guard = client.mutex("a").start_acquire(().into()).wait();
         guard.expect("free")
     };
-    let told = |guard: &Guard| guard.start_release().wait().expect("not handed over");
+    let release_result = |guard: &Guard| guard.start_release().wait().expect("not detached");
     let cancelled = take();
     drop(cancelled.start_release());
-    assert_eq!(told(&cancelled), Released::Released, "cancelled");
+    assert_eq!(release_result(&cancelled), Released::Released, "cancelled");
     let abandoned = take();
     abandoned.abandon();
-    assert_eq!(told(&abandoned), Released::Released, "abandoned");
+    assert_eq!(release_result(&abandoned), Released::Released, "abandoned");
     let held = take();
     assert!(
         BlockingClient::from(client.clone())
             .close(SOON)
             .expect("not inside a runtime")
     );
-    assert_eq!(told(&held), Released::Released, "closed");
+    assert_eq!(release_result(&held), Released::Released, "closed");
 }

@@ -1,5 +1,5 @@
-//! Callers' own code inside the engine: observers, loss callbacks, pulses and sinks that panic, block
-//! or call back. None of it may cost a lock, a caller, or the engine's thread.
+//! Tests user callbacks that panic, block or call the client: event observers, loss callbacks, watchdogs and result
+//! callbacks. No callback may cause a lost lock, break another call or stop the engine thread.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Once, mpsc};
@@ -8,39 +8,40 @@ use std::time::Duration;
 use quorlock::blocking::Client as BlockingClient;
 use quorlock::{AcquireOptions, Client, ErrorKind, EventKind, Loss, Pulse};
 
-/// Longer than anything takes unless it hangs.
-const LONG: Duration = Duration::from_secs(20);
+/// A time limit that only a hung call exceeds.
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn ttl(ms: u64) -> AcquireOptions {
     AcquireOptions::new().ttl(Duration::from_millis(ms))
 }
 
-/// Runs `test` on a thread of its own, so that a caller that hangs is a failure and not a hang.
+/// Runs `test` on a separate thread, and fails if it has not finished after [`HANG_TIMEOUT`].
 #[track_caller]
-fn in_time<T: Send + 'static>(test: impl FnOnce() -> T + Send + 'static) -> T {
-    // A backtrace takes longer than a short lease lives, and these panics are on the engine's thread.
-    static SHORT: Once = Once::new();
-    SHORT.call_once(|| std::panic::set_hook(Box::new(|panic| eprintln!("{panic}"))));
-    let (said, heard) = mpsc::channel();
-    let thread = std::thread::spawn(move || said.send(test()));
-    match heard.recv_timeout(LONG) {
+fn with_timeout<T: Send + 'static>(test: impl FnOnce() -> T + Send + 'static) -> T {
+    // Print panics without a backtrace. These panics occur on the engine thread, and a backtrace would block that
+    // thread for longer than a short TTL.
+    static PANIC_HOOK: Once = Once::new();
+    PANIC_HOOK.call_once(|| std::panic::set_hook(Box::new(|panic| eprintln!("{panic}"))));
+    let (sender, receiver) = mpsc::channel();
+    let thread = std::thread::spawn(move || sender.send(test()));
+    match receiver.recv_timeout(HANG_TIMEOUT) {
         Ok(value) => value,
         Err(mpsc::RecvTimeoutError::Disconnected) => {
-            std::panic::resume_unwind(thread.join().expect_err("said nothing"))
+            std::panic::resume_unwind(thread.join().expect_err("the test thread panicked"))
         }
-        Err(mpsc::RecvTimeoutError::Timeout) => panic!("a caller hangs"),
+        Err(mpsc::RecvTimeoutError::Timeout) => panic!("the test timed out"),
     }
 }
 
 #[test]
-fn an_observer_that_panics_costs_nobody_anything() {
-    in_time(|| {
-        let told = Arc::new(AtomicU32::new(0));
-        let count = Arc::clone(&told);
+fn panicking_observer_affects_no_call_and_no_renewal() {
+    with_timeout(|| {
+        let event_count = Arc::new(AtomicU32::new(0));
+        let count = Arc::clone(&event_count);
         let client = Client::builder()
             .on_event(move |_| {
                 count.fetch_add(1, Ordering::SeqCst);
-                panic!("an observer's own bug");
+                panic!("deliberate panic in an observer");
             })
             .connect(["memory://callbacks-observer"]);
         let client = BlockingClient::from(client.expect("valid"));
@@ -49,37 +50,46 @@ fn an_observer_that_panics_costs_nobody_anything() {
             client
                 .mutex("a")
                 .try_acquire(())
-                .expect("answered")
+                .expect("nodes respond")
                 .is_none()
         );
-        // Several ttls: the renewal, which tells the observer too, has to live.
+        // Wait for several TTLs. Each renewal also calls the observer, and must survive its panic.
         std::thread::sleep(Duration::from_millis(2_500));
         assert!(guard.is_held());
         let ticket = guard.detach().expect("held");
-        let adopted = client.adopt(&ticket).expect("fresh");
+        let adopted = client.adopt(&ticket).expect("unused");
         adopted.release().expect("held");
         client.adopt(&ticket).expect_err("spent");
-        let stats = client.stats().expect("open");
+        let stats = client.stats().expect("client is open");
         assert!(stats.renewed >= 2, "{stats:?}");
-        assert!(told.load(Ordering::SeqCst) >= 7, "told of each event");
-        assert!(client.close(LONG).expect("own"));
+        assert!(
+            event_count.load(Ordering::SeqCst) >= 7,
+            "the observer receives every event"
+        );
+        assert!(client.close(HANG_TIMEOUT).expect("closes"));
     });
 }
 
 #[test]
-fn a_loss_is_told_to_everybody_though_one_panics() {
-    in_time(|| {
+fn loss_reaches_every_callback_even_if_one_panics() {
+    with_timeout(|| {
         let client = Client::builder()
-            .on_event(|event| assert_ne!(event.kind, EventKind::Lost, "an observer's own bug"))
+            .on_event(|event| {
+                assert_ne!(
+                    event.kind,
+                    EventKind::Lost,
+                    "deliberate panic in an observer"
+                )
+            })
             .connect(["memory://callbacks-lost"]);
         let client = BlockingClient::from(client.expect("valid"));
         let options = ttl(1_200).hold_max(Duration::from_millis(1_500));
         let guard = client.mutex("a").acquire(options).expect("free");
-        let (said, heard) = mpsc::channel();
-        guard.on_lost(|_| panic!("a callback's own bug"));
-        guard.on_lost(move |loss| said.send(loss).expect("open"));
-        assert_eq!(heard.recv_timeout(LONG), Ok(Loss::HoldLimit));
-        // The engine's thread and its renewal are well.
+        let (sender, receiver) = mpsc::channel();
+        guard.on_lost(|_| panic!("deliberate panic in a loss callback"));
+        guard.on_lost(move |loss| sender.send(loss).expect("receiver exists"));
+        assert_eq!(receiver.recv_timeout(HANG_TIMEOUT), Ok(Loss::HoldLimit));
+        // The engine thread still renews locks.
         let next = client.mutex("b").acquire(ttl(1_200)).expect("free");
         std::thread::sleep(Duration::from_millis(2_500));
         assert!(next.is_held());
@@ -87,9 +97,9 @@ fn a_loss_is_told_to_everybody_though_one_panics() {
 }
 
 #[test]
-fn a_pulse_that_panics_does_not_end_renewal() {
-    in_time(|| {
-        let pulse = Pulse::new(|| panic!("a host's own bug"));
+fn panicking_watchdog_does_not_stop_renewal() {
+    with_timeout(|| {
+        let pulse = Pulse::new(|| panic!("deliberate panic in a watchdog"));
         let client = Client::builder()
             .pulse(&pulse, Duration::from_secs(60))
             .connect(["memory://callbacks-pulse"]);
@@ -101,8 +111,8 @@ fn a_pulse_that_panics_does_not_end_renewal() {
 }
 
 #[test]
-fn a_sink_that_panics_leaves_the_engine_alive() {
-    in_time(|| {
+fn panicking_result_callback_releases_its_lock_and_the_engine_continues() {
+    with_timeout(|| {
         let client = Client::connect(["memory://callbacks-sink"]).expect("valid");
         let held = BlockingClient::from(client.clone());
         let guard = held.mutex("a").acquire(()).expect("free");
@@ -112,58 +122,72 @@ fn a_sink_that_panics_leaves_the_engine_alive() {
                 .mutex("a")
                 .start_acquire(().into())
                 .deliver(move |done| {
-                    began.send(()).expect("open");
-                    // The guard it was given goes with it.
-                    panic!("a sink's own bug, given {}", done.is_ok());
+                    began.send(()).expect("receiver exists");
+                    // The panic drops the guard in `done`, which releases the lock.
+                    panic!(
+                        "deliberate panic in a result callback, acquired: {}",
+                        done.is_ok()
+                    );
                 }),
         );
         guard.release().expect("held");
-        begun.recv_timeout(LONG).expect("delivered");
-        let next = held.mutex("a").acquire(()).expect("given back");
+        begun.recv_timeout(HANG_TIMEOUT).expect("delivered");
+        let next = held.mutex("a").acquire(()).expect("released");
         next.release().expect("held");
     });
 }
 
 #[test]
-fn callbacks_may_call_back_but_not_block() {
-    in_time(|| {
+fn loss_callback_can_call_the_client_but_cannot_block() {
+    with_timeout(|| {
         let client = Client::connect(["memory://callbacks-back"]).expect("valid");
         let blocking = BlockingClient::from(client.clone());
         let options = ttl(1_200).hold_max(Duration::from_millis(1_350));
         let guard = Arc::new(blocking.mutex("a").acquire(options).expect("free"));
-        let (said, heard) = mpsc::channel();
-        let (inner, again) = (Arc::clone(&guard), said.clone());
+        let (sender, receiver) = mpsc::channel();
+        let (inner, again) = (Arc::clone(&guard), sender.clone());
         guard.on_lost(move |loss| {
             assert_eq!((inner.is_held(), inner.loss()), (false, Some(loss)));
             assert_eq!(
                 inner.check().map_err(|error| error.kind()),
                 Err(ErrorKind::LeaseLost)
             );
-            // Registered after the loss: at once, from inside the first.
-            inner.on_lost(move |loss| again.send(format!("again {loss:?}")).expect("open"));
-            let refused = blocking.mutex("b").acquire(()).expect_err("would block");
-            said.send(format!("{:?}", refused.kind())).expect("open");
+            // A callback that is registered after the loss runs immediately, inside this callback.
+            inner.on_lost(move |loss| {
+                again
+                    .send(format!("again {loss:?}"))
+                    .expect("receiver exists")
+            });
+            let error = blocking.mutex("b").acquire(()).expect_err("would block");
+            sender
+                .send(format!("{:?}", error.kind()))
+                .expect("receiver exists");
             let begun = client.mutex("b").start_acquire(().into());
             drop(begun.deliver(move |done| {
-                said.send(format!("acquired {}", done.is_ok()))
-                    .expect("open")
+                sender
+                    .send(format!("acquired {}", done.is_ok()))
+                    .expect("receiver exists")
             }));
         });
-        let mut heard: Vec<String> = (0..3)
-            .map(|_| heard.recv_timeout(LONG).expect("told"))
+        let mut messages: Vec<String> = (0..3)
+            .map(|_| {
+                receiver
+                    .recv_timeout(HANG_TIMEOUT)
+                    .expect("the callback ran")
+            })
             .collect();
-        heard.sort();
+        messages.sort();
         assert_eq!(
-            heard,
+            messages,
             ["InvalidArgument", "acquired true", "again HoldLimit"]
         );
     });
 }
 
-/// A guard inside a callback ends its own lease where the callback is dropped.
+/// Dropping a callback also drops the guard that it has captured, which releases that guard's lock.
 #[test]
-fn a_callback_that_holds_a_guard_is_dropped_with_its_lock() {
-    in_time(|| {
+fn guard_captured_by_a_loss_callback_is_released_with_the_outer_lock() {
+    with_timeout(|| {
         let client = BlockingClient::connect(["memory://callbacks-guard"]).expect("valid");
         for drops in [true, false] {
             let outer = client.mutex("a").acquire(()).expect("free");
@@ -180,57 +204,59 @@ fn a_callback_that_holds_a_guard_is_dropped_with_its_lock() {
     });
 }
 
-/// Where the engine sleeps, waking it would take longer than the call.
-/// It votes in each process for itself, so that two of them may have one lock.
+/// Each process has a separate copy of an embedded node, so two processes could hold the same lock.
 #[test]
-fn an_embedded_node_beside_servers_is_warned_of() {
-    in_time(|| {
-        // A server that never answers, which the other two outvote.
+fn mixing_embedded_nodes_and_servers_emits_a_warning() {
+    with_timeout(|| {
+        // This server never responds. The two embedded nodes form the majority.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let server = format!("redis://{}", silent.local_addr().expect("bound"));
         let embedded = ["memory://callbacks-one", "memory://callbacks-two"];
-        let warned_of = |nodes: &[&str]| {
-            let (said, heard) = mpsc::channel();
+        let warning_for = |nodes: &[&str]| {
+            let (sender, receiver) = mpsc::channel();
             let client = Client::builder()
                 .on_event(move |event| {
                     if event.kind == EventKind::Unshared {
-                        said.send(event.detail.to_string()).expect("open");
+                        sender
+                            .send(event.detail.to_string())
+                            .expect("receiver exists");
                     }
                 })
                 .connect(nodes);
             let client = BlockingClient::from(client.expect("valid"));
             let guard = client.mutex("a").acquire(()).expect("free");
             guard.release().expect("held");
-            heard.try_iter().next()
+            receiver.try_iter().next()
         };
-        assert_eq!(warned_of(&embedded), None);
+        assert_eq!(warning_for(&embedded), None);
         for nodes in [
             [&server, embedded[0], embedded[1]],
             [embedded[0], embedded[1], &server],
         ] {
-            assert_eq!(warned_of(&nodes).as_deref(), Some(embedded[1]));
+            assert_eq!(warning_for(&nodes).as_deref(), Some(embedded[1]));
         }
     });
 }
 
+/// Waking an idle engine thread would take longer than the call itself.
 #[test]
-fn a_call_begins_on_its_caller_s_thread() {
-    in_time(|| {
-        let (said, heard) = mpsc::channel();
+fn call_starts_on_the_calling_thread() {
+    with_timeout(|| {
+        let (sender, receiver) = mpsc::channel();
         let client = Client::builder()
             .on_event(move |event| {
                 let here = std::thread::current().id();
-                said.send((event.kind, here)).expect("open");
+                sender.send((event.kind, here)).expect("receiver exists");
             })
             .connect(["memory://callbacks-thread"]);
         let client = BlockingClient::from(client.expect("valid"));
-        // The first call waits for the node to be there.
+        // The first call waits for the node to connect.
         let first = client.mutex("a").acquire(()).expect("free");
         first.release().expect("held");
-        heard.try_iter().for_each(drop);
+        receiver.try_iter().for_each(drop);
         let guard = client.mutex("a").acquire(()).expect("free");
         let here = std::thread::current().id();
-        assert_eq!(heard.recv(), Ok((EventKind::Acquired, here)));
+        assert_eq!(receiver.recv(), Ok((EventKind::Acquired, here)));
         drop(guard);
     });
 }

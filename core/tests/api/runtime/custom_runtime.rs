@@ -1,4 +1,4 @@
-//! The caller's own runtime: the engine runs on it, and no call hangs when it is gone.
+//! Tests the engine on the application's Tokio runtime, and blocking calls inside a runtime or an exiting thread.
 
 use std::cell::RefCell;
 use std::sync::mpsc;
@@ -17,7 +17,7 @@ fn runtime() -> Runtime {
 }
 
 #[test]
-fn calls_end_when_the_runtime_was_shut_down_and_the_lease_runs_out() {
+fn calls_fail_after_the_runtime_has_shut_down() {
     let theirs = runtime();
     let client = Client::builder()
         .runtime(theirs.handle().clone())
@@ -26,16 +26,16 @@ fn calls_end_when_the_runtime_was_shut_down_and_the_lease_runs_out() {
     let options = AcquireOptions::new().ttl(Duration::from_millis(200));
     let guard = client.mutex("a").acquire(options).expect("free");
     let held = client.mutex("waited-for").acquire(()).expect("free");
-    let (said, heard) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let waiting = client.clone();
     let waiter = std::thread::spawn(move || {
-        said.send(()).expect("open");
+        sender.send(()).expect("receiver exists");
         waiting.mutex("waited-for").acquire(())
     });
-    heard.recv().expect("began");
+    receiver.recv().expect("the thread started");
     std::thread::sleep(Duration::from_millis(50));
     theirs.shutdown_timeout(Duration::from_secs(5));
-    let ended = [
+    let errors = [
         waiter
             .join()
             .expect("no panic")
@@ -52,18 +52,18 @@ fn calls_end_when_the_runtime_was_shut_down_and_the_lease_runs_out() {
             .map(drop)
             .expect_err("shut down"),
     ];
-    for error in ended {
+    for error in errors {
         assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
         assert!(error.message().contains("runtime"), "{error}");
     }
     drop(guard);
-    // Nothing renews it any more, and nobody is told that it does.
+    // No task renews this lock after the shutdown. Dropping its guard must not hang.
     std::thread::sleep(held.remaining().min(Duration::from_millis(250)));
     drop(held);
 }
 
 #[test]
-fn a_runtime_without_timers_is_an_error_and_no_hang() {
+fn runtime_without_timers_causes_an_error_instead_of_a_hang() {
     let theirs = Builder::new_multi_thread()
         .worker_threads(1)
         .build()
@@ -81,7 +81,7 @@ fn a_runtime_without_timers_is_an_error_and_no_hang() {
 }
 
 #[test]
-fn blocking_calls_are_refused_in_futures_and_served_where_blocking_is_meant_to_be() {
+fn blocking_calls_are_rejected_in_futures_and_work_in_blocking_sections() {
     let client = BlockingClient::connect(["memory://runtimes-blocking"]).expect("valid");
     let lock = move |client: &BlockingClient| client.mutex("a").acquire(()).map(drop);
     let inside = client.clone();
@@ -92,8 +92,8 @@ fn blocking_calls_are_refused_in_futures_and_served_where_blocking_is_meant_to_b
             ErrorKind::InvalidArgument
         );
         let task = tokio::spawn(async move {
-            let refused = lock(&inside).expect_err("in a task");
-            assert_eq!(refused.kind(), ErrorKind::InvalidArgument);
+            let error = lock(&inside).expect_err("in a task");
+            assert_eq!(error.kind(), ErrorKind::InvalidArgument);
             tokio::task::block_in_place(|| lock(&inside)).expect("free");
             inside
         });
@@ -104,30 +104,33 @@ fn blocking_calls_are_refused_in_futures_and_served_where_blocking_is_meant_to_b
 }
 
 thread_local! {
-    static HELD: RefCell<Option<AtTheEnd>> = const { RefCell::new(None) };
+    static HELD: RefCell<Option<ReleaseOnDrop>> = const { RefCell::new(None) };
 }
 
-struct AtTheEnd(Guard, mpsc::Sender<quorlock::Result<Released>>);
+struct ReleaseOnDrop(Guard, mpsc::Sender<quorlock::Result<Released>>);
 
-impl Drop for AtTheEnd {
+impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
-        self.1.send(self.0.release()).expect("somebody hears");
+        self.1.send(self.0.release()).expect("receiver exists");
     }
 }
 
 #[test]
-fn a_thread_that_ends_may_give_its_lock_back() {
+fn thread_local_destructor_can_release_a_lock() {
     let client = BlockingClient::connect(["memory://thread-ends"]).expect("valid");
-    let (said, heard) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let (mutex, other) = (client.mutex("a"), client.mutex("a"));
     let thread = std::thread::spawn(move || {
-        // Touched first, so it ends last: behind all that a runtime keeps in a thread.
+        // This thread-local is accessed first, so it is destroyed after the thread-locals of the runtime.
         HELD.with_borrow_mut(|held| {
-            *held = Some(AtTheEnd(mutex.acquire(()).expect("free"), said));
+            *held = Some(ReleaseOnDrop(mutex.acquire(()).expect("free"), sender));
         });
     });
     thread.join().expect("no panic");
-    let released = heard.recv().expect("said").expect("no panic in the engine");
+    let released = receiver
+        .recv()
+        .expect("the destructor ran")
+        .expect("no panic in the engine");
     assert_eq!(released, Released::Released);
-    assert!(other.try_acquire(()).expect("answered").is_some());
+    assert!(other.try_acquire(()).expect("nodes respond").is_some());
 }

@@ -1,4 +1,4 @@
-//! The calls that take a closure compile inside `tokio::spawn`.
+//! Tests that the calls that take a closure compile and run inside `tokio::spawn`, even if the closure borrows.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Schedules on embedded nodes. Time is virtual, and the wall clock starts on the hour.
+//! Tests how a schedule selects a firing (one due time of its job) and runs it once across replicas. Time is virtual,
+//! and the wall clock starts on the hour.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,4 +1,5 @@
-//! The run history of schedules on embedded nodes: resuming, order, overlap and outcomes. Time is virtual.
+//! Tests the run history of schedules: resuming, order, overlap and outcomes. A firing is one due time of a schedule's
+//! job. Time is virtual.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -135,7 +136,11 @@ async fn job_that_kills_its_runners_is_resumed_nine_times() {
         let _guard = begin(&runner, 0).await.expect("the firing is unfinished");
         is_dead.store(true, Ordering::Relaxed);
         sleep(60 * SECOND).await;
-        let run = observer.last_run().await.expect("responds").expect("a run");
+        let run = observer
+            .last_run()
+            .await
+            .expect("nodes respond")
+            .expect("a run");
         assert_eq!((run.outcome, run.duration), (RunOutcome::Interrupted, None));
         assert_eq!(unfinished(&observer).await.len(), usize::from(deaths < 10));
     }
@@ -218,19 +223,27 @@ async fn last_run_has_the_due_time_runner_duration_and_outcome() {
     let guard = begin(&schedule, 0).await.expect("the first call runs");
     sleep(3 * SECOND).await;
     assert_eq!(outcome(&reader).await, Some(RunOutcome::Running));
-    let holder = client.inspect("report").await.expect("responds").holder;
+    let holder = client
+        .inspect("report")
+        .await
+        .expect("nodes respond")
+        .holder;
     guard.mark_failed();
     guard.complete().await.expect("held");
-    let run = reader.last_run().await.expect("responds").expect("a run");
+    let run = reader
+        .last_run()
+        .await
+        .expect("nodes respond")
+        .expect("a run");
     assert_eq!((run.due, run.started), (at(0), at(0)));
     assert_eq!(
         (run.duration, run.outcome),
         (Some(3 * SECOND), RunOutcome::Failed)
     );
     assert_eq!(Some(&run.runner), holder.as_ref());
-    let inspection = client.inspect_all("report").await.expect("responds");
+    let inspection = client.inspect_all("report").await.expect("nodes respond");
     assert_eq!(inspection.last_run, Some(run));
-    assert_eq!(client.stats().expect("open").firings_failed, 1);
+    assert_eq!(client.stats().expect("client is open").firings_failed, 1);
     drop(begin(&schedule, 1).await);
     sleep(SECOND).await;
     assert_eq!(outcome(&reader).await, Some(RunOutcome::Interrupted));
@@ -315,14 +328,14 @@ async fn only_calls_behind_an_earlier_firing_are_overdue() {
     sleep(SECOND).await;
     let _standby = start(&client.schedule("report"), 0);
     sleep(60 * SECOND).await;
-    assert_eq!(client.stats().expect("open").firings_overdue, 0);
+    assert_eq!(client.stats().expect("client is open").firings_overdue, 0);
     let _behind = start(&client.schedule("report"), 1);
     sleep(60 * SECOND).await;
-    assert_eq!(client.stats().expect("open").firings_overdue, 1);
+    assert_eq!(client.stats().expect("client is open").firings_overdue, 1);
     first.complete().await.expect("held");
-    let _second = next.await.expect("responds").expect("not run yet");
+    let _second = next.await.expect("nodes respond").expect("not run yet");
     sleep(60 * SECOND).await;
-    assert_eq!(client.stats().expect("open").firings_overdue, 0);
+    assert_eq!(client.stats().expect("client is open").firings_overdue, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -394,7 +407,7 @@ async fn succeed(schedule: &Schedule, due: u64) {
 }
 
 async fn inspected_unfinished(client: &Client) -> Vec<SystemTime> {
-    let all = client.inspect_all("report").await.expect("responds");
+    let all = client.inspect_all("report").await.expect("nodes respond");
     all.unfinished.iter().map(|firing| firing.due).collect()
 }
 
@@ -405,7 +418,7 @@ async fn overtaken_firing_is_inspected_and_overdue_until_it_is_resumed_or_discar
     let schedule = client.schedule("report");
     let overdue = async || {
         sleep(11 * SECOND).await;
-        client.stats().expect("open").firings_overdue
+        client.stats().expect("client is open").firings_overdue
     };
     let discard = async |due| operator.discard(at(due), SECOND).await;
     interrupt(&schedule, 0).await;
@@ -420,7 +433,11 @@ async fn overtaken_firing_is_inspected_and_overdue_until_it_is_resumed_or_discar
     assert_eq!(overdue().await, 2);
 
     for (due, is_discarded) in [(1, true), (1, false), (2, false), (3, false)] {
-        assert_eq!(discard(due).await.expect("responds"), is_discarded, "{due}");
+        assert_eq!(
+            discard(due).await.expect("nodes respond"),
+            is_discarded,
+            "{due}"
+        );
     }
     assert!(begin(&schedule, 1).await.is_none());
     assert_eq!(inspected_unfinished(&client).await, [at(0)]);
@@ -430,7 +447,7 @@ async fn overtaken_firing_is_inspected_and_overdue_until_it_is_resumed_or_discar
     assert_eq!(resumed.await.expect("no error"), 1);
     assert_eq!(inspected_unfinished(&client).await, []);
     assert_eq!(overdue().await, 0);
-    let run = schedule.last_run().await.expect("responds");
+    let run = schedule.last_run().await.expect("nodes respond");
     assert_eq!(run.expect("a run").due, at(2));
     succeed(&schedule, 3).await;
 }
@@ -528,7 +545,7 @@ async fn run_that_exceeds_hold_max_fails_and_is_not_taken_over() {
         };
         assert!(tokio::join!(begin(&standby, 0), job).0.is_none());
         assert_eq!(outcome(&standby).await, Some(RunOutcome::Failed));
-        assert_eq!(client.stats().expect("open").firings_failed, 1);
+        assert_eq!(client.stats().expect("client is open").firings_failed, 1);
         assert!(attempt(&standby.retry_failed(true), false).await);
     }
 }
