@@ -13,6 +13,9 @@ const EXAMPLE_NODES: [&str; 3] = [
     "redis://127.0.0.1:7003",
 ];
 
+/// The address that the pages use in examples with one server.
+const EXAMPLE_SERVER: &str = "redis://localhost";
+
 /// Returns the root directory of the repository.
 pub fn repository() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -107,12 +110,22 @@ impl CodeBlock {
         true
     }
 
-    /// Returns the code with `urls` in place of the example servers.
+    /// Returns the code with `urls` in place of the example servers. The first URL also replaces `redis://localhost`.
     ///
     /// Panics if the code names any other Redis server, because a test must connect only to servers that it started.
     pub fn with_nodes(&self, urls: &[String]) -> String {
         let placeholder = |index: usize| format!("@NODE{index}@");
-        let mut code = self.code.clone();
+        let mut parts = self.code.split(EXAMPLE_SERVER);
+        let mut code = parts.next().unwrap_or_default().to_owned();
+        for rest in parts {
+            // `redis://localhost:6380` and `redis://localhost.example` are other servers.
+            if rest.starts_with(|c: char| c.is_alphanumeric() || "_.:-".contains(c)) {
+                code.push_str(EXAMPLE_SERVER);
+            } else {
+                code.push_str(&placeholder(0));
+            }
+            code.push_str(rest);
+        }
         for (index, example) in EXAMPLE_NODES.iter().enumerate() {
             code = code.replace(example, &placeholder(index));
         }
