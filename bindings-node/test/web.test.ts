@@ -13,7 +13,7 @@ import { PATIENT, waitUntil } from './nodes.js'
 
 /** Returns the server of the Express guide. It uses `nodes`, listens on a free port and prints that port. */
 function expressExample(nodes: readonly string[]): string {
-  const [block] = blocksOf('docs/guides/express.md')
+  const [block] = blocksOf('docs/guides/web-frameworks.md')
   assert.ok(block)
   const code = block.code
     .replace(
@@ -66,7 +66,7 @@ interface Worker {
 
 // This runs the handler in Node.js. `webassembly/cloudflare.test.ts` tests the package in workerd.
 test('the handler in the Cloudflare guide locks once per request', async () => {
-  const [block] = blocksOf('docs/guides/cloudflare-workers.md')
+  const block = blocksOf('docs/guides/node.md').find(({ code }) => code.includes('async fetch('))
   assert.ok(block)
   const { default: worker } = await importExample<{ default: Worker }>(block.code)
   const [redis] = await startServers(1)

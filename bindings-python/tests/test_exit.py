@@ -156,7 +156,7 @@ def test_locks_are_given_back_at_the_end(five: Servers, name: str) -> None:
 
 @pytest.mark.long("time limit")
 def test_sigterm_handler_from_the_guide_releases_locks(five: Servers, name: str) -> None:
-    guide = (Path(__file__).parents[2] / "docs" / "guides" / "python-runtime.md").read_text()
+    guide = (Path(__file__).parents[2] / "docs" / "guides" / "python.md").read_text()
     found = re.search(r"`(signal\.signal\(signal\.SIGTERM, .*?)`", guide)
     assert found
     end = "os.kill(os.getpid(), signal.SIGTERM)\ntime.sleep(60)"

@@ -64,8 +64,9 @@ def run_pytest(directory: Path) -> str:
 
 
 def test_fixtures_and_the_examples_in_the_guide(tmp_path: Path) -> None:
-    page = (BINDING.parent / "docs/guides/testing.md").read_text()
-    examples = [block.code for block in blocks("docs/guides/testing.md")]
+    pages = ["docs/guides/testing.md", "docs/internals/bindings.md"]
+    page = "".join((BINDING.parent / path).read_text() for path in pages)
+    examples = [block.code for path in pages for block in blocks(path) if block.test]
     for number, source in enumerate([FIXTURE_TESTS, *examples]):
         (tmp_path / f"test_{number}.py").write_text(source)
     assert f"{5 + page.count('def test_')} passed" in run_pytest(tmp_path)

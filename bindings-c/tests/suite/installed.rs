@@ -89,7 +89,7 @@ fn the_linking_guide_shows_only_tested_commands() {
     ] {
         tested = tested.replace(in_test, in_guide);
     }
-    let mut blocks = CodeBlock::of_page("docs/guides/c-integration.md");
+    let mut blocks = CodeBlock::of_page("docs/guides/c.md");
     blocks.retain(|block| block.test.is_some() || block.language == "cmake");
     assert!(blocks.len() > 5, "only {} blocks", blocks.len());
     for block in blocks {
