@@ -151,7 +151,7 @@ fn holder_and_slot_select_permits() {
 #[ignore = "long: needs Valkey, or Redis 7.2 or later"]
 fn the_documented_acl_rule_allows_ls_and_break() {
     let servers = Servers::start(1, ServerKind::Valkey);
-    let blocks = CodeBlock::of_page("docs/operations/acl.md");
+    let blocks = CodeBlock::of_page("docs/operations/connecting.md");
     let lines = blocks.iter().flat_map(|block| block.code.lines());
     for rule in lines.filter(|line| line.starts_with("ACL SETUSER ")) {
         let words: Vec<&str> = rule.split(' ').collect();

@@ -53,7 +53,7 @@ impl Project {
                 .iter()
                 .try_for_each(|word| self.check_make_argument(word)),
             ["git", "clone", url] => require(*url == env!("CARGO_PKG_REPOSITORY"), url),
-            ["docker", "compose", "up" | "down", ..] => check_path("docs/quick-start/compose.yaml"),
+            ["docker", "compose", "up" | "down", ..] => check_path("docs/operations/compose.yaml"),
             ["npm", "init", "--yes"] => Ok(()),
             ["npm", "install", rest @ ..] => check_packages(rest, &self.npm_names),
             ["pip", "install", rest @ ..] | ["uv", "add", rest @ ..] => {

@@ -404,7 +404,7 @@ fn repairs_reach_the_primary_of_a_sentinel_group() {
 #[ignore = "long: needs Valkey, or Redis 7.2 or later"]
 fn the_documented_acl_rule_allows_both_repairs() {
     let server = Server::start(ServerKind::Valkey);
-    let blocks = CodeBlock::of_page("docs/operations/acl.md");
+    let blocks = CodeBlock::of_page("docs/operations/connecting.md");
     let mut lines = blocks.iter().flat_map(|block| block.code.lines());
     let rule = lines.find(|line| line.starts_with("ACL SETUSER operator"));
     server.expect_ok(&rule.expect("a rule").split(' ').collect::<Vec<_>>());

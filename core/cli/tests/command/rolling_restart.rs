@@ -1,4 +1,4 @@
-//! `health --all --wait`, and the rolling restart of `docs/operations/restarts-and-upgrades.md`.
+//! `health --all --wait`, and the rolling restart of `docs/operations/changing-servers.md`.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;
@@ -13,7 +13,7 @@ use crate::rig::{Ran, Running, run};
 
 /// Returns the block that names this file as its test.
 fn documented_script() -> String {
-    CodeBlock::of_page("docs/operations/restarts-and-upgrades.md")
+    CodeBlock::of_page("docs/operations/changing-servers.md")
         .into_iter()
         .find(|block| block.test.as_deref() == Some("core/cli/tests/command/rolling_restart.rs"))
         .expect("the rolling restart script")

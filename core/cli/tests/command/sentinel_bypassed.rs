@@ -23,8 +23,10 @@ fn advice(url: &str) -> Option<String> {
 
 /// Creates the user `app` with the documented rule, and returns its URL.
 fn documented_user(server: &Server) -> String {
-    let blocks = CodeBlock::of_page("docs/operations/acl.md");
-    let rule: Vec<&str> = blocks[0].code.split_whitespace().collect();
+    let blocks = CodeBlock::of_page("docs/operations/connecting.md");
+    let mut codes = blocks.iter().map(|block| &block.code);
+    let rule = codes.find(|code| code.starts_with("ACL SETUSER app "));
+    let rule: Vec<&str> = rule.expect("a rule").split_whitespace().collect();
     server.expect_ok(&rule);
     server.url().replace("://", "://app:PASSWORD@")
 }
