@@ -20,7 +20,7 @@ test-long: prerequisites-test all-servers ## Also run campaigns, injected bugs, 
 # MAKEFLAGS is cleared because rustc cannot reach make's job server, and would print a warning.
 .PHONY: test-rust
 test-rust: export RUST_TEST_THREADS ?= 6
-test-rust: $(if $(QUORLOCK_LONG),hiredis) | $(SERVERS) ## Test the engine, the command and the C library with Cargo (ARGS="--test faults handoff")
+test-rust: $(if $(QUORLOCK_LONG),hiredis) | $(SERVERS) ## Test the engine, the command and the C library with Cargo (ARGS="--test faults restart_guard")
 	MAKEFLAGS= $(TEST_SIZES) $(CARGO) test --no-fail-fast $(TESTED) $(ARGS) \
 		$(if $(QUORLOCK_LONG),$(if $(filter --,$(ARGS)),,--) --include-ignored $$(bash tests/runner/unsupported.sh))
 

@@ -5,5 +5,5 @@ set -euo pipefail
 
 if ! { unshare --pid --fork true || unshare --user --pid --fork true; } 2>/dev/null; then
     echo 'SKIPPED: the fork test in a PID namespace, because this system does not allow "unshare --user --pid"' >&2
-    echo --skip a_child_with_its_parents_number_is_on_its_own
+    echo --skip child_with_the_same_pid_as_its_parent_is_independent
 fi

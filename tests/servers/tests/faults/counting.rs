@@ -1,4 +1,4 @@
-//! Several processes that count something under locks, whatever happens to the servers meanwhile.
+//! A workload in which several processes increment a counter under locks, while a test injects server faults.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::helpers::{LONG, worker};
 
 pub(crate) const PROCESSES: u64 = 3;
 
-/// Processes at work, and what they count.
+/// The running worker processes and their shared counter.
 pub(crate) struct Counting {
     workers: Vec<Worker>,
     path: PathBuf,
     read: fn(&Path) -> u64,
-    /// What each says when it is done.
+    /// The word that each worker prints when it has finished a command.
     done: &'static str,
     total: u64,
     /// The number of commands that each worker has received.
@@ -26,14 +26,14 @@ pub(crate) struct Counting {
 }
 
 impl Counting {
-    /// Has all processes do what `order` makes of a counter's file, which ends at `total`.
+    /// Sends every worker the command that `order` builds from the counter's path. The counter must end at `total`.
     pub(crate) fn start(
         nodes: &[String],
         order: impl Fn(&Path) -> String,
         done: &'static str,
         total: u64,
     ) -> Counting {
-        let dir = TempDir::new().expect("a folder");
+        let dir = TempDir::new().expect("a directory");
         let path = dir.join("counter");
         PlainStore::open(&path).expect("a file");
         Counting::begin(nodes, order, (done, total), (dir, path, counter))
@@ -58,14 +58,14 @@ impl Counting {
         counting
     }
 
-    /// The same where files of a folder are counted.
+    /// Like [`Counting::start`], but counts the files in a directory.
     pub(crate) fn files(
         nodes: &[String],
         order: impl Fn(&Path) -> String,
         done: &'static str,
         total: u64,
     ) -> Counting {
-        let dir = TempDir::new().expect("a folder");
+        let dir = TempDir::new().expect("a directory");
         let path = dir.path().to_owned();
         Counting::begin(nodes, order, (done, total), (dir, path, files))
     }
@@ -94,8 +94,8 @@ impl Counting {
         }
     }
 
-    /// Waits until `more` are counted; false once there are none.
-    pub(crate) fn go_on(&mut self, more: u64) -> bool {
+    /// Waits until the counter has grown by `more`. Returns false if the workload has finished.
+    pub(crate) fn advance(&mut self, more: u64) -> bool {
         let count = || (self.read)(&self.path);
         // Keep a batch in reserve, so that the next fault also hits running operations.
         while let Some((order, size)) = &self.batch
@@ -115,32 +115,32 @@ impl Counting {
         self.batch.is_some() || count() < self.total
     }
 
-    /// Kills two of five servers that keep their data, again and again, each time for `more`.
+    /// Repeatedly kills two of five durable servers, each time until the counter has grown by `more`.
     pub(crate) fn while_two_are_killed(&mut self, servers: &Servers, more: u64) {
         for pair in [[0, 1], [2, 3], [4, 0], [1, 2], [3, 4]] {
             pair.iter().for_each(|&node| servers[node].kill());
-            let goes_on = self.go_on(more);
+            let continues = self.advance(more);
             pair.iter().for_each(|&node| servers[node].start_again());
-            if !goes_on || !self.has_caught_up(pair.map(|node| &servers[node])) {
+            if !continues || !self.has_caught_up(pair.map(|node| &servers[node])) {
                 break;
             }
         }
     }
 
-    /// Stops two of five servers, again and again, each time for `more`.
+    /// Repeatedly pauses two of five servers, each time until the counter has grown by `more`.
     pub(crate) fn while_two_are_stopped(&mut self, servers: &Servers, more: u64) {
         for pair in [[0, 1], [2, 3], [4, 0], [1, 2], [3, 4], [0, 2]] {
             pair.iter().for_each(|&node| servers[node].pause());
-            let goes_on = self.go_on(more);
+            let continues = self.advance(more);
             pair.iter().for_each(|&node| servers[node].resume());
-            if !goes_on || !self.has_caught_up(pair.map(|node| &servers[node])) {
+            if !continues || !self.has_caught_up(pair.map(|node| &servers[node])) {
                 break;
             }
         }
     }
 
-    /// Waits until `servers` know all that counts, before others go: more than a minority may not be
-    /// behind. False once there is nothing left to do.
+    /// Waits until `servers` are up to date, because only a minority may be behind when the next fault starts. Returns
+    /// false if the workload has finished.
     fn has_caught_up(&mut self, servers: [&Server; 2]) -> bool {
         for server in servers {
             let clients = || {
@@ -150,15 +150,18 @@ impl Counting {
                     .unwrap_or_default()
             };
             let are_back = || clients().lines().count() as u64 > PROCESSES;
-            assert!(holds_within(LONG, are_back), "nobody comes back");
+            assert!(
+                holds_within(LONG, are_back),
+                "the workers did not reconnect"
+            );
         }
-        // Locks that were taken without them are released, also those that went round in one process, once
-        // everybody has had another turn.
+        // After every worker has had another turn, all locks that were acquired without these servers are released.
+        // This includes locks that were handed over within one process.
         std::thread::sleep(Duration::from_millis(200));
-        self.go_on(8 * PROCESSES)
+        self.advance(8 * PROCESSES)
     }
 
-    /// The exact count, no complaint of anybody, and nothing that is still to be cleaned up.
+    /// Asserts that no worker reported a violation, that every cleanup finished, and that the count is exact.
     pub(crate) fn check(mut self) {
         let count = || (self.read)(&self.path);
         for worker in &mut self.workers {
@@ -174,8 +177,8 @@ impl Counting {
                 }
             });
             let heard = worker.heard().iter();
-            let complaints: Vec<_> = heard.filter(|line| line.starts_with(VIOLATION)).collect();
-            assert!(complaints.is_empty(), "{complaints:?}");
+            let violations: Vec<_> = heard.filter(|line| line.starts_with(VIOLATION)).collect();
+            assert!(violations.is_empty(), "{violations:?}");
             assert!(is_done, "stuck at {} of {}", count(), self.total);
         }
         for worker in &mut self.workers {
@@ -187,12 +190,12 @@ impl Counting {
 }
 
 fn counter(file: &Path) -> u64 {
-    // Somebody may be writing just now.
+    // Retry, because a worker may be writing the file.
     let read = || PlainStore::open(file).and_then(|store| store.read());
     let mut tries = std::iter::repeat_with(read);
-    tries.find_map(Result::ok).expect("some day").0
+    tries.find_map(Result::ok).expect("a successful read").0
 }
 
-fn files(folder: &Path) -> u64 {
-    folder.read_dir().expect("a folder").count() as u64
+fn files(directory: &Path) -> u64 {
+    directory.read_dir().expect("a directory").count() as u64
 }

@@ -1,4 +1,4 @@
-//! What the subjects share: servers, clients, and the worker program.
+//! Helpers that all subjects share: servers, clients, assertions and the worker program.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use quorlock_test_support::{
     Proxy, Reply, Server, ServerKind, ServerOptions, Servers, eventually, holds_within, is_long_run,
 };
 
-/// Longer than anything takes unless it hangs, on a busy machine too.
+/// A time limit that only a hang exceeds, even on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 /// Returns the size of a workload: `long` in `make test-long`, and otherwise `short`.
@@ -40,7 +40,7 @@ pub(crate) fn urls(proxies: &[Proxy]) -> Vec<String> {
     proxies.iter().map(Proxy::url).collect()
 }
 
-/// A builder that does not take a busy machine for a broken node.
+/// Returns a builder whose node timeout is long enough for a busy machine.
 pub(crate) fn patient() -> ClientBuilder {
     Client::builder().node_timeout(Duration::from_millis(500))
 }
@@ -53,14 +53,14 @@ pub(crate) fn blocking(nodes: &[String]) -> blocking::Client {
     client(nodes).into()
 }
 
-/// Makes them nodes that were in use before. With a node missing, blank ones would wait for a ttl.
-pub(crate) fn in_use(servers: &[Server]) {
+/// Marks the servers as previously used. Unused servers would wait for one TTL if a node is unreachable.
+pub(crate) fn mark_as_used(servers: &[Server]) {
     for server in servers {
         server.command(&["SET", "quorlock:marker", "o before - 1 0 0 -"]);
     }
 }
 
-/// With a ttl of so many milliseconds.
+/// Returns a client whose locks have a TTL of `ttl_ms`.
 pub(crate) fn short_lived(nodes: &[String], ttl_ms: u64) -> blocking::Client {
     let ttl = Duration::from_millis(ttl_ms);
     let built = Client::builder()
@@ -74,7 +74,7 @@ pub(crate) fn within(ms: u64) -> AcquireOptions {
     AcquireOptions::new().wait(Duration::from_millis(ms))
 }
 
-/// A worker process over these nodes, ready.
+/// Starts a worker process for these nodes, and waits until it is ready.
 pub(crate) fn worker(nodes: &[String], ttl_ms: u64, renew: bool) -> Worker {
     let args = [nodes.join(","), ttl_ms.to_string(), renew.to_string()];
     let mut worker = Worker::start(env!("CARGO_BIN_EXE_worker"), &args);
@@ -82,20 +82,20 @@ pub(crate) fn worker(nodes: &[String], ttl_ms: u64, renew: bool) -> Worker {
     worker
 }
 
-/// The index of the node that keeps the queue of `name` where those in `away` are gone.
-pub(crate) fn home_of(name: &str, servers: &Servers, away: &[usize]) -> usize {
+/// Returns the index of the queue node of the lock `name`, if the nodes in `down` are unreachable.
+pub(crate) fn queue_node_of(name: &str, servers: &Servers, down: &[usize]) -> usize {
     let (urls, hash) = (servers.urls(), Keys::new("", name).expect("valid").hash());
-    let homes = NodeRanking::new(urls.iter().map(String::as_str));
-    let home = homes.first(hash, |node| !away.contains(&node));
-    home.expect("one is there")
+    let ranking = NodeRanking::new(urls.iter().map(String::as_str));
+    let queue_node = ranking.first(hash, |node| !down.contains(&node));
+    queue_node.expect("a reachable node")
 }
 
-/// The value of a key.
+/// Returns the string value of a key.
 pub(crate) fn value(server: &Server, key: &str) -> Option<String> {
     server.command(&["GET", key]).text()
 }
 
-/// The value of a lock, once every server has it: a majority won without the last ones.
+/// Waits until all servers have the same owner token in `key`, and returns it. An acquire waits only for a majority.
 #[track_caller]
 pub(crate) fn owner(servers: &[Server], key: &str) -> String {
     let first = || value(&servers[0], key);
@@ -105,16 +105,16 @@ pub(crate) fn owner(servers: &[Server], key: &str) -> String {
     first().expect("held")
 }
 
-/// A lock of another library.
+/// Sets a lock key as another library would.
 pub(crate) fn set_foreign(server: &Server, key: &str, ttl_ms: u64) {
     let token = "0f2c86aa-4c5b-4a6e-9c3a-5c1f7c9d1b7e";
     let set: Reply = server.command(&["SET", key, token, "NX", "PX", &ttl_ms.to_string()]);
     assert!(set.is_ok(), "{set:?}");
 }
 
-/// No lock and no queue is left, long before a ttl could have taken it away.
+/// Asserts that all lock keys are deleted, long before they could have expired.
 #[track_caller]
-pub(crate) fn nothing_held(servers: &[Server]) {
+pub(crate) fn assert_nothing_held(servers: &[Server]) {
     let held = || -> Vec<_> {
         let of = |server| locks(server).into_iter().map(move |key| (server, key));
         let all = servers.iter().flat_map(of);
@@ -125,19 +125,19 @@ pub(crate) fn nothing_held(servers: &[Server]) {
     assert!(is_free, "still held: {:?}", held());
 }
 
-/// Nothing but counters is left once everything with a ttl has gone.
+/// Waits until every key with a TTL is gone, so that only counters remain.
 #[track_caller]
-pub(crate) fn nothing_left(servers: &[Server]) {
+pub(crate) fn assert_nothing_left(servers: &[Server]) {
     for server in servers {
-        let what = format!("nothing is left, there is {:?}", leftovers(server));
+        let what = format!("no keys remain, but found {:?}", leftovers(server));
         eventually(LONG, &what, || leftovers(server).is_empty());
     }
 }
 
-/// Too few nodes answered: one outcome per node, and of those that fault, in one of `classes`, as
-/// many are named as it takes to rule a majority out, and `faulted` at most.
+/// Asserts that `error` is `QuorumUnavailable` with one outcome per node, and that every fault is in `classes`. The
+/// error must list enough faults to rule out a majority, and at most `faulted`.
 #[track_caller]
-pub(crate) fn is_unavailable(
+pub(crate) fn assert_unavailable(
     error: &quorlock::Error,
     nodes: usize,
     faulted: usize,
@@ -152,7 +152,7 @@ pub(crate) fn is_unavailable(
                 assert!(classes.contains(&fault.class), "{error}");
                 expected += 1;
             }
-            // A call that cannot be won any more does not wait for who is left.
+            // A call that can no longer reach a majority does not wait for the remaining nodes.
             NodeStatus::Granted | NodeStatus::Unheard => {}
             other => panic!("{other:?}: {error}"),
         }
@@ -161,7 +161,7 @@ pub(crate) fn is_unavailable(
     assert!((needed..=faulted).contains(&expected), "{error}");
 }
 
-/// The middle of these.
+/// Returns the median duration.
 pub(crate) fn median(mut spans: Vec<Duration>) -> Duration {
     spans.sort();
     spans[spans.len() / 2]

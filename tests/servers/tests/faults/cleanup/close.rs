@@ -10,25 +10,28 @@ use crate::helpers::{LONG, patient, value};
 
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// A client, and the nodes it said to have left something on.
+/// Returns a client, and the nodes that its `LeftBehind` events name.
 fn watched(nodes: &[String]) -> (blocking::Client, Arc<Mutex<Vec<String>>>) {
     let left = Arc::new(Mutex::new(Vec::new()));
-    let told = Arc::clone(&left);
-    let hear = move |event: &Event| {
+    let recorded = Arc::clone(&left);
+    let on_event = move |event: &Event| {
         if event.kind == EventKind::LeftBehind {
-            told.lock().expect("whole").push(event.detail.to_string());
+            recorded
+                .lock()
+                .expect("not poisoned")
+                .push(event.detail.to_string());
         }
     };
     let client = patient()
         .node_timeout(Duration::from_millis(100))
-        .on_event(hear)
+        .on_event(on_event)
         .connect(nodes);
     (client.expect("valid").into(), left)
 }
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn one_of_three_that_hangs_does_not_hold_it_up() {
+fn close_does_not_wait_for_a_hung_minority() {
     for is_released in [false, true] {
         let servers = Servers::start(3, ServerKind::Valkey);
         let (client, left) = watched(&servers.urls());
@@ -42,25 +45,25 @@ fn one_of_three_that_hangs_does_not_hold_it_up() {
             guard.release().expect("held");
         }
         let began = Instant::now();
-        let is_over = client.close(LIMIT).expect("own");
+        let is_over = client.close(LIMIT).expect("not forked");
         let took = began.elapsed();
-        assert!(!is_over, "one has not answered");
+        assert!(!is_over, "one node has not responded");
         assert!(took < LIMIT / 3, "released {is_released}: {took:?}");
-        assert_eq!(*left.lock().expect("whole"), [servers[1].url()]);
+        assert_eq!(*left.lock().expect("not poisoned"), [servers[1].url()]);
         for free in [0, 2] {
             assert_eq!(value(&servers[free], "a"), None, "server {free}");
         }
-        // While the process lives the engine goes on with it.
+        // The engine continues the cleanup for as long as the process runs.
         servers[1].resume();
-        eventually(LIMIT, "long before its ttl", || {
+        eventually(LIMIT, "the key is deleted long before it expires", || {
             value(&servers[1], "a").is_none()
         });
     }
 }
 
-/// Nobody else can have the lock before its ttl: whoever closes is to have the time to give it back.
+/// The lock would stay blocked until it expires, so `close` must use its whole time limit to release it.
 #[test]
-fn two_of_three_that_hang_are_waited_for() {
+fn close_waits_for_a_hung_majority() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (client, left) = watched(&servers.urls());
     let _guard = client.mutex("a").acquire(()).expect("free");
@@ -68,16 +71,19 @@ fn two_of_three_that_hang_are_waited_for() {
         servers[hangs].pause();
     }
     let (limit, began) = (Duration::from_millis(700), Instant::now());
-    assert!(!client.close(limit).expect("own"));
+    assert!(!client.close(limit).expect("not forked"));
     assert!(began.elapsed() >= limit, "{:?}", began.elapsed());
-    assert_eq!(left.lock().expect("whole").len(), 2);
+    assert_eq!(left.lock().expect("not poisoned").len(), 2);
 }
 
 #[test]
-fn nothing_is_said_where_nothing_is_left() {
+fn clean_close_emits_no_left_behind_event() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (client, left) = watched(&servers.urls());
     let _guards = ["a", "b"].map(|name| client.mutex(name).acquire(()).expect("free"));
-    assert!(client.close(LIMIT).expect("own"), "all of it ended");
-    assert!(left.lock().expect("whole").is_empty());
+    assert!(
+        client.close(LIMIT).expect("not forked"),
+        "the cleanup finished"
+    );
+    assert!(left.lock().expect("not poisoned").is_empty());
 }

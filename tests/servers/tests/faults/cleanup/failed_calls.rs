@@ -1,4 +1,4 @@
-//! Whatever failed, was given up or came late: it leaves nothing behind on any server.
+//! Failed, cancelled and late calls leave no keys on any server.
 
 use std::future::Future;
 use std::task::Poll;
@@ -11,11 +11,11 @@ use quorlock_test_support::{
 };
 
 use crate::helpers::{
-    LONG, blocking, client, five, is_unavailable, median, nothing_held, nothing_left, owner,
-    patient, proxies, set_foreign, urls, within,
+    LONG, assert_nothing_held, assert_nothing_left, assert_unavailable, blocking, client, five,
+    median, owner, patient, proxies, set_foreign, urls, within,
 };
 
-/// Polls `call` for so long, to the microsecond, which no timer does, and drops it.
+/// Polls `call` for `span` and then drops it. Busy-polls, because timers lack microsecond precision.
 async fn cut_off<T>(span: Duration, call: impl Future<Output = T>) -> Option<T> {
     let (mut call, began) = (std::pin::pin!(call), Instant::now());
     std::future::poll_fn(|context| match call.as_mut().poll(context) {
@@ -53,12 +53,12 @@ fn failed_and_timed_out_attempts_leave_nothing() {
         let foreign = usize::from(node < 3);
         eventually(
             Duration::from_secs(5),
-            "only the other's key is left",
+            "only the foreign key is left",
             || locks(server).len() == foreign,
         );
         server.command(&["DEL", "a"]);
     }
-    nothing_left(&servers);
+    assert_nothing_left(&servers);
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn calls_cancelled_at_random_leave_nothing() {
     let (ours, theirs) = (client(&servers.urls()), client(&servers.urls()));
     let mut rng = Rng::new(0x71);
     let (mut won, mut cancelled) = (0, 0);
-    // Every moment of a call, however fast this machine is.
+    // Measure one cycle, so that the cancellations cover every moment of a call on any machine.
     let mut cycles = Vec::new();
     for _ in 0..100 {
         let begun = Instant::now();
@@ -78,7 +78,7 @@ async fn calls_cancelled_at_random_leave_nothing() {
     }
     let cycle_us = u64::try_from(median(cycles).as_micros()).expect("short");
     for round in 0..30_000 {
-        // More are needed where the machine has become faster or slower since.
+        // Run more rounds if the machine's speed has changed since the measurement.
         if round >= 3_000 && won > 100 && cancelled > 100 {
             break;
         }
@@ -101,13 +101,13 @@ async fn calls_cancelled_at_random_leave_nothing() {
         won > 100 && cancelled > 100,
         "both must have happened: {won}, {cancelled}"
     );
-    nothing_held(&servers);
-    // And nobody is stuck in a local line.
+    assert_nothing_held(&servers);
+    // No cancelled call may block the client's local queue.
     for name in ["a", "b", "c"] {
         let guard = ours.mutex(name).acquire(within(5_000)).await.expect("free");
         guard.release().await.expect("held");
     }
-    nothing_left(&servers);
+    assert_nothing_left(&servers);
 }
 
 #[tokio::test]
@@ -125,8 +125,8 @@ async fn waiters_cancelled_at_random_leave_the_queue() {
         );
     }
     guard.release().await.expect("held");
-    nothing_held(&servers);
-    nothing_left(&servers);
+    assert_nothing_held(&servers);
+    assert_nothing_left(&servers);
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn late_replies_of_a_majority_fail_and_leave_nothing() {
         assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
     }
     proxies.iter().for_each(Proxy::pass);
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
     eventually_async(LONG, "it heals", || {
         proxies.iter().all(|proxy| proxy.replies_waiting() == 0)
     })
@@ -169,14 +169,14 @@ async fn late_replies_of_a_majority_fail_and_leave_nothing() {
         .release()
         .await
         .expect("held");
-    nothing_left(&servers);
+    assert_nothing_left(&servers);
 }
 
-/// The acquire is stuck on the old connection, the release goes ahead on the new one, and then the
-/// acquire arrives: the mark that the release left keeps it from taking the key.
+/// The acquire is delayed on the old connection, and its release overtakes it on a new connection. The tombstone of the
+/// release then stops the acquire from setting the key.
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn an_acquire_that_arrives_after_its_release_takes_nothing() {
+async fn acquire_that_arrives_after_its_release_sets_no_key() {
     let servers = five();
     let proxies = proxies(&servers);
     let client = patient()
@@ -207,8 +207,7 @@ async fn an_acquire_that_arrives_after_its_release_takes_nothing() {
             .all(|(proxy, before)| proxy.connections() > *before)
     })
     .await;
-    // The new connections serve, so the releases have gone out on them first, or the old ones were
-    // ended from the new ones.
+    // Once the new connections work, they have either sent the releases or killed the old connections.
     client
         .mutex("b")
         .acquire(within(10_000))
@@ -218,14 +217,14 @@ async fn an_acquire_that_arrives_after_its_release_takes_nothing() {
         .await
         .expect("held");
     old.iter().for_each(|scope| scope.requests(Flow::Pass));
-    eventually_async(LONG, "what was held has passed", || {
+    eventually_async(LONG, "the held requests are delivered", || {
         proxies.iter().all(|p| p.requests_waiting() == 0)
     })
     .await;
-    nothing_held(&servers);
-    // Ten times what a late command needs, and far less than a ttl.
+    assert_nothing_held(&servers);
+    // Wait ten times as long as a late command needs, but far less than the TTL.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[tokio::test]
@@ -250,14 +249,14 @@ async fn half_open_connections_heal_and_leave_nothing() {
             .try_acquire(())
             .await
             .expect_err("a majority is silent");
-        is_unavailable(
+        assert_unavailable(
             &error,
             5,
             3,
             &[quorlock::FaultClass::Timeout, quorlock::FaultClass::Stalled],
         );
     }
-    // New connections were never faulty: it comes back by itself.
+    // Only the existing connections are broken, so the client recovers by reconnecting.
     client
         .mutex("a")
         .acquire(within(25_000))
@@ -266,7 +265,7 @@ async fn half_open_connections_heal_and_leave_nothing() {
         .release()
         .await
         .expect("held");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[tokio::test]
@@ -284,13 +283,13 @@ async fn a_grant_whose_reply_was_lost_counts_once() {
             .release()
             .await
             .expect("held");
-        // On three nodes of five the server executes what the client does not hear of.
+        // Three of five servers run the command, but their replies are lost.
         proxies[..3].iter().for_each(Proxy::hold_replies_then_cut);
         let guard = client
             .mutex("a")
             .acquire(within(10_000))
             .await
-            .expect("asked again");
+            .expect("the retry succeeds");
         proxies.iter().for_each(Proxy::pass);
         assert!(guard.is_held(), "{round}");
         let with_key = || {
@@ -305,13 +304,13 @@ async fn a_grant_whose_reply_was_lost_counts_once() {
             with_key()
         );
         assert_eq!(guard.release().await.expect("held"), Released::Released);
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
-/// The publisher's key lives as long as its ticket, also where nobody hears of the job's end.
+/// On a node that misses the end of the job, the publisher's key would otherwise stay for the whole ticket TTL.
 #[test]
-fn a_node_that_was_away_while_a_ticket_was_used_is_cleaned_up() {
+fn node_that_was_down_while_a_ticket_was_used_is_cleaned_up() {
     for abandons in [false, true] {
         let servers = Servers::start(3, ServerOptions::new(ServerKind::Valkey).append_only());
         let publisher = blocking(&servers.urls());
@@ -334,15 +333,15 @@ fn a_node_that_was_away_while_a_ticket_was_used_is_cleaned_up() {
             guard.release().expect("held");
             servers[2].start_again();
         }
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
-/// They stayed for as long as the lock was in use: one for each reader whose time ran out, and one for each waiter that
-/// others had passed and that gave up.
+/// Without cleanup, a lock in constant use would keep one entry for each expired reader, and one for each overtaken
+/// waiter that timed out.
 #[test]
 #[ignore = "long: tight time limit"]
-fn readers_and_waiters_that_are_gone_leave_nothing_on_a_lock_in_use() {
+fn expired_readers_and_timed_out_waiters_leave_no_entries_on_a_busy_lock() {
     let server = Server::start(ServerKind::Valkey);
     let client = blocking(&[server.url()]);
     let count = |key: &str| server.command(&["ZCARD", key]).int().expect("a set");
@@ -377,7 +376,10 @@ fn readers_and_waiters_that_are_gone_leave_nothing_on_a_lock_in_use() {
             let small = blocking(&[server.url()])
                 .semaphore("printers", 3)
                 .acquire(within(5_000));
-            small.expect("passes it").release().expect("held");
+            small
+                .expect("overtakes the waiter")
+                .release()
+                .expect("held");
         });
     }
     let passes = count("quorlock:{printers}:slots:passes");

@@ -1,4 +1,4 @@
-//! Servers that turn out to be several: clusters named by an ordinary URL, and shards that one address hides.
+//! The client detects a cluster behind a `redis://` URL, and shards behind a single address.
 
 use std::fs;
 use std::thread;
@@ -11,7 +11,7 @@ use quorlock_test_support::{
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
-use crate::helpers::{LONG, nothing_held, patient, within};
+use crate::helpers::{LONG, assert_nothing_held, patient, within};
 
 const NAMES: [&str; 6] = ["a", "b", "invoice:42", "{user}:1", "x{a}y", "deploy"];
 
@@ -22,7 +22,7 @@ fn connect(url: &str) -> blocking::Client {
     builder.connect([url]).expect("valid").into()
 }
 
-/// Every kind of lock, in many slots at once: taken, renewed, handed over, waited for and given back.
+/// Acquires, renews, hands over, waits for and releases locks of every type, in many slots.
 fn every_lock_works(client: &blocking::Client) {
     let guards: Vec<_> = NAMES
         .map(|name| client.mutex(name).acquire(within(10_000)).expect("free"))
@@ -30,7 +30,7 @@ fn every_lock_works(client: &blocking::Client) {
         .collect();
     for guard in guards {
         guard.extend().expect("held");
-        let before = guard.fencing_token().expect("counted");
+        let before = guard.fencing_token().expect("a fencing token");
         let ticket = guard.detach().expect("held");
         let adopted = client.adopt(&ticket).expect("handed over");
         assert!(adopted.fencing_token() > Some(before));
@@ -43,7 +43,7 @@ fn every_lock_works(client: &blocking::Client) {
         .collect();
     assert!(permits.try_acquire(()).expect("an answer").is_none());
     thread::scope(|scope| {
-        let waiter = scope.spawn(|| permits.acquire(within(20_000)).expect("given back"));
+        let waiter = scope.spawn(|| permits.acquire(within(20_000)).expect("released"));
         eventually(LONG, "a waiter", || {
             permits.inspect().expect("a view").nodes[0].waiters == Some(1)
         });
@@ -80,7 +80,7 @@ fn a_cluster_is_found_behind_an_ordinary_url() {
         every_lock_works(&client);
         let health = client.health().expect("a report");
         assert_eq!(health.nodes[0].mode.as_deref(), Some("cluster"));
-        // Who names the cluster as one shares its locks.
+        // A client with a `redis+cluster://` URL shares the same locks.
         let held = client.mutex("shared").acquire(()).expect("free");
         let other = connect(&cluster.url(""));
         assert!(
@@ -91,12 +91,12 @@ fn a_cluster_is_found_behind_an_ordinary_url() {
                 .is_none()
         );
         held.release().expect("held");
-        nothing_held(&cluster.servers);
+        assert_nothing_held(&cluster.servers);
     }
 }
 
 #[test]
-fn a_cluster_listed_as_several_nodes_is_refused() {
+fn cluster_listed_as_several_nodes_is_rejected() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let urls = cluster.servers.iter().map(Server::url);
     let client: blocking::Client = patient().connect(urls).expect("valid").into();
@@ -110,9 +110,9 @@ fn a_cluster_listed_as_several_nodes_is_refused() {
     assert!(!health.has_quorum(), "{health:?}");
 }
 
-/// As behind a port that a container or a tunnel maps.
+/// This happens behind the port mapping of a container or a tunnel.
 #[test]
-fn a_cluster_of_one_server_may_call_itself_by_an_address_that_leads_nowhere() {
+fn single_server_cluster_may_announce_an_unreachable_address() {
     let cluster = Cluster::start(ServerKind::Valkey, 1, 0);
     let nowhere = PortReservation::new().expect("a port").port().to_string();
     let server = &cluster.servers[0];
@@ -131,11 +131,11 @@ fn a_cluster_of_one_server_may_call_itself_by_an_address_that_leads_nowhere() {
 
 #[test]
 fn shards_behind_one_address_are_found() {
-    const CROSSING: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-    const OTHER_WORDS: &str = "ERR eval/evalsha command keys must be in same slot";
+    const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+    const CROSS_SLOT_VARIANT: &str = "ERR eval/evalsha command keys must be in same slot";
     for (kind, refusal) in [
-        (ServerKind::Valkey, CROSSING),
-        (ServerKind::Redis62.or_default(), OTHER_WORDS),
+        (ServerKind::Valkey, CROSS_SLOT),
+        (ServerKind::Redis62.or_default(), CROSS_SLOT_VARIANT),
     ] {
         let server = Server::start(kind);
         let service = Service::start(&server, Rule::hidden_shards_saying(refusal));
@@ -153,19 +153,19 @@ fn shards_behind_one_address_are_found() {
             2,
             "asked once by each client: {refusals:?}"
         );
-        nothing_held(std::slice::from_ref(&server));
+        assert_nothing_held(std::slice::from_ref(&server));
     }
 }
 
 #[test]
-fn a_server_in_cluster_mode_serves_through_its_socket() {
+fn server_in_cluster_mode_works_through_its_unix_socket() {
     let cluster = Cluster::start(ServerKind::Valkey, 1, 0);
     every_lock_works(&connect(&cluster.servers[0].unix_url()));
-    nothing_held(&cluster.servers);
+    assert_nothing_held(&cluster.servers);
 }
 
-/// A certificate for `name`, and what signed it, in files of `folder`.
-fn certificate(name: &str, folder: &TempDir) -> TlsFiles {
+/// Writes a certificate for `name`, its key and its CA certificate to files in `directory`.
+fn certificate(name: &str, directory: &TempDir) -> TlsFiles {
     let mut params = CertificateParams::new(Vec::<String>::new()).expect("valid");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"));
@@ -174,7 +174,7 @@ fn certificate(name: &str, folder: &TempDir) -> TlsFiles {
     let params = CertificateParams::new(vec![name.to_owned()]).expect("valid");
     let certificate = params.signed_by(&key, &authority).expect("signed");
     let file = |name: &str, text: String| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         fs::write(&path, text).expect("written");
         path
     };
@@ -187,11 +187,11 @@ fn certificate(name: &str, folder: &TempDir) -> TlsFiles {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_certificate_for_the_host_of_the_url_does_for_the_servers_of_its_group() {
+fn certificate_for_the_url_host_is_accepted_for_all_cluster_servers() {
     for (name, is_good) in [("localhost", true), ("elsewhere.example", false)] {
         let cluster = Cluster::start(ServerKind::Valkey, 1, 0);
-        let folder = TempDir::new().expect("a folder");
-        let files = certificate(name, &folder);
+        let directory = TempDir::new().expect("a directory");
+        let files = certificate(name, &directory);
         let service = ServiceOptions::before(&cluster.servers[0])
             .tls(files.clone())
             .start();
@@ -215,11 +215,11 @@ fn a_certificate_for_the_host_of_the_url_does_for_the_servers_of_its_group() {
         let taken = client.mutex("a").acquire(within(2_000));
         match is_good {
             true => taken
-                .expect("it is for the host of the URL")
+                .expect("the certificate matches the URL's host")
                 .release()
                 .expect("held"),
             false => {
-                let error = taken.expect_err("it is for nobody here");
+                let error = taken.expect_err("the certificate is for another host");
                 assert!(error.to_string().contains("does not match"), "{error}");
                 continue;
             }

@@ -1,4 +1,4 @@
-//! A cluster as one node: every kind of lock, slots that move under load, and a server that fails over.
+//! A cluster as one node: every lock type, slot migration under load, and the failover of a server.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -8,7 +8,7 @@ use quorlock::testing::types::{Keys, tag_for_slot};
 use quorlock::{ErrorKind, NodeStatus, RestartGuard, Warning, blocking};
 use quorlock_test_support::{Cluster, Flow, Proxy, Server, ServerKind, Servers, eventually};
 
-use crate::helpers::{LONG, nothing_held, patient, value, within};
+use crate::helpers::{LONG, assert_nothing_held, patient, value, within};
 use crate::jobs::turns_and_schedules::{
     check_backlog, check_run_history, check_schedules, check_turns,
 };
@@ -28,7 +28,7 @@ fn connect(nodes: &[String]) -> blocking::Client {
 }
 
 #[test]
-fn every_lock_lives_on_one_server_of_the_cluster() {
+fn every_lock_is_stored_on_one_server_of_the_cluster() {
     for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis82]) {
         let cluster = Cluster::start(kind, 3, 0);
         let client = connect(&[cluster.url("")]);
@@ -41,7 +41,7 @@ fn every_lock_lives_on_one_server_of_the_cluster() {
             let owner = usize::from(slot(&format!("a{number}"))) / 5461;
             let holder = &cluster.servers[owner.min(2)];
             assert!(value(holder, &format!("a{number}")).is_some(), "a{number}");
-            tokens.push(guard.fencing_token().expect("counted"));
+            tokens.push(guard.fencing_token().expect("a fencing token"));
             guard.extend().expect("held");
             guard.release().expect("held");
         }
@@ -105,12 +105,12 @@ fn every_lock_lives_on_one_server_of_the_cluster() {
         assert_eq!(health.nodes[0].mode.as_deref(), Some("cluster"));
         let warnings: Vec<_> = health.warnings.iter().map(Warning::name).collect();
         assert_eq!(warnings, ["no_persistence", "weak_vote", "no_spare"]);
-        nothing_held(&cluster.servers);
+        assert_nothing_held(&cluster.servers);
     }
 }
 
 #[test]
-fn waiters_are_called_on_every_server_of_a_cluster() {
+fn waiters_are_notified_on_every_server_of_a_cluster() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let nodes = [cluster.url("")];
     let (ours, theirs) = (connect(&nodes), connect(&nodes));
@@ -125,12 +125,12 @@ fn waiters_are_called_on_every_server_of_a_cluster() {
             waiter
                 .join()
                 .expect("no panic")
-                .expect("its turn")
+                .expect("acquired after waiting")
                 .release()
                 .expect("held");
         });
     }
-    nothing_held(&cluster.servers);
+    assert_nothing_held(&cluster.servers);
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn waiters_are_called_on_every_server_of_a_cluster() {
 fn slots_move_under_load_and_no_lock_is_lost_or_left() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let nodes = [cluster.url("")];
-    // Two names of each of four slots of the first server.
+    // Two lock names in each of four slots of the first server.
     let slots: Vec<u16> = (100..104).collect();
     let names: Vec<String> = slots
         .iter()
@@ -162,12 +162,12 @@ fn slots_move_under_load_and_no_lock_is_lost_or_left() {
                 let mut number = worker;
                 while !is_over.load(Ordering::Relaxed) {
                     number = (number * 5 + 3) % names.len();
-                    // While a slot is on its way its locks may be out of reach.
+                    // The locks of a slot may be unavailable while the slot migrates.
                     let Ok(guard) = client.mutex(&names[number]).acquire(within(20_000)) else {
                         continue;
                     };
                     let [unsafe_count, count, last_token] = &counters[number];
-                    let token = guard.fencing_token().expect("counted").get();
+                    let token = guard.fencing_token().expect("a fencing token").get();
                     assert!(last_token.fetch_max(token, Ordering::Relaxed) < token);
                     let seen = unsafe_count.load(Ordering::Relaxed);
                     thread::sleep(Duration::from_millis(1));
@@ -192,7 +192,7 @@ fn slots_move_under_load_and_no_lock_is_lost_or_left() {
                 cluster.migrate(*slot, from, to);
             }
             let before = total();
-            eventually(LONG, "work goes on", || total() > before + 20);
+            eventually(LONG, "the work continues", || total() > before + 20);
         }
         is_over.store(true, Ordering::Relaxed);
     });
@@ -206,11 +206,11 @@ fn slots_move_under_load_and_no_lock_is_lost_or_left() {
         guard.extend().expect("it moved with its slot");
         guard.release().expect("held");
     }
-    nothing_held(&cluster.servers);
+    assert_nothing_held(&cluster.servers);
 }
 
 #[test]
-fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
+fn lease_is_renewed_while_its_slot_migrates() {
     let cluster = Cluster::start(ServerKind::Valkey, 2, 0);
     let client = connect(&[cluster.url("")]);
     let slot = 100;
@@ -222,7 +222,7 @@ fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
     cluster.migrate_keys(slot, 0, 1);
     assert!(
         value(&cluster.servers[1], &name("a")).is_none(),
-        "not to be asked for there"
+        "the target server does not serve the slot yet"
     );
     for _ in 0..3 {
         guard.extend().expect("the other server has it");
@@ -230,7 +230,7 @@ fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
     let error = client
         .mutex(name("b"))
         .try_acquire(())
-        .expect_err("some of its keys are here, some there");
+        .expect_err("the lock's keys are split between two servers");
     assert!(error.kind().is_retryable(), "{error}");
     cluster.assign_slot(slot, 0, 1);
     guard.release().expect("held");
@@ -242,20 +242,20 @@ fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
         assert!(value(&cluster.servers[1], &name(what)).is_some());
         guard.release().expect("held");
     }
-    nothing_held(&cluster.servers);
+    assert_nothing_held(&cluster.servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn a_claim_that_is_sent_on_does_not_follow_its_release() {
+fn redirected_acquire_is_not_resent_after_its_release() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let proxy = Proxy::start(cluster.servers[0].addr());
     let port = proxy.addr().port().to_string();
     cluster.servers[0].expect_ok(&["CONFIG", "SET", "cluster-announce-port", &port]);
     let others = &cluster.servers[1..];
     eventually(LONG, "a server behind a proxy", || {
-        let told = |one: &Server| format!("{:?}", one.command(&["CLUSTER", "SLOTS"]));
-        others.iter().all(|one| told(one).contains(&port))
+        let slot_map = |one: &Server| format!("{:?}", one.command(&["CLUSTER", "SLOTS"]));
+        others.iter().all(|one| slot_map(one).contains(&port))
     });
     let url = format!("redis+cluster://{},{}", others[0].addr(), others[1].addr());
     let timeout = Duration::from_millis(500);
@@ -271,13 +271,13 @@ fn a_claim_that_is_sent_on_does_not_follow_its_release() {
             .expect("held");
     }
     let monitor = others[0].monitor();
-    // That the slot has moved is told late, and another server tells it before.
+    // Delay the `MOVED` reply, so that the client gets the new slot map from another server first.
     proxy.replies(Flow::Hold);
     cluster.migrate(100, 0, 1);
     cluster.migrate(6000, 1, 2);
     thread::scope(|scope| {
         let late = scope.spawn(|| client.mutex(&name).try_acquire(()));
-        eventually(LONG, "an answer under way", || proxy.replies_waiting() > 0);
+        eventually(LONG, "a reply is held back", || proxy.replies_waiting() > 0);
         client
             .mutex(&other)
             .acquire(within(10_000))
@@ -289,8 +289,8 @@ fn a_claim_that_is_sent_on_does_not_follow_its_release() {
             .expect_err("no answer in time");
     });
     eventually(LONG, "a release on the new server", || {
-        let said = monitor.commands();
-        said.iter().any(|one| one.args.contains(&name))
+        let reply = monitor.commands();
+        reply.iter().any(|one| one.args.contains(&name))
     });
     proxy.pass();
     thread::sleep(timeout);
@@ -299,7 +299,7 @@ fn a_claim_that_is_sent_on_does_not_follow_its_release() {
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_lock_outlives_the_server_it_is_on() {
+fn lock_survives_the_failover_of_its_server() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 3);
     let client = connect(&[cluster.url("?min_replicas=1")]);
     let name = (0..)
@@ -312,7 +312,7 @@ fn a_lock_outlives_the_server_it_is_on() {
         .find(|name| slot(name) > 11_000);
     let other = other.expect("one on the last server");
     cluster.servers[0].kill();
-    // The others do not notice.
+    // Locks on the other servers are not affected.
     let began = Instant::now();
     client
         .mutex(&other)
@@ -326,8 +326,8 @@ fn a_lock_outlives_the_server_it_is_on() {
         began.elapsed()
     );
     eventually(LONG, "the replica takes over", || {
-        let said = cluster.servers[3].command(&["INFO", "replication"]).text();
-        said.is_some_and(|said| said.contains("role:master"))
+        let reply = cluster.servers[3].command(&["INFO", "replication"]).text();
+        reply.is_some_and(|reply| reply.contains("role:master"))
     });
     assert!(value(&cluster.servers[3], &name).is_some());
     cluster.servers[0].start_again();
@@ -335,22 +335,22 @@ fn a_lock_outlives_the_server_it_is_on() {
         guard.extend().is_ok()
     });
     guard.release().expect("answers");
-    nothing_held(&cluster.servers[3..4]);
+    assert_nothing_held(&cluster.servers[3..4]);
 }
 
 #[test]
-fn a_server_of_a_cluster_that_forgot_does_not_vote() {
+fn cluster_server_that_lost_its_data_does_not_vote() {
     let cluster = Cluster::start(ServerKind::Valkey, 2, 0);
     let others = Servers::start(2, ServerKind::Valkey);
     let nodes = [cluster.url(""), others[0].url(), others[1].url()];
     let hour = Duration::from_secs(3600);
     let builder = patient().ttl(hour).restart_guard(RestartGuard::Auto);
     let client = blocking::Client::from(builder.connect(&nodes).expect("valid"));
-    // A new cluster is opened whole and at once.
+    // All servers of a new cluster are admitted immediately.
     client
         .mutex("a")
         .acquire(within(10_000))
-        .expect("at once")
+        .expect("acquired immediately")
         .release()
         .expect("held");
     let guarded = || client.health().expect("a report").nodes[0].guarded;
@@ -366,7 +366,7 @@ fn a_server_of_a_cluster_that_forgot_does_not_vote() {
         drop(client.mutex(&first).try_acquire(()));
         guarded().is_some()
     });
-    // With one of the others away, every vote counts.
+    // With one of the other nodes down, a majority needs the cluster's vote.
     others[1].kill();
     let error = client
         .mutex(&first)
@@ -375,15 +375,15 @@ fn a_server_of_a_cluster_that_forgot_does_not_vote() {
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
     let guard = client.mutex(&second).acquire(within(10_000));
     guard
-        .expect("its server forgot nothing")
+        .expect("its server lost no data")
         .release()
         .expect("held");
 }
 
 #[test]
-fn servers_that_have_no_name_are_found_by_their_address() {
+fn servers_without_a_hostname_are_found_by_address() {
     let cluster = Cluster::start(ServerKind::Valkey, 2, 0);
-    // Who is asked for a name that nobody has says `?`, and who is asked for nothing says nothing.
+    // The slot map has `?` for an unset hostname, and no address at all with `unknown-endpoint`.
     for (kind, slot) in [("hostname", 100), ("unknown-endpoint", 101)] {
         cluster.set_endpoint_type(kind);
         let client = patient().connect([cluster.url("")]).expect("valid");
@@ -398,15 +398,15 @@ fn servers_that_have_no_name_are_found_by_their_address() {
 
 #[test]
 #[ignore = "long: needs another server version"]
-fn a_cluster_has_as_many_databases_as_it_is_given() {
+fn cluster_supports_only_its_configured_databases() {
     let cluster = Cluster::start_with(ServerKind::Valkey9, 1, 0, "cluster-databases 4");
     let client = |db: u32| {
         let client = patient().connect([cluster.url(&format!("/{db}"))]);
         blocking::Client::from(client.expect("valid"))
     };
     let guard = client(3).mutex("a").acquire(within(10_000)).expect("free");
-    let beside = client(0).mutex("a").acquire(within(10_000));
-    beside.expect("another database").release().expect("held");
+    let other = client(0).mutex("a").acquire(within(10_000));
+    other.expect("another database").release().expect("held");
     guard.release().expect("held");
     let error = client(4).mutex("a").acquire(within(10_000));
     let error = error.expect_err("no such database");

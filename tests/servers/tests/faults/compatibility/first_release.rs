@@ -1,5 +1,5 @@
-//! What the first release left on a server is honoured: `tests/vectors/first-release.json` has it. `make test-upgrade` is
-//! the long form, with both versions at work.
+//! The client respects the data that the first release stored, as recorded in `tests/vectors/first-release.json`. `make
+//! test-upgrade` is the longer test, which runs both versions together.
 
 use std::time::Duration;
 
@@ -10,22 +10,23 @@ use serde_json::Value;
 use crate::helpers::{patient, within};
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// Scores above are readings of a clock, in microseconds.
+/// Larger scores are timestamps in microseconds.
 const CLOCK_SCORE_MIN: u64 = 1_000_000_000_000_000;
-/// The counters are so far ahead, as after a clock that was set back: who does not go on from them is seen.
+/// The fencing counters are this far ahead of the clock, as if it had been set back. This exposes a client that ignores
+/// the stored counters.
 const AHEAD_US: u64 = 3_600_000_000;
 
-/// A server on which all that stands as if no time had passed since, and by how much its counters were moved.
+/// Starts a server with the stored data, shifted as if no time had passed. Also returns the offset of the counters.
 fn server(stored: &Value) -> (Server, u64) {
     let server = Server::start(ServerKind::Valkey);
-    let order = |words: &[&str]| {
+    let run_command = |words: &[&str]| {
         let reply = server.command(words);
         assert!(reply.error().is_none(), "{words:?}: {reply:?}");
         reply
     };
-    let info = order(&["INFO", "server"]).text().expect("a text");
+    let info = run_command(&["INFO", "server"]).text().expect("a string");
     let run = info.lines().find_map(|line| line.strip_prefix("run_id:"));
-    let time = order(&["TIME"]);
+    let time = run_command(&["TIME"]);
     let time: Vec<u64> = time
         .items()
         .iter()
@@ -38,10 +39,10 @@ fn server(stored: &Value) -> (Server, u64) {
         if let Some(text) = row["text"].as_str() {
             let mut words: Vec<&str> = text.split(' ').collect();
             if key == "quorlock:marker" {
-                // The server runs on.
-                words[2] = run.expect("told");
+                // Use the current run id, so that the server does not appear to have restarted.
+                words[2] = run.expect("INFO has the run id");
             }
-            order(&["SET", key, &words.join(" "), "PX", &day]);
+            run_command(&["SET", key, &words.join(" "), "PX", &day]);
             continue;
         }
         let is_counter = key == "quorlock:fence";
@@ -50,10 +51,10 @@ fn server(stored: &Value) -> (Server, u64) {
             if score >= CLOCK_SCORE_MIN {
                 score += since + if is_counter { AHEAD_US } else { 0 };
             }
-            order(&["ZADD", key, &score.to_string(), member]);
+            run_command(&["ZADD", key, &score.to_string(), member]);
         }
         if !is_counter {
-            order(&["PEXPIRE", key, &day]);
+            run_command(&["PEXPIRE", key, &day]);
         }
     }
     (server, since + AHEAD_US)
@@ -64,14 +65,17 @@ fn token(guard: &blocking::Guard) -> u64 {
 }
 
 #[test]
-fn what_the_first_release_stored_is_honoured() {
+fn data_of_the_first_release_is_respected() {
     let stored = include_str!("../../../../vectors/first-release.json");
     let stored: Value = serde_json::from_str(stored).expect("JSON");
     let (server, ahead) = server(&stored);
     let builder = patient().restart_guard(RestartGuard::On);
     let client = blocking::Client::from(builder.connect([server.url()]).expect("valid"));
     let health = client.health().expect("a report");
-    assert_eq!(health.nodes[0].guarded, None, "it votes by its marker");
+    assert_eq!(
+        health.nodes[0].guarded, None,
+        "the stored marker lets the node vote"
+    );
 
     for row in stored["tokens"].as_array().expect("rows") {
         let name = row["name"].as_str().expect("a name");
@@ -107,7 +111,7 @@ fn what_the_first_release_stored_is_honoured() {
 
     for row in stored["tickets"].as_array().expect("rows") {
         let case = row["case"].as_str().expect("a case");
-        let ticket = Ticket::decode(row["text"].as_str().expect("a text")).expect("a ticket");
+        let ticket = Ticket::decode(row["text"].as_str().expect("a string")).expect("a ticket");
         if !["spent", "adopted", "failed"].contains(&case) {
             let guard = client.adopt(&ticket);
             let guard = guard.unwrap_or_else(|error| panic!("{case}: {error}"));
@@ -119,7 +123,7 @@ fn what_the_first_release_stored_is_honoured() {
         assert_eq!(error.kind(), ErrorKind::NotHeld, "{case}: {error}");
     }
 
-    // The writer that waited when the servers were left gives no sign of life any more.
+    // The writer that was waiting when the data was recorded sends no more heartbeats.
     let reader = readers.read().acquire(within(10_000));
-    drop(reader.expect("a reader beside readers"));
+    drop(reader.expect("readers share the lock"));
 }

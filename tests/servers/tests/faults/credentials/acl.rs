@@ -1,4 +1,4 @@
-//! Passwords and access rights: what is refused for good fails at once, and the least rights serve.
+//! Passwords and ACL permissions: a permanent rejection fails immediately, and the minimum permissions are sufficient.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,7 +8,9 @@ use quorlock_server_tests::locks;
 use quorlock_test_support::{Monitor, ServerKind, ServerOptions, Servers, eventually};
 
 use crate::health::warnings::documented_rule;
-use crate::helpers::{LONG, blocking, in_use, is_unavailable, nothing_held, patient, within};
+use crate::helpers::{
+    LONG, assert_nothing_held, assert_unavailable, blocking, mark_as_used, patient, within,
+};
 
 const LEAST: &str = "on >pw ~app:* resetchannels -@all +set +get +del +pexpire +eval +evalsha";
 const LEAST_PLAIN: &str = "on >pw ~app:* resetchannels -@all +set";
@@ -27,12 +29,12 @@ fn as_user(servers: &Servers, fencing: Fencing) -> blocking::Client {
 }
 
 #[test]
-fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
+fn invalid_or_missing_password_on_a_majority_fails_immediately() {
     for kind in ServerKind::tested() {
         let locked = Servers::start(2, ServerOptions::new(kind).password("right"));
         let open = Servers::start(1, kind);
         // An unused node cannot vote here, so one rejection would end an attempt before the second is known.
-        in_use(&open);
+        mark_as_used(&open);
         let missing: Vec<String> = locked.urls();
         let wrong: Vec<String> = locked
             .iter()
@@ -45,8 +47,8 @@ fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
             let error = client
                 .mutex("a")
                 .acquire(within(60_000))
-                .expect_err("refused for good");
-            is_unavailable(&error, 3, 2, &[quorlock::FaultClass::Permission]);
+                .expect_err("rejected permanently");
+            assert_unavailable(&error, 3, 2, &[quorlock::FaultClass::Permission]);
             assert_eq!(error.attempts(), 1, "{error}");
             assert!(
                 began.elapsed() < Duration::from_secs(20),
@@ -54,9 +56,9 @@ fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
                 began.elapsed()
             );
         }
-        nothing_held(&open);
-        // On a minority nobody minds, once the cluster was in use.
-        in_use(&locked);
+        assert_nothing_held(&open);
+        // A rejection by a minority does not matter once the servers have been used before.
+        mark_as_used(&locked);
         let urls: Vec<String> = open
             .urls()
             .into_iter()
@@ -71,7 +73,7 @@ fn a_wrong_or_missing_password_on_a_majority_fails_at_once() {
 }
 
 #[test]
-fn the_least_rights_serve_the_whole_mutex() {
+fn minimum_permissions_support_all_mutex_operations() {
     for kind in ServerKind::tested() {
         let rules = format!("{LEAST} +zadd +zscore");
         let servers = Servers::start(3, ServerOptions::new(kind).user("locker", &rules));
@@ -88,7 +90,7 @@ fn the_least_rights_serve_the_whole_mutex() {
                 .is_none()
         );
         first.extend().expect("allowed");
-        // Waiting without queue and publish: by looking again.
+        // Without permissions for queues and Pub/Sub, the waiter polls.
         let waiting = thread::spawn(move || theirs.mutex("a").acquire(within(30_000)));
         eventually(LONG, "the key has our prefix", || {
             locks(&servers[0]) == ["app:a"]
@@ -97,17 +99,20 @@ fn the_least_rights_serve_the_whole_mutex() {
         let adopted = ours.adopt(&ticket).expect("allowed");
         assert!(adopted.fencing_token() > first.fencing_token());
         assert_eq!(adopted.release().expect("held"), Released::Released);
-        let second = waiting.join().expect("no panic").expect("its turn");
+        let second = waiting
+            .join()
+            .expect("no panic")
+            .expect("acquired after waiting");
         assert!(second.fencing_token() > adopted.fencing_token(), "{kind:?}");
         second.release().expect("held");
         ours.inspect("a").expect("a report");
         ours.health().expect("a report");
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
 #[test]
-fn without_the_right_to_count_there_are_locks_and_no_tokens() {
+fn locks_work_without_fencing_tokens_if_the_acl_denies_the_counters() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).user("locker", LEAST));
         let client = as_user(&servers, Fencing::Auto);
@@ -121,13 +126,13 @@ fn without_the_right_to_count_there_are_locks_and_no_tokens() {
         let error = strict.mutex("a").acquire(within(10_000));
         let error = error.expect_err("a token is required");
         assert_eq!(error.field(), Some("fencing"), "{error}");
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
 #[test]
 #[ignore = "long: needs another server version"]
-fn two_commands_serve_where_the_server_compares_and_deletes() {
+fn two_commands_suffice_on_a_server_with_compare_and_delete() {
     let (kind, delete) = match Servers::start(1, ServerKind::Valkey)[0].compare_delete() {
         Some(delete) => (ServerKind::Valkey, delete),
         None => (ServerKind::Valkey9, "DELIFEQ"),
@@ -140,7 +145,7 @@ fn two_commands_serve_where_the_server_compares_and_deletes() {
     );
     let monitors: Vec<Monitor> = servers.iter().map(|server| server.monitor()).collect();
     let first = ours.mutex("a").acquire(within(10_000)).expect("allowed");
-    assert_eq!(first.fencing_token(), None, "nobody can count");
+    assert_eq!(first.fencing_token(), None, "the ACL denies fencing");
     assert!(
         theirs
             .mutex("a")
@@ -154,10 +159,10 @@ fn two_commands_serve_where_the_server_compares_and_deletes() {
     waiting
         .join()
         .expect("no panic")
-        .expect("its turn")
+        .expect("acquired after waiting")
         .release()
         .expect("held");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
     for command in monitors.iter().flat_map(Monitor::tcp_commands) {
         let guarded = command.args.iter().any(|arg| {
             ["NX", "IFEQ"]
@@ -170,25 +175,25 @@ fn two_commands_serve_where_the_server_compares_and_deletes() {
             other => panic!("{other} is not needed"),
         }
     }
-    // Fencing that is demanded and cannot be had is said at once.
+    // If fencing is required but unavailable, the call fails immediately.
     let demanding = as_user(&servers, Fencing::Required);
     let error = demanding
         .mutex("a")
         .acquire(within(60_000))
-        .expect_err("nobody can count");
+        .expect_err("the ACL denies fencing");
     assert_eq!(error.kind(), ErrorKind::Config, "{error}");
     assert_eq!(error.field(), Some("fencing"), "{error}");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn a_right_that_is_missing_is_found_before_a_lock_is_given_out() {
-    let rights = ["set", "get", "del", "pexpire", "eval", "evalsha"];
-    for missing in rights {
-        let rules: Vec<String> = rights
+fn missing_permission_is_detected_before_a_lock_is_granted() {
+    let permissions = ["set", "get", "del", "pexpire", "eval", "evalsha"];
+    for missing in permissions {
+        let rules: Vec<String> = permissions
             .iter()
-            .filter(|right| **right != missing)
-            .map(|right| format!("+{right}"))
+            .filter(|permission| **permission != missing)
+            .map(|permission| format!("+{permission}"))
             .collect();
         let rules = format!("on >pw ~app:* resetchannels -@all {}", rules.join(" "));
         let options = ServerOptions::new(ServerKind::Valkey).user("locker", &rules);
@@ -196,15 +201,15 @@ fn a_right_that_is_missing_is_found_before_a_lock_is_given_out() {
         let locked = as_user(&servers, Fencing::Auto)
             .mutex("a")
             .acquire(within(60_000));
-        let error = locked.expect_err("it could not be renewed, or not given back");
+        let error = locked.expect_err("the lock could not be renewed or released");
         assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{missing}");
         assert!(error.to_string().contains("PEXPIRE"), "{missing}: {error}");
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
 #[test]
-fn a_user_without_rights_is_refused_for_good() {
+fn user_without_permissions_fails_without_retries() {
     for kind in ServerKind::tested() {
         for rules in [
             "on >pw ~app:* -@all",
@@ -215,7 +220,7 @@ fn a_user_without_rights_is_refused_for_good() {
             let error = as_user(&servers, Fencing::Auto)
                 .mutex("a")
                 .acquire(within(60_000))
-                .expect_err("no rights");
+                .expect_err("no permissions");
             assert_eq!(
                 error.kind(),
                 ErrorKind::QuorumUnavailable,
@@ -227,7 +232,7 @@ fn a_user_without_rights_is_refused_for_good() {
 }
 
 #[test]
-fn the_rights_in_the_documents_serve_everything_and_are_no_more_than_that() {
+fn documented_permissions_support_every_lock_type_without_acl_denials() {
     // Without the words `ACL SETUSER app`, and with the commands that the page adds for this server.
     let rule = documented_rule()[3..].join(" ").replace("hunter2", "pw");
     let sample = Servers::start(1, ServerKind::Valkey);
@@ -254,27 +259,35 @@ fn the_rights_in_the_documents_serve_everything_and_are_no_more_than_that() {
     };
     let (mine, other) = (ours.mutex("a"), theirs.mutex("a"));
     after(mine.acquire(()).expect("free"), &|| {
-        other.acquire(wait()).expect("its turn")
+        other.acquire(wait()).expect("acquired after waiting")
     });
     let (mine, other) = (ours.semaphore("b", 1), theirs.semaphore("b", 1));
     after(mine.acquire(()).expect("free"), &|| {
-        other.acquire(wait()).expect("its turn")
+        other.acquire(wait()).expect("acquired after waiting")
     });
     let (mine, other) = (ours.rwlock("c"), theirs.rwlock("c"));
     after(mine.read().acquire(()).expect("free"), &|| {
-        other.write().acquire(wait()).expect("its turn")
+        other
+            .write()
+            .acquire(wait())
+            .expect("acquired after waiting")
     });
     let guard = mine.upgradeable().acquire(()).expect("free");
-    guard.upgrade(wait()).expect("nobody reads");
-    after(guard, &|| other.read().acquire(wait()).expect("its turn"));
+    guard.upgrade(wait()).expect("no readers");
+    after(guard, &|| {
+        other
+            .read()
+            .acquire(wait())
+            .expect("acquired after waiting")
+    });
     let (mine, other) = (ours.multi(["d", "e"]), theirs.multi(["e", "d"]));
     after(mine.acquire(()).expect("free"), &|| {
-        other.acquire(wait()).expect("its turn")
+        other.acquire(wait()).expect("acquired after waiting")
     });
     let job = ours.once("f", Duration::from_secs(60));
     job.begin(())
         .expect("open")
-        .expect("to be done")
+        .expect("not done")
         .complete()
         .expect("held");
     assert!(job.is_done().expect("open"));

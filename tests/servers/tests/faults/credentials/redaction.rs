@@ -1,4 +1,4 @@
-//! No password and no token in anything the library says, whatever goes wrong.
+//! No error, report, log line or debug output contains a password or an owner token.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
@@ -16,7 +16,7 @@ const PASSWORD: &str = "hunter2-canary-password";
 const WRONG: &str = "hunter3-canary-password";
 const USER: &str = "canary-user";
 
-/// Everything traced in this process, from the first test that asks on.
+/// All tracing output of this process since the subscriber was installed.
 static TRACED: OnceLock<Mutex<String>> = OnceLock::new();
 
 /// A subscriber at TRACE that keeps the text of every event and span.
@@ -46,7 +46,7 @@ fn keep(metadata: &Metadata<'_>, record: impl FnOnce(&mut Text<'_>)) {
 
 impl Subscriber for Capture {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        // The runtime's own events say nothing about locks, and there are very many.
+        // Skip the runtime's events, which are numerous and unrelated to locks.
         !metadata.target().starts_with("mio") && !metadata.target().starts_with("tokio")
     }
 
@@ -65,11 +65,11 @@ impl Subscriber for Capture {
     }
 }
 
-/// What was said, to be searched at the end.
+/// Collects errors and debug output, which the test searches for secrets at the end.
 #[derive(Default)]
-struct Said(String);
+struct Output(String);
 
-impl Said {
+impl Output {
     fn note(&mut self, thing: &(impl fmt::Debug + ?Sized)) {
         let _ = writeln!(self.0, "{thing:?}\n{thing:#?}");
     }
@@ -85,13 +85,13 @@ impl Said {
 }
 
 fn secured(kind: ServerKind, count: usize) -> Servers {
-    // The user may do nothing that is needed, so that servers complain and echo.
-    let rights = format!("on >{PASSWORD} ~app:* -@all +get");
+    // The user lacks the required permissions, so that the servers reply with errors that echo arguments.
+    let permissions = format!("on >{PASSWORD} ~app:* -@all +get");
     Servers::start(
         count,
         ServerOptions::new(kind)
             .password(PASSWORD)
-            .user(USER, &rights),
+            .user(USER, &permissions),
     )
 }
 
@@ -104,9 +104,9 @@ fn connect(urls: &[String], fencing: Fencing) -> Client {
 }
 
 #[tokio::test]
-async fn nothing_that_is_said_holds_a_password_or_a_token() {
+async fn no_output_contains_a_password_or_a_token() {
     let _ = tracing::subscriber::set_global_default(Capture);
-    let (mut said, mut secrets) = (Said::default(), BTreeSet::new());
+    let (mut output, mut secrets) = (Output::default(), BTreeSet::new());
     secrets.extend([PASSWORD, WRONG, USER].map(str::to_owned));
     for kind in ServerKind::tested() {
         let servers = secured(kind, 3);
@@ -119,11 +119,11 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
         work(
             &connect(&all("", PASSWORD), Fencing::Auto),
             &servers,
-            &mut said,
+            &mut output,
             &mut secrets,
         )
         .await;
-        // Wrong passwords, no rights, and rights that only a script finds missing.
+        // Invalid passwords, missing permissions, and permissions that are found missing only inside a script.
         for urls in [
             all("", WRONG),
             all("nobody-canary-user", WRONG),
@@ -131,29 +131,29 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
             servers.urls(),
         ] {
             let client = connect(&urls, Fencing::Required);
-            said.note(&client);
-            said.error(
+            output.note(&client);
+            output.error(
                 &client
                     .mutex("a")
                     .acquire(within(200))
                     .await
-                    .expect_err("refused"),
+                    .expect_err("rejected"),
             );
-            said.error(
+            output.error(
                 &client
                     .mutex("a")
                     .try_acquire(())
                     .await
-                    .expect_err("refused"),
+                    .expect_err("rejected"),
             );
-            said.note(&client.inspect("a").await.expect("a report"));
+            output.note(&client.inspect("a").await.expect("a report"));
             let health = client.health().await.expect("a report");
             for warning in &health.warnings {
-                said.note(&warning.to_string());
+                output.note(&warning.to_string());
             }
-            said.note(&health);
+            output.note(&health);
         }
-        // A server that echoes whatever it is told, and servers that say nothing.
+        // Two servers echo every command in an error, and one never responds.
         let echo = || {
             LyingServer::start(|args| {
                 let words: Vec<_> = args
@@ -176,12 +176,12 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
                     .replace("redis://", &format!("redis://{USER}:{PASSWORD}@"))
             })
             .collect();
-        said.error(
+        output.error(
             &connect(&urls, Fencing::Auto)
                 .mutex("a")
                 .acquire(within(200))
                 .await
-                .expect_err("lies"),
+                .expect_err("invalid replies"),
         );
         let hosts = |liar: &LyingServer| liar.url().replace("redis://", "");
         for group in [
@@ -194,17 +194,17 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
                 .replacen("{}", &hosts(&liars[0]), 1)
                 .replace("{}", PASSWORD);
             let client = connect(&[url], Fencing::Auto);
-            said.error(
+            output.error(
                 &client
                     .mutex("a")
                     .acquire(within(200))
                     .await
-                    .expect_err("lies"),
+                    .expect_err("invalid replies"),
             );
-            said.note(&client.health().await.expect("a report"));
+            output.note(&client.health().await.expect("a report"));
         }
     }
-    // URLs that cannot be used are named without what is in them.
+    // Errors about invalid URLs must omit the credentials in them.
     for url in [
         "redis://u:{}@host:99999",
         "redis://u:{}@",
@@ -215,26 +215,26 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
         "redis+sentinel://u:{}@h/main?sentinel_password={}&db={}",
         "redis+cluster://u:{}@h,i/{}",
     ] {
-        said.error(&Client::connect([url.replace("{}", PASSWORD)]).expect_err("no node"));
+        output.error(&Client::connect([url.replace("{}", PASSWORD)]).expect_err("no node"));
     }
     let traced = TRACED
         .get_or_init(Mutex::default)
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
-    // The net holds water: what should be said was caught.
+    // Check that the capture works: it must contain the expected messages.
     assert!(
         traced.contains("acquired") && traced.contains("failed") && traced.contains("connected"),
         "{traced}"
     );
     // There are three credentials, and several owner tokens for each kind of server.
     assert!(
-        said.0.contains("permission") && secrets.len() > 3 + 3 * ServerKind::tested().len(),
+        output.0.contains("permission") && secrets.len() > 3 + 3 * ServerKind::tested().len(),
         "{} secrets",
         secrets.len()
     );
     for secret in &secrets {
-        for (what, text) in [("said", &said.0), ("traced", &traced)] {
+        for (what, text) in [("output", &output.0), ("traced", &traced)] {
             if let Some(line) = text.lines().find(|line| line.contains(secret.as_str())) {
                 panic!("{what}: {secret} in {line}");
             }
@@ -242,41 +242,46 @@ async fn nothing_that_is_said_holds_a_password_or_a_token() {
     }
 }
 
-/// The life of some locks; collects their tokens as secrets, and everything that is shown of them.
-async fn work(client: &Client, servers: &Servers, said: &mut Said, secrets: &mut BTreeSet<String>) {
+/// Takes locks through their lifecycle. Adds their owner tokens to `secrets`, and all output about them to `output`.
+async fn work(
+    client: &Client,
+    servers: &Servers,
+    output: &mut Output,
+    secrets: &mut BTreeSet<String>,
+) {
     let mutex = client.mutex("a");
     for _ in 0..3 {
         let guard = mutex.acquire(within(10_000)).await.expect("right password");
         secrets.insert(digits(&owner(servers, "app:a")));
-        said.note(&guard);
-        said.note(&mutex);
-        said.error(&mutex.acquire(within(30)).await.expect_err("held"));
-        said.note(&client.inspect("a").await.expect("a report"));
+        output.note(&guard);
+        output.note(&mutex);
+        output.error(&mutex.acquire(within(30)).await.expect_err("held"));
+        output.note(&client.inspect("a").await.expect("a report"));
         guard.extend().await.expect("held");
         let ticket = guard.detach().await.expect("held");
-        said.note(&ticket);
+        output.note(&ticket);
         let mut changed = ticket.encode();
         changed.pop();
-        said.error(&Ticket::decode(&changed).expect_err("cut short"));
-        let adopted = client.adopt(&ticket).await.expect("the first");
+        output.error(&Ticket::decode(&changed).expect_err("cut short"));
+        let adopted = client.adopt(&ticket).await.expect("the first adopter");
         secrets.insert(digits(&owner(servers, "app:a")));
-        said.error(&client.adopt(&ticket).await.expect_err("in use"));
-        said.error(&guard.release().await.expect_err("handed over"));
-        // Somebody steals it, so that it is lost.
+        output.error(&client.adopt(&ticket).await.expect_err("in use"));
+        output.error(&guard.release().await.expect_err("handed over"));
+        // Overwrite the key, so that the lock is lost.
         servers.iter().for_each(|server| {
             drop(server.command(&["SET", "app:a", "stolen-canary-value", "PX", "5000"]))
         });
         secrets.insert("stolen-canary-value".to_owned());
-        said.note(&client.inspect("a").await.expect("a report"));
-        said.error(&adopted.extend().await.expect_err("stolen"));
-        said.note(&adopted.release().await);
+        output.note(&client.inspect("a").await.expect("a report"));
+        output.error(&adopted.extend().await.expect_err("stolen"));
+        output.note(&adopted.release().await);
         servers
             .iter()
             .for_each(|server| drop(server.command(&["DEL", "app:a"])));
     }
 }
 
-/// The random part of a token, which is the secret in it.
+/// Returns the random part of an owner token, which is the secret.
 fn digits(token: &str) -> String {
     token.split('.').nth(1).expect("a token").to_owned()
 }

@@ -1,4 +1,4 @@
-//! Logins that change: passwords that are rotated and tokens that run out, while locks are held.
+//! Passwords and access tokens can be rotated while locks are held, and invalid credentials are reported clearly.
 
 use std::collections::HashMap;
 use std::fs;
@@ -12,14 +12,14 @@ use quorlock_test_support::{Cluster, Server, ServerKind, Servers, TempDir, event
 
 use crate::helpers::{LONG, patient, within, workload};
 
-const RIGHTS: [&str; 3] = ["~*", "&*", "+@all"];
+const PERMISSIONS: [&str; 3] = ["~*", "&*", "+@all"];
 
-/// Gives the user this password and no other, and ends its connections, as services do.
+/// Replaces the user's password and closes the user's connections, as managed services do.
 fn rotate(servers: &[Server], password: &str) {
     for server in servers {
         let password = format!(">{password}");
         let mut rules = vec!["ACL", "SETUSER", "app", "on", "resetpass", &password];
-        rules.extend(RIGHTS);
+        rules.extend(PERMISSIONS);
         assert!(server.command(&rules).is_ok());
         server.command(&["CLIENT", "KILL", "USER", "app"]);
     }
@@ -46,7 +46,7 @@ async fn hold_many(client: &Client, count: usize) -> Vec<Guard> {
     held
 }
 
-/// Every lease is renewed at least once more.
+/// Waits until every lease has been renewed at least once more.
 async fn renewed(client: &Client, held: &[Guard]) {
     let stats = || client.stats().expect("open");
     let enough = stats().renewed + 2 * held.len() as u64;
@@ -64,17 +64,17 @@ fn short_lived() -> ClientBuilder {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_password_that_is_rotated_in_its_file_costs_no_lease() {
+async fn password_rotated_in_its_file_loses_no_lease() {
     let servers = Servers::start(3, ServerKind::Valkey);
-    let folder = TempDir::new().expect("a folder");
-    let file = folder.join("password");
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.join("password");
     rotate(&servers, "first-canary");
     fs::write(&file, "first-canary\n").expect("written");
     let client = short_lived().password_file(&file);
     let client = client.connect(as_app(&servers)).expect("valid");
     let held = hold_many(&client, workload(20, 1000)).await;
     for (number, password) in ["second-canary", "third-canary"].iter().enumerate() {
-        // Whoever writes the file is later than the servers, and not done at once.
+        // The file is updated after the servers, and the write is not atomic.
         rotate(&servers, password);
         let waiting = client.mutex(format!("more-{number}"));
         let waiting = tokio::spawn(async move { waiting.acquire(within(20_000)).await });
@@ -84,27 +84,30 @@ async fn a_password_that_is_rotated_in_its_file_costs_no_lease() {
         }
         renewed(&client, &held).await;
         let more = waiting.await.expect("no panic");
-        assert!(more.expect("a refused login ends no call").is_held());
+        assert!(
+            more.expect("the call retries a rejected password")
+                .is_held()
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_function_is_asked_for_another_password_and_no_lease_is_lost() {
+async fn password_rotated_through_a_provider_loses_no_lease() {
     let servers = Servers::start(3, ServerKind::Redis62.or_default());
     rotate(&servers, "first-canary");
-    // What the function has kept is only given up where a server has refused it.
-    let (vault, kept) = (
+    // The provider refreshes its cached password only after a server has rejected it.
+    let (vault, cached) = (
         Arc::new(Mutex::new("first-canary")),
         Mutex::new("first-canary"),
     );
     let known = Arc::clone(&vault);
     let builder = short_lived().credentials_blocking(move |request| {
         assert!(request.node().starts_with("redis://127.0.0.1:"));
-        let mut kept = kept.lock().expect("no panic");
+        let mut cached = cached.lock().expect("no panic");
         if request.was_refused() {
-            *kept = *known.lock().expect("no panic");
+            *cached = *known.lock().expect("no panic");
         }
-        Some(Credentials::new().password(*kept))
+        Some(Credentials::new().password(*cached))
     });
     let client = builder.connect(as_app(&servers)).expect("valid");
     let held = hold_many(&client, workload(20, 1000)).await;
@@ -113,10 +116,10 @@ async fn a_function_is_asked_for_another_password_and_no_lease_is_lost() {
     renewed(&client, &held).await;
 }
 
-/// Each token is a user of its own here: a server ends the connections of one that it has no more.
+/// Each token is a separate ACL user here, because a server closes the connections of a deleted user.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: slow"]
-async fn a_token_is_replaced_in_time_on_the_connection_that_has_it() {
+async fn expiring_token_is_replaced_without_reconnecting() {
     let servers = Arc::new(Servers::start(3, ServerKind::Valkey));
     let (service, tokens) = (Arc::clone(&servers), Arc::new(AtomicU32::new(0)));
     let given = Arc::clone(&tokens);
@@ -127,7 +130,7 @@ async fn a_token_is_replaced_in_time_on_the_connection_that_has_it() {
             let server = service.iter().position(|server| is_it(&server))?;
             let user = format!("token-{number}");
             let mut rules = vec!["ACL", "SETUSER", &user, "on", ">canary"];
-            rules.extend(RIGHTS);
+            rules.extend(PERMISSIONS);
             assert!(service[server].command(&rules).is_ok());
             let (service, gone) = (Arc::clone(&service), user.clone());
             tokio::spawn(async move {
@@ -151,7 +154,7 @@ async fn a_token_is_replaced_in_time_on_the_connection_that_has_it() {
     };
     let before = connections();
     assert!(before.iter().all(Option::is_some));
-    // The first tokens are long gone by then.
+    // After this many new tokens, the first tokens have been deleted.
     let enough = tokens.load(Ordering::Relaxed) + 12;
     eventually_async(LONG, "new tokens", || {
         tokens.load(Ordering::Relaxed) >= enough
@@ -162,7 +165,7 @@ async fn a_token_is_replaced_in_time_on_the_connection_that_has_it() {
 }
 
 #[tokio::test]
-async fn each_server_of_a_cluster_has_its_own_login() {
+async fn each_cluster_server_can_have_separate_credentials() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let passwords: Vec<String> = (0..3).map(|number| format!("canary-{number}")).collect();
     for (server, password) in cluster.servers.iter().zip(&passwords) {
@@ -176,7 +179,7 @@ async fn each_server_of_a_cluster_has_its_own_login() {
     });
     let url = cluster.servers[0].url().replace("redis:", "redis+cluster:");
     let client = builder.connect([url]).expect("valid");
-    // So many names are on every server.
+    // Twenty names are enough to reach every server.
     for number in 0..20 {
         let mutex = client.mutex(format!("a-{number}"));
         drop(mutex.acquire(within(20_000)).await.expect("free"));
@@ -184,20 +187,20 @@ async fn each_server_of_a_cluster_has_its_own_login() {
 }
 
 #[tokio::test]
-async fn a_loss_names_what_kept_the_nodes_from_renewing() {
+async fn lost_lock_error_names_the_cause_of_the_failed_renewal() {
     let servers = Servers::start(3, ServerKind::Valkey);
     rotate(&servers, "first-canary");
     let urls = servers
         .iter()
         .map(|server| server.url_as("app", "first-canary"));
     let events = Arc::new(Mutex::new(Vec::new()));
-    let heard = Arc::clone(&events);
+    let recorded = Arc::clone(&events);
     let builder = patient()
         .ttl(Duration::from_secs(1))
         .on_event(move |event| {
             if event.kind == EventKind::Lost {
-                let told = (event.detail.to_string(), event.cause.clone());
-                heard.lock().expect("no panic").push(told);
+                let loss_details = (event.detail.to_string(), event.cause.clone());
+                recorded.lock().expect("no panic").push(loss_details);
             }
         });
     let client = builder.connect(urls).expect("valid");
@@ -235,9 +238,9 @@ async fn a_loss_names_what_kept_the_nodes_from_renewing() {
 }
 
 #[tokio::test]
-async fn files_are_read_as_people_save_them() {
-    let (servers, folder) = (Servers::start(1, ServerKind::Valkey), TempDir::new());
-    let (folder, password) = (folder.expect("a folder"), "pass\"word'1");
+async fn credential_files_may_have_quotes_line_breaks_and_byte_order_marks() {
+    let (servers, directory) = (Servers::start(1, ServerKind::Valkey), TempDir::new());
+    let (directory, password) = (directory.expect("a directory"), "pass\"word'1");
     rotate(&servers, password);
     let wide = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
     let files = [
@@ -248,7 +251,7 @@ async fn files_are_read_as_people_save_them() {
         format!("  '{password}' ").into_bytes(),
         wide(&format!("\u{feff}{password}\r\n")),
     ];
-    let (user, file) = (folder.join("user"), folder.join("password"));
+    let (user, file) = (directory.join("user"), directory.join("password"));
     fs::write(&user, "\u{feff}\"app\"\r\n").expect("written");
     for bytes in files {
         fs::write(&file, &bytes).expect("written");
@@ -261,10 +264,10 @@ async fn files_are_read_as_people_save_them() {
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
-    let folder = TempDir::new().expect("a folder");
-    let refused = |builder: ClientBuilder, url: &str| {
-        let error = builder.connect([url]).expect_err("refused");
+fn invalid_credential_file_is_reported_before_connecting() {
+    let directory = TempDir::new().expect("a directory");
+    let config_error = |builder: ClientBuilder, url: &str| {
+        let error = builder.connect([url]).expect_err("rejected");
         assert_eq!(error.kind(), ErrorKind::Config);
         let text = format!("{error} {error:?}");
         assert!(!text.contains("canary"), "{text}");
@@ -273,7 +276,7 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
             error.message().to_owned(),
         )
     };
-    let (none, file) = (folder.join("none"), folder.join("file"));
+    let (none, file) = (directory.join("none"), directory.join("file"));
     let (url, named) = ("redis://127.0.0.1:1", |path: &Path| format!("{path:?}"));
     for (text, why) in [
         ("", "is empty"),
@@ -281,7 +284,7 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
         ("canary\ncanary", "one line"),
     ] {
         fs::write(&file, text).expect("written");
-        let (field, message) = refused(patient().password_file(&file), url);
+        let (field, message) = config_error(patient().password_file(&file), url);
         assert!(
             field == "password_file" && message.contains(why),
             "{message}"
@@ -292,7 +295,7 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
     let builders = [
         (patient().user_file(&none), "user_file", "does not exist"),
         (
-            patient().password_file(folder.path()),
+            patient().password_file(directory.path()),
             "password_file",
             "is a directory",
         ),
@@ -320,13 +323,13 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
         ),
     ];
     for (builder, option, why) in builders {
-        let (field, message) = refused(builder, url);
+        let (field, message) = config_error(builder, url);
         assert!(
             field == option && message.contains(why),
             "{field}: {message}"
         );
     }
-    let (field, message) = refused(
+    let (field, message) = config_error(
         patient().password_file(&file),
         "redis://:canary@127.0.0.1:1",
     );
@@ -337,7 +340,7 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn a_function_that_gives_nothing_of_use_is_named() {
+async fn unusable_provider_result_is_reported() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let given = [
         (None, "credentials: the provider failed"),
@@ -370,16 +373,19 @@ async fn a_function_that_gives_nothing_of_use_is_named() {
             .mutex("a")
             .acquire(within(300))
             .await
-            .expect_err("no login");
+            .expect_err("no credentials");
         let text = format!("{error} {error:?}");
         assert!(text.contains(why) && !text.contains("canary"), "{text}");
-        eventually_async(LONG, "asked again", || asked.load(Ordering::Relaxed) > 3).await;
+        eventually_async(LONG, "the provider is called again", || {
+            asked.load(Ordering::Relaxed) > 3
+        })
+        .await;
     }
 }
 
-/// As where a service that gives tokens loses a request: the locks would run out before it is given up.
+/// A token service can lose a request. Waiting for that request to time out would let the locks expire.
 #[tokio::test]
-async fn a_call_that_hangs_is_not_waited_for_alone() {
+async fn hung_provider_call_is_followed_by_a_second_call() {
     let servers = Servers::start(1, ServerKind::Valkey);
     rotate(&servers, "right");
     let asked = Arc::new(AtomicU32::new(0));
@@ -404,11 +410,11 @@ async fn a_call_that_hangs_is_not_waited_for_alone() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_in_a_file_is_told_at_once_where_none_ever_worked() {
+async fn invalid_password_in_a_file_fails_immediately_if_no_password_ever_worked() {
     let servers = Servers::start(1, ServerKind::Valkey);
-    let folder = TempDir::new().expect("a folder");
+    let directory = TempDir::new().expect("a directory");
     rotate(&servers, "right");
-    let file = folder.join("password");
+    let file = directory.join("password");
     fs::write(&file, "wrong").expect("written");
     let client = patient()
         .password_file(&file)
@@ -418,7 +424,7 @@ async fn a_wrong_password_in_a_file_is_told_at_once_where_none_ever_worked() {
         .mutex("a")
         .acquire(within(600_000))
         .await
-        .expect_err("refused");
+        .expect_err("rejected");
     assert!(
         error.to_string().contains("permission: WRONGPASS"),
         "{error}"

@@ -232,7 +232,7 @@ fn sentinel_down_advice_for_a_removed_sentinel_keeps_locks_in_a_failover() {
     });
 }
 
-/// Follows "Grow to three servers" in `docs/operations/one-server.md`, with one deployment for each server.
+/// Follows "Grow to three servers" in `docs/operations/changing-servers.md`, with one deployment for each server.
 #[test]
 #[ignore = "long: slow"]
 fn no_spare_advice_never_stops_locking_and_then_tolerates_a_restart() {

@@ -1,4 +1,4 @@
-//! Servers that go and come: told when it happens, in order, with what is left, and without any call.
+//! The client emits ordered events when nodes fail and recover, even while it is idle.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -9,44 +9,46 @@ use quorlock_test_support::{
     Cluster, Flow, Server, ServerKind, ServerOptions, Servers, eventually,
 };
 
-use crate::helpers::{LONG, in_use, patient, proxies, within};
+use crate::helpers::{LONG, mark_as_used, patient, proxies, within};
 
-/// A client that nobody calls, and what it tells of its nodes.
+/// An idle client and the node events that it has emitted.
 struct Observed {
     client: blocking::Client,
-    told: Arc<Mutex<Vec<Event>>>,
+    events: Arc<Mutex<Vec<Event>>>,
 }
 
 impl Observed {
     fn connect(builder: ClientBuilder, nodes: &[String]) -> Observed {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&told);
-        let hear = move |event: &Event| {
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let recorded = Arc::clone(&events);
+        let on_event = move |event: &Event| {
             use EventKind::{Admitted, Guarded, NodeBack, NodeLost, NodeSlow};
             if [Guarded, Admitted, NodeLost, NodeSlow, NodeBack].contains(&event.kind) {
-                heard.lock().expect("whole").push(event.clone());
+                recorded.lock().expect("not poisoned").push(event.clone());
             }
         };
-        let client = builder.on_event(hear).connect(nodes).expect("valid");
+        let client = builder.on_event(on_event).connect(nodes).expect("valid");
         let client = blocking::Client::from(client);
-        Observed { client, told }
+        Observed { client, events }
     }
 
-    /// What was told so far: the kind, and the place of the node in `urls`.
-    fn told(&self, urls: &[String]) -> Vec<(&'static str, usize)> {
-        let told = self.told.lock().expect("whole");
+    /// Returns the kind of each event so far, with the index of its node in `urls`.
+    fn events(&self, urls: &[String]) -> Vec<(&'static str, usize)> {
+        let events = self.events.lock().expect("not poisoned");
         let place = |node: &str| urls.iter().position(|url| url == node).expect("a node");
-        let told = told.iter().map(|one| (one.kind.name(), place(&one.detail)));
-        told.collect()
+        let events = events
+            .iter()
+            .map(|one| (one.kind.name(), place(&one.detail)));
+        events.collect()
     }
 
-    /// Waits until `count` events were told; gives the last.
+    /// Waits until `count` events have been emitted, and returns the last.
     #[track_caller]
     fn last(&self, count: usize) -> Event {
-        let told = || self.told.lock().expect("whole");
-        eventually(LONG, "an event", || told().len() >= count);
-        assert_eq!(told().len(), count, "{:?}", told());
-        told().last().expect("one").clone()
+        let events = || self.events.lock().expect("not poisoned");
+        eventually(LONG, "an event", || events().len() >= count);
+        assert_eq!(events().len(), count, "{:?}", events());
+        events().last().expect("one").clone()
     }
 }
 
@@ -55,11 +57,11 @@ fn durable(count: usize) -> Servers {
 }
 
 #[test]
-fn each_loss_and_each_return_is_told_with_what_is_left() {
+fn each_failure_and_recovery_is_reported_with_the_remaining_votes() {
     let servers = durable(5);
     let urls = servers.urls();
     let watching = Observed::connect(patient(), &urls);
-    watching.client.health().expect("all are there");
+    watching.client.health().expect("all nodes respond");
     let steps: [(usize, bool, &str); 6] = [
         (
             1,
@@ -92,59 +94,59 @@ fn each_loss_and_each_return_is_told_with_what_is_left() {
             "5 of 5 nodes can vote and a lock needs 3, so 2 more may fail",
         ),
     ];
-    for (step, (node, comes, meaning)) in steps.into_iter().enumerate() {
-        match comes {
+    for (step, (node, is_back, meaning)) in steps.into_iter().enumerate() {
+        match is_back {
             true => servers[node].start_again(),
             false => servers[node].kill(),
         }
         let event = watching.last(step + 1);
-        let (kind, what) = match comes {
+        let (kind, what) = match is_back {
             true => (EventKind::NodeBack, "is back after"),
             false => (EventKind::NodeLost, "is unavailable: connection refused"),
         };
         assert_eq!((event.kind, &*event.detail), (kind, &*urls[node]));
-        let said = &event.cause;
+        let cause = &event.cause;
         assert!(
-            said.starts_with(&format!("{} {what}", urls[node])),
-            "{said}"
+            cause.starts_with(&format!("{} {what}", urls[node])),
+            "{cause}"
         );
-        assert!(said.ends_with(meaning), "{said}");
-        assert_eq!(event.span > Duration::ZERO, comes);
+        assert!(cause.ends_with(meaning), "{cause}");
+        assert_eq!(event.span > Duration::ZERO, is_back);
     }
     let stats = watching.client.stats().expect("open");
     assert_eq!(
         (stats.nodes_lost, stats.nodes_back, stats.nodes_slow),
         (3, 3, 0)
     );
-    assert!(watching.client.close(LONG).expect("own"));
+    assert!(watching.client.close(LONG).expect("not forked"));
     servers[0].kill();
     thread::sleep(Duration::from_secs(1));
     watching.last(6);
 }
 
-/// One that was closed says nothing more, also where a server is lost at that moment.
+/// A closed client emits no more events, even if a server fails at the same moment.
 #[test]
-fn closing_is_no_loss() {
+fn closed_client_emits_no_node_events() {
     let servers = durable(3);
     for is_closed in [true, false] {
         let watching = Observed::connect(patient(), &servers.urls());
-        watching.client.health().expect("all are there");
+        watching.client.health().expect("all nodes respond");
         servers[0].kill();
         match is_closed {
             true => drop(watching.client.close(LONG)),
             false => drop(watching.client),
         }
         thread::sleep(Duration::from_secs(1));
-        assert!(watching.told.lock().expect("whole").is_empty());
+        assert!(watching.events.lock().expect("not poisoned").is_empty());
         servers[0].start_again();
     }
 }
 
 #[test]
-fn a_server_that_hangs_is_noticed_while_nobody_calls() {
+fn idle_client_detects_a_hung_server() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let watching = Observed::connect(patient(), &servers.urls());
-    watching.client.health().expect("it is there");
+    watching.client.health().expect("present");
     servers[0].pause();
     let lost = watching.last(1);
     assert_eq!(lost.kind, EventKind::NodeLost);
@@ -157,9 +159,9 @@ fn a_server_that_hangs_is_noticed_while_nobody_calls() {
 }
 
 #[test]
-fn a_client_that_starts_without_a_node_says_so_once() {
+fn node_that_is_down_at_startup_is_reported_once() {
     let servers = Servers::start(3, ServerKind::Valkey);
-    in_use(&servers);
+    mark_as_used(&servers);
     servers[2].kill();
     let watching = Observed::connect(patient(), &servers.urls());
     let event = watching.last(1);
@@ -171,12 +173,12 @@ fn a_client_that_starts_without_a_node_says_so_once() {
     watching.last(1);
 }
 
-/// Servers, proxies and balancers end connections now and then.
+/// Servers, proxies and load balancers occasionally close connections.
 #[test]
-fn a_connection_that_is_made_anew_is_no_loss() {
+fn successful_reconnect_emits_no_event() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let watching = Observed::connect(patient(), &servers.urls());
-    watching.client.health().expect("all are there");
+    watching.client.health().expect("all nodes respond");
     for _ in 0..10 {
         let kill = |server: &Server| {
             server.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"])
@@ -184,30 +186,30 @@ fn a_connection_that_is_made_anew_is_no_loss() {
         servers.iter().for_each(|server| drop(kill(server)));
         thread::sleep(Duration::from_millis(200));
     }
-    assert_eq!(watching.told(&servers.urls()), []);
+    assert_eq!(watching.events(&servers.urls()), []);
 }
 
-/// It is there, and has no vote: that is not "back".
+/// A node that is reachable but cannot vote does not count as recovered.
 #[test]
 fn a_node_that_lost_its_data_is_back_once_it_votes() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let urls = servers.urls();
     let watching = Observed::connect(patient().ttl(Duration::from_secs(2)), &urls);
-    watching.client.health().expect("all are there");
+    watching.client.health().expect("all nodes respond");
     servers[1].kill();
     watching.last(1);
     servers[1].start_again();
-    eventually(LONG, "it votes", || watching.told(&urls).len() >= 4);
-    let mut told = watching.told(&urls);
-    // These two come together.
-    told[2..].sort_unstable();
+    eventually(LONG, "the node votes", || watching.events(&urls).len() >= 4);
+    let mut events = watching.events(&urls);
+    // These two events can arrive in either order.
+    events[2..].sort_unstable();
     let expected = ["node_lost", "guarded", "admitted", "node_back"];
-    assert_eq!(told, expected.map(|kind| (kind, 1)));
+    assert_eq!(events, expected.map(|kind| (kind, 1)));
 }
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_node_whose_votes_come_too_late_is_slow_until_they_do_not() {
+fn node_is_reported_as_slow_until_it_responds_in_time() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let urls: Vec<String> = proxies
@@ -216,12 +218,12 @@ fn a_node_whose_votes_come_too_late_is_slow_until_they_do_not() {
         .collect();
     let builder = patient().node_timeout(Duration::from_millis(200));
     let watching = Observed::connect(builder, &urls);
-    watching.client.health().expect("all are there");
+    watching.client.health().expect("all nodes respond");
     let work = || {
         let guard = watching.client.mutex("a").acquire(within(10_000));
         guard.expect("two of three").release().expect("held");
         thread::sleep(Duration::from_millis(50));
-        watching.told(&urls)
+        watching.events(&urls)
     };
     proxies[1].replies(Flow::delay(Duration::from_millis(350)));
     eventually(LONG, "it is slow", || work() == [("node_slow", 1)]);
@@ -230,24 +232,25 @@ fn a_node_whose_votes_come_too_late_is_slow_until_they_do_not() {
     assert!(event.cause.contains("node_timeout is 200 ms"), "{event:?}");
     assert!(event.cause.contains("2 of 3 nodes can vote"), "{event:?}");
     proxies[1].pass();
-    // Nobody calls any more: it is asked.
+    // The client is idle now, so it must probe the node to see the recovery.
     assert_eq!(watching.last(2).kind, EventKind::NodeBack);
 }
 
-/// What was told of a node before stays told, and one that is added is watched like the others.
+/// `change_nodes` does not repeat earlier events, and the added node is monitored like the others.
 #[test]
-fn the_nodes_of_another_list_are_watched_too() {
+fn node_added_by_change_nodes_is_monitored() {
     let servers = durable(4);
     let urls = servers.urls();
     let watching = Observed::connect(patient().ttl(Duration::from_secs(2)), &urls[..3]);
-    watching.client.health().expect("all are there");
+    watching.client.health().expect("all nodes respond");
     servers[0].kill();
     watching.last(1);
     watching.client.change_nodes(&urls, LONG).expect("one more");
     servers[3].kill();
     let lost = || {
-        let told = watching.told(&urls);
-        told.into_iter()
+        let events = watching.events(&urls);
+        events
+            .into_iter()
             .filter(|(kind, _)| *kind == "node_lost")
             .collect::<Vec<_>>()
     };
@@ -255,13 +258,13 @@ fn the_nodes_of_another_list_are_watched_too() {
     assert_eq!(lost(), [("node_lost", 0), ("node_lost", 3)]);
 }
 
-/// The locks that a lost server of a cluster keeps have no vote there, though the others answer.
+/// The cluster cannot vote on the locks of its failed server, although its other servers respond.
 #[test]
 #[ignore = "long: slow"]
-fn a_cluster_that_loses_a_server_is_told() {
+fn failure_of_one_cluster_server_is_reported() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let watching = Observed::connect(patient(), &[cluster.url("")]);
-    watching.client.health().expect("it is there");
+    watching.client.health().expect("present");
     cluster.servers[1].kill();
     let lost = watching.last(1);
     assert_eq!(lost.kind, EventKind::NodeLost);

@@ -1,4 +1,4 @@
-//! What `inspect`, `health` and the metrics show, also of servers that are set up wrong.
+//! What `inspect`, `health` and the metrics report, including for misconfigured servers.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ use quorlock_test_support::{
 
 use crate::helpers::{LONG, blocking, patient, proxies, set_foreign, short_lived, within};
 
-fn told(health: &Health, wanted: impl Fn(&Warning) -> bool) -> usize {
+fn count_warnings(health: &Health, wanted: impl Fn(&Warning) -> bool) -> usize {
     health
         .warnings
         .iter()
@@ -24,7 +24,7 @@ fn told(health: &Health, wanted: impl Fn(&Warning) -> bool) -> usize {
 }
 
 #[test]
-fn a_good_set_of_servers_has_nothing_to_warn_of() {
+fn well_configured_servers_cause_no_warnings() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(
             3,
@@ -39,7 +39,7 @@ fn a_good_set_of_servers_has_nothing_to_warn_of() {
             health.warnings
         );
         let info = servers[0].command(&["INFO", "server"]).text();
-        let family = if info.expect("a text").contains("valkey_version:") {
+        let family = if info.expect("a string").contains("valkey_version:") {
             "valkey"
         } else {
             "redis"
@@ -69,7 +69,7 @@ fn health_warns_while_a_server_is_close_to_maxmemory() {
             servers[0].command(&["CONFIG", "SET", "maxmemory", limit]);
             for client in [&running, &blocking(&servers.urls())] {
                 let health = client.health().expect("a report");
-                let count = told(&health, |warning| warning.name() == "low_memory");
+                let count = count_warnings(&health, |warning| warning.name() == "low_memory");
                 assert!(
                     health.has_quorum() && count == expected,
                     "{kind:?}, {limit}: {health:?}"
@@ -81,7 +81,7 @@ fn health_warns_while_a_server_is_close_to_maxmemory() {
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_node_that_is_too_far_for_its_timeout_is_named() {
+fn node_slower_than_its_timeout_is_reported() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
@@ -92,9 +92,9 @@ fn a_node_that_is_too_far_for_its_timeout_is_named() {
     let health = client.health().expect("a report");
     let slow =
         |warning: &Warning| matches!(warning, Warning::TooSlow(node, ..) if *node == urls[1]);
-    assert_eq!(told(&health, slow), 1, "{:?}", health.warnings);
+    assert_eq!(count_warnings(&health, slow), 1, "{:?}", health.warnings);
     assert_eq!(
-        told(&health, |warning| matches!(warning, Warning::TooSlow(..))),
+        count_warnings(&health, |warning| matches!(warning, Warning::TooSlow(..))),
         1
     );
     assert!(health.has_quorum() && health.nodes[1].fault.is_some());
@@ -105,19 +105,19 @@ fn a_node_that_is_too_far_for_its_timeout_is_named() {
     client
         .mutex("a")
         .acquire(within(10))
-        .expect_err("one of three is near enough");
+        .expect_err("only one of three nodes responds in time");
 }
 
-/// What an operator does, and what keeps locks from being had then.
+/// Changes server settings at runtime, as an operator might, so that locks cannot be acquired.
 #[test]
-fn nodes_that_answer_and_take_no_locks_are_no_quorum() {
+fn nodes_that_reject_writes_do_not_count_as_a_quorum() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let client = blocking(&servers.urls());
         let all = |words: &[&str]| {
             for server in &servers {
-                let said = server.command(words);
-                assert!(said.is_ok(), "{words:?}: {said:?}");
+                let reply = server.command(words);
+                assert!(reply.is_ok(), "{words:?}: {reply:?}");
             }
         };
         let first = |health: &Health| (health.warnings[0].name(), health.warnings[0].to_string());
@@ -133,7 +133,7 @@ fn nodes_that_answer_and_take_no_locks_are_no_quorum() {
             assert_eq!(name, "refuses_writes", "{text}");
             assert!(text.contains(helps), "{text}");
             assert_eq!(
-                told(&health, |w| matches!(w, Warning::RefusesWrites(..))),
+                count_warnings(&health, |w| matches!(w, Warning::RefusesWrites(..))),
                 3
             );
             all(&["CONFIG", "SET", setting, good]);
@@ -144,9 +144,9 @@ fn nodes_that_answer_and_take_no_locks_are_no_quorum() {
         assert_eq!(first(&health).0, "not_primary");
         let of_one = |w: &Warning| w.to_string().contains(&servers[0].url());
         assert_eq!(
-            told(&health, of_one),
+            count_warnings(&health, of_one),
             2,
-            "and that it keeps nothing: {health:?}"
+            "the second warning is no_persistence: {health:?}"
         );
         let trial = ["EXISTS", "quorlock:trial"];
         assert!(
@@ -158,7 +158,7 @@ fn nodes_that_answer_and_take_no_locks_are_no_quorum() {
 }
 
 #[test]
-fn every_wrong_setting_is_named() {
+fn every_unsafe_setting_is_reported() {
     for kind in ServerKind::tested() {
         let with = |line: &str| {
             Server::start_with(&ServerOptions::new(kind).append_only().config(line))
@@ -174,7 +174,7 @@ fn every_wrong_setting_is_named() {
         let urls = [evicting.url(), replica.url(), forgetful.url(), twin, down];
         let health = blocking(&urls[..4]).health().expect("a report");
         assert_eq!(
-            told(
+            count_warnings(
                 &health,
                 |w| matches!(w, Warning::Evicts(_, policy) if policy == "allkeys-lru")
             ),
@@ -182,34 +182,37 @@ fn every_wrong_setting_is_named() {
             "{health:?}"
         );
         assert_eq!(
-            told(
+            count_warnings(
                 &health,
                 |w| matches!(w, Warning::NotPrimary(node) if node.contains(&replica.port().to_string()))
             ),
             1
         );
         assert_eq!(
-            told(&health, |w| matches!(w, Warning::NoPersistence(_))),
+            count_warnings(&health, |w| matches!(w, Warning::NoPersistence(_))),
             2,
             "{health:?}"
         );
         assert_eq!(
-            told(&health, |w| matches!(w, Warning::SameServer(..))),
+            count_warnings(&health, |w| matches!(w, Warning::SameServer(..))),
             1,
             "{health:?}"
         );
         assert_eq!(
-            told(&health, |w| matches!(w, Warning::EvenNodes(4))),
+            count_warnings(&health, |w| matches!(w, Warning::EvenNodes(4))),
             1,
             "{health:?}"
         );
         let health = blocking(&urls).health().expect("a report");
         let unreachable = |w: &Warning| matches!(w, Warning::Unreachable(_, fault) if fault.class == FaultClass::Unreachable);
-        assert_eq!(told(&health, unreachable), 1, "{health:?}");
-        assert_eq!(told(&health, |w| matches!(w, Warning::EvenNodes(_))), 0);
+        assert_eq!(count_warnings(&health, unreachable), 1, "{health:?}");
+        assert_eq!(
+            count_warnings(&health, |w| matches!(w, Warning::EvenNodes(_))),
+            0
+        );
         let health = blocking(&urls[..2]).health().expect("a report");
         assert_eq!(
-            told(&health, |w| matches!(w, Warning::NoSpare(2))),
+            count_warnings(&health, |w| matches!(w, Warning::NoSpare(2))),
             1,
             "{health:?}"
         );
@@ -220,21 +223,21 @@ fn every_wrong_setting_is_named() {
 }
 
 #[test]
-fn a_node_that_lets_nobody_in_is_not_healthy() {
+fn node_that_rejects_authentication_is_unhealthy() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).password("right"));
         let health = blocking(&servers.urls()).health().expect("a report");
         assert!(!health.has_quorum(), "{health:?}");
         let refused = |w: &Warning| matches!(w, Warning::Unreachable(_, fault) if fault.class == FaultClass::Permission);
-        assert_eq!(told(&health, refused), 3, "{health:?}");
+        assert_eq!(count_warnings(&health, refused), 3, "{health:?}");
     }
 }
 
-/// How often a server ran each command since its statistics were reset, without what asks for them.
-fn ran(server: &Server) -> Vec<(String, u64)> {
-    let said = server.command(&["INFO", "commandstats"]).text();
-    let said = said.expect("statistics");
-    let lines = said.lines().filter_map(|line| {
+/// Returns how many times a server ran each command since its statistics were reset, excluding the reset.
+fn command_counts(server: &Server) -> Vec<(String, u64)> {
+    let reply = server.command(&["INFO", "commandstats"]).text();
+    let reply = reply.expect("statistics");
+    let lines = reply.lines().filter_map(|line| {
         let (name, stats) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
         let calls = stats.split(',').next()?.parse().ok()?;
         // Redis 6.2 counts all of `CONFIG` as one, and with it the reset.
@@ -244,25 +247,25 @@ fn ran(server: &Server) -> Vec<(String, u64)> {
             _ => Some((name.to_owned(), calls)),
         }
     });
-    let mut ran: Vec<_> = lines.filter(|(_, calls)| *calls > 0).collect();
-    ran.sort();
-    ran
+    let mut command_counts: Vec<_> = lines.filter(|(_, calls)| *calls > 0).collect();
+    command_counts.sort();
+    command_counts
 }
 
-/// Every process may ask every 10 seconds: what is dear for a server is asked once for each connection, and nothing is
-/// written.
+/// Every process may call `health` every 10 seconds. Expensive queries therefore run once per connection, and repeated
+/// calls write nothing.
 #[test]
-fn health_asked_again_costs_five_cheap_commands() {
+fn repeated_health_check_costs_five_cheap_commands() {
     const TIMES: u64 = 20;
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let client = blocking(&[server.url()]);
         client.health().expect("a report");
-        // The client asks about the memory by itself, once.
+        // Wait for the client's single background query of the memory settings.
         std::thread::sleep(Duration::from_secs(1));
         let connections = || {
-            let said = server.command(&["CLIENT", "LIST"]).text();
-            said.map(|said| said.lines().count())
+            let reply = server.command(&["CLIENT", "LIST"]).text();
+            reply.map(|reply| reply.lines().count())
         };
         let before = connections();
         assert!(server.command(&["CONFIG", "RESETSTAT"]).is_ok());
@@ -280,26 +283,26 @@ fn health_asked_again_costs_five_cheap_commands() {
             assert!(is_cheap, "{kind:?}: {command:?}");
         }
         drop(monitor);
-        let ran: Vec<_> = ran(&server)
+        let command_counts: Vec<_> = command_counts(&server)
             .into_iter()
             .filter(|(name, _)| ["config|get", "info", "set", "time"].contains(&name.as_str()))
             .collect();
         let expected = [("config|get", 1), ("info", 2), ("set", 1), ("time", 1)];
         let expected = expected.map(|(name, calls)| (name.to_owned(), calls * TIMES));
-        assert_eq!(ran, expected, "{kind:?}");
+        assert_eq!(command_counts, expected, "{kind:?}");
         eventually(LONG, "no more connections", || connections() == before);
-        // What an operator changes meanwhile is told at once.
+        // The next call reports a setting that an operator has changed.
         let policy = ["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"];
         assert!(server.command(&policy).is_ok());
         let health = client.health().expect("a report");
         let evicts =
             |w: &Warning| matches!(w, Warning::Evicts(_, policy) if policy == "allkeys-lru");
-        assert_eq!(told(&health, evicts), 1, "{health:?}");
+        assert_eq!(count_warnings(&health, evicts), 1, "{health:?}");
     }
 }
 
 #[test]
-fn health_needs_no_more_rights_than_locking() {
+fn health_needs_no_more_permissions_than_locking() {
     let least = "on >pw ~app:* resetchannels -@all +set +get +del +pexpire +eval +evalsha";
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).user("locker", least));
@@ -312,7 +315,7 @@ fn health_needs_no_more_rights_than_locking() {
         let health = client.health().expect("a report");
         assert!(health.has_quorum(), "{kind:?}: {health:?}");
         assert_eq!(
-            told(&health, |w| matches!(w, Warning::Unreachable(..))),
+            count_warnings(&health, |w| matches!(w, Warning::Unreachable(..))),
             0,
             "{health:?}"
         );
@@ -320,7 +323,7 @@ fn health_needs_no_more_rights_than_locking() {
 }
 
 #[test]
-fn inspect_shows_who_holds_what_node_by_node() {
+fn inspect_shows_the_holder_on_each_node() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let named = patient()
         .owner("night-shift")
@@ -343,7 +346,7 @@ fn inspect_shows_who_holds_what_node_by_node() {
     assert_eq!(
         rival.inspect("a").expect("a report").holder,
         held.holder,
-        "the same to everybody"
+        "all clients see the same holder"
     );
     let holder = held.holder.expect("held");
     let pid = format!("/{}/rust/night-shift", std::process::id());
@@ -357,7 +360,7 @@ fn inspect_shows_who_holds_what_node_by_node() {
         assert_eq!(node.waiters, Some(0));
     }
     guard.release().expect("held");
-    // Of foreign locks nothing is shown, and a dead node is part of the report.
+    // The report hides the value of a foreign lock, and includes a dead node.
     servers
         .iter()
         .for_each(|server| set_foreign(server, "a", 60_000));
@@ -374,7 +377,7 @@ fn inspect_shows_who_holds_what_node_by_node() {
     assert_eq!(keys(&servers[0]), before, "read-only");
 }
 
-/// Keeps the names of all metrics of this process.
+/// Records the names of all metrics of this process.
 #[derive(Clone, Default)]
 struct Names(Arc<Mutex<BTreeSet<String>>>);
 
@@ -392,9 +395,9 @@ impl Names {
     }
 }
 
-struct Sane;
+struct CheckedHistogram;
 
-impl HistogramFn for Sane {
+impl HistogramFn for CheckedHistogram {
     fn record(&self, value: f64) {
         assert!(value.is_finite() && value >= 0.0, "{value}");
     }
@@ -417,15 +420,15 @@ impl Recorder for Names {
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
         self.note(key);
-        Histogram::from_arc(Arc::new(Sane))
+        Histogram::from_arc(Arc::new(CheckedHistogram))
     }
 }
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn the_metrics_have_these_names() {
+fn metric_names_are_stable_and_documented() {
     let names = Names::default();
-    // Other tests of this process are heard as well, which can only add names.
+    // The recorder also receives the metrics of other tests in this process, which can only add names.
     assert!(
         metrics::set_global_recorder(names.clone()).is_ok(),
         "the only recorder"
@@ -444,7 +447,7 @@ fn the_metrics_have_these_names() {
     client.mutex("a").acquire(within(10)).expect_err("held");
     client
         .adopt(&guard.detach().expect("held"))
-        .expect("the first")
+        .expect("the first adopter")
         .release()
         .expect("held");
     let brief = short_lived(&servers.urls(), 100)

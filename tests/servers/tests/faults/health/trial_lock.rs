@@ -2,7 +2,7 @@
 
 use quorlock_test_support::{Rule, Ruling, Server, ServerKind, Service};
 
-use crate::helpers::{blocking, nothing_held, within};
+use crate::helpers::{assert_nothing_held, blocking, within};
 
 /// Makes every script fail whose source contains `text`. The handshake's own scripts still work.
 fn failing_script(text: &'static str) -> Rule {
@@ -44,6 +44,6 @@ fn health_fails_if_the_fencing_counters_are_unusable() {
         assert!(!client.health().expect("a report").has_quorum(), "{kind:?}");
         server.command(&["DEL", "quorlock:fence"]);
         assert!(client.health().expect("a report").has_quorum(), "{kind:?}");
-        nothing_held(&[server]);
+        assert_nothing_held(&[server]);
     }
 }

@@ -1,4 +1,4 @@
-//! What weakens locks is told when a client is first connected, and not only by `health`.
+//! A client warns about unsafe settings and missing permissions when it first connects, and also in `health`.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -9,17 +9,17 @@ use quorlock_test_support::{Rule, Ruling, Server, ServerKind, ServerOptions, Ser
 use crate::helpers::{LONG, patient, within};
 use crate::jobs::turns_and_schedules::{check_run_history, check_schedules, check_turns};
 
-/// What a client was warned of: the names and the texts.
-type Told = Arc<Mutex<Vec<(String, String)>>>;
+/// The name and message of each warning that a client emitted.
+type Warnings = Arc<Mutex<Vec<(String, String)>>>;
 
-/// A client of `url`, and what it was warned of.
-fn warned(url: &str) -> (blocking::Client, Told) {
-    let told = Told::default();
-    let hears = Arc::clone(&told);
+/// Returns a client for `url`, and the warnings that it emits.
+fn connect_with_warnings(url: &str) -> (blocking::Client, Warnings) {
+    let emitted = Warnings::default();
+    let recorded = Arc::clone(&emitted);
     let on_event = move |event: &Event| {
         if event.kind == EventKind::Warned {
             let warning = (event.detail.clone().into_owned(), event.cause.clone());
-            hears.lock().expect("no panic").push(warning);
+            recorded.lock().expect("no panic").push(warning);
         }
     };
     let client = patient()
@@ -28,19 +28,19 @@ fn warned(url: &str) -> (blocking::Client, Told) {
         .on_event(on_event)
         .connect([url])
         .expect("valid");
-    (client.into(), told)
+    (client.into(), emitted)
 }
 
-/// A server with a user `u` of these rights, and with these settings.
-fn server(kind: ServerKind, rights: &str, settings: &[&str]) -> Server {
-    let rules = format!("on >hunter2 ~app:* resetchannels {rights}");
+/// Starts a server with these settings, and with a user `u` that has these permissions.
+fn server(kind: ServerKind, permissions: &str, settings: &[&str]) -> Server {
+    let rules = format!("on >hunter2 ~app:* resetchannels {permissions}");
     let options = ServerOptions::new(kind).user("u", &rules);
     let options = settings.iter().fold(options, |all, one| all.config(*one));
     Server::start_with(&options).expect("starts")
 }
 
 #[test]
-fn each_weakness_is_told_once() {
+fn each_warning_is_emitted_once() {
     const LEAST: &str = "-@all +set +get +del +pexpire +eval +evalsha";
     const ALL: &str = "&app:quorlock:wake:* +@all";
     let evicts = ["maxmemory 100mb", "maxmemory-policy volatile-lru"];
@@ -58,10 +58,10 @@ fn each_weakness_is_told_once() {
         (ALL, &evicts[1..], &[], ""),
     ];
     for kind in ServerKind::tested() {
-        for (rights, settings, expected, says) in cases {
-            let server = server(kind, rights, settings);
+        for (permissions, settings, expected, expected_text) in cases {
+            let server = server(kind, permissions, settings);
             let monitor = server.monitor();
-            let (client, told) = warned(&server.url_as("u", "hunter2"));
+            let (client, emitted) = connect_with_warnings(&server.url_as("u", "hunter2"));
             let lock = || {
                 client
                     .mutex("a")
@@ -70,33 +70,36 @@ fn each_weakness_is_told_once() {
                     .release()
             };
             lock().expect("held");
-            eventually(LONG, "the last question", || {
+            eventually(LONG, "the client's last background query", || {
                 let commands = monitor.tcp_commands();
-                rights == LEAST
+                permissions == LEAST
                     || commands
                         .iter()
                         .any(|one| one.args.contains(&"memory".to_owned()))
             });
-            eventually(LONG, "all is told", || {
-                told.lock().expect("no panic").len() == expected.len()
+            eventually(LONG, "all warnings are emitted", || {
+                emitted.lock().expect("no panic").len() == expected.len()
             });
-            // A new connection is no news.
+            // A reconnect must not repeat the warnings.
             assert!(server.command(&["CLIENT", "KILL", "USER", "u"]).int() >= Some(1));
             lock().expect("held");
             let health = client.health().expect("open");
             client.close(LONG).expect("closed");
-            let told = told.lock().expect("no panic");
-            let names: Vec<&str> = told.iter().map(|(name, _)| &**name).collect();
-            assert_eq!(names, expected, "{kind:?} {rights}");
-            let text: Vec<&str> = told.iter().map(|(_, text)| &**text).collect();
+            let emitted = emitted.lock().expect("no panic");
+            let names: Vec<&str> = emitted.iter().map(|(name, _)| &**name).collect();
+            assert_eq!(names, expected, "{kind:?} {permissions}");
+            let text: Vec<&str> = emitted.iter().map(|(_, text)| &**text).collect();
             let text = text.join("\n");
-            assert!(text.contains(says) && !text.contains("hunter2"), "{text}");
+            assert!(
+                text.contains(expected_text) && !text.contains("hunter2"),
+                "{text}"
+            );
             for name in expected {
                 let by_health = health.warnings.iter().filter(|one| one.name() == *name);
                 assert_eq!(
                     by_health.count(),
                     1,
-                    "{kind:?} {rights}: {:?}",
+                    "{kind:?} {permissions}: {:?}",
                     health.warnings
                 );
             }
@@ -104,10 +107,11 @@ fn each_weakness_is_told_once() {
     }
 }
 
-/// Each provider has words of its own. That a server serves all else tells that it is scripts which it refuses.
+/// Each provider uses a different error message. If all other commands work, the client concludes that scripts are
+/// disabled.
 #[test]
 #[ignore = "long: needs another server version"]
-fn scripts_refused_in_unknown_words_leave_plain_locks_and_a_warning() {
+fn unknown_script_rejection_falls_back_to_plain_commands_with_a_warning() {
     let server = Server::start(ServerKind::Valkey9);
     for words in ["ERR not part of your plan", "FORBIDDEN scripting is off"] {
         let no_scripts = Rule::new(move |command| match &command[0].to_ascii_uppercase()[..] {
@@ -115,24 +119,24 @@ fn scripts_refused_in_unknown_words_leave_plain_locks_and_a_warning() {
             _ => Ruling::Pass,
         });
         let service = Service::start(&server, no_scripts);
-        let (client, told) = warned(&service.url());
+        let (client, emitted) = connect_with_warnings(&service.url());
         let guard = client
             .mutex("a")
             .acquire(within(30_000))
-            .expect("in plain words");
+            .expect("acquired with plain commands");
         assert_eq!(guard.fencing_token(), None);
         guard.extend().expect("held");
         guard.release().expect("held");
         eventually(LONG, "the warning", || {
-            let told = told.lock().expect("no panic");
-            told.iter().any(|(name, _)| name == "few_rights")
+            let emitted = emitted.lock().expect("no panic");
+            emitted.iter().any(|(name, _)| name == "few_rights")
         });
     }
 }
 
 /// Returns the ACL rule that users copy from the documentation.
 pub(crate) fn documented_rule() -> Vec<String> {
-    let page = include_str!("../../../../../docs/operations/acl.md");
+    let page = include_str!("../../../../../docs/operations/connecting.md");
     let mut lines = page.lines();
     let rule = lines.find(|line| line.starts_with("ACL SETUSER app "));
     let rule = rule
@@ -142,25 +146,30 @@ pub(crate) fn documented_rule() -> Vec<String> {
 }
 
 #[test]
-fn the_documented_rights_give_everything() {
+fn documented_permissions_enable_every_feature_without_warnings() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         assert!(server.command(&documented_rule()).is_ok(), "{kind:?}");
-        let (client, told) = warned(&server.url_as("app", "hunter2"));
-        let (other, _) = warned(&server.url_as("app", "hunter2"));
+        let (client, emitted) = connect_with_warnings(&server.url_as("app", "hunter2"));
+        let (other, _) = connect_with_warnings(&server.url_as("app", "hunter2"));
 
         let mutex = client.mutex("a").acquire(within(30_000)).expect("free");
         assert!(mutex.fencing_token().is_some());
         mutex.extend().expect("held");
         let waiting = thread::spawn({
             let mutex = other.mutex("a");
-            move || mutex.acquire(within(30_000)).expect("its turn").release()
+            move || {
+                mutex
+                    .acquire(within(30_000))
+                    .expect("acquired after waiting")
+                    .release()
+            }
         });
         let waits = |name: &str| {
             let nodes = other.inspect(name).expect("open").nodes;
             nodes[0].waiters > Some(0) || nodes[0].sharers_waiting > Some(0)
         };
-        eventually(LONG, "it waits", || waits("a"));
+        eventually(LONG, "the waiter is queued", || waits("a"));
         let ticket = mutex.detach().expect("held");
         let adopted = other.adopt(&ticket).expect("good");
         adopted.release().expect("held");
@@ -177,7 +186,7 @@ fn the_documented_rights_give_everything() {
         check_schedules(&client);
         check_run_history(&client);
 
-        // Who wants one permit passes who waits for more than there are.
+        // A request for one permit overtakes a waiter that needs more permits than are free.
         let slots = client.semaphore("s", 3);
         let two = slots.acquire(within(30_000).permits(2)).expect("free");
         let waiting = thread::spawn({
@@ -185,12 +194,12 @@ fn the_documented_rights_give_everything() {
             move || {
                 slots
                     .acquire(within(30_000).permits(3))
-                    .expect("its turn")
+                    .expect("acquired after waiting")
                     .release()
             }
         });
         let queued = || slots.inspect().expect("open").nodes[0].waiters == Some(1);
-        eventually(LONG, "it waits", queued);
+        eventually(LONG, "the waiter is queued", queued);
         let one = slots.acquire(within(30_000)).expect("free");
         one.release().expect("held");
         two.release().expect("held");
@@ -203,9 +212,13 @@ fn the_documented_rights_give_everything() {
         upgradeable.upgrade(within(30_000)).expect("alone");
         let waiting = thread::spawn({
             let read = other.rwlock("page").read();
-            move || read.acquire(within(30_000)).expect("its turn").release()
+            move || {
+                read.acquire(within(30_000))
+                    .expect("acquired after waiting")
+                    .release()
+            }
         });
-        eventually(LONG, "it waits", || waits("page"));
+        eventually(LONG, "the waiter is queued", || waits("page"));
         upgradeable.downgrade().expect("held");
         waiting.join().expect("no panic").expect("held");
         upgradeable.release().expect("held");
@@ -213,13 +226,14 @@ fn the_documented_rights_give_everything() {
         let health = client.health().expect("open");
         let names: Vec<&str> = health.warnings.iter().map(|one| one.name()).collect();
         assert_eq!(names, ["no_persistence", "no_spare"], "{kind:?}");
-        assert_eq!(*told.lock().expect("no panic"), [], "{kind:?}");
+        assert_eq!(*emitted.lock().expect("no panic"), [], "{kind:?}");
     }
 }
 
-/// What a service refuses is named before any work begins, and not by its words alone.
+/// If a service rejects a command, the error explains the cause before any work starts, instead of only quoting the
+/// reply.
 #[test]
-fn refusals_of_services_name_their_cause() {
+fn rejections_by_services_name_their_cause() {
     let server = Server::start(ServerKind::Valkey);
     let cases = [
         (
@@ -236,8 +250,11 @@ fn refusals_of_services_name_their_cause() {
     ];
     for (rule, options, cause) in cases {
         let service = Service::start(&server, rule);
-        let (client, _) = warned(&format!("{}{options}", service.url()));
-        let error = client.mutex("a").acquire(within(300)).expect_err("refused");
+        let (client, _) = connect_with_warnings(&format!("{}{options}", service.url()));
+        let error = client
+            .mutex("a")
+            .acquire(within(300))
+            .expect_err("rejected");
         let NodeStatus::Faulted(fault) = &error.outcomes()[0].status else {
             panic!("{error}")
         };
@@ -251,31 +268,40 @@ fn refusals_of_services_name_their_cause() {
     }
 }
 
-/// Whoever rents a server cannot set everything there, and hears what can be done.
+/// Users of a managed service cannot run `CONFIG SET`, so the advice names the options that they do have.
 #[test]
-fn health_advises_what_a_service_allows() {
+fn health_advice_fits_a_managed_service() {
     let full = |options: ServerOptions| {
         let options = options.config("maxmemory 100mb");
         Server::start_with(&options.config("maxmemory-policy volatile-ttl")).expect("starts")
     };
     let server = full(ServerOptions::new(ServerKind::Redis82.or_default()));
     let service = Service::start(&server, Rule::without(&["CONFIG"]));
-    let health = warned(&service.url()).0.health().expect("open");
-    let told: Vec<String> = health.warnings.iter().map(ToString::to_string).collect();
+    let health = connect_with_warnings(&service.url())
+        .0
+        .health()
+        .expect("open");
+    let emitted: Vec<String> = health.warnings.iter().map(ToString::to_string).collect();
     let names: Vec<&str> = health.warnings.iter().map(|one| one.name()).collect();
     assert_eq!(
         names,
         ["evicts", "no_persistence", "no_spare"],
         "the important one first"
     );
-    assert!(told[0].contains("parameter group or console"), "{told:?}");
-    assert!(told[1].contains("a managed plan"), "{told:?}");
-    assert!(!told.iter().any(|text| text.contains("CONFIG")), "{told:?}");
+    assert!(
+        emitted[0].contains("parameter group or console"),
+        "{emitted:?}"
+    );
+    assert!(emitted[1].contains("a managed plan"), "{emitted:?}");
+    assert!(
+        !emitted.iter().any(|text| text.contains("CONFIG")),
+        "{emitted:?}"
+    );
 }
 
-/// A server without clusters is told apart from a cluster that is away.
+/// The error distinguishes a server that is not in cluster mode from an unreachable cluster.
 #[test]
-fn a_cluster_that_is_none_is_named() {
+fn cluster_url_for_a_standalone_server_is_reported() {
     let server = Server::start(ServerKind::Valkey);
     let dragonfly = Rule::new(
         |command| match command[0].eq_ignore_ascii_case(b"CLUSTER") {
@@ -285,7 +311,7 @@ fn a_cluster_that_is_none_is_named() {
     );
     let service = Service::start(&server, dragonfly);
     for url in [server.url(), service.url()] {
-        let (client, _) = warned(&url.replace("redis://", "redis+cluster://"));
+        let (client, _) = connect_with_warnings(&url.replace("redis://", "redis+cluster://"));
         let error = client
             .mutex("a")
             .acquire(within(300))

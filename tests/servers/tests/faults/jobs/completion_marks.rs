@@ -8,14 +8,14 @@ use quorlock_server_tests::leftovers;
 use quorlock_test_support::{NewConnections, Server, ServerKind, Servers, eventually};
 
 use crate::helpers::{
-    LONG, blocking, in_use, nothing_held, proxies, set_foreign, urls, value, within,
+    LONG, assert_nothing_held, blocking, mark_as_used, proxies, set_foreign, urls, value, within,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn three() -> Servers {
     let servers = Servers::start(3, ServerKind::Valkey);
-    in_use(&servers);
+    mark_as_used(&servers);
     servers
 }
 
@@ -141,7 +141,7 @@ fn relock_is_rejected_while_an_adopter_of_the_previous_release_works() {
         let next = client.adopt_with(ticket, within(10_000).relock(true));
         next.expect("the worker failed").complete().expect("held");
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
     for server in servers.iter() {
         eventually(LONG, "only marks are left", || {
             [":worker", ":adopter"]

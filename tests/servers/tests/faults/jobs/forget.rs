@@ -8,7 +8,7 @@ use quorlock::testing::types::{Keys, TicketId};
 use quorlock::{ClientBuilder, Error, ErrorKind, RestartGuard, blocking};
 use quorlock_test_support::{Cluster, Server, ServerKind, ServerOptions, Servers, eventually};
 
-use crate::helpers::{LONG, nothing_held, value, within};
+use crate::helpers::{LONG, assert_nothing_held, value, within};
 use crate::operator::listing::LOCK_COMMANDS;
 use crate::quorum::min_replicas::with_replica;
 
@@ -96,7 +96,7 @@ fn checkers_do_not_restore_the_record_with_the_recommended_acl() {
         assert!(servers.iter().all(|server| !has_record(server, name)));
         assert!(run(&checker.once(name, HOUR)));
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]

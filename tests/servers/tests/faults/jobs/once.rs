@@ -1,4 +1,4 @@
-//! Jobs that are done once, by processes that come together while servers fail.
+//! Each run-once job completes exactly once, even if processes compete for it while servers fail.
 
 use std::path::Path;
 use std::sync::Mutex;
@@ -10,13 +10,15 @@ use quorlock_server_tests::requests;
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
 use crate::counting::Counting;
-use crate::helpers::{LONG, blocking, five, five_durable, nothing_held, owner, within, worker};
+use crate::helpers::{
+    LONG, assert_nothing_held, blocking, five, five_durable, owner, within, worker,
+};
 
 const RETENTION: Duration = Duration::from_secs(600);
 
-/// Processes that all come for the same jobs.
+/// Starts processes that all try to run the same `count` jobs.
 fn jobs(nodes: &[String], count: u64) -> Counting {
-    let order = |folder: &Path| format!("jobs {} {count} 2", folder.display());
+    let order = |directory: &Path| format!("jobs {} {count} 2", directory.display());
     Counting::files(nodes, order, "done", count)
 }
 
@@ -25,7 +27,7 @@ fn every_job_is_done_once_on_any_kind_of_server() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         jobs(&servers.urls(), 40).check();
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
@@ -36,7 +38,7 @@ fn every_job_is_done_once_while_a_minority_is_killed() {
     let mut counting = jobs(&servers.urls(), 1_000);
     counting.while_two_are_killed(&servers, 20);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -46,7 +48,7 @@ fn every_job_is_done_once_while_a_minority_hangs() {
     let mut counting = jobs(&servers.urls(), 1_000);
     counting.while_two_are_stopped(&servers, 20);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -64,7 +66,7 @@ fn a_job_whose_process_dies_or_stops_is_begun_by_another() {
             first.pause();
         }
         let job = client.once(&name, RETENTION);
-        let second = job.begin(within(30_000)).expect("its ttl is over");
+        let second = job.begin(within(30_000)).expect("the lease has expired");
         let second = second.expect("not done");
         assert!(second.fencing_token().map_or(0, |token| token.get()) > token);
         if !kills {
@@ -77,11 +79,11 @@ fn a_job_whose_process_dies_or_stops_is_begun_by_another() {
         third.say(&format!("begin {name}"));
         assert_eq!(third.hear("done", LONG), "already");
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn a_job_is_begun_and_done_where_a_majority_is_away_for_a_moment() {
+fn job_begins_and_completes_despite_a_short_outage_of_the_majority() {
     let servers = five();
     let job = blocking(&servers.urls()).once("report", RETENTION);
     let while_three_hang = |call: &(dyn Fn() + Sync)| {
@@ -98,36 +100,36 @@ fn a_job_is_begun_and_done_where_a_majority_is_away_for_a_moment() {
         *guard.lock().expect("no panic") = begun;
     });
     let guard = guard.into_inner().expect("no panic").expect("not done");
-    while_three_hang(&|| guard.complete().expect("told in time"));
+    while_three_hang(&|| guard.complete().expect("recorded in time"));
     assert!(job.begin(()).expect("answered").is_none());
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// It took no part in the lock, which needs no cleaning up there; that the job is done it hears all the same.
+/// The node did not grant the lock and needs no cleanup, but it must still receive the completion mark.
 #[test]
-fn a_node_that_refused_for_a_while_learns_that_a_job_is_done() {
+fn node_that_rejected_writes_receives_the_completion_mark_later() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let job = blocking(&servers.urls()).once("report", RETENTION);
-    let demand = |replicas| {
+    let require_replicas = |replicas| {
         let reply = servers[0].command(&["CONFIG", "SET", "min-replicas-to-write", replicas]);
         assert!(reply.is_ok(), "{reply:?}");
     };
     assert!(!job.is_done().expect("answered"), "connected");
-    demand("1");
+    require_replicas("1");
     let guard = job.begin(()).expect("a majority").expect("not done");
     assert_eq!(guard.release().expect("held"), Released::Released);
-    demand("0");
+    require_replicas("0");
     let mark = Keys::new("", "report")
         .expect("valid")
         .ticket_mark(&TicketId::once());
-    eventually(LONG, "it knows", || {
+    eventually(LONG, "the node has the mark", || {
         servers[0].command(&["EXISTS", &mark]).int() == Some(1)
     });
 }
 
-/// A mark that somebody wrote by hand lasts for ever there, and is passed on for as long as one may last.
+/// A mark that was written by hand has no TTL. The client copies it to other nodes with the maximum retention.
 #[test]
-fn a_mark_without_an_end_says_that_the_job_is_done() {
+fn mark_without_a_ttl_counts_as_done() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());
     let job = client.once("report", RETENTION);
@@ -137,7 +139,7 @@ fn a_mark_without_an_end_says_that_the_job_is_done() {
     assert!(job.is_done().expect("answered"));
 }
 
-/// Whoever hears the error takes back what was done, and somebody has to do it then.
+/// A caller that gets this error rolls its work back, so the job must be able to run again.
 #[test]
 fn a_job_whose_lock_is_gone_from_a_majority_is_not_done() {
     let servers = Servers::start(3, ServerKind::Valkey);
@@ -160,7 +162,7 @@ fn a_job_whose_lock_is_gone_from_a_majority_is_not_done() {
     again.expect("not done").complete().expect("held");
     let ticket = client.mutex("order").acquire(()).expect("free").detach();
     let ticket = ticket.expect("held");
-    let adopted = client.adopt(&ticket).expect("the first");
+    let adopted = client.adopt(&ticket).expect("the first adopter");
     forget("order");
     let error = adopted.complete().expect_err("gone");
     assert_eq!(error.kind(), ErrorKind::LeaseLost, "{error}");
@@ -170,33 +172,33 @@ fn a_job_whose_lock_is_gone_from_a_majority_is_not_done() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_node_that_hears_late_of_a_job_forgets_it_with_the_others() {
+fn late_completion_mark_does_not_outlive_the_retention() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let job = blocking(&servers.urls()).once("report", Duration::from_secs(2));
-    let demand = |replicas| {
+    let require_replicas = |replicas| {
         let reply = servers[0].command(&["CONFIG", "SET", "min-replicas-to-write", replicas]);
         assert!(reply.is_ok(), "{reply:?}");
     };
     assert!(!job.is_done().expect("answered"), "connected");
-    demand("1");
+    require_replicas("1");
     let guard = job.begin(()).expect("a majority").expect("not done");
     guard.complete().expect("held");
     eventually(LONG, "its retention is over", || {
         !job.is_done().expect("answered")
     });
-    demand("0");
+    require_replicas("0");
     let until = Instant::now() + Duration::from_millis(1_500);
     while Instant::now() < until {
-        assert!(!job.is_done().expect("answered"), "it was over");
+        assert!(!job.is_done().expect("answered"), "the record had expired");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Each mark that it could not take was said again every second for two minutes: 200 jobs a second made 40,000 commands
-/// a second there.
+/// Resending every rejected mark each second for two minutes would turn 200 jobs per second into up to 40,000 commands
+/// per second on that server.
 #[test]
 #[ignore = "long: slow"]
-fn a_server_that_refuses_writes_is_not_asked_every_second_for_each_job() {
+fn rejected_completion_marks_are_retried_with_a_backoff() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());
     client
@@ -205,22 +207,26 @@ fn a_server_that_refuses_writes_is_not_asked_every_second_for_each_job() {
         .expect("free")
         .release()
         .expect("held");
-    let sick = &servers[2];
-    sick.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    let rejecting = &servers[2];
+    rejecting.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     for job in 0..100 {
         let once = client.once(format!("job-{job}"), RETENTION);
         let guard = once.begin(()).expect("a majority").expect("not done");
         guard.complete().expect("a majority");
     }
     std::thread::sleep(Duration::from_secs(4));
-    let before = requests(sick);
+    let before = requests(rejecting);
     std::thread::sleep(Duration::from_secs(4));
-    let asked = requests(sick) - before;
+    let asked = requests(rejecting) - before;
     assert!(asked <= 220, "{asked} times for 100 jobs within 4 s");
-    sick.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    rejecting.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     let mark = Keys::new("", "job-99")
         .expect("valid")
         .ticket_mark(&TicketId::once());
-    let is_told = || sick.command(&["EXISTS", &mark]).int() == Some(1);
-    eventually(LONG, "the mark is there once it can be", is_told);
+    let has_mark = || rejecting.command(&["EXISTS", &mark]).int() == Some(1);
+    eventually(
+        LONG,
+        "the mark arrives once the server accepts writes",
+        has_mark,
+    );
 }

@@ -1,4 +1,4 @@
-//! The publisher of a run-once job returns once its confirmation is written to every node, and otherwise waits.
+//! `publish` of a run-once job returns once its confirmation is sent to every node, and otherwise waits for replies.
 
 use std::sync::mpsc;
 use std::time::Duration;

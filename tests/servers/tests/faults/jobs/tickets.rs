@@ -1,4 +1,4 @@
-//! Tickets: a held lock goes from one process to another, to exactly one, or to nobody.
+//! A ticket hands a held lock to another process, and at most one process can adopt it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorlock_test_support::{
 };
 
 use crate::helpers::{
-    LONG, blocking, client, five, nothing_held, owner, patient, proxies, short_lived, value,
+    LONG, assert_nothing_held, blocking, client, five, owner, patient, proxies, short_lived, value,
     within, worker,
 };
 
@@ -17,7 +17,7 @@ const DELETE_IF_MINE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 const EXTEND_IF_MINE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], 1000) end return 0";
 
-/// On how many servers a script finds `token` in the lock.
+/// Runs `script` with `token` on every server, and returns the number of servers on which the token owns the lock.
 fn as_owner(servers: &[Server], script: &str, token: &str) -> i64 {
     let done = servers
         .iter()
@@ -25,14 +25,14 @@ fn as_owner(servers: &[Server], script: &str, token: &str) -> i64 {
     done.filter_map(|reply: Reply| reply.int()).sum()
 }
 
-fn refused(result: Result<blocking::Guard, quorlock::Error>, word: &str) {
-    let error = result.expect_err("refused");
+fn assert_rejected(result: Result<blocking::Guard, quorlock::Error>, word: &str) {
+    let error = result.expect_err("rejected");
     assert_eq!(error.kind(), ErrorKind::NotHeld, "{error}");
     assert!(error.message().contains(word), "{error}");
 }
 
 #[test]
-fn a_lock_goes_over_to_another_process_on_every_kind_of_server() {
+fn lock_is_handed_to_another_process_on_every_kind_of_server() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(5, kind);
         let (mut publisher, ours) = (
@@ -43,24 +43,24 @@ fn a_lock_goes_over_to_another_process_on_every_kind_of_server() {
         let first: u64 = publisher.hear("acquired", LONG).parse().expect("a token");
         let old = owner(&servers, "a");
         publisher.say("detach 10000");
-        let ticket = Ticket::decode(&publisher.hear("ticket", LONG)).expect("whole");
+        let ticket = Ticket::decode(&publisher.hear("ticket", LONG)).expect("not poisoned");
         assert!(
             ours.mutex("a").try_acquire(()).expect("answered").is_none(),
-            "no gap"
+            "the lock stays held during the handoff"
         );
-        let adopted = ours.adopt(&ticket).expect("the first");
+        let adopted = ours.adopt(&ticket).expect("the first adopter");
         assert!(adopted.is_adopted() && adopted.is_held());
         assert!(adopted.fencing_token().map_or(0, |token| token.get()) > first);
-        // The old owner has no power any more, not even by raw commands.
+        // The previous owner token no longer works, even in raw commands.
         assert_eq!(as_owner(&servers, EXTEND_IF_MINE, &old), 0);
         assert_eq!(as_owner(&servers, DELETE_IF_MINE, &old), 0);
         assert!(adopted.is_held());
-        // Delivered again while the work goes on, and after it is done.
-        refused(ours.adopt(&ticket), "already adopted this ticket");
+        // Deliver the ticket again, both while the job runs and after it is done.
+        assert_rejected(ours.adopt(&ticket), "already adopted this ticket");
         adopted.extend().expect("held");
         assert_eq!(adopted.release().expect("held"), Released::Released);
-        refused(ours.adopt(&ticket), "work is done");
-        nothing_held(&servers);
+        assert_rejected(ours.adopt(&ticket), "work is done");
+        assert_nothing_held(&servers);
     }
 }
 
@@ -103,20 +103,20 @@ async fn four_deliveries_of_a_hundred_tickets_have_one_adopter_each() {
     }
     let left: usize = servers.iter().map(|server| locks(server).len()).sum();
     println!(
-        "{:.2} attempts of those refused; {left} keys left to their ttl",
+        "{:.2} attempts per rejected adopter; {left} keys left to expire",
         f64::from(attempts) / 300.0
     );
-    // A roll-back gives a minority back to the publisher, whose key stays there for its ttl; nobody
-    // can win with it, as the ticket is spent.
+    // A rollback restores the publisher's key on a minority, and that key stays until it expires. The key cannot be
+    // adopted, because the ticket is spent.
     for server in &servers {
-        eventually(Duration::from_secs(10), "gone with the ttl", || {
+        eventually(Duration::from_secs(10), "the keys expire", || {
             locks(server).is_empty()
         });
     }
 }
 
 #[test]
-fn a_ticket_delivered_after_its_ttl_is_refused_as_expired() {
+fn ticket_delivered_after_its_ttl_is_rejected_as_expired() {
     let servers = five();
     let client = blocking(&servers.urls());
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
@@ -126,39 +126,39 @@ fn a_ticket_delivered_after_its_ttl_is_refused_as_expired() {
         .expect("free")
         .detach()
         .expect("held");
-    eventually(LONG, "the keys run out", || {
+    eventually(LONG, "the keys expire", || {
         servers.iter().all(|server| value(server, "a").is_none())
     });
-    refused(client.adopt(&ticket), "has expired");
-    // Somebody else has it since.
+    assert_rejected(client.adopt(&ticket), "has expired");
+    // The ticket is also rejected after a new holder has acquired the lock.
     let guard = client.mutex("a").acquire(()).expect("free");
     assert_eq!(
-        client.adopt(&ticket).expect_err("dead").kind(),
+        client.adopt(&ticket).expect_err("expired").kind(),
         ErrorKind::NotHeld
     );
     assert!(guard.is_held());
     guard.release().expect("held");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn a_killed_publisher_has_handed_over_all_the_same() {
+fn ticket_stays_valid_after_its_publisher_is_killed() {
     let servers = five();
     let mut publisher = worker(&servers.urls(), 20_000, true);
     publisher.say("acquire a 10000");
     publisher.hear("acquired", LONG);
     publisher.say("detach 20000");
-    let ticket = Ticket::decode(&publisher.hear("ticket", LONG)).expect("whole");
+    let ticket = Ticket::decode(&publisher.hear("ticket", LONG)).expect("not poisoned");
     publisher.kill();
     let client = blocking(&servers.urls());
     let adopted = client.adopt(&ticket).expect("good without its publisher");
     adopted.extend().expect("held");
     assert_eq!(adopted.release().expect("held"), Released::Released);
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn after_a_killed_adopter_the_lock_is_had_afresh_with_a_larger_token() {
+fn lock_of_a_killed_adopter_is_reacquired_with_a_larger_token() {
     let servers = five();
     let client = blocking(&servers.urls());
     let short = AcquireOptions::new().ttl(Duration::from_millis(2_000));
@@ -171,29 +171,31 @@ fn after_a_killed_adopter_the_lock_is_had_afresh_with_a_larger_token() {
     let mut adopter = worker(&servers.urls(), 2_000, true);
     adopter.say(&format!("adopt {}", ticket.encode()));
     let token: u64 = adopter.hear("adopted", LONG).parse().expect("a token");
-    // A majority was enough for that. Where a node has not heard of it, the next adoption leaves a key for its own ttl.
+    // The adoption needed only a majority. Wait for all nodes: on a node that missed it, the next adoption would leave
+    // a key until its TTL expires.
     owner(&servers, "a");
     adopter.kill();
-    // Perhaps it was only paused: nobody takes its work before its ttl.
+    // The adopter might only be paused, so no other worker may adopt the ticket before the lease expires.
     if servers.iter().all(|server| value(server, "a").is_some()) {
         let error = client
             .adopt(&ticket)
-            .expect_err("in use, as far as anybody can tell");
+            .expect_err("the ticket still appears to be in use");
         assert_eq!(error.kind(), ErrorKind::NotHeld, "{error}");
     }
     let guard = client
         .mutex("a")
         .acquire(within(30_000))
-        .expect("the key runs out");
+        .expect("the key expires");
     assert!(!guard.is_adopted());
     assert!(guard.fencing_token().map_or(0, |token| token.get()) > token);
     guard.release().expect("held");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// It has the publisher's key, for as long as the job might have waited, and would be one node down for the adopter.
+/// The node still has the publisher's key, with the ticket's long TTL. Unless renewal replaces that key, the adopter
+/// has one node fewer.
 #[test]
-fn a_node_that_missed_an_adoption_takes_part_in_the_lease_later() {
+fn node_that_missed_an_adoption_joins_the_lease_later() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
@@ -210,5 +212,8 @@ fn a_node_that_missed_an_adoption_takes_part_in_the_lease_later() {
     std::thread::sleep(Duration::from_secs(3));
     assert!(adopted.is_held(), "two of three nodes are there");
     let left = servers[2].command(&["PTTL", "a"]).int();
-    assert!(left <= Some(2_000), "{left:?} ms, should this process die");
+    assert!(
+        left <= Some(2_000),
+        "the key would outlive a crash by {left:?} ms"
+    );
 }

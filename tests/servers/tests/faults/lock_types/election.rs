@@ -1,4 +1,4 @@
-//! Leaders in several processes while servers fail, and while they do themselves.
+//! Leader election across processes, while servers fail and while the leaders themselves fail.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,57 +7,57 @@ use quorlock_server_tests::Worker;
 use quorlock_test_support::{Server, holds_within};
 
 use crate::counting::{Counting, PROCESSES};
-use crate::helpers::{LONG, five, five_durable, nothing_held, owner, worker};
+use crate::helpers::{LONG, assert_nothing_held, five, five_durable, owner, worker};
 
 const STEPS: u64 = 4;
 
-/// Processes that lead in turn, and count every step.
-fn leading(nodes: &[String], tenures: u64) -> Counting {
+/// Starts processes that each lead for `terms` terms, and increment the counter at every step.
+fn leading(nodes: &[String], terms: u64) -> Counting {
     let order = |file: &Path, times| format!("lead {} {STEPS} {times}", file.display());
-    Counting::during_faults(nodes, order, "led", PROCESSES * STEPS, tenures)
+    Counting::during_faults(nodes, order, "led", PROCESSES * STEPS, terms)
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn one_leads_at_a_time_while_a_minority_is_killed() {
+fn only_one_process_leads_while_a_minority_is_killed() {
     let servers = five_durable();
     let mut counting = leading(&servers.urls(), 200);
     counting.while_two_are_killed(&servers, 40);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn one_leads_at_a_time_while_a_minority_hangs() {
+fn only_one_process_leads_while_a_minority_hangs() {
     let servers = five();
     let mut counting = leading(&servers.urls(), 200);
     counting.while_two_are_stopped(&servers, 40);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// The token of a candidate's tenure; 0 where it does not lead.
-fn tenure(candidate: &mut Worker) -> u64 {
+/// Returns the fencing token of the candidate's leadership term, or 0 if it is not the leader.
+fn term_token(candidate: &mut Worker) -> u64 {
     candidate.say("leading");
     candidate.hear("leading", LONG).parse().expect("a token")
 }
 
-/// Which of the candidates leads, and its token. One that is stopped cannot be asked.
+/// Returns the index and fencing token of the leader. Skips the `stopped` candidate, which cannot respond.
 fn leader(candidates: &mut [Worker], stopped: Option<usize>) -> (usize, u64) {
     let mut found = None;
     holds_within(LONG, || {
         let asked = (0..candidates.len()).filter(|&index| Some(index) != stopped);
-        let mut told = asked.map(|index| (index, tenure(&mut candidates[index])));
-        found = told.find(|&(_, token)| token > 0);
+        let mut tokens = asked.map(|index| (index, term_token(&mut candidates[index])));
+        found = tokens.find(|&(_, token)| token > 0);
         found.is_some()
     });
-    found.expect("somebody leads")
+    found.expect("a leader")
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn who_is_stopped_or_killed_is_followed_and_knows_it() {
+fn paused_or_killed_leader_is_replaced_and_a_paused_one_steps_down() {
     const TTL: Duration = Duration::from_secs(3);
     let servers = five();
     let start = |_| worker(&servers.urls(), 3_000, true);
@@ -66,22 +66,22 @@ fn who_is_stopped_or_killed_is_followed_and_knows_it() {
         candidate.say("elect chair");
     }
     let (first, token) = leader(&mut candidates, None);
-    // A majority is enough to be elected; the others learn of it with the next renewals.
+    // A majority elects the leader. The other nodes get the key with the next renewals.
     owner(&servers, "chair");
-    // Two servers less are no reason for another leader.
+    // Losing two of five servers must not change the leader.
     servers[..2].iter().for_each(Server::pause);
     std::thread::sleep(TTL + TTL / 3);
-    assert_eq!(tenure(&mut candidates[first]), token);
+    assert_eq!(term_token(&mut candidates[first]), token);
     servers[..2].iter().for_each(Server::resume);
     candidates[first].pause();
     let stopped = Instant::now();
     let (second, later) = leader(&mut candidates, Some(first));
     assert!(later > token);
-    // It knows by its own clock, which need not go with the servers'.
+    // The old leader steps down by its local clock, which can differ from the servers' clocks.
     std::thread::sleep(TTL.saturating_sub(stopped.elapsed()));
     candidates[first].resume();
-    assert_eq!(tenure(&mut candidates[first]), 0, "two lead");
-    assert_eq!(tenure(&mut candidates[second]), later);
+    assert_eq!(term_token(&mut candidates[first]), 0, "two leaders");
+    assert_eq!(term_token(&mut candidates[second]), later);
     candidates[second].kill();
     assert!(leader(&mut candidates, Some(second)).1 > later);
 }

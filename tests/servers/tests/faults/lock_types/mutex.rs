@@ -1,4 +1,4 @@
-//! Mutual exclusion as users mean it: no update of a counter is lost, whatever a minority does.
+//! Mutual exclusion across processes: no update of a counter is lost, however a minority of servers fails.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use quorlock_server_tests::{PlainStore, Worker};
 use quorlock_test_support::{Flow, ServerKind, Servers, TempDir};
 
 use crate::counting::{Counting, PROCESSES};
-use crate::helpers::{LONG, five, five_durable, nothing_held, proxies, worker, workload};
+use crate::helpers::{LONG, assert_nothing_held, five, five_durable, proxies, worker, workload};
 
 const THREADS: u64 = 3;
 
@@ -24,37 +24,37 @@ fn mutex_during_faults(nodes: &[String]) -> Counting {
 }
 
 #[test]
-fn nothing_is_lost_in_quiet_on_any_kind_of_server() {
+fn no_update_is_lost_without_faults_on_any_kind_of_server() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(5, kind);
         mutex(&servers.urls(), workload(5, 40)).check();
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn nothing_is_lost_while_a_minority_is_killed_and_restarted() {
+fn no_update_is_lost_while_a_minority_is_killed_and_restarted() {
     let servers = five_durable();
     let mut counting = mutex_during_faults(&servers.urls());
     counting.while_two_are_killed(&servers, 40);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn nothing_is_lost_while_a_minority_is_stopped() {
+fn no_update_is_lost_while_a_minority_is_paused() {
     let servers = five();
     let mut counting = mutex_during_faults(&servers.urls());
     counting.while_two_are_stopped(&servers, 40);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn nothing_is_lost_while_the_way_to_a_minority_is_slow_or_cut() {
+fn no_update_is_lost_while_connections_to_a_minority_are_slow_or_cut() {
     let servers = five();
     let proxies = proxies(&servers);
     let nodes: Vec<String> = proxies.iter().map(|proxy| proxy.url()).collect();
@@ -64,25 +64,25 @@ fn nothing_is_lost_while_the_way_to_a_minority_is_slow_or_cut() {
         let (late, cut) = (&proxies[step % 5], &proxies[(step + 2) % 5]);
         late.both(slow);
         cut.hold_replies_then_cut();
-        let goes_on = counting.go_on(20);
+        let continues = counting.advance(20);
         cut.cut();
         late.pass();
         cut.pass();
-        if !goes_on || !counting.go_on(20) {
+        if !continues || !counting.advance(20) {
             break;
         }
     }
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// The oracle sees: without a lock that excludes, updates are lost.
+/// Control for the other tests: the workload detects lost updates if the lock excludes no one.
 #[test]
-fn without_exclusion_the_count_is_short() {
-    let dir = TempDir::new().expect("a folder");
+fn workload_detects_missing_exclusion() {
+    let dir = TempDir::new().expect("a directory");
     let file = dir.join("counter");
     PlainStore::open(&file).expect("a file");
-    // Each process asks a server of its own, so that nobody excludes anybody.
+    // Each process uses a separate server, so the processes do not exclude each other.
     let servers = Servers::start(2, ServerKind::Valkey);
     let mut workers: Vec<Worker> = servers
         .iter()
@@ -91,17 +91,20 @@ fn without_exclusion_the_count_is_short() {
     for worker in &mut workers {
         worker.say(&format!("count sum {} 1 50", file.display()));
     }
-    let mut complaints = 0;
+    let mut violations = 0;
     for worker in &mut workers {
         worker.hear("counted", LONG);
-        complaints += worker
+        violations += worker
             .heard()
             .iter()
             .filter(|line| line.starts_with("violation"))
             .count();
     }
     let short = count_in(&file).is_none_or(|count| count < 100);
-    assert!(complaints > 0 || short, "two holders at once went unseen");
+    assert!(
+        violations > 0 || short,
+        "two concurrent holders were not detected"
+    );
 }
 
 fn count_in(file: &Path) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! Read/write locks on real servers that fail: nothing is lost, and nobody reads beside a writer.
+//! Read/write locks while servers fail: no update is lost, and no reader overlaps with a writer.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,11 +8,13 @@ use quorlock_server_tests::roles::SHARED_PER_ROUND;
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
 use crate::counting::{Counting, PROCESSES};
-use crate::helpers::{LONG, blocking, five, five_durable, nothing_held, within, worker, workload};
+use crate::helpers::{
+    LONG, assert_nothing_held, blocking, five, five_durable, within, worker, workload,
+};
 
 const THREADS: u64 = 2;
 
-/// Processes that write, read and upgrade.
+/// Starts processes that write, read and upgrade.
 fn sharing(nodes: &[String], rounds: u64) -> Counting {
     let order = |file: &Path| format!("share {} {THREADS} {rounds}", file.display());
     let total = PROCESSES * THREADS * rounds * SHARED_PER_ROUND;
@@ -20,32 +22,32 @@ fn sharing(nodes: &[String], rounds: u64) -> Counting {
 }
 
 #[test]
-fn nobody_reads_beside_a_writer_on_any_kind_of_server() {
+fn no_reader_overlaps_a_writer_on_any_kind_of_server() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         sharing(&servers.urls(), workload(2, 10)).check();
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn nobody_reads_beside_a_writer_while_a_minority_is_killed() {
+fn no_reader_overlaps_a_writer_while_a_minority_is_killed() {
     let servers = five_durable();
     let mut counting = sharing(&servers.urls(), 50);
     counting.while_two_are_killed(&servers, 40);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn nobody_reads_beside_a_writer_while_a_minority_hangs() {
+fn no_reader_overlaps_a_writer_while_a_minority_hangs() {
     let servers = five();
     let mut counting = sharing(&servers.urls(), 50);
     counting.while_two_are_stopped(&servers, 40);
     counting.check();
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -61,15 +63,18 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
             let first: u64 = holder.hear("acquired", LONG).parse().expect("a token");
             let wanted = lock.in_mode(others);
             assert!(wanted.try_acquire(()).expect("answered").is_none());
-            // A reader that lives beside it does not keep its place.
-            let beside = (mode == "read").then(|| lock.read().acquire(()).expect("together"));
+            // A second, live reader must not keep the failed reader's entry alive.
+            let second_reader =
+                (mode == "read").then(|| lock.read().acquire(()).expect("readers share the lock"));
             if kills {
                 holder.kill();
             } else {
                 holder.pause();
             }
-            drop(beside);
-            let next = wanted.acquire(within(30_000)).expect("its ttl is over");
+            drop(second_reader);
+            let next = wanted
+                .acquire(within(30_000))
+                .expect("the lease has expired");
             assert!(next.fencing_token().map_or(0, |token| token.get()) > first);
             if !kills {
                 holder.resume();
@@ -77,7 +82,7 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
                 holder.say("is_held");
                 assert_eq!(holder.hear("is_held", LONG), "false");
             }
-            next.check().expect("held all the while");
+            next.check().expect("still held");
             next.release().expect("held");
         }
     }
@@ -89,10 +94,10 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
     eventually(Duration::from_secs(5), "no reader is left", || {
         matches!(lock.write().try_acquire(()), Ok(Some(_))) && !servers.iter().any(has_readers)
     });
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// Two nodes restart, then two others: who was let in between them by three of five has one node left.
+/// Two nodes restart, and then two others. Only one of the three nodes that granted the lock stays up throughout.
 #[test]
 #[ignore = "long: slow"]
 fn a_holder_that_waits_to_be_upgraded_outlives_restarts_one_after_another() {
@@ -102,27 +107,30 @@ fn a_holder_that_waits_to_be_upgraded_outlives_restarts_one_after_another() {
     let ttl = |ms| AcquireOptions::new().ttl(Duration::from_millis(ms));
     let reader = lock.read().acquire(ttl(30_000)).expect("free");
     servers[..2].iter().for_each(Server::kill);
-    let guard = lock.upgradeable().acquire(ttl(4_000)).expect("beside it");
+    let guard = lock
+        .upgradeable()
+        .acquire(ttl(4_000))
+        .expect("compatible with the reader");
     std::thread::scope(|scope| {
         let upgrade = scope.spawn(|| guard.upgrade(within(30_000)));
-        // It is refused once at least.
+        // Wait until the upgrade has been rejected at least once.
         std::thread::sleep(Duration::from_millis(300));
         servers[..2].iter().for_each(Server::start_again);
         servers[2..4].iter().for_each(Server::kill);
         std::thread::sleep(Duration::from_secs(5));
         guard.check().expect("renewed on the other three");
         reader.release().expect("held");
-        upgrade.join().expect("no panic").expect("nobody reads");
+        upgrade.join().expect("no panic").expect("no readers");
     });
     assert_eq!(guard.mode(), Some(Mode::Write));
     servers[2..4].iter().for_each(Server::start_again);
     guard.release().expect("held");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// Only a mutex is passed on within a client; of every other lock the nodes have to hear.
+/// Only a mutex is handed over within a client. Every other lock type must be released on the nodes.
 #[test]
-fn a_release_that_nobody_heard_says_so_also_where_others_wait_here() {
+fn unconfirmed_release_returns_unknown_even_with_a_local_waiter() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let lock = blocking(&servers.urls()).rwlock("page").write();
     drop(lock.acquire(()).expect("free"));
@@ -134,6 +142,8 @@ fn a_release_that_nobody_heard_says_so_also_where_others_wait_here() {
         let released = guard.release().expect("not handed over");
         servers.iter().for_each(Server::resume);
         assert!(matches!(released, Released::Unknown(_)), "{released:?}");
-        next.join().expect("no panic").expect("its turn comes");
+        next.join()
+            .expect("no panic")
+            .expect("acquired after waiting");
     });
 }

@@ -1,4 +1,4 @@
-//! Semaphores and several resources at once on real servers, whose answers take any time.
+//! Semaphores and multi-resource locks on real servers with random delays.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -8,12 +8,12 @@ use quorlock::AcquireOptions;
 use quorlock_server_tests::{Worker, worker::VIOLATION};
 use quorlock_test_support::{Flow, Proxy, ServerKind, Servers, TempDir};
 
-use crate::helpers::{LONG, blocking, five, nothing_held, proxies, within, worker};
+use crate::helpers::{LONG, assert_nothing_held, blocking, five, proxies, within, worker};
 
 const PROCESSES: usize = 4;
 
-/// Every command and every answer takes up to 3 ms, each another time: what makes counting semaphores
-/// that are kept node by node admit too many.
+/// Delays every command and reply by a random time of up to 3 ms. Such delays make a semaphore that counts holders on
+/// each node admit too many.
 fn delayed(servers: &Servers) -> (Vec<Proxy>, Vec<String>) {
     let proxies = proxies(servers);
     for proxy in &proxies {
@@ -26,8 +26,8 @@ fn delayed(servers: &Servers) -> (Vec<Proxy>, Vec<String>) {
     (proxies, urls)
 }
 
-/// Has all workers do what `order` says, until each has answered with `word`.
-fn all_do(nodes: &[String], order: &str, word: &str) {
+/// Sends `order` to all workers, and waits until each has printed `word` without reporting a violation.
+fn run_on_all_workers(nodes: &[String], order: &str, word: &str) {
     let start = |_| worker(nodes, 10_000, true);
     let mut workers: Vec<Worker> = (0..PROCESSES).map(start).collect();
     for worker in &mut workers {
@@ -36,39 +36,42 @@ fn all_do(nodes: &[String], order: &str, word: &str) {
     for mut worker in workers {
         let done = worker.hear_within(word, LONG * 4);
         let heard = worker.heard();
-        let complaints = heard.iter().filter(|line| line.starts_with(VIOLATION));
-        let complaints: Vec<_> = complaints.collect();
-        assert!(complaints.is_empty(), "{order}: {complaints:?}");
+        let violations = heard.iter().filter(|line| line.starts_with(VIOLATION));
+        let violations: Vec<_> = violations.collect();
+        assert!(violations.is_empty(), "{order}: {violations:?}");
         assert!(done.is_some(), "{order}: not done");
     }
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn no_delay_lets_one_holder_more_in_than_there_are_permits() {
+fn semaphore_never_exceeds_its_limit_under_random_delays() {
     let servers = five();
     let (_proxies, nodes) = delayed(&servers);
     for limit in [1, 2, 4, 10] {
-        let folder = TempDir::new().expect("a folder");
-        let order = format!("permits s{limit} {limit} {} 2 25", folder.path().display());
-        all_do(&nodes, &order, "permitted");
+        let directory = TempDir::new().expect("a directory");
+        let order = format!(
+            "permits s{limit} {limit} {} 2 25",
+            directory.path().display()
+        );
+        run_on_all_workers(&nodes, &order, "permitted");
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn several_resources_are_had_alone_in_whatever_order_they_are_named() {
+fn multi_resource_locks_are_exclusive_in_any_name_order() {
     let servers = five();
     let (_proxies, nodes) = delayed(&servers);
-    let folder = TempDir::new().expect("a folder");
-    let order = format!("bundles {} 2 20", folder.path().display());
-    all_do(&nodes, &order, "bundled");
-    nothing_held(&servers);
+    let directory = TempDir::new().expect("a directory");
+    let order = format!("bundles {} 2 20", directory.path().display());
+    run_on_all_workers(&nodes, &order, "bundled");
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn every_kind_of_server_serves_both() {
+fn multi_resource_locks_and_semaphores_work_on_every_kind_of_server() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let (ours, theirs) = (blocking(&servers.urls()), blocking(&servers.urls()));
@@ -84,7 +87,7 @@ fn every_kind_of_server_serves_both() {
         let both = theirs.adopt(&ticket).expect("first");
         assert!(both.fencing_token() > ticket.fencing_token());
         both.extend().expect("held");
-        both.release().expect("ours");
+        both.release().expect("held");
         let two = AcquireOptions::new().permits(2);
         let two = ours.semaphore("s", 3).acquire(two).expect("free");
         let one = theirs.semaphore("s", 3).acquire(()).expect("one is free");
@@ -98,16 +101,16 @@ fn every_kind_of_server_serves_both() {
         );
         let adopted = theirs.adopt(&two.detach().expect("held")).expect("first");
         assert_eq!(adopted.slots().len(), 2);
-        adopted.release().expect("ours");
-        one.release().expect("ours");
-        nothing_held(&servers);
+        adopted.release().expect("held");
+        one.release().expect("held");
+        assert_nothing_held(&servers);
     }
 }
 
-/// Holders that take their time must not have it forgotten how often a waiter was passed.
+/// The count of how many times a waiter was overtaken must not expire while slow holders keep their permits.
 #[test]
 #[ignore = "long: slow"]
-fn who_wants_every_permit_gets_them_however_long_the_others_hold() {
+fn waiter_for_all_permits_is_not_starved_by_slow_holders() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -128,7 +131,7 @@ fn who_wants_every_permit_gets_them_however_long_the_others_hold() {
         let client = blocking(&servers.urls());
         let all = client.semaphore("s", 8).acquire(within(60_000).permits(8));
         is_over.store(true, Ordering::Relaxed);
-        all.expect("passed sixteen times at most")
+        all.expect("overtaken at most sixteen times")
             .release()
             .expect("held");
     });

@@ -1,4 +1,4 @@
-//! Scripts in Lua 5.4, as Dragonfly and Garnet run them; Redis and Valkey have 5.1.
+//! A test helper that runs scripts in Lua 5.4, as Dragonfly and Garnet do. Redis and Valkey use Lua 5.1.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -7,17 +7,18 @@ use std::sync::{Arc, Mutex};
 use mlua::{Lua, Value, Variadic};
 use quorlock_test_support::{Reply, RespConnection, Rule, Ruling, Server};
 
-/// What both give to scripts that were written for 5.1.
-const BEFORE: &str = "unpack = table.unpack";
+/// The compatibility code that both servers provide for Lua 5.1 scripts.
+const PRELUDE: &str = "unpack = table.unpack";
 
-/// Runs the scripts here, and their commands on the server. The service has one thread, so nothing comes between.
+/// Returns a rule that runs scripts in this process, and sends their commands to `server`. The service has one thread,
+/// so scripts stay atomic.
 pub(crate) fn rule(server: &Server) -> Rule {
-    let (addr, texts) = (
+    let (addr, scripts) = (
         server.addr(),
         Arc::<Mutex<HashMap<String, String>>>::default(),
     );
     Rule::by_connection(move || {
-        let texts = Arc::clone(&texts);
+        let scripts = Arc::clone(&scripts);
         let mut server = None;
         move |command: &[Vec<u8>]| {
             let words: Vec<_> = command
@@ -28,10 +29,13 @@ pub(crate) fn rule(server: &Server) -> Rule {
                 "EVAL" => {
                     let text = words[1].clone().into_owned();
                     let digest = sha1_smol::Sha1::from(&command[1]).hexdigest();
-                    texts.lock().expect("no panic").insert(digest, text.clone());
+                    scripts
+                        .lock()
+                        .expect("no panic")
+                        .insert(digest, text.clone());
                     text
                 }
-                "EVALSHA" => match texts.lock().expect("no panic").get(&*words[1]) {
+                "EVALSHA" => match scripts.lock().expect("no panic").get(&*words[1]) {
                     Some(text) => text.clone(),
                     None => return Ruling::refuse("NOSCRIPT No matching script. Please use EVAL."),
                 },
@@ -63,35 +67,38 @@ fn run(
     };
     lua.globals().set("KEYS", list(keys)?)?;
     lua.globals().set("ARGV", list(args)?)?;
-    lua.load(BEFORE).exec()?;
+    lua.load(PRELUDE).exec()?;
     let server = &RefCell::new(server);
     lua.scope(|scope| {
         let redis = lua.create_table()?;
-        let call = move |lua: &Lua, words| match ask(server, &words)? {
+        let call = move |lua: &Lua, words| match send_command(server, &words)? {
             Reply::Error(message) => Err(mlua::Error::runtime(message)),
             reply => value(lua, &reply),
         };
         redis.set("call", scope.create_function(call)?)?;
-        let pcall = move |lua: &Lua, words| value(lua, &ask(server, &words)?);
+        let pcall = move |lua: &Lua, words| value(lua, &send_command(server, &words)?);
         redis.set("pcall", scope.create_function(pcall)?)?;
         lua.globals().set("redis", redis)?;
         Ok(reply(&lua.load(text).eval()?))
     })
 }
 
-fn ask(server: &RefCell<&mut RespConnection>, words: &Variadic<Value>) -> mlua::Result<Reply> {
+fn send_command(
+    server: &RefCell<&mut RespConnection>,
+    words: &Variadic<Value>,
+) -> mlua::Result<Reply> {
     let words: Vec<Vec<u8>> = words.iter().map(word).collect();
     let reply = server.borrow_mut().command(&words);
     reply.map_err(mlua::Error::external)
 }
 
-/// An argument of a command. A whole number is written as one, whatever its type.
+/// Converts a Lua value to a command argument. A whole number has no decimal point, even if it is a float.
 fn word(value: &Value) -> Vec<u8> {
     match value {
         Value::String(text) => text.as_bytes().to_vec(),
         Value::Integer(number) => number.to_string().into_bytes(),
         Value::Number(number) => number.to_string().into_bytes(),
-        other => panic!("no argument: {other:?}"),
+        other => panic!("invalid command argument: {other:?}"),
     }
 }
 
@@ -117,7 +124,7 @@ fn value(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
     }
 }
 
-/// What a script returns. A number with a point stays one, which no client of these scripts expects.
+/// Converts a script's result to a reply. A float stays a float, which the client does not expect from any script.
 fn reply(value: &Value) -> Reply {
     match value {
         Value::Boolean(true) => Reply::Int(1),

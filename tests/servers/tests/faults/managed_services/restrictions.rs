@@ -1,4 +1,4 @@
-//! Servers as people rent them: every kind of lock on each kind of service.
+//! Every lock type works on managed services, which the tests simulate by restricting real servers.
 
 use std::thread;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use quorlock_test_support::{
 };
 
 use super::lua54;
-use crate::helpers::{LONG, blocking, nothing_held, short_lived, within};
+use crate::helpers::{LONG, assert_nothing_held, blocking, short_lived, within};
 
-/// A third of it is the time for an answer, which a busy machine needs.
+/// A reply may take a third of this TTL, which is enough for a busy machine.
 const TTL_MS: u64 = 3_000;
 
 type Acquire = fn(&blocking::Client, AcquireOptions) -> Result<blocking::Guard>;
 
-/// Each with names of its own, which have a tag where a cluster wants one.
+/// Each lock type uses separate names, with a hash tag if a cluster requires one.
 const LOCKS: [(&str, Acquire); 5] = [
     ("a mutex", |client, options| {
         client.mutex("one").acquire(options)
@@ -35,26 +35,26 @@ const LOCKS: [(&str, Acquire); 5] = [
     }),
 ];
 
-/// Three nodes of one kind of service.
-struct Rented {
+/// Three nodes behind the same kind of simulated service.
+struct ManagedNodes {
     servers: Vec<Server>,
     services: Vec<Service>,
     _buses: Vec<PortReservation>,
 }
 
-impl Rented {
-    fn start(kind: ServerKind, rule: &Rule) -> Rented {
-        Rented::start_each(kind, |_| rule.clone())
+impl ManagedNodes {
+    fn start(kind: ServerKind, rule: &Rule) -> ManagedNodes {
+        ManagedNodes::start_each(kind, |_| rule.clone())
     }
 
-    /// Where a rule is about one server.
-    fn start_each(kind: ServerKind, rule: impl Fn(&Server) -> Rule) -> Rented {
+    /// Like `start`, but builds a separate rule for each server.
+    fn start_each(kind: ServerKind, rule: impl Fn(&Server) -> Rule) -> ManagedNodes {
         let servers = (0..3).map(|_| Server::start(kind)).collect();
-        Rented::before(servers, rule, Vec::new())
+        ManagedNodes::before(servers, rule, Vec::new())
     }
 
     /// Each node is a cluster whose only server has all slots.
-    fn start_clusters(kind: ServerKind, rule: &Rule) -> Rented {
+    fn start_clusters(kind: ServerKind, rule: &Rule) -> ManagedNodes {
         let bus = |_| PortReservation::new().expect("a port");
         let buses: Vec<PortReservation> = (0..3).map(bus).collect();
         let cluster = |bus: &PortReservation| {
@@ -68,30 +68,30 @@ impl Rented {
             server
         };
         let servers = buses.iter().map(cluster).collect();
-        let rented = Rented::before(servers, |_| rule.clone(), buses);
+        let managed = ManagedNodes::before(servers, |_| rule.clone(), buses);
         eventually(LONG, "clusters", || {
-            let said = |server: &Server| server.command(&["CLUSTER", "INFO"]).text();
-            let is_up = |said: String| said.contains("cluster_state:ok");
-            rented
+            let reply = |server: &Server| server.command(&["CLUSTER", "INFO"]).text();
+            let is_up = |reply: String| reply.contains("cluster_state:ok");
+            managed
                 .servers
                 .iter()
-                .all(|server| said(server).is_some_and(is_up))
+                .all(|server| reply(server).is_some_and(is_up))
         });
-        for (server, service) in rented.servers.iter().zip(&rented.services) {
+        for (server, service) in managed.servers.iter().zip(&managed.services) {
             let port = service.addr().port().to_string();
             let announced = server.command(&["CONFIG", "SET", "cluster-announce-port", &port]);
             assert!(announced.is_ok(), "{announced:?}");
         }
-        rented
+        managed
     }
 
     fn before(
         servers: Vec<Server>,
         rule: impl Fn(&Server) -> Rule,
         buses: Vec<PortReservation>,
-    ) -> Rented {
+    ) -> ManagedNodes {
         let service = |server| Service::start(server, rule(server));
-        Rented {
+        ManagedNodes {
             services: servers.iter().map(service).collect(),
             servers,
             _buses: buses,
@@ -104,11 +104,11 @@ impl Rented {
     }
 }
 
-/// Takes every kind of lock, keeps it for longer than its ttl, hands it to somebody who waits, and sends it to
-/// another client by a ticket.
+/// Acquires every lock type, holds it for longer than its TTL, releases it to a waiter, and hands it to another client
+/// with a ticket.
 #[track_caller]
-fn serves_every_lock(rented: &Rented, scheme: &str) {
-    let urls = rented.urls(scheme);
+fn check_every_lock_type(managed: &ManagedNodes, scheme: &str) {
+    let urls = managed.urls(scheme);
     let [ours, theirs] = [(); 2].map(|()| {
         let builder = quorlock::Client::builder().ttl(Duration::from_millis(TTL_MS));
         blocking::Client::from(builder.connect(&urls).expect("valid nodes"))
@@ -120,14 +120,18 @@ fn serves_every_lock(rented: &Rented, scheme: &str) {
     };
     let held: Vec<blocking::Guard> = LOCKS.iter().map(take).collect();
     let readers = [&ours, &theirs].map(|client| client.rwlock("six").read().acquire(within(0)));
-    // Time has to pass: that they are renewed is what is shown.
+    // Sleep for longer than the TTL, to show that the locks are renewed.
     thread::sleep(Duration::from_millis(TTL_MS + TTL_MS / 5));
-    let slots = ours.semaphore("three", 3).inspect().expect("shown").slots;
+    let slots = ours
+        .semaphore("three", 3)
+        .inspect()
+        .expect("a report")
+        .slots;
     assert_eq!(slots.len(), 2, "of the semaphore");
-    let holder = |name| ours.inspect(name).expect("shown").holder;
+    let holder = |name| ours.inspect(name).expect("a report").holder;
     assert!(holder("one").is_some() && holder("nobody").is_none());
     let upgradeable = held.last().expect("the last of all");
-    upgradeable.upgrade(within(0)).expect("nobody reads");
+    upgradeable.upgrade(within(0)).expect("no readers");
     upgradeable.downgrade().expect("a reader again");
     thread::scope(|scope| {
         let wait = |&(what, acquire): &(&'static str, Acquire)| {
@@ -162,7 +166,10 @@ fn serves_every_lock(rented: &Rented, scheme: &str) {
         }
     });
     for reader in readers {
-        reader.expect("together").release().expect("renewed");
+        reader
+            .expect("readers share the lock")
+            .release()
+            .expect("renewed");
     }
     let once = ours.once("seven", Duration::from_secs(60));
     let work = once.begin(within(0)).expect("answered");
@@ -174,28 +181,28 @@ fn serves_every_lock(rented: &Rented, scheme: &str) {
             .expect("answered")
     );
     assert!(ours.health().expect("a report").has_quorum());
-    nothing_held(&rented.servers);
+    assert_nothing_held(&managed.servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn where_scripts_need_keys() {
-    let rented = Rented::start_clusters(ServerKind::Valkey, &Rule::serverless());
-    serves_every_lock(&rented, "redis+cluster");
+fn locks_work_if_every_script_must_have_a_key() {
+    let managed = ManagedNodes::start_clusters(ServerKind::Valkey, &Rule::serverless());
+    check_every_lock_type(&managed, "redis+cluster");
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn where_a_cluster_is_taken_for_a_single_server() {
+fn locks_work_if_a_cluster_has_a_standalone_url() {
     for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis82]) {
-        let rented = Rented::start_clusters(kind, &Rule::without(&["CONFIG"]));
-        serves_every_lock(&rented, "redis");
+        let managed = ManagedNodes::start_clusters(kind, &Rule::without(&["CONFIG"]));
+        check_every_lock_type(&managed, "redis");
     }
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn where_the_user_may_not_look_at_the_server() {
+fn locks_work_if_the_acl_denies_administrative_commands() {
     let rule = Rule::forbidding(&[
         "CONFIG",
         "WAIT",
@@ -204,12 +211,15 @@ fn where_the_user_may_not_look_at_the_server() {
         "CLUSTER INFO",
         "ROLE",
     ]);
-    serves_every_lock(&Rented::start_clusters(ServerKind::Valkey, &rule), "redis");
+    check_every_lock_type(
+        &ManagedNodes::start_clusters(ServerKind::Valkey, &rule),
+        "redis",
+    );
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn where_one_address_hides_shards() {
+fn locks_work_if_one_address_hides_shards() {
     let silent = ["run_id", "master_replid", "uptime_in_seconds", "redis_mode"];
     let terse = Rule::hidden_shards().and(Rule::without_info(&silent));
     for (kind, rule) in [
@@ -219,18 +229,18 @@ fn where_one_address_hides_shards() {
             terse.and(Rule::strict_scripts()),
         ),
     ] {
-        serves_every_lock(&Rented::start(kind, &rule), "redis");
+        check_every_lock_type(&ManagedNodes::start(kind, &rule), "redis");
     }
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn where_scripts_touch_only_what_they_were_given() {
+fn locks_work_if_scripts_may_access_only_declared_keys() {
     for kind in ServerKind::tested() {
-        let rented = Rented::start(kind, &Rule::strict_scripts());
-        serves_every_lock(&rented, "redis");
-        // Some are no more than a help, so that locks can be had without them.
-        let mut refusals = rented.services.iter().flat_map(Service::refusals);
+        let managed = ManagedNodes::start(kind, &Rule::strict_scripts());
+        check_every_lock_type(&managed, "redis");
+        // Some scripts are optional, so locks could work even if those scripts were rejected. Check the rejections too.
+        let mut refusals = managed.services.iter().flat_map(Service::refusals);
         let refused = refusals.find(|refusal| refusal.contains("undeclared"));
         assert_eq!(refused, None, "{kind:?}");
     }
@@ -238,37 +248,37 @@ fn where_scripts_touch_only_what_they_were_given() {
 
 #[test]
 #[ignore = "long: needs another server version"]
-fn redis_6_0_serves_every_lock() {
-    let rented = Rented::start(ServerKind::Redis62, &Rule::redis_6_0());
-    serves_every_lock(&rented, "redis");
+fn locks_work_on_redis_6_0() {
+    let managed = ManagedNodes::start(ServerKind::Redis62, &Rule::redis_6_0());
+    check_every_lock_type(&managed, "redis");
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn where_the_version_is_no_version() {
-    // KeyDB is in this like Redis 6.2.
+fn locks_work_if_the_server_reports_a_placeholder_version() {
+    // KeyDB reports this version, and behaves like Redis 6.2.
     let rule = Rule::own_version("redis", "255.255.255");
-    serves_every_lock(
-        &Rented::start(ServerKind::Redis62.or_default(), &rule),
+    check_every_lock_type(
+        &ManagedNodes::start(ServerKind::Redis62.or_default(), &rule),
         "redis",
     );
 }
 
 #[test]
-fn where_nothing_may_be_asked_about_the_server() {
+fn locks_work_if_introspection_commands_are_missing() {
     let rule = Rule::without(&[
         "CONFIG", "CLIENT", "CLUSTER", "COMMAND", "ROLE", "WAIT", "INFO",
     ]);
-    serves_every_lock(
-        &Rented::start(ServerKind::Redis82.or_default(), &rule),
+    check_every_lock_type(
+        &ManagedNodes::start(ServerKind::Redis82.or_default(), &rule),
         "redis",
     );
 }
 
-/// Dragonfly: another Lua, none but the given keys, no way to end the old connection, no id of a run.
+/// Simulates Dragonfly: Lua 5.4, only declared keys in scripts, no `CLIENT KILL` and no run id.
 #[test]
 #[ignore = "long: slow"]
-fn where_scripts_run_in_another_lua() {
+fn locks_work_if_scripts_run_in_lua_5_4() {
     let rule = |server: &Server| {
         Rule::strict_scripts()
             .and(lua54::rule(server))
@@ -276,17 +286,17 @@ fn where_scripts_run_in_another_lua() {
             .and(Rule::own_version("redis", "7.4.0"))
             .and(Rule::without_run_id())
     };
-    let rented = Rented::start_each(ServerKind::Valkey, rule);
-    serves_every_lock(&rented, "redis");
-    let mut refusals = rented.services.iter().flat_map(Service::refusals);
+    let managed = ManagedNodes::start_each(ServerKind::Valkey, rule);
+    check_every_lock_type(&managed, "redis");
+    let mut refusals = managed.services.iter().flat_map(Service::refusals);
     let failed = refusals.find(|refusal| refusal.contains("error: "));
     assert_eq!(failed, None);
 }
 
-/// Load balancers end connections after some minutes without a word. Locks with a long ttl say nothing for longer.
+/// Load balancers close connections that are idle for a few minutes. A lock with a long TTL can be idle for longer.
 #[test]
 #[ignore = "long: slow"]
-fn where_idle_connections_are_ended() {
+fn locks_work_if_idle_connections_are_closed() {
     let servers: Vec<Server> = (0..3).map(|_| Server::start(ServerKind::Valkey)).collect();
     let idle_max = Duration::from_millis(200);
     let before = |server| {
@@ -302,50 +312,50 @@ fn where_idle_connections_are_ended() {
         let waiter = scope.spawn(|| theirs.mutex("a").acquire(within(60_000)));
         let ended = |service: &Service| service.connections() > 6;
         eventually(LONG, "connections end", || services.iter().all(ended));
-        held.release().expect("held all the while");
-        let next = waiter.join().expect("no panic").expect("called");
+        held.release().expect("still held");
+        let next = waiter.join().expect("no panic").expect("notified");
         next.release().expect("held");
     });
-    other.release().expect("held all the while");
-    nothing_held(&servers);
+    other.release().expect("still held");
+    assert_nothing_held(&servers);
 }
 #[test]
-fn where_resp3_is_turned_off_the_error_says_so() {
-    let rented = Rented::start(ServerKind::Redis82.or_default(), &Rule::without_resp3());
-    let client = blocking(&rented.urls("redis"));
+fn error_names_resp3_if_it_is_disabled() {
+    let managed = ManagedNodes::start(ServerKind::Redis82.or_default(), &Rule::without_resp3());
+    let client = blocking(&managed.urls("redis"));
     let error = client.mutex("a").acquire(within(2_000));
-    let error = error.expect_err("nothing can be had").to_string();
+    let error = error.expect_err("no lock can be acquired").to_string();
     assert!(error.contains("RESP3"), "{error}");
 }
 #[test]
 #[ignore = "long: slow"]
-fn where_a_subscribed_connection_takes_nothing_else() {
+fn locks_work_if_a_subscribed_connection_accepts_no_other_commands() {
     let rule = Rule::resp2_rules_when_subscribed();
     for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis62]) {
-        serves_every_lock(&Rented::start(kind, &rule), "redis");
+        check_every_lock_type(&ManagedNodes::start(kind, &rule), "redis");
     }
 }
 
-/// Two clients want four connections. Who has none left for the channel asks when it is its turn.
+/// Two clients need four connections. The client that gets no subscriber connection polls instead.
 #[test]
 #[ignore = "long: slow"]
-fn where_few_connections_are_allowed() {
+fn locks_work_if_few_connections_are_allowed() {
     let rule = |_: &Server| Rule::resp2_rules_when_subscribed().and(Rule::connection_limit(3));
-    serves_every_lock(&Rented::start_each(ServerKind::Valkey, rule), "redis");
+    check_every_lock_type(&ManagedNodes::start_each(ServerKind::Valkey, rule), "redis");
 }
 
 #[test]
-fn where_the_plan_is_used_up_a_lost_lock_says_so() {
-    let rented = Rented::start(ServerKind::Valkey, &Rule::plan_limit(usize::MAX));
-    let client = short_lived(&rented.urls("redis"), TTL_MS);
+fn errors_name_the_limit_if_the_service_plan_is_exhausted() {
+    let managed = ManagedNodes::start(ServerKind::Valkey, &Rule::plan_limit(usize::MAX));
+    let client = short_lived(&managed.urls("redis"), TTL_MS);
     let held = client.mutex("a").acquire(within(0)).expect("free");
-    for service in &rented.services {
+    for service in &managed.services {
         service.follow([Rule::plan_limit(0)]);
     }
     eventually(LONG, "it cannot be renewed", || !held.is_held());
     let next = client.mutex("b").acquire(within(0));
     for error in [held.check(), next.map(drop)] {
-        let error = error.expect_err("nothing is answered").to_string();
+        let error = error.expect_err("every command is rejected").to_string();
         assert!(error.contains("limit"), "{error}");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorlock_test_support::{RespConnection, Rule, Ruling, ServerKind, Servers, Service};
 
-use crate::helpers::{blocking, nothing_held, within};
+use crate::helpers::{assert_nothing_held, blocking, within};
 
 /// Sends each command with a key to the shard of its first key. Commands without a key go to the service's own server.
 fn by_first_key(servers: &Servers) -> Rule {
@@ -49,7 +49,7 @@ fn proxy_with_several_shards_is_rejected_before_any_work_starts() {
             );
         }
         assert!(!client.health().expect("a report").has_quorum());
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The list of servers changes while locks are held, waited for and renewed.
+//! Servers are added to and removed from the node list while locks are held, waited for and renewed.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,9 +10,9 @@ use quorlock::{
 };
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};
 
-use crate::helpers::{LONG, nothing_held, patient, within};
+use crate::helpers::{LONG, assert_nothing_held, patient, within};
 
-/// So long is a server that was added without a vote.
+/// An added server cannot vote for this long.
 const TTL: Duration = Duration::from_millis(1_500);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -25,7 +25,7 @@ fn connect(servers: &[&Server]) -> blocking::Client {
     connected.expect("valid").into()
 }
 
-/// One step, in all clients at once. Done in all of them when this returns.
+/// Changes the node list in all clients concurrently, and returns when all have finished.
 #[track_caller]
 fn change(clients: &[blocking::Client], servers: &[&Server]) {
     let nodes = urls(servers);
@@ -36,7 +36,7 @@ fn change(clients: &[blocking::Client], servers: &[&Server]) {
     });
 }
 
-/// What those who contend for a lock see of each other.
+/// The state that the contenders for a lock share to detect violations.
 #[derive(Default)]
 struct Seen {
     is_held: bool,
@@ -44,13 +44,13 @@ struct Seen {
     holders: u32,
 }
 
-/// Takes the lock again and again until `ends`: nobody else has it meanwhile, and tokens grow.
+/// Acquires the lock repeatedly until `ends` is set. Asserts that it has one holder and that fencing tokens grow.
 fn contend(client: &blocking::Client, seen: &Mutex<Seen>, ends: &AtomicBool) {
     while !ends.load(Ordering::Relaxed) {
         let guard = client
             .mutex("contended")
             .acquire(within(20_000))
-            .expect("its turn");
+            .expect("acquired after waiting");
         let enter = |is_in: bool| {
             let mut seen = seen.lock().expect("no panic");
             assert_eq!(seen.is_held, !is_in, "two holders");
@@ -58,7 +58,7 @@ fn contend(client: &blocking::Client, seen: &Mutex<Seen>, ends: &AtomicBool) {
             if is_in {
                 assert!(
                     guard.fencing_token() > seen.fencing_token,
-                    "{guard:?} behind {:?}",
+                    "{guard:?} after {:?}",
                     seen.fencing_token
                 );
                 seen.fencing_token = guard.fencing_token();
@@ -89,31 +89,34 @@ fn a_server_is_added_and_one_removed_while_locks_are_held_and_waited_for() {
         }
         let waiting = scope.spawn(|| clients[1].mutex("held").acquire(within(60_000)));
         let sections = || seen.lock().expect("no panic").holders;
-        let goes_on = || {
+        let continues = || {
             let before = sections();
             eventually(LONG, "locks are taken", || sections() > before + 20);
         };
-        goes_on();
+        continues();
         change(&clients, &[first, second, third, fourth]);
-        goes_on();
+        continues();
         change(&clients, &[second, third, fourth]);
-        // Neither is needed any more: the one is off the list, and two of three are left.
+        // Neither server is needed: the first is off the list, and two of three remain without the second.
         first.kill();
-        goes_on();
+        continues();
         second.kill();
-        goes_on();
+        continues();
         thread::sleep(TTL);
         held.check()
             .expect("renewed on the servers of the new list");
         assert!(!waiting.is_finished(), "it is held");
         let token = held.fencing_token();
         held.release().expect("held");
-        let next = waiting.join().expect("no panic").expect("its turn came");
+        let next = waiting
+            .join()
+            .expect("no panic")
+            .expect("acquired after waiting");
         assert!(next.fencing_token() > token);
         next.release().expect("held");
         ends.store(true, Ordering::Relaxed);
     });
-    nothing_held(&servers[2..]);
+    assert_nothing_held(&servers[2..]);
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn a_dead_server_is_replaced_while_a_lock_is_held() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_server_that_does_not_answer_is_not_added() {
+fn unreachable_server_is_not_added() {
     let servers = Servers::start(4, ServerKind::Valkey);
     let client = connect(&[&servers[0], &servers[1], &servers[2]]);
     let held = client.mutex("held").acquire(within(10_000)).expect("free");
@@ -160,28 +163,30 @@ fn a_server_that_does_not_answer_is_not_added() {
     assert!(began.elapsed() < LONG, "{:?}", began.elapsed());
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
     assert!(error.to_string().contains(&servers[3].url()), "{error}");
-    // It is as before: two of the three do.
+    // The list is unchanged, so two of the three original servers are still a majority.
     servers[0].kill();
     thread::sleep(TTL * 2);
     held.check().expect("two of three are there");
     servers[0].start_again();
     servers[3].start_again();
-    client.change_nodes(&four, LONG).expect("it is there now");
+    client
+        .change_nodes(&four, LONG)
+        .expect("the server is reachable");
     held.release().expect("held");
 }
 
-/// As the page about operations has it.
+/// Copies the data of one server to another by replication, as the operations guide describes.
 fn copy(from: &Server, to: &Server) {
     let port = from.port().to_string();
     assert!(to.command(&["REPLICAOF", "127.0.0.1", &port]).is_ok());
     eventually(LONG, "a copy", || {
-        let said = to.command(&["INFO", "replication"]).text();
-        said.is_some_and(|said| said.contains("master_link_status:up"))
+        let reply = to.command(&["INFO", "replication"]).text();
+        reply.is_some_and(|reply| reply.contains("master_link_status:up"))
     });
     assert!(to.command(&["REPLICAOF", "NO", "ONE"]).is_ok());
 }
 
-/// Whether a job that was done once is still known to be done when every server was replaced.
+/// Returns true if a run-once job still counts as done after every server has been replaced.
 fn is_remembered(by_copies: bool) -> bool {
     let servers = Servers::start(6, ServerKind::Valkey);
     let mut listed: Vec<&Server> = servers[..3].iter().collect();
@@ -191,7 +196,7 @@ fn is_remembered(by_copies: bool) -> bool {
         .expect("answered")
         .expect("not done")
         .complete()
-        .expect("told");
+        .expect("a reply");
     for new in &servers[3..] {
         if by_copies {
             copy(listed[0], new);
@@ -206,13 +211,13 @@ fn is_remembered(by_copies: bool) -> bool {
 
 #[test]
 #[ignore = "long: slow"]
-fn jobs_done_once_are_remembered_by_copies_of_their_servers() {
+fn completed_jobs_survive_server_replacement_only_if_the_data_is_copied() {
     let (copies, blank) = thread::scope(|scope| {
         let blank = scope.spawn(|| is_remembered(false));
         (is_remembered(true), blank.join().expect("no panic"))
     });
     assert!(copies);
-    assert!(!blank, "then nobody need copy anything");
+    assert!(!blank, "the record survived without a copy");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use quorlock_test_support::{
     NewConnections, Proxy, Server, ServerKind, ServerOptions, Servers, eventually,
 };
 
-use crate::helpers::{LONG, blocking, nothing_held, patient, value, within};
+use crate::helpers::{LONG, assert_nothing_held, blocking, patient, value, within};
 
 /// Longer than any test here, so a key that is gone was deleted.
 const TTL: Duration = Duration::from_secs(120);
@@ -198,7 +198,7 @@ fn an_unidentified_address_has_no_second_vote_when_it_returns() {
         client.change_nodes(&nodes[1..], LONG).expect("one less");
         guard.extend().expect("two of three servers");
         guard.release().expect("held");
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
@@ -256,7 +256,7 @@ fn a_lease_deletes_its_key_on_a_removed_server_that_is_distinct() {
     client
         .change_nodes([servers[1].url()], LONG)
         .expect("one less");
-    nothing_held(&servers[..1]);
+    assert_nothing_held(&servers[..1]);
     assert_eq!(locks(&servers[1]), ["a"]);
     guard.release().expect("held");
 }

@@ -10,7 +10,7 @@ use quorlock_test_support::{
     eventually,
 };
 
-use crate::helpers::{LONG, in_use, owner, patient, within};
+use crate::helpers::{LONG, mark_as_used, owner, patient, within};
 
 /// The minimum permissions for all lock features, from the page about ACLs.
 pub(crate) const LOCK_COMMANDS: &str = "-@all +client|info +client|kill +config|get +del +eval +evalsha +exists +get +info +mget \
@@ -135,7 +135,7 @@ fn every_shard_of_a_cluster_is_scanned() {
 #[test]
 fn a_minority_can_be_down_or_hung() {
     let servers = Servers::start(5, ServerKind::Valkey);
-    in_use(&servers);
+    mark_as_used(&servers);
     let client = connect(&servers.urls(), "");
     // A node that does not vote is not counted for a holder.
     eventually(LONG, "five voting nodes", || {

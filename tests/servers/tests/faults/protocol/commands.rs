@@ -1,4 +1,4 @@
-//! What servers see of the library: guarded commands, fresh tokens, and no server counted twice.
+//! The client sends only conditional lock commands, never reuses an owner token, and never counts a server twice.
 
 use std::collections::HashSet;
 
@@ -6,10 +6,10 @@ use quorlock::ErrorKind;
 use quorlock_server_tests::locks;
 use quorlock_test_support::{Monitor, Observed, ServerKind, Servers, Source};
 
-use crate::helpers::{blocking, five, in_use, nothing_held, within};
+use crate::helpers::{assert_nothing_held, blocking, five, mark_as_used, within};
 
 #[test]
-fn servers_see_only_guarded_commands_and_no_token_twice() {
+fn servers_see_only_conditional_commands_and_no_token_twice() {
     let servers = five();
     let monitors: Vec<Monitor> = servers.iter().map(|server| server.monitor()).collect();
     let rivals: Vec<_> = (0..4)
@@ -24,13 +24,13 @@ fn servers_see_only_guarded_commands_and_no_token_twice() {
                     let guard = client
                         .mutex("a")
                         .acquire(within(30_000))
-                        .expect("its turn comes");
+                        .expect("acquired after waiting");
                     guard.extend().expect("held");
                     if round % 8 == 0 {
                         let ticket = guard.detach().expect("held");
                         client
                             .adopt(&ticket)
-                            .expect("nobody else")
+                            .expect("the only adopter")
                             .release()
                             .expect("held");
                     } else {
@@ -43,12 +43,12 @@ fn servers_see_only_guarded_commands_and_no_token_twice() {
     for rival in rivals {
         rival.join().expect("no panic");
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
     for monitor in &monitors {
         let commands = monitor.commands();
         let (mut claimed, mut released) = (HashSet::new(), HashSet::new());
         for command in &commands {
-            let told = || {
+            let describe = || {
                 format!(
                     "{:?} {} {:?}",
                     command.source,
@@ -59,16 +59,16 @@ fn servers_see_only_guarded_commands_and_no_token_twice() {
             match command.source {
                 Source::Tcp(_) => {
                     let Some(token) = command.args.iter().find(|arg| arg.starts_with("q1.")) else {
-                        assert!(touches_no_lock(command), "{}", told());
+                        assert!(touches_no_lock(command), "{}", describe());
                         continue;
                     };
-                    // By the number of keys: a release has six, a claim five.
+                    // The number of keys identifies the script: a release has six, and an acquire has five.
                     let keys = command.args.get(2).map(String::as_str);
                     match (command.name().as_str(), keys) {
                         ("SET", _) | ("EVAL" | "EVALSHA", Some("5")) => {
                             let guarded = command.name() != "SET"
                                 || command.args[3..6] == ["NX", "GET", "PX"];
-                            assert!(guarded, "{}", told());
+                            assert!(guarded, "{}", describe());
                             assert!(
                                 !released.contains(token),
                                 "claimed after its release: {token}"
@@ -79,7 +79,7 @@ fn servers_see_only_guarded_commands_and_no_token_twice() {
                             released.insert(token);
                         }
                         ("EVAL" | "EVALSHA", _) => {}
-                        _ => panic!("{}", told()),
+                        _ => panic!("{}", describe()),
                     }
                 }
                 Source::Script if command.args.get(1).is_some_and(|key| key == "a") => {
@@ -94,8 +94,7 @@ fn servers_see_only_guarded_commands_and_no_token_twice() {
     }
 }
 
-/// What a client says without a token: about itself, about counters and queues, and to find out what
-/// it may do.
+/// Returns true for the commands that need no owner token: connection setup, counters, queues and capability probes.
 fn touches_no_lock(command: &Observed) -> bool {
     let about = command.args.get(1).map_or("", String::as_str);
     match command.name().as_str() {
@@ -107,7 +106,7 @@ fn touches_no_lock(command: &Observed) -> bool {
         "EXISTS" => about.ends_with(":queue") || about == "quorlock:probe",
         "DELIFEQ" | "DELEX" | "SET" => about == "quorlock:probe",
         "GET" => about == "quorlock:probe",
-        // A renewal, which shortens nobody's time, and then asks whose the keys are.
+        // A renewal, which cannot shorten a TTL, and the `MGET` that then checks the owners.
         "PEXPIRE" => command.args.last().is_some_and(|option| option == "GT"),
         "MGET" => true,
         "MSETEX" => command.args[2] == "quorlock:probe",
@@ -115,8 +114,8 @@ fn touches_no_lock(command: &Observed) -> bool {
     }
 }
 
-/// The lock key is only touched as its owner: a key is deleted after it was compared (that is in the
-/// script, which is atomic), and set with NX, or swapped by an adoption with a ttl.
+/// Checks a script's command on the lock key. A script may read, expire or delete the key, because it compares the
+/// owner atomically. Every `SET` must set or keep a TTL.
 fn check_script(command: &Observed) {
     let has = |word: &str| {
         command
@@ -127,7 +126,7 @@ fn check_script(command: &Observed) {
     match command.name().as_str() {
         "SET" => assert!(
             has("PX") || has("KEEPTTL"),
-            "a key without an end: {}",
+            "a key without a TTL: {}",
             command.args.len()
         ),
         "GET" | "DEL" | "PEXPIRE" | "PTTL" | "EXISTS" => {}
@@ -141,8 +140,8 @@ fn one_server_under_two_names_is_a_configuration_error() {
         let servers = Servers::start(2, kind);
         let twin = format!("redis://localhost:{}", servers[0].port());
         let urls = [servers[0].url(), twin, servers[1].url()];
-        // Where no majority comes about without counting it twice, the first attempt finds out.
-        in_use(&servers);
+        // If a majority needs both names of the server, the first attempt detects the duplicate.
+        mark_as_used(&servers);
         servers[1].kill();
         for nodes in [&urls[..2], &urls[..]] {
             let client = blocking(nodes);
@@ -155,9 +154,9 @@ fn one_server_under_two_names_is_a_configuration_error() {
             assert!(field == "nodes[0]" || field == "nodes[1]", "{error}");
         }
         servers[1].start_again();
-        in_use(&servers);
-        nothing_held(&servers);
-        // Two real servers of three entries make an honest majority; it counts no more than that.
+        mark_as_used(&servers);
+        assert_nothing_held(&servers);
+        // Two distinct servers are a valid majority of three entries, so success requires the key on both.
         let client = blocking(&urls);
         for _ in 0..20 {
             match client.mutex("a").acquire(within(5_000)) {
@@ -172,6 +171,6 @@ fn one_server_under_two_names_is_a_configuration_error() {
                 Err(error) => assert_eq!(error.kind(), ErrorKind::Config, "{error}"),
             }
         }
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }

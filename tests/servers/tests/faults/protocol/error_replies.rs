@@ -1,4 +1,4 @@
-//! Real servers in every state in which they answer something else than a lock library hopes for.
+//! How the client handles error replies and other unexpected responses from real servers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +11,13 @@ use quorlock_test_support::{
 };
 
 use crate::helpers::{
-    LONG, blocking, client, five, in_use, is_unavailable, nothing_held, patient, set_foreign,
-    short_lived, value, within,
+    LONG, assert_nothing_held, assert_unavailable, blocking, client, five, mark_as_used, patient,
+    set_foreign, short_lived, value, within,
 };
 
-/// A majority of `servers` is put in a bad state while a lock is held; nothing new can be had then,
-/// and everything can once it is over.
-fn a_majority_in(
+/// Puts a majority of `servers` into a faulty state while a lock is held. Asserts that no lock can be acquired between
+/// `begin` and `end`, and that locking works afterwards.
+fn check_faulty_majority(
     servers: &[Server],
     class: FaultClass,
     begin: impl Fn(&Server),
@@ -30,14 +30,17 @@ fn a_majority_in(
     let error = client
         .mutex("a")
         .acquire(within(200))
-        .expect_err("a majority refuses");
-    is_unavailable(&error, 5, 3, &[class]);
-    assert!(held.is_held(), "the old deadline stands");
+        .expect_err("a majority rejects writes");
+    assert_unavailable(&error, 5, 3, &[class]);
+    assert!(held.is_held(), "the previous deadline still applies");
     servers[..3].iter().for_each(end);
-    let guard = client.mutex("a").acquire(within(20_000)).expect("over");
+    let guard = client
+        .mutex("a")
+        .acquire(within(20_000))
+        .expect("recovered");
     guard.release().expect("held");
     held.release().expect("held");
-    nothing_held(servers);
+    assert_nothing_held(servers);
 }
 
 fn set(server: &Server, name: &str, value: &str) {
@@ -46,7 +49,7 @@ fn set(server: &Server, name: &str, value: &str) {
 }
 
 #[test]
-fn without_memory_nothing_is_taken_and_everything_can_be_released() {
+fn out_of_memory_rejects_acquires_but_allows_releases() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(
             5,
@@ -61,20 +64,20 @@ fn without_memory_nothing_is_taken_and_everything_can_be_released() {
             .mutex("a")
             .acquire(within(100))
             .expect_err("no memory");
-        is_unavailable(&error, 5, 3, &[FaultClass::Operator]);
+        assert_unavailable(&error, 5, 3, &[FaultClass::Operator]);
         assert!(error.to_string().contains("OOM"), "{error}");
         assert_eq!(
             held.release().expect("held"),
             Released::Released,
             "{kind:?}"
         );
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
-/// Renewal needs no memory, so a server that has none left keeps the leases it knows.
+/// Renewal needs no memory, so a server that is out of memory keeps renewing its leases.
 #[tokio::test]
-async fn without_memory_leases_live_on_whatever_others_want() {
+async fn out_of_memory_keeps_leases_even_if_a_longer_ttl_is_requested() {
     let full = ServerOptions::new(ServerKind::Valkey).config("maxmemory-policy noeviction");
     let servers = Servers::start(3, full);
     let ttl = Duration::from_millis(900);
@@ -83,7 +86,7 @@ async fn without_memory_leases_live_on_whatever_others_want() {
     servers
         .iter()
         .for_each(|server| set(server, "maxmemory", "1"));
-    // The servers cannot take note of a ttl that is longer than all before.
+    // The servers have no memory to record a new maximum TTL.
     let longer = within(0).ttl(Duration::from_secs(60));
     let error = client.mutex("a").acquire(longer).await;
     error.expect_err("no memory");
@@ -92,10 +95,10 @@ async fn without_memory_leases_live_on_whatever_others_want() {
     held.release().await.expect("held");
 }
 
-/// What a node never did needs no cleaning up, however long it refuses to.
+/// A rejected write needs no cleanup, however long the node keeps rejecting writes.
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn a_node_that_refuses_all_writes_costs_nothing() {
+async fn node_that_rejects_all_writes_gets_no_cleanup_retries() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = client(&servers.urls());
     client
@@ -112,35 +115,36 @@ async fn a_node_that_refuses_all_writes_costs_nothing() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     let commands = monitor.tcp_commands().len();
     assert!(commands < 20, "{commands} commands for locks long gone");
-    assert!(client.close(Duration::from_secs(1)).await.expect("ours"));
+    assert!(client.close(Duration::from_secs(1)).await.expect("held"));
 }
 
 #[test]
-fn replicas_refuse_and_are_found_again_when_they_are_none() {
+fn read_only_replicas_reject_locks_until_they_are_promoted() {
     let servers = five();
-    let nowhere = |server: &Server| drop(server.command(&["REPLICAOF", "127.0.0.1", "1"]));
-    let nobody = |server: &Server| drop(server.command(&["REPLICAOF", "NO", "ONE"]));
-    a_majority_in(&servers, FaultClass::Operator, nowhere, nobody);
+    let demote = |server: &Server| drop(server.command(&["REPLICAOF", "127.0.0.1", "1"]));
+    let promote = |server: &Server| drop(server.command(&["REPLICAOF", "NO", "ONE"]));
+    check_faulty_majority(&servers, FaultClass::Operator, demote, promote);
 }
 
 #[test]
-fn missing_replicas_refuse() {
+fn server_with_too_few_replicas_rejects_locks() {
     let servers = five();
-    let demand = |server: &Server| set(server, "min-replicas-to-write", "1");
-    a_majority_in(&servers, FaultClass::Operator, demand, |server| {
+    let require_replica = |server: &Server| set(server, "min-replicas-to-write", "1");
+    check_faulty_majority(&servers, FaultClass::Operator, require_replica, |server| {
         set(server, "min-replicas-to-write", "0")
     });
 }
 
 #[test]
-fn a_server_that_cannot_save_refuses() {
+fn server_that_cannot_save_rejects_locks() {
     let servers = five();
-    let spoil = |server: &Server| {
+    let break_saving = |server: &Server| {
         let dir = server.command(&["CONFIG", "GET", "dir"]).items()[1]
             .text()
             .expect("a path");
-        // A folder in the place of the dump: not even root can write it.
-        std::fs::create_dir_all(std::path::Path::new(&dir).join("dump.rdb/x")).expect("a folder");
+        // Put a directory at the dump's path, so that not even root can write the dump.
+        std::fs::create_dir_all(std::path::Path::new(&dir).join("dump.rdb/x"))
+            .expect("a directory");
         set(server, "save", "3600 1");
         server.command(&["BGSAVE"]);
         eventually(LONG, "saving has failed", || {
@@ -151,13 +155,13 @@ fn a_server_that_cannot_save_refuses() {
             info.contains("rdb_last_bgsave_status:err")
         });
     };
-    a_majority_in(&servers, FaultClass::Operator, spoil, |server| {
+    check_faulty_majority(&servers, FaultClass::Operator, break_saving, |server| {
         set(server, "save", "")
     });
 }
 
 #[test]
-fn a_script_that_does_not_end_is_waited_out() {
+fn server_busy_with_a_script_is_a_transient_fault() {
     let servers = Servers::start(
         5,
         ServerOptions::new(ServerKind::Valkey).config("lua-time-limit 20"),
@@ -173,7 +177,7 @@ fn a_script_that_does_not_end_is_waited_out() {
                 .error()
                 .is_some_and(|message| message.starts_with("BUSY"))
         });
-        // It goes on until it is killed; dropping the connection changes nothing.
+        // The script runs until it is killed, even after its connection closes.
         drop(connection);
     };
     let stop = |server: &Server| {
@@ -182,11 +186,11 @@ fn a_script_that_does_not_end_is_waited_out() {
             server.command(&["PING"]).error().is_none()
         });
     };
-    a_majority_in(&servers, FaultClass::Transient, spin, stop);
+    check_faulty_majority(&servers, FaultClass::Transient, spin, stop);
 }
 
 #[test]
-fn a_server_that_loads_its_data_is_transient() {
+fn server_that_loads_its_data_is_a_transient_fault() {
     let loading = || LyingServer::start(|_| "-LOADING Redis is loading the dataset in memory\r\n");
     let liars = [loading(), loading(), loading()];
     let servers = Servers::start(2, ServerKind::Valkey);
@@ -199,17 +203,17 @@ fn a_server_that_loads_its_data_is_transient() {
         .mutex("a")
         .acquire(within(300))
         .expect_err("a majority loads");
-    // The others do not vote before they know of a majority, and may have said so first.
+    // The other nodes stay guarded until a majority has responded, and may report that first.
     let classes = [FaultClass::Transient, FaultClass::Guarded];
-    is_unavailable(&error, 5, 3, &classes);
-    nothing_held(&servers);
+    assert_unavailable(&error, 5, 3, &classes);
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn a_server_without_a_connection_left_is_transient() {
+fn server_at_its_connection_limit_is_a_transient_fault() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
-        in_use(&servers);
+        mark_as_used(&servers);
         // The test's own connection is the one that is allowed.
         servers[..2]
             .iter()
@@ -219,28 +223,28 @@ fn a_server_without_a_connection_left_is_transient() {
             .mutex("a")
             .acquire(within(300))
             .expect_err("a majority is full");
-        is_unavailable(&error, 3, 2, &[FaultClass::Transient]);
+        assert_unavailable(&error, 3, 2, &[FaultClass::Transient]);
         servers[..2]
             .iter()
             .for_each(|server| set(server, "maxclients", "100"));
         client
             .mutex("a")
             .acquire(within(20_000))
-            .expect("room")
+            .expect("connections are available")
             .release()
             .expect("held");
     }
 }
 
 #[test]
-fn a_key_of_another_type_is_told_and_never_deleted() {
+fn key_of_another_type_is_reported_and_never_deleted() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         for server in &servers {
             server.command(&["HSET", "a", "field", "1"]);
         }
         let client = blocking(&servers.urls());
-        // Whomever it asked last: one node alone, or all.
+        // Vary the wait, so that the last request goes sometimes to one node and sometimes to all.
         for ms in 1..40 {
             let error = client.mutex("a").acquire(within(ms)).expect_err("held");
             assert_eq!(error.kind(), ErrorKind::Timeout, "within {ms} ms: {error}");
@@ -266,7 +270,7 @@ fn a_key_of_another_type_is_told_and_never_deleted() {
             );
             assert_eq!(server.command(&["TTL", "a"]).int(), Some(-1));
         }
-        // The same of another library's string.
+        // The same applies to a string key of another library.
         servers
             .iter()
             .for_each(|server| set_foreign(server, "b", 60_000));
@@ -282,26 +286,30 @@ fn a_key_of_another_type_is_told_and_never_deleted() {
     }
 }
 
-/// Lock sections of two rivals while `storm` is called again and again; all must succeed.
-fn sections_in_a_storm(servers: &Servers, storm: impl Fn(usize) + Send + Sync, sections: usize) {
+/// Runs critical sections in two competing clients while `inject_fault` is called repeatedly. All must succeed.
+fn contend_during_faults(
+    servers: &Servers,
+    inject_fault: impl Fn(usize) + Send + Sync,
+    sections: usize,
+) {
     let over = AtomicBool::new(false);
     let rival = |client: blocking::Client| {
         for _ in 0..sections {
             let guard = client
                 .mutex("a")
                 .acquire(within(30_000))
-                .expect("its turn comes");
+                .expect("acquired after waiting");
             guard.check().expect("held");
             guard.extend().expect("a majority answers");
-            // A node whose connection was killed may not tell; that is seen through later.
+            // A node whose connection was killed may not confirm the release. The client retries it later.
             guard.release().expect("not handed over");
         }
     };
     thread::scope(|scope| {
-        let storming = scope.spawn(|| {
+        let injector = scope.spawn(|| {
             let mut step = 0;
             while !over.load(Ordering::Relaxed) {
-                storm(step);
+                inject_fault(step);
                 step += 1;
                 thread::sleep(Duration::from_millis(10));
             }
@@ -311,16 +319,16 @@ fn sections_in_a_storm(servers: &Servers, storm: impl Fn(usize) + Send + Sync, s
         let rivals = rivals.map(|client| scope.spawn(|| rival(client)));
         let ended = rivals.map(|rival| rival.join());
         over.store(true, Ordering::Relaxed);
-        let steps = storming.join().expect("no panic");
-        println!("{sections} sections each in a storm of {steps} gusts");
+        let steps = injector.join().expect("no panic");
+        println!("{sections} sections per client during {steps} fault steps");
         assert!(ended.iter().all(Result::is_ok) && steps > 0);
     });
-    nothing_held(servers);
+    assert_nothing_held(servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn a_storm_of_script_flushes_changes_no_outcome() {
+fn repeated_script_flushes_change_no_outcome() {
     for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis62]) {
         let servers = Servers::start(5, kind);
         let flush = |_| {
@@ -328,13 +336,13 @@ fn a_storm_of_script_flushes_changes_no_outcome() {
                 .iter()
                 .for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])))
         };
-        sections_in_a_storm(&servers, flush, 250);
+        contend_during_faults(&servers, flush, 250);
     }
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn a_storm_of_killed_connections_changes_no_outcome() {
+fn repeatedly_killed_connections_change_no_outcome() {
     let servers = five();
     // One node at a time, so that a majority always answers.
     let kill = |step: usize| {
@@ -342,12 +350,12 @@ fn a_storm_of_killed_connections_changes_no_outcome() {
             servers[step / 4 % 5].command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
         }
     };
-    sections_in_a_storm(&servers, kill, 150);
+    contend_during_faults(&servers, kill, 150);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn paused_clients_of_a_minority_are_not_noticed() {
+fn client_pause_on_a_minority_changes_no_outcome() {
     let servers = five();
     let pause = |step: usize| {
         if step.is_multiple_of(30) {
@@ -357,11 +365,11 @@ fn paused_clients_of_a_minority_are_not_noticed() {
             }
         }
     };
-    sections_in_a_storm(&servers, pause, 40);
+    contend_during_faults(&servers, pause, 40);
 }
 
 #[test]
-fn paused_clients_of_a_majority_are_waited_for() {
+fn acquire_waits_for_a_client_pause_on_a_majority() {
     let servers = five();
     let client = Arc::new(blocking(&servers.urls()));
     client
@@ -384,12 +392,12 @@ fn paused_clients_of_a_majority_are_waited_for() {
         began.elapsed()
     );
     guard.release().expect("held");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// A cluster that is being set up is found as such, and waited for.
+/// The client recognizes a cluster that is still being set up, and waits for its slots.
 #[test]
-fn a_cluster_without_slots_is_named() {
+fn cluster_without_slots_is_reported_and_waited_for() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).config("cluster-enabled yes"));
         let client = blocking(&servers.urls());
@@ -397,12 +405,12 @@ fn a_cluster_without_slots_is_named() {
             .mutex("a")
             .acquire(within(200))
             .expect_err("no slots");
-        is_unavailable(&error, 3, 2, &[FaultClass::Transient]);
+        assert_unavailable(&error, 3, 2, &[FaultClass::Transient]);
         assert!(error.to_string().contains("has slots yet"), "{error}");
         let health = client.health().expect("open");
         let named = |warning: &Warning| warning.to_string().contains("has slots yet");
         assert!(health.warnings.iter().any(named), "{health:?}");
-        // Redis 6.2 takes no ranges.
+        // Redis 6.2 does not support slot ranges.
         let slots: Vec<String> = (0..16384).map(|slot| slot.to_string()).collect();
         let mut words = vec!["CLUSTER", "ADDSLOTS"];
         words.extend(slots.iter().map(String::as_str));
@@ -414,10 +422,10 @@ fn a_cluster_without_slots_is_named() {
     }
 }
 
-/// Under the name of a lock there may be anything, such as a page that somebody cached.
+/// The key with a lock's name may contain anything, such as a large cached page.
 #[test]
 #[ignore = "long: slow"]
-fn a_large_value_costs_no_other_lock() {
+fn large_foreign_value_does_not_affect_other_locks() {
     let servers = five();
     let client = short_lived(&servers.urls(), 1_000);
     let held = client.mutex("held").acquire(()).expect("free");

@@ -1,4 +1,4 @@
-//! A server that announces what it never sends takes no memory and no process down.
+//! A server that announces huge replies can neither exhaust the client's memory nor crash its process.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use quorlock_test_support::LyingServer;
 
 use crate::helpers::{LONG, worker};
 
-/// The most memory the process ever had, in KiB.
+/// Returns the peak resident memory of the process, in KiB.
 fn peak_kib(worker: &Worker) -> u64 {
     let path = format!("/proc/{}/status", worker.pid());
     let status = std::fs::read_to_string(path).expect("it runs");
@@ -18,10 +18,10 @@ fn peak_kib(worker: &Worker) -> u64 {
 
 #[test]
 #[ignore = "long: slow"]
-fn announced_sizes_are_not_believed() {
+fn announced_reply_sizes_allocate_no_memory() {
     let nested = "*1\r\n".repeat(100_000);
     let line = format!("+{}", "x".repeat(4 * 1024 * 1024));
-    let bombs = [
+    let payloads = [
         "$536870912\r\n",
         "*1000000000\r\n",
         "%99999999\r\n:1\r\n",
@@ -32,27 +32,27 @@ fn announced_sizes_are_not_believed() {
         &line,
         ">2\r\n$7\r\nmessage\r\n*99999999\r\n",
     ];
-    let calm = {
+    let baseline = {
         let honest = LyingServer::start(|_| "-LOADING later\r\n");
         let mut worker = worker(&[honest.url()], 1_000, false);
         worker.say("acquire a 200");
         worker.hear("error", LONG);
         peak_kib(&worker)
     };
-    for bomb in bombs {
-        let bytes = bomb.as_bytes().to_vec();
+    for payload in payloads {
+        let bytes = payload.as_bytes().to_vec();
         let hostile = LyingServer::start(move |_| bytes.clone());
         let mut worker = worker(&[hostile.url()], 1_000, false);
         for _ in 0..3 {
             worker.say("acquire a 200");
             worker.hear("error", LONG);
         }
-        let (peak, what) = (peak_kib(&worker), &bomb[..bomb.len().min(24)]);
-        println!("{what:?}: {peak} KiB at most, {calm} KiB in calm");
-        // 1 MiB for the connection, and what an allocator makes of it.
+        let (peak, what) = (peak_kib(&worker), &payload[..payload.len().min(24)]);
+        println!("{what:?}: peak {peak} KiB, baseline {baseline} KiB");
+        // Allow 1 MiB for the connection, plus allocator overhead.
         assert!(
-            peak < calm + 4 * 1024,
-            "{what:?}: {peak} KiB, {calm} KiB in calm"
+            peak < baseline + 4 * 1024,
+            "{what:?}: peak {peak} KiB, baseline {baseline} KiB"
         );
         worker.say("exit");
         assert!(worker.finish(Duration::from_secs(20)).success(), "{what:?}");

@@ -1,4 +1,4 @@
-//! A broken minority costs nothing, and with a broken majority every call still ends.
+//! A broken minority of nodes does not slow calls down, and a broken majority makes calls fail in time.
 
 use std::time::{Duration, Instant};
 
@@ -8,16 +8,16 @@ use quorlock::{ClientBuilder, ErrorKind, FaultClass, NodeStatus, blocking};
 use quorlock_test_support::{LyingServer, Phase, Server, ServerKind, Servers, in_measured_time};
 
 use crate::helpers::{
-    LONG, blocking, in_use, is_unavailable, median, patient, set_foreign, within,
+    LONG, assert_unavailable, blocking, mark_as_used, median, patient, set_foreign, within,
 };
 
-/// How nodes are broken.
+/// The ways to break a node.
 #[derive(Debug, Clone, Copy)]
 enum Broken {
     Hung,
     Killed,
-    Deaf,
-    Mute,
+    HangsOnConnect,
+    HangsOnCommands,
     Lying,
 }
 
@@ -25,23 +25,25 @@ impl Broken {
     const ALL: [Broken; 5] = [
         Broken::Hung,
         Broken::Killed,
-        Broken::Deaf,
-        Broken::Mute,
+        Broken::HangsOnConnect,
+        Broken::HangsOnCommands,
         Broken::Lying,
     ];
 
     fn classes(self) -> &'static [FaultClass] {
         use FaultClass::{Disconnected, Protocol, Stalled, Timeout, Unreachable};
         match self {
-            Broken::Hung | Broken::Deaf | Broken::Mute => &[Timeout, Stalled, Unreachable],
+            Broken::Hung | Broken::HangsOnConnect | Broken::HangsOnCommands => {
+                &[Timeout, Stalled, Unreachable]
+            }
             Broken::Killed => &[Unreachable, Disconnected],
-            // A liar is hung up on.
+            // The client disconnects from a server that sends invalid replies.
             Broken::Lying => &[Protocol, Disconnected, Unreachable],
         }
     }
 }
 
-/// Servers of which some are broken.
+/// A set of servers, some of which are broken, and their client.
 struct Fleet {
     servers: Servers,
     _liars: Vec<LyingServer>,
@@ -51,17 +53,17 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// `broken` of `nodes` nodes are broken, after the client has connected where that can be.
+    /// Starts `nodes` nodes and breaks `broken` of them. Real servers are broken after the client has connected.
     fn new(nodes: usize, broken: usize, how: Broken, builder: ClientBuilder) -> Fleet {
         let make = || match how {
             Broken::Hung | Broken::Killed => None,
-            Broken::Deaf => Some(LyingServer::tarpit(Phase::Connect)),
-            Broken::Mute => Some(LyingServer::tarpit(Phase::Commands)),
+            Broken::HangsOnConnect => Some(LyingServer::tarpit(Phase::Connect)),
+            Broken::HangsOnCommands => Some(LyingServer::tarpit(Phase::Commands)),
             Broken::Lying => Some(LyingServer::start(|_| "+GRANTED\r\n")),
         };
         let liars: Vec<LyingServer> = (0..broken).filter_map(|_| make()).collect();
         let servers = Servers::start(nodes - liars.len(), ServerKind::Valkey);
-        in_use(&servers);
+        mark_as_used(&servers);
         let mut urls: Vec<String> = liars.iter().map(LyingServer::url).collect();
         urls.extend(servers.urls());
         let client = blocking::Client::from(builder.connect(&urls).expect("valid nodes"));
@@ -89,10 +91,13 @@ impl Fleet {
 
     /// Returns a lock name whose queue is on the node with this index.
     fn name_queued_on(&self, node: usize) -> String {
-        let homes = NodeRanking::new(self.urls.iter().map(String::as_str));
-        let home = |name: &str| homes.first(Keys::new("", name).expect("valid").hash(), |_| true);
+        let ranking = NodeRanking::new(self.urls.iter().map(String::as_str));
+        let queue_node =
+            |name: &str| ranking.first(Keys::new("", name).expect("valid").hash(), |_| true);
         let mut names = (0..).map(|number| format!("a{number}"));
-        names.find(|name| home(name) == Some(node)).expect("found")
+        names
+            .find(|name| queue_node(name) == Some(node))
+            .expect("found")
     }
 }
 
@@ -166,7 +171,7 @@ fn a_broken_minority_adds_no_wait_and_no_request() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_broken_majority_is_told_node_by_node_and_in_time() {
+fn broken_majority_fails_in_time_with_an_outcome_for_each_node() {
     const WAIT: u64 = 300;
     let cases: [(usize, usize, &[Broken]); 4] = [
         (3, 2, &Broken::ALL),
@@ -177,7 +182,7 @@ fn a_broken_majority_is_told_node_by_node_and_in_time() {
     for (nodes, broken, ways) in cases {
         for &how in ways {
             let fleet = Fleet::new(nodes, broken, how, patient());
-            // The first time, and when the state of the nodes is known.
+            // The first call discovers the faults, and the second call already knows them.
             for _ in 0..2 {
                 let began = Instant::now();
                 let error = fleet
@@ -186,13 +191,13 @@ fn a_broken_majority_is_told_node_by_node_and_in_time() {
                     .acquire(within(WAIT))
                     .expect_err("no majority");
                 let took = began.elapsed();
-                is_unavailable(&error, nodes, broken, how.classes());
+                assert_unavailable(&error, nodes, broken, how.classes());
                 assert_eq!(
                     error.elapsed().as_millis() / 1_000,
                     took.as_millis() / 1_000,
                     "{error}"
                 );
-                // The wait, a connection being made, a round; and a machine that does much else.
+                // The limit adds up the wait, the connect timeout, one round, and a margin for a busy machine.
                 assert!(
                     took < Duration::from_millis(WAIT + 1_000 + 500 + 4_000),
                     "{how:?}: {took:?}"
@@ -203,7 +208,7 @@ fn a_broken_majority_is_told_node_by_node_and_in_time() {
                 .mutex("a")
                 .try_acquire(())
                 .expect_err("no majority");
-            is_unavailable(&error, nodes, broken, how.classes());
+            assert_unavailable(&error, nodes, broken, how.classes());
             assert!(error.elapsed() < Duration::from_secs(5), "{error}");
             drop(fleet.servers);
         }
@@ -211,11 +216,11 @@ fn a_broken_majority_is_told_node_by_node_and_in_time() {
 }
 
 #[test]
-fn a_vote_split_in_halves_ends() {
+fn evenly_split_vote_fails_in_time() {
     for nodes in [2, 4] {
         let servers = Servers::start(nodes, ServerKind::Valkey);
         let client = blocking(&servers.urls());
-        // Half is held by somebody who never gets a majority either.
+        // Another client holds half of the nodes, so it has no majority either.
         servers[..nodes / 2]
             .iter()
             .for_each(|server| set_foreign(server, "a", 60_000));
@@ -249,7 +254,7 @@ fn a_vote_split_in_halves_ends() {
 
 #[test]
 #[ignore = "long: slow"]
-fn even_numbers_of_nodes_elect_somebody_under_contention() {
+fn even_number_of_nodes_grants_the_lock_under_contention() {
     for nodes in [2, 4] {
         let servers = Servers::start(nodes, ServerKind::Valkey);
         let rivals: Vec<_> = (0..4)
@@ -260,7 +265,7 @@ fn even_numbers_of_nodes_elect_somebody_under_contention() {
                         let guard = client
                             .mutex("a")
                             .acquire(within(30_000))
-                            .expect("its turn comes");
+                            .expect("acquired after waiting");
                         guard.release().expect("held");
                     }
                 })

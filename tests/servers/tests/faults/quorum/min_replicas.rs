@@ -1,19 +1,19 @@
-//! Votes that count once replicas have them (`min_replicas`).
+//! With `min_replicas`, a node's vote counts only after its replicas have the key.
 
 use std::time::{Duration, Instant};
 
 use quorlock::{ErrorKind, FaultClass, NodeStatus, RestartGuard, Warning, blocking};
 use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventually};
 
-use crate::helpers::{self, LONG, nothing_held, patient, value, within};
+use crate::helpers::{self, LONG, assert_nothing_held, patient, value, within};
 
 pub(crate) fn with_replica(kind: ServerKind) -> (Server, Server) {
     let primary = Server::start(kind);
     let replica = ServerOptions::new(kind).replica_of(&primary).start();
     let replica = replica.expect("starts");
     eventually(LONG, "a replica", || {
-        let said = primary.command(&["INFO", "replication"]).text();
-        said.is_some_and(|said| said.contains("state=online"))
+        let reply = primary.command(&["INFO", "replication"]).text();
+        reply.is_some_and(|reply| reply.contains("state=online"))
     });
     (primary, replica)
 }
@@ -30,7 +30,7 @@ fn a_grant_counts_once_the_replicas_have_it() {
             guard.extend().expect("held");
             guard.release().expect("held");
         }
-        // A replica that hangs: no vote, soon, and nothing is left.
+        // If the replica hangs, the vote fails quickly and leaves no key.
         replica.pause();
         let began = Instant::now();
         let error = client
@@ -47,21 +47,21 @@ fn a_grant_counts_once_the_replicas_have_it() {
             panic!("{error}");
         };
         assert_eq!(fault.class, FaultClass::Operator, "{error}");
-        // The server's word, or the client's where that came late.
+        // The message is based on the server's reply, or on the client's timeout if that reply was late.
         let causes = ["0 of 1 replicas", "fewer than 1 replicas"];
         let is_named = causes.iter().any(|cause| fault.detail.contains(cause));
         assert!(is_named, "{error}");
-        nothing_held(std::slice::from_ref(&primary));
+        assert_nothing_held(std::slice::from_ref(&primary));
         replica.resume();
         let guard = client.mutex("b").acquire(within(20_000)).expect("free");
         guard.release().expect("held");
     }
 }
 
-/// As the page about managed services has it for one instance that fails over.
+/// The page about managed services recommends this setup for a single instance with failover.
 #[test]
 #[ignore = "long: slow"]
-fn replicas_and_the_restart_guard_go_together() {
+fn min_replicas_works_with_the_restart_guard() {
     for kind in ServerKind::tested() {
         let (primary, _replica) = with_replica(kind);
         let builder = patient().restart_guard(RestartGuard::On);
@@ -76,7 +76,7 @@ fn replicas_and_the_restart_guard_go_together() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_node_without_its_replicas_is_outvoted_and_its_health_says_so() {
+fn node_without_its_replicas_is_outvoted_and_reported_by_health() {
     let (primary, replica) = with_replica(ServerKind::Valkey);
     let others = Servers::start(2, ServerKind::Valkey);
     let mut nodes = others.urls();
@@ -103,22 +103,22 @@ fn a_node_without_its_replicas_is_outvoted_and_its_health_says_so() {
     guard.release().expect("held");
     nodes[2] = primary.url();
     replica.start_again();
-    let careless = helpers::blocking(&nodes);
+    let unreplicated = helpers::blocking(&nodes);
     eventually(LONG, "a warning", || {
-        let health = careless.health().expect("a report");
+        let health = unreplicated.health().expect("a report");
         health.warnings.contains(&Warning::WeakVote(primary.url()))
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: slow"]
-async fn many_callers_share_one_wait() {
+async fn concurrent_calls_share_one_wait_command() {
     let (primary, replica) = with_replica(ServerKind::Valkey);
     let builder = patient().node_timeout(Duration::from_secs(8));
     let client = builder.connect([format!("{}?min_replicas=1", primary.url())]);
     let client = client.expect("valid");
     let monitor = primary.monitor();
-    // Everybody comes while the first is waited for.
+    // All calls start while the first `WAIT` is pending.
     replica.pause();
     let calls = (0..200).map(|number| {
         let mutex = client.mutex(format!("m{number}"));

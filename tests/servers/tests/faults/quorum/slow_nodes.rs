@@ -9,7 +9,7 @@ use quorlock::testing::types::Keys;
 use quorlock::{ErrorKind, FaultClass, Released};
 use quorlock_test_support::{Flow, ServerKind, Servers, eventually, repeat_if_paused};
 
-use crate::helpers::{LONG, is_unavailable, proxies, urls, within};
+use crate::helpers::{LONG, assert_unavailable, proxies, urls, within};
 
 fn connected(builder: quorlock::ClientBuilder, nodes: &[String]) -> Client {
     let client = Client::from(builder.connect(nodes).expect("valid"));
@@ -111,7 +111,12 @@ fn distant_servers_need_no_option() {
             });
             let released = held.expect("free").release().expect("held");
             assert_eq!(released, Released::Released);
-            drop(waiter.join().expect("no panic").expect("its turn"));
+            drop(
+                waiter
+                    .join()
+                    .expect("no panic")
+                    .expect("acquired after waiting"),
+            );
         });
         every_call_succeeds(&client, || {}, || {});
     }
@@ -122,7 +127,7 @@ fn distant_servers_need_no_option() {
 fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let [holder, client] = [(); 2].map(|()| connected(Client::builder(), &servers.urls()));
-    let homes = NodeRanking::new(servers.urls().iter().map(String::as_str));
+    let ranking = NodeRanking::new(servers.urls().iter().map(String::as_str));
     for is_semaphore in [false, true] {
         let (keys, wait) = (Keys::semaphore("", "a", 1, 1), within(30_000));
         let keys = if is_semaphore {
@@ -131,7 +136,7 @@ fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
             Keys::new("", "a")
         };
         let keys = keys.expect("valid");
-        let home = &servers[homes.first(keys.hash(), |_| true).expect("three nodes")];
+        let queue_node = &servers[ranking.first(keys.hash(), |_| true).expect("three nodes")];
         let acquire = |client: &Client, options| match is_semaphore {
             true => client.semaphore("a", 1).acquire(options),
             false => client.mutex("a").acquire(options),
@@ -140,18 +145,21 @@ fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
         scope(|scope| {
             let waiter = scope.spawn(|| acquire(&client, wait.clone()));
             eventually(LONG, "the waiter is queued", || {
-                home.command(&["ZCARD", &keys.queue()]).int() == Some(1)
+                queue_node.command(&["ZCARD", &keys.queue()]).int() == Some(1)
             });
             held.release().expect("held");
-            let guard = waiter.join().expect("no panic").expect("its turn");
+            let guard = waiter
+                .join()
+                .expect("no panic")
+                .expect("acquired after waiting");
             guard.release().expect("held");
         });
-        home.pause();
+        queue_node.pause();
         let guard = match is_semaphore {
             true => client.semaphore("a", 1).try_acquire(()),
             false => acquire(&client, within(0)).map(Some),
         };
-        home.resume();
+        queue_node.resume();
         let guard = guard.expect("two nodes are healthy").expect("free");
         guard.release().expect("held");
     }
@@ -165,7 +173,7 @@ fn an_explicit_node_timeout_is_strict() {
     let client = connected(builder, &servers.urls());
     servers[0].pause();
     let error = client.mutex("a").try_acquire(()).expect_err("no response");
-    is_unavailable(&error, 1, 1, &[FaultClass::Timeout]);
+    assert_unavailable(&error, 1, 1, &[FaultClass::Timeout]);
     assert_eq!(error.attempts(), 1);
 }
 

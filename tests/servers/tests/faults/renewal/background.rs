@@ -1,5 +1,5 @@
-//! Renewal and validity against real servers: what must not be sent after a release, what must not
-//! stop renewal, and that the holder's clock always stops first.
+//! Background renewal and lease validity: no renewal follows a release, faults do not stop renewal, and a lease expires
+//! on the holder before it expires on the servers.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -10,9 +10,9 @@ use quorlock_test_support::{
     Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually, eventually_async,
 };
 
-use crate::helpers::{LONG, client, nothing_held, patient, proxies, urls, value};
+use crate::helpers::{LONG, assert_nothing_held, client, patient, proxies, urls, value};
 
-/// Once an owner's key was deleted, nothing of that owner comes any more.
+/// After a server has deleted an owner's key, it receives no more renewals for that owner.
 #[tokio::test]
 #[ignore = "long: tight time limit"]
 async fn no_renewal_of_a_lease_is_sent_after_its_release() {
@@ -23,7 +23,7 @@ async fn no_renewal_of_a_lease_is_sent_after_its_release() {
         .map(|task| {
             let client = client.clone();
             tokio::spawn(async move {
-                // Due every 30 ms, and released at every point of that.
+                // A renewal is due every 30 ms, and the releases happen at varying offsets from it.
                 let short = AcquireOptions::new().ttl(Duration::from_millis(90));
                 for turn in 0..12 {
                     let mutex = client.mutex(format!("r-{task}"));
@@ -31,7 +31,7 @@ async fn no_renewal_of_a_lease_is_sent_after_its_release() {
                         continue;
                     };
                     tokio::time::sleep(Duration::from_millis(24 + (task + turn) % 12)).await;
-                    guard.release().await.expect("ours");
+                    guard.release().await.expect("held");
                 }
             })
         })
@@ -39,7 +39,7 @@ async fn no_renewal_of_a_lease_is_sent_after_its_release() {
     for task in tasks {
         task.await.expect("no panic");
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
     let mut renewals = 0;
     for monitor in &monitors {
         let mut free = HashSet::new();
@@ -59,40 +59,43 @@ async fn no_renewal_of_a_lease_is_sent_after_its_release() {
         }
         assert!(!free.is_empty());
     }
-    assert!(renewals > 0, "the race was run");
+    assert!(
+        renewals > 0,
+        "no renewal was sent, so the race was not tested"
+    );
 }
 
-/// Renewals carry it where it may be missing: to begin with, and where a server was restarted.
+/// A renewal includes the fencing token only if a server may lack it: at the start, and after a restart.
 #[tokio::test]
-async fn a_server_that_lost_the_fencing_token_is_told_it_again() {
+async fn renewal_restores_the_fencing_token_on_a_restarted_server() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = client(&servers.urls());
     let short = AcquireOptions::new().ttl(Duration::from_millis(900));
     let guard = client.mutex("a").acquire(short).await.expect("free");
-    let token = guard.fencing_token().expect("counted").to_string();
+    let token = guard.fencing_token().expect("a fencing token").to_string();
     let keys = Keys::new("", "a").expect("valid");
     let (counters, counter) = (keys.fence(), keys.counter(FENCE_COUNTERS).to_string());
     let at = |server: &Server| server.command(&["ZSCORE", &counters, &counter]).text();
     let monitors: Vec<Monitor> = servers.iter().map(Server::monitor).collect();
-    let said = |monitor: &Monitor, name| {
-        let said = monitor.tcp_commands();
-        said.iter().filter(|said| said.name() == name).count()
+    let sent = |monitor: &Monitor, name| {
+        let sent = monitor.tcp_commands();
+        sent.iter().filter(|sent| sent.name() == name).count()
     };
-    eventually(LONG, "renewals without it", || {
-        let has_it = |monitor| said(monitor, "PEXPIRE") > said(monitor, "ZADD");
+    eventually(LONG, "renewals omit the fencing token", || {
+        let has_it = |monitor| sent(monitor, "PEXPIRE") > sent(monitor, "ZADD");
         monitors.iter().all(has_it)
     });
     servers[0].restart_empty();
     assert_eq!(at(&servers[0]), None);
-    eventually(LONG, "it is told", || {
+    eventually(LONG, "the fencing token is restored", || {
         at(&servers[0]).as_ref() == Some(&token)
     });
     assert!(guard.is_held());
 }
 
-/// It is on a minority, and would else have no vote for as long as anybody has the lock.
+/// The stale key is on a minority. If renewals extended it, that node could not vote for as long as the lock is held.
 #[tokio::test]
-async fn a_dead_owners_key_ends_though_others_renew_the_lock() {
+async fn dead_owners_key_expires_while_another_holder_renews_the_lock() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let set = servers[2].command(&["SET", "a", "dead", "PX", "1500"]);
     assert!(set.is_ok(), "{set:?}");
@@ -110,9 +113,10 @@ async fn a_dead_owners_key_ends_though_others_renew_the_lock() {
     assert!(guard.is_held());
 }
 
-/// As where the server's clock was set back: else others would wait for that long, should the holder die.
+/// This happens if the server's clock is set back. If the holder then died, other clients would wait for the excessive
+/// TTL.
 #[tokio::test]
-async fn a_key_that_lives_too_long_is_shortened_again() {
+async fn renewal_shortens_a_key_with_an_excessive_ttl() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = client(&servers.urls());
     let short = AcquireOptions::new().ttl(Duration::from_millis(900));
@@ -124,9 +128,9 @@ async fn a_key_that_lives_too_long_is_shortened_again() {
     assert!(guard.is_held());
 }
 
-/// Also where a renewal is under way at that moment, whose answer says it again.
+/// A renewal is in flight when the lease expires, and its result must not report the loss again.
 #[tokio::test]
-async fn a_loss_is_told_once() {
+async fn loss_is_reported_once() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let client = patient().connect(urls(&proxies)).expect("valid");
@@ -138,7 +142,7 @@ async fn a_loss_is_told_once() {
     assert_eq!(client.stats().expect("open").lost, 1);
 }
 
-/// An extension by hand that fails must not keep the background renewal from trying again.
+/// A failed manual `extend` must not stop the background renewal from retrying.
 #[tokio::test]
 async fn a_failed_extension_does_not_cost_the_lease() {
     let servers = Servers::start(3, ServerKind::Valkey);
@@ -148,7 +152,7 @@ async fn a_failed_extension_does_not_cost_the_lease() {
     let lease = AcquireOptions::new().ttl(ttl);
     let guard = client.mutex("a").acquire(lease).await.expect("free");
     let began = Instant::now();
-    // Under way when the first renewal is due, and over long after.
+    // The extension is in flight when the first renewal is due, and fails much later.
     tokio::time::sleep(ttl.mul_f64(0.3)).await;
     proxies[..2]
         .iter()
@@ -161,11 +165,11 @@ async fn a_failed_extension_does_not_cost_the_lease() {
     guard.release().await.expect("held");
 }
 
-/// Servers that answer later than a caller would wait still renew: an answer counts while the lease
-/// is valid, and in the background nobody waits for it.
+/// Replies that exceed the node timeout still renew the lease. A reply counts while the lease is valid, and no caller
+/// waits for a background renewal.
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn slow_servers_cost_no_lease() {
+async fn slow_servers_still_renew_the_lease() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let client = Client::connect(urls(&proxies)).expect("valid");
@@ -186,15 +190,15 @@ async fn slow_servers_cost_no_lease() {
     guard.release().await.expect("held");
 }
 
-/// Whenever a holder looks, every server of its majority keeps the key for longer.
+/// At any moment, a majority of servers keeps the key for longer than the guard's remaining time.
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn the_holders_clock_stops_before_any_server_of_its_majority() {
+async fn lease_expires_on_the_holder_before_it_expires_on_its_majority() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let client = patient().connect(urls(&proxies)).expect("valid");
     for proxy in &proxies {
-        // Long enough to show an hour-glass that was turned when the answers came.
+        // Long enough to detect a countdown that starts when the replies arrive, instead of before the request.
         proxy.replies(Flow::delay_between(
             Duration::from_millis(10),
             Duration::from_millis(40),
@@ -210,10 +214,10 @@ async fn the_holders_clock_stops_before_any_server_of_its_majority() {
                 .acquire(options.clone())
                 .await
                 .expect("free");
-            outlived(&servers, &guard);
+            assert_keys_outlive_guard(&servers, &guard);
             if ttl_ms >= 1_000 {
                 guard.extend().await.expect("held");
-                outlived(&servers, &guard);
+                assert_keys_outlive_guard(&servers, &guard);
             }
             guard.release().await.expect("held");
         }
@@ -221,7 +225,7 @@ async fn the_holders_clock_stops_before_any_server_of_its_majority() {
 }
 
 #[track_caller]
-fn outlived(servers: &[Server], guard: &Guard) {
+fn assert_keys_outlive_guard(servers: &[Server], guard: &Guard) {
     let looked = Instant::now();
     let remaining = guard.remaining();
     let longer = servers.iter().filter(|server| {
@@ -230,7 +234,7 @@ fn outlived(servers: &[Server], guard: &Guard) {
             .int()
             .unwrap_or(-1);
         let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-        // The server was asked later than the guard.
+        // Add the time that has passed since the guard was read.
         left + looked.elapsed() > remaining
     });
     let longer = longer.count();
@@ -242,7 +246,7 @@ fn outlived(servers: &[Server], guard: &Guard) {
 
 /// Every node receives the acquire while all replies are still held back.
 #[tokio::test]
-async fn all_nodes_are_asked_at_once() {
+async fn all_nodes_are_contacted_concurrently() {
     let servers = Servers::start(5, ServerKind::Valkey);
     let proxies = proxies(&servers);
     // No timeout lets the client continue with the next node during this test.

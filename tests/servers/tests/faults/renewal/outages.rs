@@ -1,4 +1,4 @@
-//! Held locks while servers die, come back or hang, and while the holder itself is stopped.
+//! What happens to a held lock if servers crash, restart or hang, or if the holder's process is paused.
 
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
@@ -8,10 +8,11 @@ use quorlock_server_tests::locks;
 use quorlock_test_support::{Flow, Proxy, Server, ServerKind, Servers, eventually, holds_within};
 
 use crate::helpers::{
-    LONG, blocking, five, five_durable, nothing_held, owner, short_lived, value, within, worker,
+    LONG, assert_nothing_held, blocking, five, five_durable, owner, short_lived, value, within,
+    worker,
 };
 
-/// Acquires with this ttl, and tells the losses that are signalled, with their time.
+/// Acquires a lock with this TTL. Returns its guard, and a channel that receives each loss with its time.
 fn hold(
     client: &blocking::Client,
     ttl_ms: u64,
@@ -47,7 +48,7 @@ fn a_majority_that_comes_back_with_its_data_keeps_the_lock() {
     });
     assert!(guard.is_held() && losses.try_recv().is_err());
     assert_eq!(guard.release().expect("held"), Released::Released);
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -72,8 +73,8 @@ fn a_majority_that_comes_back_empty_loses_the_lock_once() {
         losses.recv_timeout(Duration::from_millis(300)).is_err(),
         "signalled twice"
     );
-    // What the minority still had was given back as well.
-    nothing_held(&servers);
+    // The keys on the minority have also been released.
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -82,7 +83,7 @@ fn renewal_survives_the_restart_of_a_minority() {
     let client = blocking(&servers.urls());
     let (guard, losses) = hold(&client, 1_500);
     servers[..2].iter().for_each(Server::kill);
-    // Longer than a ttl with two of them down, and again when they are back without the key.
+    // Wait for longer than the TTL while two servers are down, and again after they restart without the key.
     let lost = || !guard.is_held();
     assert!(
         !holds_within(Duration::from_millis(2_000), lost),
@@ -95,12 +96,12 @@ fn renewal_survives_the_restart_of_a_minority() {
     );
     assert!(losses.try_recv().is_err());
     assert_eq!(guard.release().expect("held"), Released::Released);
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn a_majority_that_dies_or_hangs_is_told_once_and_not_before_the_deadline() {
+fn loss_of_the_majority_is_reported_once_and_not_before_the_deadline() {
     for hang in [true, false] {
         let servers = five();
         let client = blocking(&servers.urls());
@@ -114,9 +115,9 @@ fn a_majority_that_dies_or_hangs_is_told_once_and_not_before_the_deadline() {
         assert!(!guard.is_held() && guard.remaining() == Duration::ZERO);
         assert_eq!(loss, Loss::Expired);
         assert_eq!(guard.loss(), Some(Loss::Expired));
-        println!("hang {hang}: told {:?} after the fault", when - broken);
-        // The last renewal before the fault reaches to a ttl after it at most; never early, as the
-        // keys are still there.
+        println!("hang {hang}: reported {:?} after the fault", when - broken);
+        // The last renewal lasts until at most one TTL after the fault. The loss must not be reported earlier, because
+        // the keys still exist.
         assert!(
             when >= began + Duration::from_millis(1_000),
             "given up early: {:?}",
@@ -149,12 +150,12 @@ fn a_majority_that_dies_or_hangs_is_told_once_and_not_before_the_deadline() {
             .expect("healed")
             .release()
             .expect("held");
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
 #[test]
-fn a_stopped_holder_wakes_up_without_its_lock() {
+fn paused_holder_resumes_without_its_lock() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let theirs = short_lived(&servers.urls(), 2_000);
     for _ in 0..3 {
@@ -162,21 +163,24 @@ fn a_stopped_holder_wakes_up_without_its_lock() {
         holder.say("acquire a 30000");
         let token: u64 = holder.hear("acquired", LONG).parse().expect("a token");
         holder.pause();
-        // It can answer nothing now, and its key runs out: another one has the lock.
+        // The paused holder cannot renew, so its key expires and another client acquires the lock.
         let guard = theirs
             .mutex("a")
             .acquire(within(30_000))
-            .expect("the key runs out");
+            .expect("the key expires");
         assert!(guard.fencing_token().map_or(0, |token| token.get()) > token);
         holder.say("is_held");
         holder.resume();
         assert_eq!(holder.hear("is_held", LONG), "false");
-        eventually(LONG, "the loss is told", || {
+        eventually(LONG, "the loss is reported", || {
             holder.heard().iter().any(|line| line.starts_with("lost"))
         });
         holder.say("release");
         assert_ne!(holder.hear("released", LONG), "Released");
-        assert!(guard.is_held(), "untouched by the late one");
+        assert!(
+            guard.is_held(),
+            "the late release does not affect the new holder"
+        );
         guard.extend().expect("untouched");
         holder.say("return");
         assert!(holder.finish(LONG).success());
@@ -188,12 +192,12 @@ fn a_stopped_holder_wakes_up_without_its_lock() {
         assert_eq!(lost, 1, "{:?}", holder.heard());
         guard.release().expect("held");
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// Stopped between sending and reading: what was granted meanwhile is too old to be a lock.
+/// The process is paused between sending the request and reading the replies. The grants expire meanwhile.
 #[test]
-fn a_client_stopped_while_it_acquires_gets_nothing_late() {
+fn client_paused_during_an_acquire_discards_expired_grants() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = crate::helpers::proxies(&servers);
     let nodes: Vec<String> = proxies.iter().map(|proxy| proxy.url()).collect();
@@ -205,15 +209,15 @@ fn a_client_stopped_while_it_acquires_gets_nothing_late() {
         late.hear("acquired", LONG);
         late.say("release");
         late.hear("released", LONG);
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
         proxies.iter().for_each(|proxy| proxy.replies(Flow::Hold));
         late.say("acquire a 0");
-        // Where this test is too slow itself, the worker has given up before it is stopped.
+        // If the test itself is too slow, the worker times out before it is paused.
         let seen = holds_within(Duration::from_millis(500), granted);
         late.pause();
         late_grants += usize::from(seen && granted());
         proxies.iter().for_each(Proxy::pass);
-        eventually(LONG, "the keys have run out", || {
+        eventually(LONG, "the keys have expired", || {
             servers.iter().all(|server| value(server, "a").is_none())
         });
         late.resume();
@@ -229,7 +233,7 @@ fn a_client_stopped_while_it_acquires_gets_nothing_late() {
         }
     }
     assert!(late_grants > 0, "never stopped in time");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -251,30 +255,36 @@ fn leases_outlive_the_loss_of_every_node_one_after_another() {
     let guards = guards.map(|guard| guard.expect("free"));
     for server in &servers {
         server.restart_empty();
-        // Once it votes again, and all is there again that was lost.
+        // Wait until the node votes again and renewal has restored all its keys.
         eventually(LONG, "the locks are set again", || locks(server).len() >= 6);
         for guard in &guards {
             guard.extend().expect("held by a majority");
         }
     }
-    assert!(theirs.mutex("a").try_acquire(()).expect("told").is_none());
+    assert!(
+        theirs
+            .mutex("a")
+            .try_acquire(())
+            .expect("a reply")
+            .is_none()
+    );
     assert!(
         theirs
             .rwlock("page")
             .write()
             .try_acquire(())
-            .expect("told")
+            .expect("a reply")
             .is_none()
     );
     for guard in guards {
         assert_eq!(guard.release().expect("held"), Released::Released);
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn a_hung_node_does_not_hold_up_renewal_however_patient_the_client_is() {
+fn hung_node_does_not_delay_renewal_even_with_a_long_node_timeout() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let ttl = Duration::from_secs(3);
     let builder = Client::builder().ttl(ttl).node_timeout(ttl);

@@ -1,5 +1,4 @@
-//! Servers that come back without their data, or with less of it: their answers do not count until it
-//! is safe.
+//! A server that restarts with no data or with older data does not vote until the locks that it lost have expired.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -13,9 +12,9 @@ use quorlock_test_support::{
     Flow, Proxy, Server, ServerKind, ServerOptions, Servers, eventually, holds_within,
 };
 
-use crate::helpers::{LONG, nothing_held, owner, patient, within};
+use crate::helpers::{LONG, assert_nothing_held, owner, patient, within};
 
-/// Longer than any test lasts: whatever waits for it is not seen to vote.
+/// Longer than any test, so a guard of this length never ends during a test.
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn with_ttl(urls: &[String], ttl: Duration) -> blocking::Client {
@@ -23,7 +22,7 @@ fn with_ttl(urls: &[String], ttl: Duration) -> blocking::Client {
     blocking::Client::from(builder.connect(urls).expect("valid"))
 }
 
-/// How long a node will not vote, as a client's report has it.
+/// Returns the remaining guard time of a node, according to the client's health report.
 fn guarded(client: &blocking::Client, node: usize) -> Option<Duration> {
     client.health().expect("a report").nodes[node].guarded
 }
@@ -36,18 +35,21 @@ fn marker(server: &Server) -> String {
 }
 
 #[test]
-fn a_blank_cluster_needs_no_wait_and_one_that_must_not_be_assumed_new_waits_once() {
+fn new_servers_vote_immediately_unless_assume_fresh_is_off() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let clients: Vec<_> = (0..4).map(|_| with_ttl(&servers.urls(), HOUR)).collect();
         for client in &clients {
-            let guard = client.mutex("a").acquire(within(10_000)).expect("at once");
+            let guard = client
+                .mutex("a")
+                .acquire(within(10_000))
+                .expect("acquired immediately");
             guard.release().expect("held");
         }
         for server in &servers {
             assert!(marker(server).starts_with("o "), "{}", marker(server));
         }
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
     let servers = Servers::start(3, ServerKind::Valkey);
     let ttl = Duration::from_millis(2_500);
@@ -59,9 +61,9 @@ fn a_blank_cluster_needs_no_wait_and_one_that_must_not_be_assumed_new_waits_once
     guard.release().expect("held");
 }
 
-/// The scene of the restart in `docs/guarantees.md`: the holder has two of three nodes, one of them forgets, and
-/// the third never knew. Gives what somebody else gets then.
-fn scene(guard: RestartGuard, forget: impl FnOnce(&Server)) -> bool {
+/// Runs the restart scenario of `docs/guarantees.md`. The holder has two of three nodes, one of the two loses its data,
+/// and the third never had the lock. Returns true if a second client then acquires the lock.
+fn second_holder_after_data_loss(guard: RestartGuard, forget: impl FnOnce(&Server)) -> bool {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxy = Proxy::start(servers[2].addr());
     let apart = [servers[0].url(), servers[1].url(), proxy.url()];
@@ -88,10 +90,10 @@ fn scene(guard: RestartGuard, forget: impl FnOnce(&Server)) -> bool {
         .acquire(within(10_000))
         .expect("two of three");
     assert!(servers[2].command(&["EXISTS", "a"]).int() == Some(0));
-    // Past the last look at the marker, which may be so old.
+    // Wait until the last check of the marker is too old for the client to rely on.
     std::thread::sleep(Duration::from_millis(200));
     forget(&servers[0]);
-    // Long enough to connect again, and to be refused many times.
+    // Long enough to reconnect, and to be rejected many times.
     let until = Instant::now() + Duration::from_secs(3);
     let mut got = false;
     while Instant::now() < until && !got {
@@ -102,17 +104,14 @@ fn scene(guard: RestartGuard, forget: impl FnOnce(&Server)) -> bool {
     got
 }
 
-/// A majority knows that the job is done; of it one node forgets and one is away. The third, which never
-/// knew, and the one that forgot must not make a majority that says it was never done.
+/// Two nodes record that the job is done. One of them then loses its data, and the other is down. The empty node and
+/// the third node, which has no record, must not form a majority that reports the job as not done.
 #[test]
-fn a_node_restarted_empty_does_not_make_a_done_job_undone() {
+fn empty_restart_does_not_make_a_completed_job_look_new() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = with_ttl(&servers.urls(), HOUR);
     let job = client.once("job", HOUR);
-    let guard = job
-        .begin(within(10_000))
-        .expect("open")
-        .expect("to be done");
+    let guard = job.begin(within(10_000)).expect("open").expect("not done");
     guard.release().expect("held");
     let mark = || {
         servers[2]
@@ -122,7 +121,7 @@ fn a_node_restarted_empty_does_not_make_a_done_job_undone() {
             .text()
     };
     eventually(LONG, "the mark is everywhere", || mark().is_some());
-    servers[2].command(&["DEL", &mark().expect("it is there")]);
+    servers[2].command(&["DEL", &mark().expect("present")]);
     servers[0].restart_empty();
     eventually(LONG, "the guard is seen", || guarded(&client, 0).is_some());
     servers[1].kill();
@@ -131,39 +130,44 @@ fn a_node_restarted_empty_does_not_make_a_done_job_undone() {
 }
 
 #[test]
-fn a_node_restarted_empty_lets_nobody_in_beside_the_holder() {
-    assert!(!scene(RestartGuard::Auto, Server::restart_empty));
+fn empty_restart_allows_no_second_holder() {
+    assert!(!second_holder_after_data_loss(
+        RestartGuard::Auto,
+        Server::restart_empty
+    ));
     assert!(
-        scene(RestartGuard::Off, Server::restart_empty),
+        second_holder_after_data_loss(RestartGuard::Off, Server::restart_empty),
         "without the guard there are two holders"
     );
 }
 
 #[test]
-fn a_node_flushed_under_its_connections_lets_nobody_in_beside_the_holder() {
+fn flush_without_a_disconnect_allows_no_second_holder() {
     let flush = |server: &Server| {
         server.command(&["FLUSHALL"]);
     };
-    assert!(!scene(RestartGuard::On, flush));
-    assert!(scene(RestartGuard::Off, flush));
+    assert!(!second_holder_after_data_loss(RestartGuard::On, flush));
+    assert!(second_holder_after_data_loss(RestartGuard::Off, flush));
 }
 
 #[test]
-fn a_node_that_comes_back_with_an_older_state_does_not_vote_though_its_marker_is_there() {
+fn node_restarted_from_an_older_snapshot_does_not_vote_despite_its_marker() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, kind);
         let client = with_ttl(&servers.urls(), HOUR);
-        // All three have it, since the two others are to be its majority.
+        // Connect first, so that all three nodes get the lock. Nodes 1 and 2 later form its majority.
         client.health().expect("open");
         let guard = client.mutex("a").acquire(within(10_000)).expect("free");
         owner(&servers, "a");
         servers[0].command(&["SAVE"]);
         servers[0].kill();
         servers[0].start_again();
-        // The client may have been back before this test.
+        // The client may already have reconnected and changed the marker.
         assert_ne!(marker(&servers[0]), "", "it was saved");
-        eventually(LONG, "it is guarded", || guarded(&client, 0).is_some());
-        eventually(LONG, "the others were asked", || {
+        eventually(LONG, "the node is guarded", || {
+            guarded(&client, 0).is_some()
+        });
+        eventually(LONG, "the marker records the guard", || {
             marker(&servers[0]).starts_with("g ")
         });
         guard.extend().expect("two are left");
@@ -185,7 +189,7 @@ fn all_vote(client: &blocking::Client) {
 }
 
 #[test]
-fn a_lock_that_its_holder_alone_extends_grows_back() {
+fn manual_extend_restores_the_key_on_a_node_that_missed_the_acquire() {
     let servers = Servers::start(3, ServerOptions::new(ServerKind::Valkey).append_only());
     let client = with_ttl(&servers.urls(), HOUR);
     all_vote(&client);
@@ -194,7 +198,7 @@ fn a_lock_that_its_holder_alone_extends_grows_back() {
     let guard = client.mutex("a").acquire(options).expect("two are left");
     servers[0].start_again();
     all_vote(&client);
-    eventually(LONG, "it is known where it was not", || {
+    eventually(LONG, "the key is restored on node 0", || {
         guard.extend().expect("two have it");
         !locks(&servers[0]).is_empty()
     });
@@ -203,9 +207,9 @@ fn a_lock_that_its_holder_alone_extends_grows_back() {
     guard.release().expect("held");
 }
 
-/// Its next renewal is far away.
+/// No renewal is due during the test, so only the upgrade can restore the key.
 #[test]
-fn an_upgrade_makes_itself_known_where_it_was_not() {
+fn upgrade_restores_the_key_on_a_node_that_missed_the_acquire() {
     let servers = Servers::start(3, ServerOptions::new(ServerKind::Valkey).append_only());
     let client = with_ttl(&servers.urls(), HOUR);
     all_vote(&client);
@@ -220,7 +224,7 @@ fn an_upgrade_makes_itself_known_where_it_was_not() {
 }
 
 #[test]
-fn a_node_that_keeps_everything_votes_as_soon_as_it_is_back() {
+fn durable_node_votes_immediately_after_a_restart() {
     for kind in ServerKind::tested() {
         let servers = Servers::start(3, ServerOptions::new(kind).append_only());
         let client = with_ttl(&servers.urls(), HOUR);
@@ -232,17 +236,17 @@ fn a_node_that_keeps_everything_votes_as_soon_as_it_is_back() {
         }
         guard.extend().expect("all three have it");
         guard.release().expect("held");
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
     }
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn a_guard_is_over_after_the_longest_ttl_of_all_clients() {
+fn guard_ends_after_the_longest_ttl_of_all_clients() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let brief = with_ttl(&servers.urls(), Duration::from_secs(1));
     let longer = with_ttl(&servers.urls(), Duration::from_secs(1));
-    // Used once, a longer ttl is known to all nodes.
+    // A single use of a longer TTL records it on all nodes.
     let options = AcquireOptions::new().ttl(Duration::from_secs(4)).wait(LONG);
     let guard = longer.mutex("a").acquire(options).expect("free");
     guard.release().expect("held");
@@ -265,7 +269,7 @@ fn a_guard_is_over_after_the_longest_ttl_of_all_clients() {
     watching.health().expect("connected");
     servers[0].restart_empty();
     let began = Instant::now();
-    eventually(LONG, "it is guarded", || guarded(&brief, 0).is_some());
+    eventually(LONG, "the node is guarded", || guarded(&brief, 0).is_some());
     let health = brief.health().expect("a report");
     assert!(health.has_quorum(), "two vote");
     assert!(
@@ -275,15 +279,17 @@ fn a_guard_is_over_after_the_longest_ttl_of_all_clients() {
             .any(|w| matches!(w, Warning::Guarded(..))),
         "{health:?}"
     );
-    let shown = brief.inspect("a").expect("shown");
+    let shown = brief.inspect("a").expect("a report");
     assert!(shown.nodes[0].guarded.is_some() && shown.nodes[1].guarded.is_none());
-    eventually(LONG, "it votes again", || guarded(&brief, 0).is_none());
+    eventually(LONG, "the node votes again", || {
+        guarded(&brief, 0).is_none()
+    });
     assert!(
         began.elapsed() >= Duration::from_millis(3_500),
         "{:?}",
         began.elapsed()
     );
-    eventually(LONG, "both were told", || {
+    eventually(LONG, "both events are emitted", || {
         seen.lock().expect("no panic").len() >= 2
     });
     let address = servers[0].url();
@@ -293,7 +299,7 @@ fn a_guard_is_over_after_the_longest_ttl_of_all_clients() {
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn whoever_finds_a_server_without_its_data_asks_the_others_anew() {
+fn client_that_detects_data_loss_rereads_the_ttl_from_the_other_servers() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let idle = with_ttl(&servers.urls(), Duration::from_secs(1));
     all_vote(&idle);
@@ -304,8 +310,8 @@ fn whoever_finds_a_server_without_its_data_asks_the_others_anew() {
     drop(other);
     servers[0].restart_empty();
     let began = Instant::now();
-    eventually(LONG, "it is guarded", || guarded(&idle, 0).is_some());
-    eventually(LONG, "it votes again", || guarded(&idle, 0).is_none());
+    eventually(LONG, "the node is guarded", || guarded(&idle, 0).is_some());
+    eventually(LONG, "the node votes again", || guarded(&idle, 0).is_none());
     let waited = began.elapsed();
     assert!(waited > Duration::from_millis(4_500), "{waited:?}");
 }
@@ -337,7 +343,7 @@ fn the_guard_does_not_start_before_another_server_has_responded() {
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_long_ttl_that_was_used_once_is_forgotten() {
+fn recorded_ttl_drops_after_a_long_ttl_is_no_longer_used() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = with_ttl(&servers.urls(), Duration::from_millis(600));
     let long = AcquireOptions::new().ttl(Duration::from_millis(1_500));
@@ -350,7 +356,7 @@ fn a_long_ttl_that_was_used_once_is_forgotten() {
     };
     assert_eq!(longest(), 1_500);
     let began = Instant::now();
-    eventually(LONG, "it is forgotten", || {
+    eventually(LONG, "the recorded TTL drops", || {
         let guard = client.mutex("a").acquire(within(10_000)).expect("free");
         guard.release().expect("held");
         longest() == 600
@@ -363,17 +369,21 @@ fn a_long_ttl_that_was_used_once_is_forgotten() {
 }
 
 #[test]
-fn the_operator_can_admit_a_node_before_its_time() {
+fn operator_can_admit_a_node_before_its_guard_ends() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = with_ttl(&servers.urls(), HOUR);
     let guard = client.mutex("a").acquire(within(10_000)).expect("free");
     guard.release().expect("held");
     servers[0].restart_empty();
-    eventually(LONG, "it is guarded", || guarded(&client, 0).is_some());
+    eventually(LONG, "the node is guarded", || {
+        guarded(&client, 0).is_some()
+    });
     servers[1].kill();
     client.mutex("a").try_acquire(()).expect_err("one vote");
     let other = with_ttl(&servers.urls(), HOUR);
-    let unknown = other.admit("redis://localhost:1").expect_err("not ours");
+    let unknown = other
+        .admit("redis://localhost:1")
+        .expect_err("not in the node list");
     assert_eq!(unknown.field(), Some("node"), "{unknown}");
     other.admit(&servers[0].url()).expect("it answers");
     eventually(LONG, "two votes", || {
@@ -382,7 +392,7 @@ fn the_operator_can_admit_a_node_before_its_time() {
 }
 
 #[test]
-fn users_whose_rights_do_not_suffice_lock_unguarded_and_are_told() {
+fn user_without_the_guard_permissions_locks_unguarded_with_a_warning() {
     let least = "on >pw ~app:* resetchannels -@all +set +get +del +pexpire +eval +evalsha";
     let servers = Servers::start(
         3,

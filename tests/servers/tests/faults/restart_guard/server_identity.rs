@@ -1,5 +1,5 @@
-//! Servers of which another run takes the place unseen: with an older state, behind a proxy that keeps its clients'
-//! connections, or by turns.
+//! The restart guard detects that another server process has taken over an address: after a restart with older data,
+//! behind a proxy that keeps client connections open, or among active replicas.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use quorlock_test_support::{
     Monitor, Rule, Server, ServerKind, ServerOptions, Servers, Service, ServiceOptions, eventually,
 };
 
-use crate::helpers::{LONG, nothing_held, patient, value, within};
+use crate::helpers::{LONG, assert_nothing_held, patient, value, within};
 
 /// Longer than any test lasts.
 const HOUR: Duration = Duration::from_secs(3600);
@@ -37,14 +37,21 @@ fn is_run_unknown(warning: &Warning) -> bool {
 }
 
 fn uptime_s(server: &Server) -> u64 {
-    let said = server.command(&["INFO", "server"]).text().expect("a text");
-    let mut lines = said.lines();
+    let reply = server
+        .command(&["INFO", "server"])
+        .text()
+        .expect("a string");
+    let mut lines = reply.lines();
     let uptime = lines.find_map(|line| line.strip_prefix("uptime_in_seconds:"));
-    uptime.expect("told").parse().expect("a number")
+    uptime
+        .expect("INFO has the uptime")
+        .parse()
+        .expect("a number")
 }
 
-/// Whether two of three nodes that come back with an older state let somebody in beside the holder.
-fn comes_in(kind: ServerKind, hidden: &[&str]) -> bool {
+/// Returns true if a second client acquires a held lock after two of three nodes restart with older data. The nodes
+/// omit the `hidden` fields from `INFO`.
+fn second_holder_after_restart(kind: ServerKind, hidden: &[&str]) -> bool {
     let servers = Servers::start(3, kind);
     let hide = |server: &Server| Service::start(server, Rule::without_info(hidden));
     let services: Vec<Service> = servers.iter().map(hide).collect();
@@ -60,14 +67,14 @@ fn comes_in(kind: ServerKind, hidden: &[&str]) -> bool {
         server.command(&["SAVE"]);
     }
     let held = ours.mutex("a").acquire(within(10_000)).expect("free");
-    eventually(LONG, "all know it", || {
+    eventually(LONG, "all nodes have the key", || {
         servers.iter().all(|server| value(server, "a").is_some())
     });
     for server in &servers[..2] {
         if hidden.contains(&"master_replid") {
             eventually(
                 LONG,
-                "a start that is told from the next by seconds",
+                "an uptime that differs from the uptime after a restart",
                 || uptime_s(server) > 2,
             );
         }
@@ -82,16 +89,22 @@ fn comes_in(kind: ServerKind, hidden: &[&str]) -> bool {
 
 #[test]
 #[ignore = "long: slow"]
-fn an_older_state_is_known_by_whatever_tells_of_the_run() {
+fn restart_with_older_data_is_detected_by_any_identifying_info_field() {
     for kind in ServerKind::tested() {
-        assert!(!comes_in(kind, &["run_id"]), "{kind:?}");
+        assert!(!second_holder_after_restart(kind, &["run_id"]), "{kind:?}");
     }
-    assert!(!comes_in(ServerKind::Valkey, &["run_id", "master_replid"]));
+    assert!(!second_holder_after_restart(
+        ServerKind::Valkey,
+        &["run_id", "master_replid"]
+    ));
     let all = ["run_id", "master_replid", "uptime_in_seconds"];
-    assert!(comes_in(ServerKind::Valkey, &all), "of which health warns");
+    assert!(
+        second_holder_after_restart(ServerKind::Valkey, &all),
+        "undetectable, which health warns about"
+    );
 }
 
-/// A replica that knows what the server knew, and hears nothing more.
+/// Returns a replica that has the server's current data, and receives no further writes.
 fn lagging_replica(server: &Server, kind: ServerKind) -> Server {
     let replica = ServerOptions::new(kind).replica_of(server).start();
     let replica = replica.expect("starts");
@@ -102,9 +115,8 @@ fn lagging_replica(server: &Server, kind: ServerKind) -> Server {
     replica
 }
 
-/// Whether somebody who is connected gets a lock that another holds, once proxies go on with replicas that never heard
-/// of it.
-fn gets_in(kind: ServerKind, guard: RestartGuard) -> bool {
+/// Returns true if a connected client acquires a held lock after proxies switch to replicas that lack the lock.
+fn second_holder_after_proxy_switch(kind: ServerKind, guard: RestartGuard) -> bool {
     let servers = Servers::start(3, kind);
     let start = |server| ServiceOptions::before(server).keeps_connections().start();
     let services: Vec<Service> = servers.iter().map(start).collect();
@@ -113,11 +125,17 @@ fn gets_in(kind: ServerKind, guard: RestartGuard) -> bool {
     lock_once(&theirs, "b");
     let replicas = [0, 1].map(|node| lagging_replica(&servers[node], kind));
     let held = ours.mutex("a").acquire(within(10_000)).expect("free");
-    // The last claim could else be on its way still, and reach a replica.
-    eventually(LONG, "all know it", || {
+    // Otherwise the last acquire request could still be in flight, and reach a replica.
+    eventually(LONG, "all nodes have the key", || {
         servers.iter().all(|server| value(server, "a").is_some())
     });
-    assert!(theirs.mutex("a").try_acquire(()).expect("asked").is_none());
+    assert!(
+        theirs
+            .mutex("a")
+            .try_acquire(())
+            .expect("a reply")
+            .is_none()
+    );
     let dialled: u64 = services.iter().map(Service::connections).sum();
     for (service, replica) in services.iter().zip(&replicas) {
         service.go_on_with(replica);
@@ -132,25 +150,28 @@ fn gets_in(kind: ServerKind, guard: RestartGuard) -> bool {
     assert_eq!(
         again > dialled,
         guard == RestartGuard::On,
-        "who is there was asked"
+        "the client reconnects only if it checks the server's identity"
     );
     got
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn a_proxy_that_goes_on_with_a_replica_lets_nobody_in_beside_the_holder() {
+fn proxy_switch_to_a_stale_replica_allows_no_second_holder() {
     for kind in ServerKind::tested() {
-        assert!(!gets_in(kind, RestartGuard::On), "{kind:?}");
+        assert!(
+            !second_holder_after_proxy_switch(kind, RestartGuard::On),
+            "{kind:?}"
+        );
     }
     assert!(
-        gets_in(ServerKind::Valkey, RestartGuard::Off),
+        second_holder_after_proxy_switch(ServerKind::Valkey, RestartGuard::Off),
         "without the guard there are two holders"
     );
 }
 
 #[test]
-fn a_server_whose_place_was_taken_votes_again_and_nothing_is_left() {
+fn replaced_server_votes_after_its_guard_and_keeps_no_keys() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let start = |server| ServiceOptions::before(server).keeps_connections().start();
     let services: Vec<Service> = servers.iter().map(start).collect();
@@ -168,27 +189,27 @@ fn a_server_whose_place_was_taken_votes_again_and_nothing_is_left() {
     };
     eventually(LONG, "it does not vote", guarded);
     lock_once(&client, "a");
-    eventually(LONG, "it votes", || !guarded());
+    eventually(LONG, "the node votes", || !guarded());
     servers[1].kill();
     lock_once(&client, "a");
-    nothing_held(std::slice::from_ref(&replica));
+    assert_nothing_held(std::slice::from_ref(&replica));
 }
 
 #[test]
-fn servers_that_take_turns_are_named_as_that() {
+fn alternating_servers_are_reported_as_active_replicas() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let twin = Server::start(ServerKind::Valkey);
     let both = [&servers[0], &twin];
     let urls = [servers[1].url(), servers[2].url()];
-    // Active replicas write the same data: the marker goes where the next connection does.
+    // Active replicas share their data, so the test copies the marker to the server that gets the next connection.
     let service = ServiceOptions::before(&servers[0]).start();
-    let (tell, told) = mpsc::channel();
+    let (sender, warnings) = mpsc::channel();
     let connect = || {
         let nodes = [service.url(), urls[0].clone(), urls[1].clone()];
-        let tell = tell.clone();
+        let sender = sender.clone();
         let builder = patient().ttl(HOUR).on_event(move |event: &Event| {
             if event.detail == "active_replicas" {
-                let _ = tell.send(event.kind);
+                let _ = sender.send(event.kind);
             }
         });
         blocking::Client::from(builder.connect(nodes).expect("valid"))
@@ -196,24 +217,24 @@ fn servers_that_take_turns_are_named_as_that() {
     lock_once(&connect(), "a");
     for turn in 1..=2 {
         let (from, to) = (both[(turn + 1) % 2], both[turn % 2]);
-        let marker = value(from, "quorlock:marker").expect("there");
+        let marker = value(from, "quorlock:marker").expect("present");
         to.command(&["SET", "quorlock:marker", &marker]);
         service.go_on_with(to);
         let client = connect();
         let is_named = |one: &Warning| matches!(one, Warning::ActiveReplicas(_));
         assert_eq!(warned(&client, is_named), turn - 1, "after turn {turn}");
         if turn == 2 {
-            assert_eq!(told.recv_timeout(LONG), Ok(EventKind::Warned));
+            assert_eq!(warnings.recv_timeout(LONG), Ok(EventKind::Warned));
             servers[1].kill();
             let error = client.mutex("a").try_acquire(()).expect_err("one vote");
-            let told = |status: &NodeStatus| matches!(status, NodeStatus::Faulted(fault) if fault.class == FaultClass::Guarded && fault.detail.contains("active replicas"));
-            assert!(told(&error.outcomes()[0].status), "{error}");
+            let names_replicas = |status: &NodeStatus| matches!(status, NodeStatus::Faulted(fault) if fault.class == FaultClass::Guarded && fault.detail.contains("active replicas"));
+            assert!(names_replicas(&error.outcomes()[0].status), "{error}");
         }
     }
 }
 
 #[test]
-fn what_cannot_be_noticed_and_one_server_under_two_names_are_warned_of() {
+fn health_warns_of_undetectable_restarts_and_duplicate_servers() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let report = |rule: &Rule, of: [usize; 3]| {
         let services = of.map(|node| Service::start(&servers[node], rule.clone()));
@@ -226,9 +247,9 @@ fn what_cannot_be_noticed_and_one_server_under_two_names_are_warned_of() {
     assert_eq!(report(&Rule::hidden_shards(), [0, 1, 2]), (3, 0));
 }
 
-/// Markers stay, whichever version wrote them.
+/// Updating a marker preserves its content, whichever version wrote it.
 #[test]
-fn a_marker_of_the_first_release_and_the_words_of_a_later_one_are_kept() {
+fn markers_of_older_and_newer_releases_are_preserved() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let texts = [
         "o a r1 9000 5 0 -",
@@ -249,8 +270,10 @@ fn a_marker_of_the_first_release_and_the_words_of_a_later_one_are_kept() {
         .iter()
         .zip([" - was:r1", " - more words", " - was:r3 more"])
     {
-        let marker = value(server, "quorlock:marker").expect("there");
-        let (known, told) = marker.split_once(" told:").expect("what was told is new");
+        let marker = value(server, "quorlock:marker").expect("present");
+        let (known, told) = marker
+            .split_once(" told:")
+            .expect("the client adds the `told:` field");
         let later = told.split_once(' ').map_or("", |(_, later)| later);
         assert!(
             format!("{known} {later}").trim_end().ends_with(end),
@@ -260,7 +283,7 @@ fn a_marker_of_the_first_release_and_the_words_of_a_later_one_are_kept() {
 }
 
 #[test]
-fn servers_that_need_a_newer_client_are_refused_at_once_and_left_as_they_are() {
+fn servers_that_need_a_newer_client_are_rejected_immediately_and_not_modified() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let cases = [
         (
@@ -281,7 +304,7 @@ fn servers_that_need_a_newer_client_are_refused_at_once_and_left_as_they_are() {
         assert!(error.to_string().contains(words), "{error}");
         assert!(
             began.elapsed() < Duration::from_secs(10),
-            "waiting is in vain"
+            "the call waited although retrying cannot help"
         );
         for server in &servers[..2] {
             assert_eq!(value(server, "quorlock:marker").as_deref(), Some(text));
@@ -291,7 +314,7 @@ fn servers_that_need_a_newer_client_are_refused_at_once_and_left_as_they_are() {
 
 /// Returns how many times the server was asked for its identity. Excludes the sections that each client reads once,
 /// 200 ms after it connects.
-fn asked(monitor: &Monitor) -> u64 {
+fn identity_queries(monitor: &Monitor) -> u64 {
     let commands = monitor.commands();
     let infos = commands.iter().filter(|command| command.name() == "INFO");
     let identity = infos.filter(|info| {
@@ -304,7 +327,7 @@ fn asked(monitor: &Monitor) -> u64 {
 
 #[test]
 #[ignore = "long: slow"]
-fn who_is_there_is_asked_again_only_where_it_may_be_another() {
+fn server_identity_is_rechecked_only_behind_a_proxy() {
     const ROUNDS: u64 = 20;
     for (is_direct, unix) in [(true, false), (true, true), (false, false)] {
         let servers = Servers::start(3, ServerKind::Valkey);
@@ -326,10 +349,10 @@ fn who_is_there_is_asked_again_only_where_it_may_be_another() {
         }
         for monitor in &monitors {
             if is_direct {
-                assert_eq!(asked(monitor), 0, "{urls:?}");
+                assert_eq!(identity_queries(monitor), 0, "{urls:?}");
             } else {
-                eventually(LONG, "it was asked behind each claim", || {
-                    asked(monitor) >= ROUNDS
+                eventually(LONG, "an identity query follows each acquire", || {
+                    identity_queries(monitor) >= ROUNDS
                 });
             }
         }

@@ -1,4 +1,4 @@
-//! Calls that are polled by their callers, on runtimes that block, end, or lack timers and I/O.
+//! Calls that their callers poll, on runtimes that block, shut down, or lack timers and I/O.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -13,9 +13,9 @@ use quorlock_test_support::{ServerKind, Servers, eventually};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
-use crate::helpers::{LONG, nothing_held, patient};
+use crate::helpers::{LONG, assert_nothing_held, patient};
 
-/// Too few to fill a batch, which would leave by itself.
+/// Too few calls to fill a batch. A full batch would be sent automatically.
 const CALLS: usize = 20;
 
 type Call<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -26,12 +26,12 @@ fn bare() -> Runtime {
 }
 
 /// A connected client whose locks outlast every wait of a test.
-fn connected(servers: &Servers, hear: impl Fn(&Event) + Send + Sync + 'static) -> Client {
+fn connected(servers: &Servers, on_event: impl Fn(&Event) + Send + Sync + 'static) -> Client {
     let builder = patient()
         .wait(LONG)
         .ttl(4 * LONG)
         .node_timeout(2 * LONG)
-        .on_event(hear);
+        .on_event(on_event);
     let client = builder.connect(servers.urls()).expect("valid");
     blocking::Client::from(client.clone())
         .health()
@@ -46,7 +46,7 @@ fn acquisitions(client: &Client) -> Vec<Call<Guard>> {
     calls.collect()
 }
 
-/// Polls each call once. The servers hold their answers back meanwhile, so that all are under way together.
+/// Polls each call once. The servers are paused meanwhile, so that all calls are in progress concurrently.
 fn begin<T>(runtime: &Runtime, servers: &Servers, calls: &mut [Call<T>]) {
     servers.iter().for_each(|server| server.pause());
     runtime.block_on(poll_fn(|context| {
@@ -65,7 +65,7 @@ fn calls_are_polled_by_their_callers_on_a_runtime_without_timers_or_io() {
     let here = Arc::clone(&seen);
     let client = connected(&servers, move |event| {
         if thread::current().id() == caller {
-            here.lock().expect("whole").push(event.kind);
+            here.lock().expect("not poisoned").push(event.kind);
         }
     });
     let runtime = bare();
@@ -83,48 +83,54 @@ fn calls_are_polled_by_their_callers_on_a_runtime_without_timers_or_io() {
                     assert_eq!(released.expect("held"), Released::Released);
                 }
             });
-            let seen = std::mem::take(&mut *seen.lock().expect("whole"));
+            let seen = std::mem::take(&mut *seen.lock().expect("not poisoned"));
             let count = |kind| seen.iter().filter(|one| **one == kind).count();
             count(EventKind::Acquired).min(count(EventKind::Released)) >= CALLS / 4
         },
     );
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn calls_go_on_while_their_runtime_stands_still() {
+fn calls_continue_while_their_runtime_is_blocked() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (client, runtime) = (connected(&servers, |_| {}), bare());
     let mut calls = acquisitions(&client);
     begin(&runtime, &servers, &mut calls);
-    // From then on they are leases, which the engine renews.
-    eventually(LONG, "all are won", || {
+    // Once acquired, the locks are leases that the engine renews.
+    eventually(LONG, "all locks are acquired", || {
         client.stats().expect("open").acquired == CALLS as u64
     });
     let guards = calls.into_iter().map(|call| runtime.block_on(call));
     let releases = guards.map(|guard| Box::pin(async move { guard.release().await }) as _);
     let mut releases: Vec<Call<quorlock::Result<Released>>> = releases.collect();
     begin(&runtime, &servers, &mut releases);
-    assert!(blocking::Client::from(client).close(LONG).expect("own"));
-    nothing_held(&servers);
+    assert!(
+        blocking::Client::from(client)
+            .close(LONG)
+            .expect("not forked")
+    );
+    assert_nothing_held(&servers);
     for release in releases {
         assert_eq!(runtime.block_on(release).expect("held"), Released::Released);
     }
 }
 
 #[test]
-fn calls_that_end_with_their_runtime_leave_nothing_behind() {
+fn calls_dropped_with_their_runtime_leave_no_keys() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (client, runtime) = (connected(&servers, |_| {}), bare());
     let mut calls = acquisitions(&client);
     begin(&runtime, &servers, &mut calls);
     drop((calls, runtime));
     let client = blocking::Client::from(client);
-    // Behind the claims on every connection.
+    // This request follows the acquire requests on every connection.
     client.health().expect("open");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
     let _guard = client.mutex("lock:1").acquire(()).expect("free");
-    eventually(LONG, "the client goes on", || locks(&servers[0]).len() == 1);
+    eventually(LONG, "the client keeps working", || {
+        locks(&servers[0]).len() == 1
+    });
 }
 
 #[test]
@@ -145,7 +151,7 @@ fn callers_on_several_threads_exclude_each_other() {
                     .mutex(index.to_string())
                     .acquire(())
                     .await
-                    .expect("in turn");
+                    .expect("acquired after waiting");
                 assert!(!taken[index].swap(true, Ordering::SeqCst), "two holders");
                 tokio::task::yield_now().await;
                 taken[index].store(false, Ordering::SeqCst);
@@ -160,7 +166,7 @@ fn callers_on_several_threads_exclude_each_other() {
             .join_all()
             .await
     });
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -168,7 +174,7 @@ fn a_call_does_not_overtake_what_its_caller_cancelled_or_started_before() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let (client, runtime) = (connected(&servers, |_| {}), bare());
     runtime.block_on(async {
-        // With this one under way no other call is alone.
+        // While this call waits, every other call has a concurrent call.
         let _held = client.mutex("busy").acquire(()).await.expect("free");
         let _waiting = client.mutex("busy").start_acquire(AcquireOptions::new());
         let mutex = client.mutex("a");
@@ -177,7 +183,7 @@ fn a_call_does_not_overtake_what_its_caller_cancelled_or_started_before() {
             let releasing = guard.start_release();
             let next = mutex.try_acquire(()).await.expect("open");
             releasing.await.expect("held");
-            next.expect("free behind the release")
+            next.expect("free after the release")
                 .release()
                 .await
                 .expect("held");
@@ -186,13 +192,13 @@ fn a_call_does_not_overtake_what_its_caller_cancelled_or_started_before() {
             drop(poll_fn(|context| Poll::Ready(cancelled.as_mut().poll(context))).await);
             drop(cancelled);
             if round % 2 == 0 {
-                // One that is the engine's.
+                // Also cancel a call that the engine polls.
                 let started = mutex.start_acquire(AcquireOptions::new());
                 thread::yield_now();
                 drop(started);
             }
             let next = mutex.try_acquire(()).await.expect("open");
-            next.expect("free behind the cancellation")
+            next.expect("free after the cancellation")
                 .release()
                 .await
                 .expect("held");

@@ -1,4 +1,4 @@
-//! A node that is a primary watched over by sentinels: found, lost, and found again elsewhere.
+//! A Sentinel group as a node: finding the primary, and failures of the primary or of sentinels.
 
 use std::thread;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn start(kind: ServerKind) -> Group {
-        // Else a server that comes back has its data five seconds later, and a lease does not last for ever.
+        // By default, a restarted replica gets its data five seconds later, and the lease could expire meanwhile.
         let options = ServerOptions::new(kind).config("repl-diskless-sync-delay 0");
         let primary = options.start().expect("starts");
         let replica = options.replica_of(&primary).start().expect("starts");
@@ -25,7 +25,7 @@ impl Group {
             info(&replica, "master_link_status:up")
         });
         let sentinels = Servers::start(3, ServerOptions::new(kind).sentinel("main", &primary, 2));
-        // Without the others, or without a replica, no sentinel replaces a primary.
+        // A failover needs the sentinels to know each other and the replica.
         eventually(LONG, "sentinels that know each other", || {
             sentinels
                 .iter()
@@ -49,12 +49,12 @@ impl Group {
 }
 
 pub(crate) fn info(server: &Server, what: &str) -> bool {
-    // Sentinels end the connections of a server that they give another part.
-    let said = server
+    // Sentinels close a server's connections when they change its role, so the command can fail.
+    let reply = server
         .try_command(&["INFO"])
         .ok()
-        .and_then(|said| said.text());
-    said.is_some_and(|said| said.contains(what))
+        .and_then(|reply| reply.text());
+    reply.is_some_and(|reply| reply.contains(what))
 }
 
 fn client(nodes: &[String]) -> blocking::Client {
@@ -71,7 +71,10 @@ fn a_held_lock_and_its_waiter_outlive_a_failover() {
     let nodes = [group.url("?min_replicas=1")];
     let (ours, theirs) = (client(&nodes), client(&nodes));
     let guard = ours.mutex("a").acquire(within(10_000)).expect("free");
-    assert!(value(&group.replica, "a").is_some(), "it was waited for");
+    assert!(
+        value(&group.replica, "a").is_some(),
+        "the acquire waited for the replica"
+    );
     let waiter = thread::spawn(move || theirs.mutex("a").acquire(within(60_000)));
     eventually(LONG, "a waiter", || {
         ours.inspect("a").expect("a view").nodes[0].waiters == Some(1)
@@ -80,7 +83,7 @@ fn a_held_lock_and_its_waiter_outlive_a_failover() {
     eventually(LONG, "another primary", || {
         info(&group.replica, "role:master")
     });
-    // There is no replica any more, so nothing new counts; the key is there all the same.
+    // Without a replica, no new vote counts. The new primary still has the key.
     thread::sleep(Duration::from_millis(500));
     assert!(guard.is_held() && !waiter.is_finished());
     group.primary.start_again();
@@ -91,12 +94,15 @@ fn a_held_lock_and_its_waiter_outlive_a_failover() {
         guard.extend().is_ok()
     });
     guard.release().expect("answers");
-    let next = waiter.join().expect("no panic").expect("its turn");
+    let next = waiter
+        .join()
+        .expect("no panic")
+        .expect("acquired after waiting");
     next.release().expect("answers");
 }
 
 #[test]
-fn a_new_primary_does_not_vote_until_no_lease_it_may_have_missed_is_valid() {
+fn new_primary_does_not_vote_until_the_leases_it_may_have_missed_expire() {
     let group = Group::start(ServerKind::Redis62.or_default());
     let others = Servers::start(2, ServerKind::Valkey);
     let nodes = [group.url(""), others[0].url(), others[1].url()];
@@ -120,7 +126,7 @@ fn a_new_primary_does_not_vote_until_no_lease_it_may_have_missed_is_valid() {
             .guarded
             .is_some()
     });
-    // The others keep the lease, and the next ones.
+    // The other two nodes renew the lease and grant new locks.
     guard.extend().expect("a majority");
     guard.release().expect("a majority");
     client
@@ -132,7 +138,7 @@ fn a_new_primary_does_not_vote_until_no_lease_it_may_have_missed_is_valid() {
 }
 
 #[test]
-fn a_node_needs_a_majority_of_sentinels_that_know_its_name() {
+fn node_needs_a_majority_of_sentinels_that_know_the_primary() {
     let group = Group::start(ServerKind::Valkey);
     let unknown = group.url("").replace("/main", "/other");
     let error = client(&[unknown])
@@ -149,7 +155,7 @@ fn a_node_needs_a_majority_of_sentinels_that_know_its_name() {
         "{error}"
     );
 
-    // One that hangs costs nothing; two are a majority.
+    // One hung sentinel does not matter, because the other two are a majority.
     group.sentinels[0].pause();
     let patient = client(&[group.url("")]);
     patient
@@ -163,7 +169,7 @@ fn a_node_needs_a_majority_of_sentinels_that_know_its_name() {
     late.mutex("a")
         .try_acquire(())
         .expect_err("one sentinel alone may be cut off");
-    // Who is connected needs none.
+    // A connected client needs no sentinel.
     patient
         .mutex("a")
         .acquire(within(10_000))

@@ -100,7 +100,7 @@ fn failover_is_detected_in_time_if_the_sentinels_deny_subscribe() {
 #[test]
 #[ignore = "long: needs another server version"]
 fn documented_sentinel_permissions_suffice_on_redis_6_2() {
-    let blocks = CodeBlock::of_page("docs/operations/acl.md");
+    let blocks = CodeBlock::of_page("docs/operations/connecting.md");
     let rule = blocks
         .iter()
         .find(|block| block.code.starts_with("+sentinel"));

@@ -1,4 +1,4 @@
-//! Nobody starves. Many contenders in many clients, and the longest wait of all.
+//! No waiter starves, even with many contenders in several clients.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ const TURNS: usize = 60 * CONTENDERS;
 /// A wait is counted in turns that others take meanwhile, so a pause of the machine does not change it.
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn no_contender_waits_twenty_times_as_long_as_the_others() {
+async fn no_contender_waits_longer_than_twenty_rounds() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let clients: Vec<_> = (0..CLIENTS).map(|_| client(&servers.urls())).collect();
     let over = Arc::new(AtomicBool::new(false));
@@ -31,7 +31,10 @@ async fn no_contender_waits_twenty_times_as_long_as_the_others() {
             tokio::spawn(async move {
                 while !over.load(Ordering::Relaxed) {
                     let before = taken.load(Ordering::Relaxed);
-                    let guard = mutex.acquire(within(60_000)).await.expect("its turn comes");
+                    let guard = mutex
+                        .acquire(within(60_000))
+                        .await
+                        .expect("acquired after waiting");
                     let waited = taken.fetch_add(1, Ordering::Relaxed) - before;
                     waits.lock().expect("no panic")[number].push(waited);
                     guard.release().await.expect("held");
@@ -54,34 +57,40 @@ async fn no_contender_waits_twenty_times_as_long_as_the_others() {
     assert!(longest <= 20 * CONTENDERS, "waited for {longest} turns");
 }
 
-/// A release looks for waiters at the home of the name: all clients must mean the same node by that.
+/// A release checks for waiters on the lock's queue node, so all clients must choose the same queue node.
 #[test]
-fn who_names_the_nodes_in_another_order_lets_others_in() {
+fn client_with_another_node_order_does_not_starve_a_waiter() {
     let servers = Servers::start(3, ServerKind::Valkey);
-    let mut turned = servers.urls();
-    turned.rotate_left(1);
-    let (greedy, modest) = (blocking(&turned), blocking(&servers.urls()));
+    let mut rotated = servers.urls();
+    rotated.rotate_left(1);
+    let (looping, waiter) = (blocking(&rotated), blocking(&servers.urls()));
     for name in ["a", "b", "c", "d", "e", "f"] {
-        let held = greedy.mutex(name).acquire(()).expect("free");
-        let mutex = modest.mutex(name);
+        let held = looping.mutex(name).acquire(()).expect("free");
+        let mutex = waiter.mutex(name);
         let waiting = thread::spawn(move || mutex.acquire(within(30_000)).map(drop));
-        let stands = || {
-            let view = greedy.inspect(name).expect("open");
+        let is_queued = || {
+            let view = looping.inspect(name).expect("open");
             view.nodes.iter().any(|node| node.waiters == Some(1))
         };
-        eventually(LONG, "it stands in the queue", stands);
+        eventually(LONG, "the waiter is queued", is_queued);
         held.release().expect("held");
         let mut turns = 0;
         while !waiting.is_finished() {
-            let held = greedy
+            let held = looping
                 .mutex(name)
                 .acquire(within(30_000))
-                .expect("its turn comes");
+                .expect("acquired after waiting");
             thread::sleep(Duration::from_millis(5));
             held.release().expect("held");
             turns += 1;
         }
-        waiting.join().expect("no panic").expect("its turn comes");
-        assert!(turns < 20, "{name}: {turns} turns of another came first");
+        waiting
+            .join()
+            .expect("no panic")
+            .expect("acquired after waiting");
+        assert!(
+            turns < 20,
+            "{name}: the other client acquired the lock {turns} times first"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! First in, first out for every lock type, in the executions that break it. Proxies hold bytes back to force them.
+//! Every lock type serves waiters in arrival order. Proxies hold messages back to force the races that could break it.
 
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use quorlock_test_support::{
     repeat_if_paused,
 };
 
-use crate::helpers::{LONG, nothing_held, proxies, urls, within};
+use crate::helpers::{LONG, assert_nothing_held, proxies, urls, within};
 
 #[derive(Debug, Clone, Copy)]
 enum Kind {
@@ -46,7 +46,7 @@ macro_rules! call {
 
 impl Kind {
     fn acquire(self, client: &Client) -> Guard {
-        call!(self, client, acquire(within(60_000))).expect("its turn")
+        call!(self, client, acquire(within(60_000))).expect("acquired after waiting")
     }
 
     fn try_acquire(self, client: &Client) -> Option<Guard> {
@@ -100,8 +100,8 @@ impl Fleet {
             Kind::Semaphore => Keys::semaphore("", "a", 1, 1),
             _ => Keys::new("", "a"),
         };
-        let homes = NodeRanking::new(urls(&self.proxies).iter().map(String::as_str));
-        let home = homes
+        let ranking = NodeRanking::new(urls(&self.proxies).iter().map(String::as_str));
+        let queue_node = ranking
             .first(lock.expect("valid").hash(), |_| true)
             .expect("three nodes");
         eventually(LONG, "the waiters are queued", || {
@@ -112,9 +112,9 @@ impl Fleet {
                     .iter()
                     .any(|key| size(key) == Some(count))
             };
-            has_queue(&self.servers[home]) && self.servers.iter().any(has_flag)
+            has_queue(&self.servers[queue_node]) && self.servers.iter().any(has_flag)
         });
-        home
+        queue_node
     }
 
     /// Keeps the present waiters alive for a minute, so that a waiter can be held back for longer than its heartbeat.
@@ -174,22 +174,22 @@ fn a_newcomer_cannot_overtake_by_winning_without_the_queue_node() {
     with_each_kind_held(|kind, fleet, held| {
         scope(|scope| {
             let waiter = scope.spawn(|| kind.acquire(&fleet.first));
-            let home = fleet.queued(kind, 1);
+            let queue_node = fleet.queued(kind, 1);
             fleet.of_first.iter().for_each(|node| node.both(Flow::Hold));
             fleet.pin_waiters();
             held.release().expect("held");
             // The release returns after a majority, and the newcomer needs both other nodes.
-            nothing_held(&fleet.servers);
+            assert_nothing_held(&fleet.servers);
 
-            fleet.of_newcomer[home].replies(Flow::Hold);
+            fleet.of_newcomer[queue_node].replies(Flow::Hold);
             let newcomer = scope.spawn(|| kind.try_acquire(&fleet.newcomer));
             eventually(LONG, "the other nodes have decided", || {
-                let mut others = (0..3).filter(|node| *node != home);
+                let mut others = (0..3).filter(|node| *node != queue_node);
                 newcomer.is_finished() || others.all(|node| fleet.is_locked(node))
             });
             // A newcomer that does not wait for the queue node returns within this time.
             holds_within(Duration::from_millis(100), || newcomer.is_finished());
-            fleet.of_newcomer[home].pass();
+            fleet.of_newcomer[queue_node].pass();
             let overtook = newcomer.join().expect("no panic").is_some();
             fleet.pass();
             drop(waiter.join().expect("no panic"));
@@ -208,10 +208,10 @@ fn a_waiter_keeps_its_position_until_it_holds_the_lock() {
     with_each_kind_held(|kind, fleet, held| {
         scope(|scope| {
             let first = scope.spawn(|| drop(kind.acquire(&fleet.first)));
-            let home = fleet.queued(kind, 1);
+            let queue_node = fleet.queued(kind, 1);
             let second = scope.spawn(|| drop(kind.acquire(&fleet.second)));
             fleet.queued(kind, 2);
-            for node in (0..3).filter(|node| *node != home) {
+            for node in (0..3).filter(|node| *node != queue_node) {
                 fleet.of_first[node].requests(Flow::Hold);
             }
             held.release().expect("held");
@@ -240,8 +240,8 @@ fn a_loop_of_attempts_neither_overtakes_nor_starves_a_waiter() {
     with_each_kind_held(|kind, fleet, held| {
         scope(|scope| {
             let waiter = scope.spawn(|| kind.acquire(&fleet.first));
-            let home = fleet.queued(kind, 1);
-            fleet.proxies[home].both(Flow::delay(Duration::from_millis(5)));
+            let queue_node = fleet.queued(kind, 1);
+            fleet.proxies[queue_node].both(Flow::delay(Duration::from_millis(5)));
             held.release().expect("held");
             let (mut attempts, mut overtook) = (0, false);
             while !waiter.is_finished() && attempts < 200 {

@@ -1,4 +1,4 @@
-//! Waiting: in order, woken and not polling, and past everybody who has died.
+//! The waiter queue: waiters are served in order, are notified instead of polling, and skip dead waiters.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,20 +13,21 @@ use quorlock_test_support::{
 };
 
 use crate::helpers::{
-    LONG, blocking, client, five, home_of, median, nothing_held, owner, set_foreign, within, worker,
+    LONG, assert_nothing_held, blocking, client, five, median, owner, queue_node_of, set_foreign,
+    within, worker,
 };
 
 fn calls(servers: &[Server]) -> u64 {
     servers.iter().map(requests).sum()
 }
 
-/// Waits until so many stand in the queue of the home node.
+/// Waits until the queue node has `waiters` entries in its queue.
 fn queued(client: &blocking::Client, waiters: u64) {
     let most = || {
         let view = client.inspect("a").expect("open");
         view.nodes.iter().filter_map(|node| node.waiters).max()
     };
-    eventually(LONG, "they stand in the queue", || most() == Some(waiters));
+    eventually(LONG, "the waiters are queued", || most() == Some(waiters));
 }
 
 #[test]
@@ -39,7 +40,7 @@ fn a_waiter_behind_another_reports_a_lost_quorum_instead_of_contention() {
     holder.hear("acquired", LONG);
     let _waiting = first.mutex("a").start_acquire(within(60_000));
     queued(&observer, 1);
-    let queue_node = home_of("a", &servers, &[]);
+    let queue_node = queue_node_of("a", &servers, &[]);
     for node in (0..3).filter(|node| *node != queue_node) {
         servers[node].kill();
     }
@@ -53,7 +54,7 @@ fn a_waiter_behind_another_reports_a_lost_quorum_instead_of_contention() {
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
 }
 
-/// Eight processes wait for the same lock. Gives the tokens that they had, in the order in which they came.
+/// Queues eight processes for one lock, and returns their fencing tokens in arrival order.
 fn tokens_in_turn(servers: &Servers, client: &blocking::Client) -> Vec<u64> {
     let guard = client.mutex("a").acquire(()).expect("free");
     let mut waiters: Vec<Worker> = Vec::new();
@@ -67,20 +68,20 @@ fn tokens_in_turn(servers: &Servers, client: &blocking::Client) -> Vec<u64> {
     let mut tokens = vec![0; waiters.len()];
     eventually(LONG, "all have their turn", || {
         for (waiter, token) in waiters.iter_mut().zip(&mut tokens) {
-            if let Some(told) = waiter.hear_within("acquired", Duration::ZERO) {
-                *token = told.parse().expect("a token");
+            if let Some(line) = waiter.hear_within("acquired", Duration::ZERO) {
+                *token = line.parse().expect("a token");
                 waiter.say("release");
                 assert_eq!(waiter.hear("released", LONG), "Released");
             }
         }
         !tokens.contains(&0)
     });
-    nothing_held(servers);
+    assert_nothing_held(servers);
     tokens
 }
 
 #[test]
-fn processes_are_served_in_the_order_they_came() {
+fn processes_are_served_in_arrival_order() {
     let servers = five();
     let client = blocking(&servers.urls());
     // A waiter that cannot poll for 600 ms loses its position.
@@ -95,7 +96,7 @@ fn processes_are_served_in_the_order_they_came() {
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn twenty_waiters_are_woken_and_do_not_poll() {
+fn twenty_waiters_are_notified_and_do_not_poll() {
     // The first release does not expect a waiter, so a poll can overtake its notification. After a pause, the same is
     // true of any release.
     repeat_if_paused("notifications", || match twenty_take_turns() {
@@ -109,8 +110,8 @@ fn twenty_take_turns() -> usize {
     let servers = five();
     let clients: Vec<_> = (0..20).map(|_| blocking(&servers.urls())).collect();
     let holder = blocking(&servers.urls());
-    // All connections are up, so that the home has the key as well: where it has not, the first in
-    // the queue takes it there and insists on the others.
+    // Connect first, so that the queue node also gets the key. Otherwise the first waiter would acquire it there and
+    // keep retrying on the other nodes.
     holder.health().expect("open");
     let guard = holder.mutex("a").acquire(()).expect("free");
     owner(&servers, "a");
@@ -122,20 +123,20 @@ fn twenty_take_turns() -> usize {
                 let guard = client
                     .mutex("a")
                     .acquire(within(60_000))
-                    .expect("its turn comes");
+                    .expect("acquired after waiting");
                 guard.release().expect("held");
             })
         })
         .collect();
     queued(&holder, 20);
     let before = calls(&servers);
-    // A measurement over time: there is nothing to wait for.
+    // This sleep is a measurement interval, so there is no event to wait for.
     thread::sleep(Duration::from_secs(2));
     let quiet = calls(&servers) - before;
     println!("20 waiters, 2 s: {quiet} requests on 5 nodes");
-    // A beat each 200 ms on one node makes 200. Polling each 20 ms on all would make 10,000.
+    // One heartbeat per 200 ms on one node makes 200 requests. Polling all nodes every 20 ms would make 10,000.
     assert!(quiet < 600, "{quiet} requests of 20 quiet waiters in 2 s");
-    let home = servers[home_of("a", &servers, &[])].monitor();
+    let queue_node = servers[queue_node_of("a", &servers, &[])].monitor();
     let before = calls(&servers);
     guard.release().expect("held");
     for thread in waiting {
@@ -143,8 +144,8 @@ fn twenty_take_turns() -> usize {
     }
     let each = (calls(&servers) - before) / 20;
     assert!(each < 60, "{each} requests per critical section");
-    nothing_held(&servers);
-    let commands = home.commands();
+    assert_nothing_held(&servers);
+    let commands = queue_node.commands();
     let published = commands
         .iter()
         .filter(|command| command.name() == "PUBLISH");
@@ -166,7 +167,10 @@ fn a_notified_waiter_does_not_wait_for_its_next_poll() {
             queued(&holder, 1);
             let released = Instant::now();
             guard.release().expect("held");
-            let next = next.join().expect("no panic").expect("its turn comes");
+            let next = next
+                .join()
+                .expect("no panic")
+                .expect("acquired after waiting");
             let took = released.elapsed();
             next.release().expect("held");
             took
@@ -180,7 +184,7 @@ fn a_notified_waiter_does_not_wait_for_its_next_poll() {
 /// A release that expects no waiter deletes the key first, and then notifies the waiter that it finds.
 #[test]
 #[ignore = "long: needs another server version"]
-fn the_first_waiter_is_called_though_nobody_expected_it() {
+fn first_waiter_is_notified_by_a_release_that_expected_no_waiter() {
     // The waiter's entry in the queue expires 600 ms after its last poll.
     repeat_if_paused("notification", || {
         let servers = Servers::start(5, ServerKind::Valkey9);
@@ -188,16 +192,20 @@ fn the_first_waiter_is_called_though_nobody_expected_it() {
         holder.health().expect("open");
         let guard = holder.mutex("a").acquire(()).expect("free");
         owner(&servers, "a");
-        let home = &servers[home_of("a", &servers, &[])];
+        let queue_node = &servers[queue_node_of("a", &servers, &[])];
         let mut waiter = worker(&servers.urls(), 10_000, true);
         eventually(LONG, "both clients are subscribed", || {
-            home.command(&["PUBSUB", "CHANNELS", "*"]).items().len() == 2
+            queue_node
+                .command(&["PUBSUB", "CHANNELS", "*"])
+                .items()
+                .len()
+                == 2
         });
         waiter.say("acquire a 60000");
         queued(&holder, 1);
         // A stopped waiter cannot acquire the lock by polling before it is notified.
         waiter.pause();
-        let monitor = home.monitor();
+        let monitor = queue_node.monitor();
         let ran = |name: &str| {
             monitor
                 .commands()
@@ -211,7 +219,7 @@ fn the_first_waiter_is_called_though_nobody_expected_it() {
         waiter.hear("acquired", LONG);
         waiter.say("release");
         waiter.hear("released", LONG);
-        nothing_held(&servers);
+        assert_nothing_held(&servers);
         match is_notified {
             true => Ok(()),
             false => Err(format!("no PUBLISH in {:#?}", monitor.lines())),
@@ -219,10 +227,11 @@ fn the_first_waiter_is_called_though_nobody_expected_it() {
     });
 }
 
-/// The first time it only looks; from then on it is known that others want the semaphore.
+/// The first release deletes the key and then checks for waiters. Later releases expect waiters and notify them
+/// directly.
 #[test]
 #[ignore = "long: needs another server version"]
-fn who_gives_a_slot_back_that_others_want_calls_them_at_once() {
+fn release_of_a_contended_semaphore_notifies_waiters_immediately() {
     let servers = Servers::start(1, ServerKind::Valkey9);
     let clients = [0, 1].map(|_| blocking(&servers.urls()).semaphore("s", 1));
     let monitor = servers[0].monitor();
@@ -230,8 +239,11 @@ fn who_gives_a_slot_back_that_others_want_calls_them_at_once() {
     for round in 1..=12 {
         let next = &clients[round % 2];
         guard = thread::scope(|scope| {
-            let next = scope.spawn(|| next.acquire(within(30_000)).expect("its turn comes"));
-            eventually(LONG, "it stands in the queue", || {
+            let next = scope.spawn(|| {
+                next.acquire(within(30_000))
+                    .expect("acquired after waiting")
+            });
+            eventually(LONG, "the waiter is queued", || {
                 let seen = clients[0].inspect().expect("open");
                 seen.nodes[0].waiters == Some(1)
             });
@@ -244,44 +256,45 @@ fn who_gives_a_slot_back_that_others_want_calls_them_at_once() {
         .iter()
         .filter(|command| command.name() == "DELIFEQ");
     let looked = releases.count();
-    assert!(looked <= 4, "{looked} of 12 looked first");
+    assert!(looked <= 4, "{looked} of 12 releases expected no waiter");
 }
 
-/// The holder won without the home, which is back now and has no key: a waiter that gets it there
-/// must not storm the others for as long as the holder works.
+/// The holder acquired the lock while the queue node was down, so that node has no key. A waiter that gets the key
+/// there must not flood the other nodes while the lock is held.
 #[test]
 #[ignore = "long: slow"]
-fn a_home_without_the_key_is_no_reason_to_storm() {
+fn queue_node_without_the_key_causes_no_request_flood() {
     let servers = five();
-    let home = &servers[home_of("a", &servers, &[])];
-    home.kill();
+    let queue_node = &servers[queue_node_of("a", &servers, &[])];
+    queue_node.kill();
     let holder = blocking(&servers.urls());
     let guard = holder.mutex("a").acquire(()).expect("four of five");
-    home.start_again();
+    queue_node.start_again();
     let waiter = blocking(&servers.urls());
     waiter.health().expect("open");
     let waiting = thread::spawn(move || {
         let guard = waiter
             .mutex("a")
             .acquire(within(60_000))
-            .expect("its turn comes");
+            .expect("acquired after waiting");
         guard.release().expect("held");
     });
     queued(&holder, 1);
     let before = calls(&servers);
     thread::sleep(Duration::from_secs(1));
     let quiet = calls(&servers) - before;
-    println!("one waiter, a home without the key, 1 s: {quiet} requests");
-    // It insists for 30 ms at a time, with longer and longer pauses; without them it was 730.
+    println!("one waiter, a queue node without the key, 1 s: {quiet} requests");
+    // The waiter retries for 30 ms at a time, with growing pauses. Without the pauses, it would send about 730
+    // requests.
     assert!(quiet < 550, "{quiet} requests of one waiter in 1 s");
     guard.release().expect("held");
     waiting.join().expect("no panic");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn a_thousand_local_waiters_are_one_to_the_servers() {
+async fn thousand_local_waiters_count_as_one_on_the_servers() {
     let servers = five();
     let client = client(&servers.urls());
     let guard = client.mutex("a").acquire(()).await.expect("free");
@@ -293,7 +306,7 @@ async fn a_thousand_local_waiters_are_one_to_the_servers() {
                     .mutex("a")
                     .acquire(within(100_000))
                     .await
-                    .expect("its turn comes");
+                    .expect("acquired after waiting");
                 guard.release().await.expect("held");
             })
         })
@@ -303,7 +316,7 @@ async fn a_thousand_local_waiters_are_one_to_the_servers() {
             .iter()
             .any(|server| server.command(&["ZCARD", "quorlock:{a}:queue"]).int() == Some(1))
     };
-    eventually_async(LONG, "one of them stands in the queue", shows).await;
+    eventually_async(LONG, "one waiter is queued", shows).await;
     let before = calls(&servers);
     let began = Instant::now();
     guard.release().await.expect("held");
@@ -315,14 +328,14 @@ async fn a_thousand_local_waiters_are_one_to_the_servers() {
         "1000 local waiters: {per_release:.1} requests per release, {:?}",
         began.elapsed()
     );
-    // An acquire and a release on each node are ten; place keeping and second tries are the rest.
+    // An acquire and a release on each node make ten requests. The rest are heartbeats and retries.
     assert!(per_release < 30.0, "{per_release} requests per release");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_dead_process_at_the_head_does_not_hold_the_others_up() {
+fn dead_waiter_at_the_head_of_the_queue_is_skipped() {
     let servers = five();
     let client = blocking(&servers.urls());
     let guard = client.mutex("a").acquire(()).expect("free");
@@ -346,7 +359,7 @@ fn a_dead_process_at_the_head_does_not_hold_the_others_up() {
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_stopped_process_at_the_head_is_passed_by() {
+fn paused_waiter_at_the_head_of_the_queue_is_skipped() {
     let servers = five();
     let client = blocking(&servers.urls());
     let guard = client.mutex("a").acquire(()).expect("free");
@@ -371,11 +384,11 @@ fn a_stopped_process_at_the_head_is_passed_by() {
     head.hear("acquired", LONG);
     head.say("release");
     head.hear("released", LONG);
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
-fn another_node_keeps_the_queue_when_the_home_dies() {
+fn queue_moves_to_another_node_if_the_queue_node_fails() {
     for hang in [false, true] {
         let servers = five();
         let client = blocking(&servers.urls());
@@ -387,20 +400,20 @@ fn another_node_keeps_the_queue_when_the_home_dies() {
                     let guard = client
                         .mutex("a")
                         .acquire(within(60_000))
-                        .expect("its turn comes");
+                        .expect("acquired after waiting");
                     guard.release().expect("held");
                 })
             })
             .collect();
         queued(&client, 3);
-        let home = home_of("a", &servers, &[]);
+        let queue_node = queue_node_of("a", &servers, &[]);
         if hang {
-            servers[home].pause()
+            servers[queue_node].pause()
         } else {
-            servers[home].kill()
+            servers[queue_node].kill()
         }
-        let next = &servers[home_of("a", &servers, &[home])];
-        eventually(LONG, "the next one keeps the queue", || {
+        let next = &servers[queue_node_of("a", &servers, &[queue_node])];
+        eventually(LONG, "the next node has the queue", || {
             next.command(&["ZCARD", "quorlock:{a}:queue"]).int() == Some(3)
         });
         let began = Instant::now();
@@ -409,18 +422,18 @@ fn another_node_keeps_the_queue_when_the_home_dies() {
             thread.join().expect("no panic");
         }
         println!(
-            "hang {hang}: three sections without the home in {:?}",
+            "hang {hang}: three sections without the queue node in {:?}",
             began.elapsed()
         );
         if hang {
-            servers[home].resume();
-            nothing_held(&servers);
+            servers[queue_node].resume();
+            assert_nothing_held(&servers);
         }
     }
 }
 
 #[test]
-fn behind_another_library_one_waits_until_its_key_runs_out() {
+fn waiter_acquires_the_lock_after_a_foreign_key_expires() {
     let servers = five();
     servers
         .iter()
@@ -429,9 +442,9 @@ fn behind_another_library_one_waits_until_its_key_runs_out() {
     let guard = blocking(&servers.urls())
         .mutex("a")
         .acquire(within(60_000))
-        .expect("it runs out");
+        .expect("the key expires");
     println!(
-        "had it {:?} after a foreign key of 1.5 s was set",
+        "acquired {:?} after a foreign key of 1.5 s was set",
         began.elapsed()
     );
     assert!(
@@ -440,7 +453,7 @@ fn behind_another_library_one_waits_until_its_key_runs_out() {
         began.elapsed()
     );
     guard.release().expect("held");
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
 #[test]
@@ -459,7 +472,7 @@ fn one_subscription_serves_all_waiters_of_a_client() {
                     client
                         .mutex(names[index % 4])
                         .acquire(within(60_000))
-                        .expect("its turn"),
+                        .expect("acquired after waiting"),
                 )
             })
         })
@@ -486,12 +499,12 @@ fn one_subscription_serves_all_waiters_of_a_client() {
     for thread in waiting {
         thread.join().expect("no panic");
     }
-    nothing_held(&servers);
+    assert_nothing_held(&servers);
 }
 
-/// Other libraries, and callers that do not wait, stand in no queue that a client would see.
+/// Other libraries and `try_acquire` calls do not join the queue, so a busy client cannot see that they want the lock.
 #[test]
-fn who_only_tries_finds_a_busy_lock_free_now_and_then() {
+fn try_acquire_eventually_succeeds_on_a_busy_lock() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let (busy, other) = (blocking(&servers.urls()), blocking(&servers.urls()));
     let is_over = AtomicBool::new(false);
@@ -499,7 +512,7 @@ fn who_only_tries_finds_a_busy_lock_free_now_and_then() {
         for _ in 0..4 {
             scope.spawn(|| {
                 while !is_over.load(Ordering::Relaxed) {
-                    let guard = busy.mutex("a").acquire(()).expect("its turn comes");
+                    let guard = busy.mutex("a").acquire(()).expect("acquired after waiting");
                     thread::sleep(Duration::from_micros(100));
                     guard.release().expect("held");
                 }
@@ -522,18 +535,21 @@ fn who_only_tries_finds_a_busy_lock_free_now_and_then() {
     });
 }
 
-/// One server is the only home there is: after it hung, the waiter must not ask beside the queue it stands in,
-/// where it would be called by its own question, again and again.
+/// A single server is the only possible queue node. After it hangs, the waiter must not send attempts outside its queue
+/// entry, because each attempt would notify the waiter again.
 #[test]
 #[ignore = "long: slow"]
-fn a_waiter_of_a_server_that_hung_does_not_storm_it() {
+fn waiter_does_not_flood_a_server_that_hung() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let (ours, theirs) = (blocking(&servers.urls()), blocking(&servers.urls()));
     for _ in 0..5 {
         let held = ours.mutex("a").acquire(()).expect("free");
         thread::scope(|scope| {
             let waiter = scope.spawn(|| {
-                let guard = theirs.mutex("a").acquire(within(30_000)).expect("its turn");
+                let guard = theirs
+                    .mutex("a")
+                    .acquire(within(30_000))
+                    .expect("acquired after waiting");
                 guard.release().expect("held");
             });
             queued(&ours, 1);
@@ -546,20 +562,24 @@ fn a_waiter_of_a_server_that_hung_does_not_storm_it() {
             held.release().expect("held");
             waiter.join().expect("no panic");
             let asked = calls(&servers) - before;
-            assert!(asked < 100, "{asked} commands until the next one had it");
+            assert!(
+                asked < 100,
+                "{asked} commands until the waiter acquired the lock"
+            );
         });
     }
 }
 
-/// What a failed try gives back calls the first who waits; where that is itself, it would not rest.
+/// The cleanup of a failed attempt notifies the first waiter. If that waiter made the attempt, it must not retry in a
+/// tight loop.
 #[test]
 #[ignore = "long: slow"]
-fn nobody_asks_all_the_time_where_two_of_three_nodes_are_gone() {
+fn waiter_does_not_flood_the_last_node_if_the_majority_is_down() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());
     let mut names = ('a'..='z').map(|name| name.to_string());
-    let name = names.find(|name| home_of(name, &servers, &[]) == 1);
-    let name = &*name.expect("a third");
+    let name = names.find(|name| queue_node_of(name, &servers, &[]) == 1);
+    let name = &*name.expect("a name whose queue is on node 1");
     let page = format!("{name}{name}");
     let upgradeable = client.rwlock(name).upgradeable().acquire(()).expect("free");
     for node in [0, 2] {

@@ -1,5 +1,5 @@
-//! One server has a key that nobody holds: its owner is gone and could not tell that server. The others are free, so
-//! nobody waits for that key to run out.
+//! A stale key on one server does not delay waiters. Its owner exited without releasing it there, and the other servers
+//! are free.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -9,21 +9,21 @@ use quorlock::{AcquireOptions, Client, Guard, Pending};
 use quorlock_server_tests::{Worker, locks};
 use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventually, in_time};
 
-use crate::helpers::{LONG, blocking, client, home_of, median, within, worker};
+use crate::helpers::{LONG, blocking, client, median, queue_node_of, within, worker};
 
-/// Longer than anybody may wait for what is free, on a busy machine too.
+/// The maximum wait for a free lock, even on a busy machine.
 const SOON: Duration = Duration::from_secs(5);
 
-/// As `SET` writes it.
+/// The owner token of a dead process, in the format that `SET` stores.
 const DEAD: &str = "q1.00000000000000000000000000000000000000ff.dead/1/rust/";
 
-/// The claim of a process that died with it, on one server.
+/// Writes the key that a dead process would leave on one server.
 fn abandon(server: &Server, key: &str) {
     let set = server.command(&["SET", key, DEAD, "NX", "PX", "60000"]);
     assert!(set.is_ok(), "{set:?}");
 }
 
-/// Two who take turns; the longest that one of them waited.
+/// Lets two clients acquire a lock alternately, and returns the longest wait.
 async fn take_turns(clients: &[Client; 2], take: impl Fn(&Client) -> Pending<Guard>) -> Duration {
     let turns = clients.each_ref().map(|client| {
         let take = &take;
@@ -48,10 +48,10 @@ fn patience() -> AcquireOptions {
     within(20_000)
 }
 
-/// Whichever server it is: one of them keeps the queue.
+/// Puts the stale key on each server in turn, so that one round hits the queue node.
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn nobody_waits_for_a_key_that_nobody_holds() {
+async fn stale_key_on_one_server_delays_no_lock_type() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let clients = [client(&servers.urls()), client(&servers.urls())];
     for (left_on, server) in servers.iter().enumerate() {
@@ -106,20 +106,23 @@ async fn nobody_waits_for_a_key_that_nobody_holds() {
     }
 }
 
-/// Who waits for a real holder finds it out as well, however long that has taken.
+/// A waiter that has waited for a live holder also detects the stale key, however long it has waited.
 #[test]
 #[ignore = "long: tight time limit"]
-fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
+fn waiter_is_notified_despite_a_stale_key_on_the_queue_node() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (holder, waiter) = (blocking(&servers.urls()), blocking(&servers.urls()));
-    abandon(&servers[home_of("a", &servers, &[])], "a");
+    abandon(&servers[queue_node_of("a", &servers, &[])], "a");
     let hand_over = || {
         let guard = holder.mutex("a").acquire(()).expect("two of three");
         thread::scope(|scope| {
             let waiting = scope.spawn(|| {
                 let guard = waiter.mutex("a").acquire(within(30_000));
                 let came = Instant::now();
-                guard.expect("its turn comes").release().expect("held");
+                guard
+                    .expect("acquired after waiting")
+                    .release()
+                    .expect("held");
                 came
             });
             thread::sleep(Duration::from_millis(400));
@@ -128,8 +131,8 @@ fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
             waiting.join().expect("no panic") - released
         })
     };
-    // Its next look would take up to a second and a half, and might be soon by chance.
-    in_time(Duration::from_millis(300), "as a rule", || {
+    // The next poll can take up to 1.5 s, but may come early by chance, so measure the median.
+    in_time(Duration::from_millis(300), "median handover", || {
         median((0..5).map(|_| hand_over()).collect())
     });
 }
@@ -138,7 +141,7 @@ fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
 /// released its key there, and that must delay no waiter. Such keys on two servers would rightly block the lock.
 #[test]
 #[ignore = "long: tight time limit"]
-fn restarts_under_short_commands_hold_nobody_up() {
+fn restarts_of_the_queue_node_during_short_commands_delay_no_waiter() {
     let durable = ServerOptions::new(ServerKind::Valkey).append_only();
     let servers = Servers::start(3, durable);
     let longest = AtomicU64::new(0);
@@ -149,7 +152,10 @@ fn restarts_under_short_commands_hold_nobody_up() {
                 let client = blocking(&servers.urls());
                 while Instant::now() < until {
                     let began = Instant::now();
-                    let guard = client.mutex("a").acquire(within(20_000)).expect("its turn");
+                    let guard = client
+                        .mutex("a")
+                        .acquire(within(20_000))
+                        .expect("acquired after waiting");
                     let waited = u64::try_from(began.elapsed().as_millis()).expect("short");
                     longest.fetch_max(waited, Ordering::Relaxed);
                     thread::sleep(Duration::from_millis(5));
@@ -168,7 +174,7 @@ fn restarts_under_short_commands_hold_nobody_up() {
                 command.finish(LONG);
             }
         });
-        let server = &servers[home_of("a", &servers, &[])];
+        let server = &servers[queue_node_of("a", &servers, &[])];
         while Instant::now() < until {
             thread::sleep(Duration::from_millis(300));
             server.kill();
@@ -180,7 +186,7 @@ fn restarts_under_short_commands_hold_nobody_up() {
     let longest = Duration::from_millis(longest.into_inner());
     println!("the longest wait: {longest:?}");
     assert!(longest < SOON, "{longest:?}");
-    // What such a command left ends by itself; of the others nothing is there.
+    // A key that a short command left behind expires later. The other servers must have no keys.
     eventually(LONG, "free", || {
         servers
             .iter()

@@ -1,4 +1,4 @@
-//! Users who may use no channel, as an ACL makes them that does not name any: nobody can call their waiters, which ask.
+//! Waiters whose ACL user may use no Pub/Sub channel cannot be notified, so they poll.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -12,23 +12,23 @@ use quorlock_test_support::{
     repeat_if_paused,
 };
 
-use crate::helpers::{LONG, home_of, median, nothing_held, within};
+use crate::helpers::{LONG, assert_nothing_held, median, queue_node_of, within};
 
-/// As people write it.
-const DEAF: &str = "on >pw ~* resetchannels +@all";
+/// A typical ACL rule, which grants all commands but no channels.
+const NO_CHANNELS: &str = "on >pw ~* resetchannels +@all";
 
 fn servers(nodes: usize, kind: ServerKind) -> Servers {
-    Servers::start(nodes, ServerOptions::new(kind).user("deaf", DEAF))
+    Servers::start(nodes, ServerOptions::new(kind).user("deaf", NO_CHANNELS))
 }
 
-/// Who is not heard for a moment leaves the queue for that of another node, which on a busy machine is no sign of
-/// anything.
+/// Connects with a long node timeout. After a timeout, a waiter would move to another node's queue, and a busy machine
+/// must not cause that.
 fn connect(nodes: &[String]) -> blocking::Client {
     let builder = blocking::Client::builder().node_timeout(Duration::from_secs(5));
     builder.connect(nodes).expect("valid nodes").into()
 }
 
-fn deaf(servers: &Servers) -> blocking::Client {
+fn without_channels(servers: &Servers) -> blocking::Client {
     let urls: Vec<String> = servers
         .iter()
         .map(|server| server.url_as("deaf", "pw"))
@@ -53,31 +53,31 @@ const LOCKS: [(&str, Acquire); 4] = [
     }),
 ];
 
-/// How many wait for anything called `a`.
+/// Returns the number of waiters for the lock named `a`, whatever its type.
 fn waiting(servers: &Servers, client: &blocking::Client) -> u64 {
     let slots = client.semaphore("a", 1).inspect().expect("open");
     let nodes = client.inspect("a").expect("open").nodes;
     let most = |counts: &mut dyn Iterator<Item = Option<u64>>| counts.flatten().max().unwrap_or(0);
     // A writer registers on every node, but only the queue node gives it a position.
-    let writers = nodes[home_of("a", servers, &[])].sharers_waiting;
+    let writers = nodes[queue_node_of("a", servers, &[])].sharers_waiting;
     most(&mut nodes.iter().map(|node| node.waiters))
         .max(writers.unwrap_or(0))
         .max(most(&mut slots.nodes.iter().map(|node| node.waiters)))
 }
 
-/// Seven wait for the same lock. Gives the order in which they had it.
+/// Queues seven waiters for one lock, and returns the order in which they acquired it.
 fn served(servers: &Servers, watcher: &blocking::Client, what: &str, acquire: Acquire) -> Vec<u64> {
     let order = Arc::new(Mutex::new(Vec::new()));
-    let holder = acquire(&deaf(servers), within(0)).expect("free");
+    let holder = acquire(&without_channels(servers), within(0)).expect("free");
     let mut waiters = Vec::new();
     for turn in 0..7 {
         let client = match turn % 3 {
             2 => connect(&servers.urls()),
-            _ => deaf(servers),
+            _ => without_channels(servers),
         };
         let order = Arc::clone(&order);
         waiters.push(thread::spawn(move || {
-            let guard = acquire(&client, within(60_000)).expect("its turn comes");
+            let guard = acquire(&client, within(60_000)).expect("acquired after waiting");
             order.lock().expect("no panic").push(turn);
             guard.release().expect("held");
         }));
@@ -87,14 +87,14 @@ fn served(servers: &Servers, watcher: &blocking::Client, what: &str, acquire: Ac
     for waiter in waiters {
         waiter.join().expect("no panic");
     }
-    nothing_held(servers);
+    assert_nothing_held(servers);
     std::mem::take(&mut *order.lock().expect("no panic"))
 }
 
-/// Everybody in turn, whoever of them may listen and publish, and whoever may not.
+/// Waiters are served in arrival order, whether or not they may subscribe and publish.
 #[test]
 #[ignore = "long: slow"]
-fn waiters_without_a_channel_come_in_order_beside_others() {
+fn waiters_with_and_without_a_channel_are_served_in_order() {
     for kind in ServerKind::tested() {
         let servers = servers(3, kind);
         let watcher = connect(&servers.urls());
@@ -111,24 +111,27 @@ fn waiters_without_a_channel_come_in_order_beside_others() {
     }
 }
 
-/// Asking costs, so the longer nothing happens the less often it is done.
+/// Polling causes load, so the interval grows while the lock stays held.
 #[test]
 #[ignore = "long: tight time limit"]
-fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
+fn waiters_without_a_channel_poll_rarely_and_acquire_promptly() {
     let servers = servers(3, ServerKind::Valkey);
-    let clients = [deaf(&servers), deaf(&servers)];
+    let clients = [without_channels(&servers), without_channels(&servers)];
     // A pause stretches the measured second, and a waiter that lost its position starts again with short intervals.
     repeat_if_paused("commands per second", || {
         let guard = clients[0].mutex("a").acquire(()).expect("free");
         let waiter = clients[1].clone();
         let waiting_long = thread::spawn(move || {
             let guard = waiter.mutex("a").acquire(within(60_000));
-            guard.expect("its turn comes").release().expect("held");
+            guard
+                .expect("acquired after waiting")
+                .release()
+                .expect("held");
         });
-        eventually(LONG, "it stands in the queue", || {
+        eventually(LONG, "the waiter is queued", || {
             waiting(&servers, &clients[0]) == 1
         });
-        // Measurements over time: there is nothing to wait for.
+        // These sleeps are measurement intervals, so there is no event to wait for.
         let asked = |span: Duration| {
             let all = || servers.iter().map(requests).sum::<u64>();
             let before = all();
@@ -154,10 +157,13 @@ fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
         let next = thread::spawn(move || {
             let guard = waiter.mutex("a").acquire(within(60_000));
             let had = Instant::now();
-            guard.expect("its turn comes").release().expect("held");
+            guard
+                .expect("acquired after waiting")
+                .release()
+                .expect("held");
             had
         });
-        eventually(LONG, "it stands in the queue", || {
+        eventually(LONG, "the waiter is queued", || {
             waiting(&servers, &clients[0]) == 1
         });
         let released = Instant::now();
@@ -165,22 +171,22 @@ fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
         let had = next.join().expect("no panic");
         had.saturating_duration_since(released)
     };
-    in_time(Duration::from_millis(100), "as a rule", || {
+    in_time(Duration::from_millis(100), "median handover", || {
         median((0..10).map(|_| hand_over()).collect())
     });
 }
 
-/// How the one waiter for `a` stands in the queue: `s` where it listens, `p` where it asks.
-fn stands(server: &Server) -> Option<char> {
+/// Returns the mode of the only waiter for `a`: `s` if it is subscribed, or `p` if it polls.
+fn wait_mode(server: &Server) -> Option<char> {
     let queue = Keys::new("", "a").expect("valid").queue();
     let members = server.command(&["ZRANGE", &queue, "0", "-1"]);
     let member = members.items().first().and_then(Reply::text);
     member.and_then(|member| member.chars().last())
 }
 
-/// Under RESP2's rules a subscribed connection takes nothing else.
+/// In RESP2, a subscribed connection accepts no other commands.
 #[test]
-fn the_channel_has_a_connection_of_its_own_where_it_must() {
+fn subscription_uses_a_separate_connection_if_the_server_requires_it() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let service = Service::start(&server, Rule::resp2_rules_when_subscribed());
@@ -190,23 +196,28 @@ fn the_channel_has_a_connection_of_its_own_where_it_must() {
             let guard = clients[0].mutex("a").acquire(within(30_000)).expect("free");
             let waiter = clients[1].clone();
             let waiting = thread::spawn(move || waiter.mutex("a").acquire(within(30_000)));
-            eventually(LONG, "it waits as it should", || {
-                stands(&server) == Some(way)
+            eventually(LONG, "the waiter is queued in the expected mode", || {
+                wait_mode(&server) == Some(way)
             });
             guard.release().expect("held");
-            let next = waiting.join().expect("no panic").expect("its turn comes");
+            let next = waiting
+                .join()
+                .expect("no panic")
+                .expect("acquired after waiting");
             next.release().expect("held");
         };
         is_handed_over('s');
         assert_eq!((service.connections(), channels()), (4, 2), "{kind:?}");
 
-        // Gone, it is made again, and the other goes on.
+        // A killed subscriber connection is reopened, and the command connection stays open.
         assert!(server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]).int() == Some(2));
-        eventually(LONG, "they listen again", || channels() == 2);
+        eventually(LONG, "both clients are subscribed again", || {
+            channels() == 2
+        });
         is_handed_over('s');
         assert_eq!(service.connections(), 6, "{kind:?}");
 
-        // While it is away, waiters ask.
+        // Waiters poll while the client cannot subscribe.
         let refused = Rule::new(
             |command| match command[0].eq_ignore_ascii_case(b"SUBSCRIBE") {
                 true => Ruling::refuse("ERR max concurrent connections exceeded"),
@@ -215,13 +226,19 @@ fn the_channel_has_a_connection_of_its_own_where_it_must() {
         );
         service.follow([refused]);
         server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-        eventually(LONG, "nobody listens", || channels() == 0);
+        eventually(LONG, "no client is subscribed", || channels() == 0);
         is_handed_over('p');
         service.follow([Rule::resp2_rules_when_subscribed()]);
-        eventually(LONG, "they listen again", || channels() == 2);
+        eventually(LONG, "both clients are subscribed again", || {
+            channels() == 2
+        });
         for client in clients {
             client.close(LONG).expect("open");
         }
-        eventually(LONG, "they end together", || channels() == 0);
+        eventually(
+            LONG,
+            "the subscriber connections close with their clients",
+            || channels() == 0,
+        );
     }
 }
