@@ -1,4 +1,4 @@
-"""Runs the programs of `mixed-languages.md` against the BullMQ and Celery adapters."""
+"""Runs the cross-language programs of `job-queues.md` against the BullMQ and Celery adapters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-PAGE = "docs/guides/mixed-languages.md"
+PAGE = "docs/internals/job-queues.md"
 BULLMQ_SETUP = """
 import { Queue, Worker } from 'bullmq'
 import { Client } from 'quorlock'
@@ -50,7 +50,8 @@ app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"
 
 
 def write_programs(directory: Path, port: int) -> None:
-    named = [*blocks(PAGE, "js"), blocks("docs/guides/celery.md")[0]]
+    ours = [block for block in blocks(PAGE, "js") if block.test == "tests/docs/test_mixed_languages.py"]
+    named = [*ours, blocks("docs/guides/celery.md")[0]]
     programs = {block.code.split()[1]: block.code for block in named}
     for name, code in {**programs, **ADAPTERS}.items():
         (directory / name).write_text(code.replace("6379", str(port)))

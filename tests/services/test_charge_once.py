@@ -1,4 +1,4 @@
-"""Runs the recipe of docs/tasks/charge-once.md and docs/guides/nestjs-jobs.md."""
+"""Runs the recipe of docs/tasks/charge-once.md and docs/guides/bullmq.md."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from databases import Database
     from servers import Server
 
-PAGE, NESTJS_PAGE = "docs/tasks/charge-once.md", "docs/guides/nestjs-jobs.md"
+PAGE, NESTJS_PAGE = "docs/tasks/charge-once.md", "docs/guides/bullmq.md"
 FIRST_ATTEMPTS = [(1, 30, "paid"), (2, 45, "paid"), (3, 12, "declined")]
 ALARM = "is done, but still unpaid"
 #: The number of times that the queue runs a failing job.

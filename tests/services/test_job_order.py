@@ -1,4 +1,4 @@
-"""Runs the BullMQ examples of job-order.md and bullmq.md on PostgreSQL, with failures and kills.
+"""Runs the BullMQ examples of job-order.md, recipes.md and job-queues.md on PostgreSQL, with faults.
 
 `job_order_shop.mjs` contains the scenarios. They share workers and run concurrently, to save time.
 """
@@ -30,7 +30,7 @@ PACKAGES = {
 }
 #: Only these durations differ from the pages.
 SHORTER = {
-    ":7003'])": ":7003'], { ttlMs: 1000 })",
+    ":6379')": ":6379', { ttlMs: 1000 })",
     "backoff: 5000": "backoff: 50",
     "every: 60_000": "every: 300",
     "concurrency: 4": "concurrency: 4, lockDuration: 1000, stalledInterval: 250, maxStalledCount: 9",
@@ -53,12 +53,12 @@ def examples(page: str) -> dict[str, str]:
 
 
 def write_application(directory: Path, servers: Servers) -> None:
-    """Writes the examples of both pages and the test's own modules, and links their packages."""
-    files = examples(PAGE)
+    """Writes the examples of the pages and the test's own modules, and links their packages."""
+    files = examples(PAGE) | examples("docs/internals/recipes.md")
     for long, short in SHORTER.items():
         assert any(long in code for code in files.values())
         files = {name: code.replace(long, short) for name, code in files.items()}
-    files |= examples("docs/reference/bullmq.md")
+    files |= examples("docs/internals/job-queues.md")
     ports = {port: str(server.port) for port, server in zip(PORTS, servers.servers, strict=True)}
     for name, code in files.items():
         source = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code)

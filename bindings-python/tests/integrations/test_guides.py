@@ -208,55 +208,63 @@ def runner() -> Iterator[Runner]:
         yield runner
 
 
-def examples(page: str, section: str = "guides") -> list[str]:
-    """Returns the blocks of a page that `test_docs.py` does not run."""
-    return [block.code for block in blocks(f"docs/{section}/{page}") if block.test]
+def examples(page: str, containing: str = "") -> list[str]:
+    """Returns the blocks of a guide that have the text `containing` and that `test_docs.py` skips."""
+    found = blocks(f"docs/guides/{page}")
+    return [block.code for block in found if block.test and containing in block.code]
 
 
-def write_modules(guide: str, runner: Runner, directory: Path) -> None:
+def write_modules(guide: str, runner: Runner, directory: Path, containing: str = "") -> None:
     """Writes each example to the file that is named in its first line, if it names a file."""
-    for code in examples(guide):
+    for code in examples(guide, containing):
         if code.startswith("# "):
             runner.write(code, directory / code.splitlines()[0].removeprefix("# "))
 
 
 def test_celery_releases_the_lock_of_a_cancelled_task(runner: Runner, tmp_path: Path) -> None:
     write_modules("celery.md", runner, tmp_path)
-    cancel, _ = examples("celery.md", "reference")
+    (cancel,) = examples("celery.md", "# cancel.py")
     runner.run(cancel, tmp_path)
 
 
 def test_celery_with_flask_has_the_context_and_the_lock(runner: Runner, tmp_path: Path) -> None:
-    _, flask = examples("celery.md", "reference")
+    (flask,) = examples("celery.md", "FlaskTask")
     runner.run(flask + CELERY_WORKER + CELERY_FLASK, tmp_path)
 
 
 def test_celery_with_django_sends_locked_tasks_on_commit(runner: Runner, tmp_path: Path) -> None:
-    *_, django = examples("celery.md")
+    (django,) = examples("celery.md", "DJANGO_SETTINGS_MODULE")
     runner.write(CELERY_DJANGO_SETTINGS, tmp_path / "shop" / "settings.py")
     runner.run(django + CELERY_WORKER + CELERY_DJANGO, tmp_path)
 
 
 PAYMENTS = {
-    "celery.md": CELERY_PAYMENTS,
-    "rq.md": RQ_PAYMENTS,
-    "arq.md": ARQ_PAYMENTS,
-    "dramatiq.md": DRAMATIQ_PAYMENTS,
+    "celery": CELERY_PAYMENTS,
+    "rq": RQ_PAYMENTS,
+    "arq": ARQ_PAYMENTS,
+    "dramatiq": DRAMATIQ_PAYMENTS,
 }
 
 
-@pytest.mark.parametrize("guide", PAYMENTS)
-def test_each_invoice_is_charged_once(guide: str, runner: Runner, tmp_path: Path) -> None:
-    write_modules(guide, runner, tmp_path)
-    output = runner.run(SCHEDULED.format(worker=PAYMENTS[guide]), tmp_path)
+def write_payment_modules(queue: str, runner: Runner, directory: Path) -> None:
+    if queue == "celery":
+        write_modules("celery.md", runner, directory)
+    else:
+        write_modules("rq-arq-dramatiq.md", runner, directory, f"quorlock.integrations.{queue}")
+
+
+@pytest.mark.parametrize("queue", PAYMENTS)
+def test_each_invoice_is_charged_once(queue: str, runner: Runner, tmp_path: Path) -> None:
+    write_payment_modules(queue, runner, tmp_path)
+    output = runner.run(SCHEDULED.format(worker=PAYMENTS[queue]), tmp_path)
     assert sorted(re.findall(r"charging invoice (\d+)", output)) == ["42", "43"], output
     assert output.count("is already queued, running or paid") == 4, output
 
 
-@pytest.mark.parametrize("guide", PAYMENTS)
-def test_each_invoice_is_charged_once_in_bulk(guide: str, runner: Runner, tmp_path: Path) -> None:
-    write_modules(guide, runner, tmp_path)
-    program = SCHEDULED.replace("scheduler.py", "bulk_scheduler.py").format(worker=PAYMENTS[guide])
+@pytest.mark.parametrize("queue", PAYMENTS)
+def test_each_invoice_is_charged_once_in_bulk(queue: str, runner: Runner, tmp_path: Path) -> None:
+    write_payment_modules(queue, runner, tmp_path)
+    program = SCHEDULED.replace("scheduler.py", "bulk_scheduler.py").format(worker=PAYMENTS[queue])
     output = runner.run(program, tmp_path)
     assert sorted(re.findall(r"charging invoice (\d+)", output)) == ["42", "43"], output
     assert re.findall(r"^invoice:42 (\w+)$", output, re.MULTILINE) == ["published", "held", "done"], (
@@ -265,11 +273,11 @@ def test_each_invoice_is_charged_once_in_bulk(guide: str, runner: Runner, tmp_pa
 
 
 def test_django_view_commits_under_the_lock(runner: Runner, tmp_path: Path) -> None:
-    write_modules("django.md", runner, tmp_path)
+    write_modules("web-frameworks.md", runner, tmp_path)
     runner.write(DJANGO_MODELS, tmp_path / "shop" / "models.py")
     runner.run(DJANGO_REQUESTS, tmp_path)
 
 
 def test_fastapi_route_is_locked(runner: Runner, tmp_path: Path) -> None:
-    write_modules("fastapi.md", runner, tmp_path)
+    write_modules("web-frameworks.md", runner, tmp_path)
     runner.run(FASTAPI_REQUESTS, tmp_path)

@@ -1,4 +1,4 @@
-"""Runs the Celery examples of job-order.md and job-queues.md, with failures and killed workers.
+"""Runs the Celery examples of job-order.md, recipes.md and job-queues.md, with failures and kills.
 
 `job_order_shop.py` contains the scenarios. They share one worker and run concurrently, to save time.
 """
@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sqlite3
 import subprocess
 import sys
@@ -35,11 +36,13 @@ def outcomes(tmp_path_factory: pytest.TempPathFactory) -> Any:
 
     with start_runner() as runner:
         runner.write(MODELS, directory / "shop/models.py")
-        for block in [*blocks("docs/guides/job-order.md"), *blocks("docs/guides/job-queues.md")]:
+        debit = [block for block in blocks("docs/guides/job-queues.md") if block.test]
+        (search,) = [each for each in blocks("docs/internals/recipes.md") if "# search.py" in each.code]
+        for block in [search, *blocks("docs/guides/job-order.md"), *debit]:
             code = block.code
-            if block.page.endswith("job-order.md"):
+            if block.page.endswith(("job-order.md", "recipes.md")):
                 # Only these durations differ from the page.
-                code = code.replace(':7003"])', ':7003"], ttl=1)')
+                code = re.sub(r"(Client\(.*)\)", r"\1, ttl=1)", code)
                 code = code.replace("default_retry_delay=5", "default_retry_delay=0.05")
             runner.write(code, directory / code.splitlines()[0].removeprefix("# "))
         runner.run((HERE / "job_order_shop.py").read_text(), directory)
