@@ -387,7 +387,7 @@ test('the examples in the guide release their locks', async () => {
     for (const { code } of blocks) {
       // The keys are checked before `quit()`, which would end a `using` call that is still running.
       const example = code
-        .replaceAll('redis://127.0.0.1:7001', server.url)
+        .replaceAll('redis://127.0.0.1:6379', server.url)
         .replace('await redlock.quit()', 'export { redlock }')
       const { redlock } = await importExample<{ redlock: { quit(): Promise<void> } }>(example)
       const remaining = await redis.exists('account:1', 'invoice:42', 'workflow:9')

@@ -13,7 +13,7 @@ import { long } from 'quorlock-test-servers'
 
 import { PATIENT, waitUntil } from './nodes.js'
 import { atEnd, ioredis, newServer, redlock4 } from './redlock-fixtures.js'
-import { GUIDE } from './redlock-guide.js'
+import { CLIENT_OPTIONS } from './redlock-guide.js'
 import { certify, front, pem } from './webassembly/fronts.js'
 
 const SETTINGS = { retryCount: 0, quorlock: PATIENT }
@@ -287,7 +287,7 @@ test('the guide classifies every option of the installed clients', () => {
   })
   assert.ok(names.length > 80)
   // `*` in the guide stands for the rest of a name.
-  const listed = [...GUIDE.matchAll(/`([\w*]{4,}|\w+)`/g)].map(
+  const listed = [...CLIENT_OPTIONS.matchAll(/`([\w*]{4,}|\w+)`/g)].map(
     ([, name = '']) => new RegExp(`^${name.replaceAll('*', '\\w*')}$`, 'i'),
   )
   assert.deepEqual(

@@ -15,7 +15,7 @@ from quorlock import LeaseLostError
 def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(memory: list[str]) -> None:
     example, *_ = blocks("docs/guides/webhooks.md")
     names: dict[str, Any] = {}
-    exec(re.sub(r"Client\(\[.*\]\)", f"Client({memory})", example.code), names)
+    exec(re.sub(r"Client\(.*\)", f"Client({memory})", example.code), names)
     webhook, event = names["webhook"], {"id": "resent", "amount": 7}
 
     with names["client"] as client, closing(names["db"]) as db:

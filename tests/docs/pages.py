@@ -38,6 +38,7 @@ _ADDRESS = re.compile(
     r"\b(?:(?:redis|valkey)[\w+-]*|unix)://(?:[^\s\"'@/]*@)?(?P<server>[^\s\"',?/]*)"
     r"|\b(?:Strict)?(?:Redis|Valkey)\(\)"
 )
+_TAB = re.compile(r"^/// tab \| (?P<name>[^\n]+)\n.*?^///$", re.DOTALL | re.MULTILINE)
 _LOCALHOST = re.compile(r"redis://localhost(?![\w.:-])")
 
 
@@ -81,10 +82,15 @@ def blocks(page: str, language: str = "python") -> list[Block]:
     ]
 
 
-def section_code(page: str, heading: str) -> list[str]:
-    """Returns the code of all blocks in the `##` section whose heading starts with `heading`."""
+def section_code(page: str, heading: str, tab: str | None = None) -> list[str]:
+    """Returns the code of all blocks in the `##` section whose heading starts with `heading`.
+
+    With `tab`, omits the blocks in the section's other tabs.
+    """
     sections = (ROOT / page).read_text().split("\n## ")
     (section,) = [section for section in sections if section.startswith(heading)]
+    if tab is not None:
+        section = _TAB.sub(lambda found: found[0] if found["name"] == tab else "", section)
     return [textwrap.dedent(found["code"]) for found in _BLOCK.finditer(section)]
 
 

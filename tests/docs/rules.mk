@@ -1,4 +1,4 @@
-# Rules for the tests of docs/quick-start, included by the root Makefile.
+# Rules for the tests of docs/quick-start.md, included by the root Makefile.
 
 checks: check-quick-start
 

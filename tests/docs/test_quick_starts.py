@@ -1,4 +1,4 @@
-"""Follows each quick start in two terminals, first on one server and then on three servers.
+"""Follows quick-start.md in each language, first on one server and then on three servers.
 
 The pages' commands start the servers, with free ports in place of the documented ports. The tests use
 the packages that are built in this repository instead of running the installation commands, which
@@ -31,18 +31,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 COMMAND = ROOT / "target/debug/quorlock"
-SERVERS_PAGE = "docs/quick-start/servers.md"
-PYTHON_PAGE = "docs/quick-start/python.md"
-SHELL_PAGE = "docs/quick-start/shell.md"
-RUST_PAGE = "docs/quick-start/rust.md"
-#: The file in which the reader saves each page's program.
+SERVERS_PAGE = "docs/operations/servers.md"
+PAGE = "docs/quick-start.md"
+#: The file in which the reader saves the program of each tab.
 PROGRAMS = {
-    PYTHON_PAGE: "worker.py",
-    "docs/quick-start/node.md": "worker.mjs",
-    "docs/quick-start/nestjs.md": "main.ts",
-    "docs/quick-start/c.md": "worker.c",
-    RUST_PAGE: "src/main.rs",
-    SHELL_PAGE: "work.sh",
+    "Python": "worker.py",
+    "Node.js": "worker.mjs",
+    "NestJS": "main.ts",
+    "C": "worker.c",
+    "Rust": "src/main.rs",
+    "Shell": "work.sh",
 }
 READMES = [
     f"{path}/README.md" for path in (".", "core", "core/cli", "bindings-node", "bindings-python")
@@ -97,12 +95,12 @@ class Workspace:
         assert set(re.findall(r"://([\w.:@-]*)", code)) <= allowed, f"not a test server: {code}"
         return code
 
-    def step(self, page: str, heading: str) -> list[str]:
+    def step(self, tab: str, heading: str) -> list[str]:
         """Returns the blocks of a step. With three servers, applies the page's last step to them."""
-        blocks = section_code(page, heading)
+        blocks = section_code(PAGE, heading, tab)
         if self.documented_ports == ONE_SERVER:
             return blocks
-        (line,) = section_code(page, "Use three servers")
+        (line,) = section_code(PAGE, "Use three servers", tab)
         return [re.sub(r".*redis://localhost.*\n", line, block) for block in blocks]
 
     def run(self, code: str) -> None:
@@ -117,11 +115,11 @@ class Workspace:
     def inspect(self) -> Any:
         return json.loads(self.quorlock("inspect", "invoice:42", "--json").stdout)
 
-    def prepare(self, page: str) -> None:
-        """Saves the page's program and compiles it if the page has a command for that."""
-        program, *build = self.step(page, "3.")
-        assert f"`{PROGRAMS[page]}`" in (ROOT / page).read_text()
-        path = self.directory / PROGRAMS[page]
+    def prepare(self, tab: str) -> None:
+        """Saves the tab's program and compiles it if the tab has a command for that."""
+        program, *build = self.step(tab, "3.")
+        assert f"`{PROGRAMS[tab]}`" in (ROOT / PAGE).read_text()
+        path = self.directory / PROGRAMS[tab]
         path.parent.mkdir(exist_ok=True)
         path.write_text(self.localize(program))
         for command in build:
@@ -207,8 +205,7 @@ def started(workspace: Workspace, start: str) -> Iterator[subprocess.Popen[bytes
 def running_servers(directory: Path) -> Iterator[Workspace]:
     """Starts and stops three servers with the commands of the servers page."""
     workspace = Workspace(directory, THREE_SERVERS)
-    (start,) = section_code(SERVERS_PAGE, "Without Docker")
-    (stop,) = section_code(SERVERS_PAGE, "Stop the servers")
+    _, start, _, stop = section_code(SERVERS_PAGE, "Three local servers")
     with started(workspace, start) as shell:
         yield workspace
         workspace.run(stop)
@@ -218,7 +215,7 @@ def running_servers(directory: Path) -> Iterator[Workspace]:
 @pytest.fixture(scope="module")
 def one_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workspace]:
     workspace = Workspace(tmp_path_factory.mktemp("one-server"), ONE_SERVER)
-    _, without_docker = section_code(PYTHON_PAGE, "1.")
+    _, without_docker = section_code(PAGE, "1.")
     assert "--port 6379" in without_docker, "the test cannot replace an implicit port"
     with started(workspace, without_docker):
         yield workspace
@@ -230,12 +227,12 @@ def three_servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workspac
         yield workspace
 
 
-def compete(workspace: Workspace, first_page: str, second_page: str) -> None:
-    """Runs steps 3 and 4 of the quick starts, and checks the terminals against the pages."""
-    for page in {first_page, second_page}:
-        workspace.prepare(page)
-    first_command, holding, _, _ = workspace.step(first_page, "4.")
-    second_command, _, waiting, acquired = workspace.step(second_page, "4.")
+def compete(workspace: Workspace, first_tab: str, second_tab: str) -> None:
+    """Runs steps 3 and 4 of the quick start, and checks the terminals against the page."""
+    for tab in {first_tab, second_tab}:
+        workspace.prepare(tab)
+    first_command, holding, _, _ = workspace.step(first_tab, "4.")
+    second_command, _, waiting, acquired = workspace.step(second_tab, "4.")
     with contextlib.closing(Terminal(workspace, first_command)) as first:
         first.expect(holding)
         with contextlib.closing(Terminal(workspace, second_command)) as second:
@@ -255,26 +252,26 @@ def compete(workspace: Workspace, first_page: str, second_page: str) -> None:
     assert workspace.inspect()["state"] == "free"
 
 
-@pytest.mark.parametrize("page", PROGRAMS)
-def test_two_processes_take_turns(one_server: Workspace, page: str) -> None:
-    compete(one_server, page, page)
+@pytest.mark.parametrize("tab", PROGRAMS)
+def test_two_processes_take_turns(one_server: Workspace, tab: str) -> None:
+    compete(one_server, tab, tab)
 
 
 @pytest.mark.parametrize(
-    "page",
+    "tab",
     [
-        page if page == PYTHON_PAGE else pytest.param(page, marks=pytest.mark.long("slow variation"))
-        for page in PROGRAMS
+        tab if tab == "Python" else pytest.param(tab, marks=pytest.mark.long("slow variation"))
+        for tab in PROGRAMS
     ],
 )
-def test_the_last_step_uses_three_servers(three_servers: Workspace, page: str) -> None:
-    (line,) = section_code(page, "Use three servers")
+def test_the_last_step_uses_three_servers(three_servers: Workspace, tab: str) -> None:
+    (line,) = section_code(PAGE, "Use three servers", tab)
     assert tuple(re.findall(r"redis://127\.0\.0\.1:(\d+)", line)) == THREE_SERVERS
-    compete(three_servers, page, page)
+    compete(three_servers, tab, tab)
 
 
 def test_different_languages_share_the_lock(one_server: Workspace) -> None:
-    compete(one_server, PYTHON_PAGE, "docs/quick-start/node.md")
+    compete(one_server, "Python", "Node.js")
 
 
 def test_three_servers_have_no_health_warnings(three_servers: Workspace) -> None:
@@ -283,45 +280,45 @@ def test_three_servers_have_no_health_warnings(three_servers: Workspace) -> None
 
 @pytest.mark.long("slow variation")
 def test_locking_survives_one_stopped_server_but_not_two(tmp_path: Path) -> None:
-    (stop_one,) = section_code(SERVERS_PAGE, "Try a server failure")
+    _, _, stop_one, _ = section_code(SERVERS_PAGE, "Three local servers")
     with running_servers(tmp_path) as workspace:
-        compete(workspace, SHELL_PAGE, SHELL_PAGE)
+        compete(workspace, "Shell", "Shell")
         workspace.run(stop_one)
         wait_until(
             "the third server has stopped", lambda: not is_listening(workspace.ports[2]), TIMEOUT
         )
-        compete(workspace, RUST_PAGE, RUST_PAGE)
+        compete(workspace, "Rust", "Rust")
         workspace.run(stop_one.replace("7003", "7002"))
         pid_file = tmp_path / workspace.localize("servers/7002/pid")
         wait_until("the second server has stopped", lambda: not pid_file.exists(), TIMEOUT)
         assert workspace.quorlock("run", "invoice:42", "--wait", "0", "--", "true").returncode == 69
 
 
-def test_the_rust_page_shows_the_compiled_program() -> None:
-    assert section_code(RUST_PAGE, "3.") == [
+def test_the_rust_tab_shows_the_compiled_program() -> None:
+    assert section_code(PAGE, "3.", "Rust") == [
         (ROOT / "examples/rust/src/bin/quick-start.rs").read_text()
     ]
 
 
-@pytest.mark.parametrize("page", PROGRAMS)
-def test_every_page_starts_the_same_server(page: str) -> None:
-    with_docker, without_docker = section_code(page, "1.")
-    assert without_docker == section_code(PYTHON_PAGE, "1.")[1]
-    (image,) = re.findall(r"image: (.+)", (ROOT / "docs/quick-start/compose.yaml").read_text())
+def test_the_docker_command_uses_the_image_of_the_compose_file() -> None:
+    with_docker, _ = section_code(PAGE, "1.")
+    (image,) = re.findall(r"image: (.+)", (ROOT / "docs/operations/compose.yaml").read_text())
     assert with_docker == f"docker run --rm --publish 127.0.0.1:6379:6379 {image}\n"
 
 
 def test_the_compose_file_matches_the_page_and_the_tested_settings() -> None:
-    compose = (ROOT / "docs/quick-start/compose.yaml").read_text()
-    assert section_code(SERVERS_PAGE, "With Docker Compose")[0] == compose
+    compose = (ROOT / "docs/operations/compose.yaml").read_text()
+    assert section_code(SERVERS_PAGE, "Three local servers")[0] == compose
     (settings,) = re.findall(r"command: valkey-server (.+)", compose)
-    assert f" {settings} &" in section_code(SERVERS_PAGE, "Without Docker")[0]
+    assert f" {settings} &" in section_code(SERVERS_PAGE, "Three local servers")[1]
     assert re.findall(r'"127\.0\.0\.1:(\d+):6379"', compose) == ["7001", "7002", "7003"]
 
 
-@pytest.mark.parametrize("page", [*PROGRAMS, *READMES])
-def test_the_installation_command_matches_the_installation_page(page: str) -> None:
-    block = section_code(page, "2." if page in PROGRAMS else "Install")[0]
+@pytest.mark.parametrize("source", [*PROGRAMS, *READMES])
+def test_the_installation_command_matches_the_installation_page(source: str) -> None:
+    block, *_ = (
+        section_code(PAGE, "2.", source) if source in PROGRAMS else section_code(source, "Install")
+    )
     lines = [line.split("#")[0].strip().removeprefix(".venv/bin/") for line in block.splitlines()]
     commands = {line for line in lines if "$CLONE" in line or "quorlock" in line}
     assert commands

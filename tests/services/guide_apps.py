@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     #: Sends a request for an account, an amount and an idempotency key. Returns the HTTP status.
     Send = Callable[[int, int, str], int]
 
+GUIDE, RECIPES = "docs/guides/web-frameworks.md", "docs/internals/recipes.md"
+
 DJANGO_MODELS = """
 from django.db import models
 
@@ -57,9 +59,9 @@ def load(name: str, code: str) -> Any:
     return module
 
 
-def example(guide: str, containing: str) -> str:
-    """Returns the only Python block of a guide that contains a string."""
-    (code,) = [block.code for block in blocks(f"docs/guides/{guide}") if containing in block.code]
+def example(page: str, containing: str) -> str:
+    """Returns the only Python block of a page that contains a string."""
+    (code,) = [block.code for block in blocks(page) if containing in block.code]
     return code
 
 
@@ -103,8 +105,8 @@ def django_app(recipe: str, database: Database, on_step: OnStep) -> Send:
     django.setup()
     load("shop", "")
     load("shop.models", DJANGO_MODELS)
-    load("shop.locks", example("django.md", "# shop/locks.py"))
-    code = example("django.md", "# shop/views.py") + example("webhooks.md", "# shop/webhooks.py")
+    load("shop.locks", example(GUIDE, "# shop/locks.py"))
+    code = example(GUIDE, "# shop/views.py") + example(RECIPES, "# shop/webhooks.py")
     if recipe.endswith("nested"):
         code = code.replace("@transaction.non_atomic_requests", "").replace("durable=True", "")
     views = load("shop.views", code)
@@ -145,8 +147,8 @@ def _load_with_sqlalchemy(code: str, database: Database, mysql_driver: str, on_s
 
 
 def sqlalchemy_app(_recipe: str, database: Database, on_step: OnStep) -> Send:
-    """Calls the blocking handler of web-requests.md."""
-    main = _load_with_sqlalchemy(example("web-requests.md", "def debit"), database, "pymysql", on_step)
+    """Calls the blocking handler of web-frameworks.md."""
+    main = _load_with_sqlalchemy(example(GUIDE, "order_id"), database, "pymysql", on_step)
 
     def send(account: int, amount: int, key: str) -> int:
         try:
@@ -158,10 +160,10 @@ def sqlalchemy_app(_recipe: str, database: Database, on_step: OnStep) -> Send:
 
 
 def fastapi_app(_recipe: str, database: Database, on_step: OnStep) -> Send:
-    """Serves the asyncio route of fastapi.md."""
+    """Serves the asyncio route of web-frameworks.md."""
     import httpx
 
-    code = example("fastapi.md", "# main.py") + example("fastapi.md", "def debit")
+    code = example(GUIDE, "# main.py") + example(GUIDE, "async def debit")
     main = _load_with_sqlalchemy(code, database, "aiomysql", on_step)
 
     async def send(account: int, amount: int, key: str) -> int:

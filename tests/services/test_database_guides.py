@@ -1,4 +1,4 @@
-"""Runs the handlers of django.md, fastapi.md, web-requests.md and webhooks.md under faults.
+"""Runs the handlers of web-frameworks.md, webhooks.md and recipes.md under faults.
 
 `guide_faults.py` pauses or kills one process before a step, and sends a second request from another
 process. It then resends every failed request. An `unfenced` scenario is a control without the fence.
@@ -114,7 +114,7 @@ def test_node_webhook_stores_an_event_once(
         "ALTER TABLE payments ADD FOREIGN KEY (amount) REFERENCES accounts (balance) INITIALLY DEFERRED"
     )
     (example,) = blocks("docs/guides/webhooks.md", "js")
-    code = re.sub(r"\['redis://.*?\]", repr([server.url]), example.code)
+    code = re.sub(r"'redis://.*?'", repr(server.url), example.code)
     if not is_fenced:
         code = re.sub(r"await guard\.fence.*", "", code)
     (tmp_path / "webhook.mjs").write_text(code + NODE_DELIVERIES)

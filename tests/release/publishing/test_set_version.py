@@ -60,8 +60,8 @@ def test_release_switches_installation_text_and_address(copy: Path) -> None:
     assert git(copy, "grep", "-F", old) == []
     assert git(copy, "grep", "Quorlock is not published", "*.md") == []
     pages = git(copy, "grep", "-l", "CLONE", "*.md", ":!docs/internals")
-    assert pages == ["docs/install.md", "docs/quick-start/c.md"]
-    for page in ("README.md", "bindings-node/README.md", "docs/install.md", "docs/quick-start/node.md"):
+    assert pages == ["docs/install.md", "docs/quick-start.md"]
+    for page in ("README.md", "bindings-node/README.md", "docs/install.md", "docs/quick-start.md"):
         assert "\nnpm install quorlock" in (copy / page).read_text()
     assert re.search(r"## \[99.0.0\] - \d{4}-\d\d-\d\d\n", (copy / "CHANGELOG.md").read_text())
     assert set_version(copy, "99.0.1") != 0, "a release needs changelog entries"
