@@ -1,4 +1,4 @@
-"""OpenTelemetry spans, as `docs/operations/tracing.md` describes them."""
+"""OpenTelemetry spans, as `docs/operations/metrics.md` describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-# Prometheus alert rules for programs that export Quorlock's metrics. See docs/operations/alerts.md.
+# Prometheus alert rules for programs that export Quorlock's metrics. See docs/operations/metrics.md.
 #
 # `increase()` misses the first event of a counter that did not start at 0. Rules for rare events therefore have the form
 # `(counter unless counter existed before the window) or increase(counter)`, which counts a new series in full.

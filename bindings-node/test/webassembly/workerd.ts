@@ -24,7 +24,7 @@ export interface Workerd {
   stop(): Promise<void>
 }
 
-/** The oldest date that docs/guides/cloudflare-workers.md allows. */
+/** The oldest date that docs/guides/node.md allows. */
 const COMPATIBILITY_DATE = '2026-03-17'
 const ANSWER_MAX_MS = 40_000
 

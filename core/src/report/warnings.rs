@@ -221,7 +221,7 @@ impl fmt::Display for Warning {
                     f,
                     "{node} does not allow this Redis user to run scripts, or denies a command that the scripts \
                      need. Locks on this node have {missing}. Grant the user the ACL permissions listed in \
-                     docs/operations/acl.md"
+                     docs/operations/connecting.md"
                 )
             }
             Warning::NoChannels(node, channels) => write!(

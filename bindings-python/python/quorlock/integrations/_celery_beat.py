@@ -1,4 +1,4 @@
-"""Celery beat schedulers that can run on several replicas. See `docs/guides/celery-beat.md`."""
+"""Celery beat schedulers that can run on several replicas. See `docs/guides/python-schedulers.md`."""
 
 # pyright: basic
 # Celery's type information is incomplete.

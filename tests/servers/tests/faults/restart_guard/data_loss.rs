@@ -61,7 +61,7 @@ fn new_servers_vote_immediately_unless_assume_fresh_is_off() {
     guard.release().expect("held");
 }
 
-/// Runs the restart scenario of `docs/guarantees.md`. The holder has two of three nodes, one of the two loses its data,
+/// Runs the restart scenario of `docs/concepts/server-failures.md`. The holder has two of three nodes, one of the two loses its data,
 /// and the third never had the lock. Returns true if a second client then acquires the lock.
 fn second_holder_after_data_loss(guard: RestartGuard, forget: impl FnOnce(&Server)) -> bool {
     let servers = Servers::start(3, ServerKind::Valkey);
