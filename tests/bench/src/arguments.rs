@@ -7,7 +7,7 @@ use clap::Parser;
 use clap::builder::{PossibleValue, RangedU64ValueParser};
 
 use crate::BENCHES;
-use crate::relay::Leg;
+use crate::contention::Leg;
 
 /// Benchmarks the Rust engine on local servers.
 #[derive(Parser)]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::arguments::Arguments;
+use crate::contention::{Leg, Turn, contend_in};
 use crate::figure::Figures;
-use crate::relay::{Leg, Turn, contend_in};
-use crate::rig;
 use crate::sample::median;
+use crate::setup;
 
 const PROCESSES: usize = 8;
 const WAITERS: usize = 16;
@@ -18,7 +18,7 @@ const START: Duration = Duration::from_millis(800);
 
 /// Measures with and without cohorts, in turns.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
-    let servers = rig::servers(5);
+    let servers = setup::servers(5);
     let urls = servers.urls();
     println!(
         "  {:<36} {:>12} {:>20}",

@@ -10,11 +10,11 @@ use quorlock_test_support::Proxy;
 
 use crate::arguments::Arguments;
 use crate::contender::Way;
+use crate::contention::{Leg, Turn, contend, contend_in};
 use crate::figure::Figures;
 use crate::floor::Floor;
-use crate::relay::{Leg, Turn, contend, contend_in};
-use crate::rig::{self, Commands};
 use crate::sample::{median, percentile};
+use crate::setup::{self, Commands};
 use crate::usage::monotonic_ns;
 
 /// Rounds; between them the floor's round trip is measured anew.
@@ -46,8 +46,8 @@ struct Round {
 
 /// Measures all cases.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
-    let servers = rig::servers(5);
-    let (near, away) = (servers.urls(), rig::away(&servers, AWAY));
+    let servers = setup::servers(5);
+    let (near, away) = (servers.urls(), setup::away(&servers, AWAY));
     println!(
         "  {:<26} {:>9} {:>8} {:>8} {:>6} {:>7} {:>9} {:>8} {:>7} {:>7} {:>7}",
         "5 nodes",

@@ -8,8 +8,8 @@ use quorlock_test_support::{Reply, Server};
 
 use crate::arguments::Arguments;
 use crate::figure::Figures;
-use crate::rig;
 use crate::sample::{median, percentile};
+use crate::setup;
 use crate::usage::{cpu_of, own_peak_bytes};
 
 /// The flag with which the benchmark starts a child process. Its values are a URL and a key prefix.
@@ -33,7 +33,7 @@ struct Run {
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     let locks = arguments.keys / OTHER_KEYS_PER_LOCK;
     for (case, prefix) in [("key prefix", "app:"), ("no key prefix", "")] {
-        let servers = rig::servers(1);
+        let servers = setup::servers(1);
         let (server, slow) = (&servers[0], SLOW_MICROS.to_string());
         server.command(&["CONFIG", "SET", "slowlog-log-slower-than", &slow]);
         server.command(&["CONFIG", "SET", "slowlog-max-len", "1000000"]);

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::figure::rounded;
-use crate::rig;
+use crate::setup;
 
 /// The machine and the server, as far as they matter to a reader of the figures.
 #[derive(Serialize)]
@@ -30,7 +30,7 @@ impl Machine {
             .split(' ')
             .next()
             .and_then(|l| l.parse::<f64>().ok());
-        let servers: Vec<String> = rig::kinds().filter_map(rig::version).collect();
+        let servers: Vec<String> = setup::kinds().filter_map(setup::version).collect();
         Machine {
             processor: read("/proc/cpuinfo")
                 .lines()

@@ -5,23 +5,23 @@
 //! the medians of the rounds' ratios are what counts.
 
 mod arguments;
-mod baton;
 mod cohort;
 mod contender;
+mod contention;
 mod cores;
 mod figure;
 mod floor;
+mod floor_handover;
 mod guard;
 mod handover;
 mod listing;
 mod machine;
 mod multi;
-mod relay;
 mod renewal;
-mod rig;
 mod rwlock;
 mod sample;
 mod semaphore;
+mod setup;
 mod uncontended;
 mod usage;
 
@@ -62,14 +62,14 @@ const BENCHES: [Bench; 9] = [
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(leg) = &arguments.leg {
-        relay::run_leg(leg);
+        contention::run_leg(leg);
         return ExitCode::SUCCESS;
     }
     if let [url, key_prefix] = &arguments.list[..] {
         listing::run_child(url, key_prefix);
         return ExitCode::SUCCESS;
     }
-    if let Err(error) = rig::kind() {
+    if let Err(error) = setup::kind() {
         eprintln!("{error}");
         return ExitCode::from(2);
     }

@@ -6,8 +6,8 @@ use quorlock::blocking::Client;
 
 use crate::arguments::Arguments;
 use crate::figure::Figures;
-use crate::rig;
 use crate::sample::{Sample, median};
+use crate::setup;
 
 /// Rounds in which every way is measured once; the ratios' medians are taken over them.
 const ROUNDS: u32 = 9;
@@ -47,7 +47,7 @@ fn names() -> impl Iterator<Item = String> {
 /// Measures over one, three and five nodes.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     for nodes in [1, 3, 5] {
-        let servers = rig::servers(nodes);
+        let servers = setup::servers(nodes);
         let client = Client::connect(servers.urls()).expect("URLs of the test support");
         let slice = arguments.span / ROUNDS;
         for (_, way) in WAYS {
@@ -80,7 +80,7 @@ fn cycle(client: &Client, way: fn(&Client), span: Duration) -> Sample {
 }
 
 fn show(nodes: usize, samples: &[Vec<Sample>], figures: &mut Figures) {
-    let title = format!("{}, one after the other", rig::in_words(nodes));
+    let title = format!("{}, one after the other", setup::in_words(nodes));
     println!("  {title:<36} {:>9} {:>9}", "p50 µs", "p50 ×");
     let p50 = |sample: &Sample| sample.micros_at(0.5);
     for (index, (name, _)) in WAYS.iter().enumerate() {

@@ -14,7 +14,7 @@ use tokio::task::{JoinSet, LocalSet};
 
 use crate::arguments::Arguments;
 use crate::figure::Figures;
-use crate::rig::{self, Commands};
+use crate::setup::{self, Commands};
 use crate::usage;
 
 /// Short enough for nine renewals of each lease in a run.
@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
         "RSS",
         "lost"
     );
-    for kind in rig::kinds() {
+    for kind in setup::kinds() {
         let theirs = with_servers(kind, async |servers| hold_rslock(servers, span).await);
         report(kind, "rslock", &theirs, figures);
         let cost = with_servers(kind, async |servers| hold(servers, span).await);
@@ -72,14 +72,14 @@ fn report(kind: ServerKind, who: &str, cost: &Cost, figures: &mut Figures) {
     let [client, servers, rate, per_renewal, memory, lost] = values.map(|(_, value, _)| value);
     println!(
         "    {:<32} {client:>10.1}% {servers:>10.1}% {rate:>11.0} {per_renewal:>11.1} {memory:>6.0} MB {lost:>6}",
-        format!("{}, {who}", rig::name(kind)),
+        format!("{}, {who}", setup::name(kind)),
     );
-    let case = format!("{}, {LEASES} leases", rig::name(kind));
+    let case = format!("{}, {LEASES} leases", setup::name(kind));
     figures.add("renewal", &case, who, &values);
 }
 
 fn with_servers(kind: ServerKind, hold: impl AsyncFnOnce(&Servers) -> Cost) -> Cost {
-    let servers = rig::servers_of(kind, 5);
+    let servers = setup::servers_of(kind, 5);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();

@@ -8,8 +8,8 @@ use tokio::runtime::Builder;
 
 use crate::arguments::Arguments;
 use crate::figure::Figures;
-use crate::rig;
 use crate::sample::percentile;
+use crate::setup;
 
 /// How long the lock is kept.
 const HOLD: Duration = Duration::from_millis(10);
@@ -26,7 +26,7 @@ struct Turn {
 
 /// Measures the waits of readers and writers.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
-    let servers = rig::servers(5);
+    let servers = setup::servers(5);
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime starts");
     let until = Instant::now() + arguments.span.max(Duration::from_secs(2));

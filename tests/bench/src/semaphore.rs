@@ -10,8 +10,8 @@ use tokio::runtime::Builder;
 
 use crate::arguments::Arguments;
 use crate::figure::Figures;
-use crate::rig::{self, Commands};
 use crate::sample::percentile;
+use crate::setup::{self, Commands};
 
 const PERMITS: u32 = 100;
 /// How long a permit is kept.
@@ -37,7 +37,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
 }
 
 fn measure(percent: usize, arguments: &Arguments, figures: &mut Figures) {
-    let servers = rig::servers(NODES);
+    let servers = setup::servers(NODES);
     let (held_ns, callers) = (
         Arc::<AtomicU64>::default(),
         PERMITS as usize * percent / 100,

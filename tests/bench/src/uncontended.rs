@@ -8,8 +8,8 @@ use quorlock_test_support::{Server, ServerKind, Servers};
 use crate::arguments::Arguments;
 use crate::contender::{Contender, Names, Way};
 use crate::figure::Figures;
-use crate::rig;
 use crate::sample::{Sample, median};
+use crate::setup;
 use crate::usage;
 
 /// Rounds in which every contender is measured once; the ratios' medians are taken over them.
@@ -28,7 +28,7 @@ struct Case<'a> {
 
 impl Case<'_> {
     fn title(&self) -> String {
-        let (kind, nodes) = (rig::name(self.kind), rig::in_words(self.servers.len()));
+        let (kind, nodes) = (setup::name(self.kind), setup::in_words(self.servers.len()));
         match (self.lanes, self.names) {
             (1, _) => format!("{kind}, {nodes}, one after the other"),
             (lanes, Names::Kept) => format!("{kind}, {nodes}, {lanes} at once"),
@@ -39,14 +39,14 @@ impl Case<'_> {
 
 /// Measures all cases.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
-    for (index, kind) in rig::kinds().enumerate() {
+    for (index, kind) in setup::kinds().enumerate() {
         let is_first = index == 0;
         let counts = match is_first {
             true => &[1, 3, 5][..],
             false => &[1, 5],
         };
         for &nodes in counts {
-            let servers = &rig::servers_of(kind, nodes);
+            let servers = &setup::servers_of(kind, nodes);
             let urls = servers.urls();
             let ways = Way::ALL.iter().filter(|way| arguments.measures(way.name()));
             let contenders = ways.map(|&way| Contender::new(way, &urls));

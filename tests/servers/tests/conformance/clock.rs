@@ -7,7 +7,7 @@ use quorlock::testing::protocol::{
     Claim, Command, FenceStatus, Grant, QueuePosition, Release, Reply,
 };
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 use crate::target::micros;
 

@@ -2,16 +2,16 @@
 //! server, and the same answers.
 
 mod clock;
+mod harness;
+mod job_records;
+mod list_and_break;
 mod marker;
-mod multi;
-mod newer;
-mod operator;
-mod queued;
+mod multi_and_semaphore;
+mod newer_formats;
 mod random;
 mod read_many;
-mod rig;
-mod runs;
-mod shared;
+mod run_history;
+mod rwlock;
 mod step;
 mod target;
 mod turns;
@@ -21,8 +21,8 @@ use quorlock::testing::protocol::{
 };
 use quorlock::testing::types::{FencingToken, TicketId};
 
+use crate::harness::{ABLE, Rig};
 use crate::random::Random;
-use crate::rig::{ABLE, Rig};
 use crate::step::*;
 
 /// Returns the number of random steps for one seed: `long` in `make test-long`, and otherwise a fifth of that.

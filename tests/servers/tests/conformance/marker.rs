@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorlock::testing::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, Reply};
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 
 const KEY: &str = "t:quorlock:marker";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::testing::protocol::{Command, Reply, TurnAction};
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 
 const POOL: &str = "pool#2#1";

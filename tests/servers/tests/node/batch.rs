@@ -6,7 +6,7 @@ use quorlock::testing::node::{Batch, CancelFlag};
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{Flow, Proxy, Server, ServerKind};
 
-use crate::harness::{Driven, Pending, acquire, keys, token};
+use crate::helpers::{Driven, Pending, acquire, keys, token};
 
 /// A node whose connection has worked, so that the next one is dialled at once.
 async fn in_use(proxy: &Proxy) -> Driven {

@@ -1,15 +1,15 @@
 //! The Redis/Valkey node against real servers, faulty networks and servers that lie.
 
+mod acl;
+mod addresses;
 mod batch;
-mod causes;
-mod faults;
-mod harness;
-mod hostile;
-mod joint;
-mod kill;
-mod order;
-mod reach;
-mod rights;
+mod client_kill;
+mod command_order;
+mod connection;
+mod connection_errors;
+mod helpers;
+mod invalid_replies;
+mod release_batch;
 mod scripts;
-mod server_name;
 mod tls;
+mod tls_server_name;

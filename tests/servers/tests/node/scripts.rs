@@ -9,7 +9,7 @@ use quorlock::testing::protocol::{
 use quorlock::testing::types::{FENCE_COUNTERS, Keys, TicketId, Ttl};
 use quorlock_test_support::{Server, ServerKind};
 
-use crate::harness::{
+use crate::helpers::{
     Dice, Driven, NodeOptions, acquire, claim, fence, keys, keys_left, place, release, release_of,
     token, waiter,
 };

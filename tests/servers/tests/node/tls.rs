@@ -21,7 +21,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use crate::harness::{Driven, NodeOptions, acquire, token};
+use crate::helpers::{Driven, NodeOptions, acquire, token};
 
 /// An authority of a test.
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);

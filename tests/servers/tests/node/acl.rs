@@ -9,7 +9,7 @@ use quorlock::testing::protocol::{
 };
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 
-use crate::harness::{Driven, NodeOptions, acquire, claim, keys, place, release, token};
+use crate::helpers::{Driven, NodeOptions, acquire, claim, keys, place, release, token};
 
 const SECRET: &str = "hunter2hunter2";
 const LEAST: &str =
@@ -78,7 +78,7 @@ async fn six_commands_are_enough() {
             panic!("{kind:?}: not refused")
         };
         assert_eq!((refusal.kind, refusal.ttl_ms), (RefusalKind::Held, None));
-        let poll = Command::Poll(crate::harness::claim("a", &other), place(1, None));
+        let poll = Command::Poll(crate::helpers::claim("a", &other), place(1, None));
         let fault = node.ask(poll).await.expect_err("no queue");
         assert_eq!(fault.class, FaultClass::Unsupported, "{fault}");
         let Ok(Reply::Info(facts)) = node.ask(Command::Info).await else {

@@ -5,7 +5,7 @@ use quorlock::testing::node::{CancelFlag, ConnectionState};
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{Action, LyingServer, LyingServerOptions};
 
-use crate::harness::{Driven, acquire, token};
+use crate::helpers::{Driven, acquire, token};
 
 /// What a script's reply begins with on a good server.
 const ABLE: &str = "*5\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n";

@@ -7,7 +7,7 @@ use quorlock::testing::protocol::{Command, Reply};
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 use tokio::time::timeout;
 
-use crate::harness::{Driven, LONG, acquire, claim, place, release, token};
+use crate::helpers::{Driven, LONG, acquire, claim, place, release, token};
 
 #[tokio::test]
 async fn a_unix_socket_and_a_database() {
@@ -99,7 +99,7 @@ async fn the_old_connection_is_ended_by_the_new_one() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = quorlock_test_support::Proxy::start(server.addr());
     let stall_after = Duration::from_millis(50);
-    let options = crate::harness::NodeOptions {
+    let options = crate::helpers::NodeOptions {
         stall_after,
         ..Default::default()
     };

@@ -11,7 +11,7 @@ use quorlock_test_support::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Driven, LONG, NodeOptions, acquire, keys_left, release, token};
+use crate::helpers::{Driven, LONG, NodeOptions, acquire, keys_left, release, token};
 
 #[tokio::test]
 #[ignore = "long: tight time limit"]

@@ -3,7 +3,7 @@
 use quorlock::testing::protocol::{Capabilities, Command, HistoryChange, Reply};
 use quorlock::testing::types::{RunEntry, RunState};
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 
 const DUE_MS: u64 = 1_795_000_000_000;

@@ -3,7 +3,7 @@
 use quorlock::testing::protocol::{Command, ExpiryAction, Reply};
 use quorlock::testing::types::TicketId;
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 
 const RECORD: &str = "t:quorlock:{t:door}:expiries";

@@ -7,7 +7,7 @@ use quorlock_test_support::{
     Flow, Proxy, Rule, Ruling, Server, ServerKind, ServerOptions, Service,
 };
 
-use crate::harness::{CLIENT, Driven, NodeOptions, PREFIX, acquire, token};
+use crate::helpers::{CLIENT, Driven, NodeOptions, PREFIX, acquire, token};
 
 async fn reconnected(node: &Driven, epoch: u64) {
     node.link(|link| link.epoch().is_some_and(|now| now > epoch))

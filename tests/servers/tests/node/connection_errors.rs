@@ -8,7 +8,7 @@ use quorlock_test_support::{
     Action, LyingServerOptions, PortReservation, Server, ServerKind, ServerOptions, eventually,
 };
 
-use crate::harness::{Driven, LONG};
+use crate::helpers::{Driven, LONG};
 use crate::tls::{Authority, terminator, trusting};
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use quorlock::FaultClass;
 use quorlock::testing::config::NodeAddress;
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 
-use crate::harness::Driven;
+use crate::helpers::Driven;
 use crate::tls::{Authority, terminator, trusting};
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use quorlock::testing::node::{CancelFlag, RedisPipeline};
 use quorlock::testing::protocol::{Command, Release, ReleaseStatus, Reply};
 use quorlock_test_support::{Flow, Proxy, Server, ServerKind, in_time_async};
 
-use crate::harness::{Driven, LONG, NodeOptions, acquire, keys_left, release, release_of, token};
+use crate::helpers::{Driven, LONG, NodeOptions, acquire, keys_left, release, release_of, token};
 
 /// So small that commands wait for a place in the pipe.
 const TINY: RedisPipeline = RedisPipeline { commands_max: 6 };

@@ -7,7 +7,7 @@ use quorlock::testing::protocol::{Command, Reply, Scan};
 use quorlock::testing::types::Keys;
 use quorlock::testing::types::Mode::{Read, Upgradeable, Write};
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 
 const TICKET: &str = "qlt1:d88285d8a0e5e6ed2a7825aa:86400000:1797744260266336:\

@@ -2,7 +2,7 @@
 
 use quorlock::testing::types::Mode::{Read, Upgradeable, Write};
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 
 #[test]

@@ -6,7 +6,7 @@ use quorlock::testing::types::OwnerToken;
 use quorlock::{Fault, FaultClass};
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 
-use crate::harness::{
+use crate::helpers::{
     Driven, NodeOptions, acquire, claim, fence, keys, keys_left, place, release_of, token,
 };
 

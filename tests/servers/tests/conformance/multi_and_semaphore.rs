@@ -2,7 +2,7 @@
 
 use quorlock::testing::protocol::{Command, QueuePosition, Release, Renewal};
 
-use crate::rig::{ABLE, Rig};
+use crate::harness::{ABLE, Rig};
 use crate::step::*;
 
 #[test]

@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client};
 
+use crate::contention::{Leg, Turn};
 use crate::floor::Floor;
-use crate::relay::{Leg, Turn};
 use crate::usage::monotonic_ns;
 
 /// How long a caller waits at the list before it looks at the time, in seconds.

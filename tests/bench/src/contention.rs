@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorlock::{AcquireOptions, Client};
 use serde::{Deserialize, Serialize};
 
-use crate::baton;
 use crate::contender::Way;
+use crate::floor_handover;
 use crate::usage::monotonic_ns;
 
 /// What one process has to do.
@@ -94,7 +94,7 @@ pub(crate) fn contend(leg: &Leg) -> Vec<Turn> {
     let runtime = runtime.expect("a runtime starts");
     runtime.block_on(async {
         match leg.way {
-            Way::Floor => baton::contend(leg).await,
+            Way::Floor => floor_handover::contend(leg).await,
             _ => contend_with_engine(leg).await,
         }
     })

@@ -3,8 +3,8 @@
 use quorlock::testing::protocol::{Capabilities, Claim, Command, QueuePosition, Release, Renewal};
 use quorlock::testing::types::Mode::{self, Read, Upgradeable, Write};
 
+use crate::harness::{ABLE, Rig};
 use crate::random::Random;
-use crate::rig::{ABLE, Rig};
 use crate::step::*;
 
 fn claim_in(mode: Mode, by: u64) -> Step {
