@@ -1,7 +1,7 @@
 """OpenTelemetry metrics and spans. Requires `pip install 'quorlock[opentelemetry]'`.
 
 This module uses only the OpenTelemetry API. Your application configures the SDK and the exporters. See
-docs/operations/metrics.md and docs/operations/metrics.md.
+docs/operations/metrics.md.
 """
 
 from __future__ import annotations
