@@ -1,4 +1,4 @@
-//! Command-line arguments.
+//! The command-line arguments of the benchmark program.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use clap::Parser;
 use clap::builder::{PossibleValue, RangedU64ValueParser};
 
 use crate::BENCHES;
-use crate::contention::Leg;
+use crate::contention::Workload;
 
 /// Benchmarks the Rust engine on local servers.
 #[derive(Parser)]
@@ -32,20 +32,20 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
     /// Run as a child process that contends for a lock
-    #[arg(long, hide = true, value_parser = |json: &str| serde_json::from_str::<Leg>(json))]
-    pub(crate) leg: Option<Leg>,
+    #[arg(long = "leg", hide = true, value_parser = |json: &str| serde_json::from_str::<Workload>(json))]
+    pub(crate) workload: Option<Workload>,
     /// Run as a child process that lists the locks of one server
     #[arg(long, hide = true, value_names = ["URL", "KEY_PREFIX"])]
     pub(crate) list: Vec<String>,
 }
 
 impl Arguments {
-    /// True where benchmark `name` shall run; without any name all do.
+    /// Returns whether to run the benchmark `name`. All benchmarks run if none was named.
     pub(crate) fn wants(&self, name: &str) -> bool {
         self.names.is_empty() || self.names.iter().any(|wanted| wanted == name)
     }
 
-    /// True where the contender `who` shall be measured.
+    /// Returns whether to measure the contender `who`.
     pub(crate) fn measures(&self, who: &str) -> bool {
         self.who.is_empty() || self.who.iter().any(|wanted| wanted == who)
     }

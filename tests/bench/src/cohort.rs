@@ -1,11 +1,12 @@
-//! One lock that many callers of many processes want: what it gains to pass it on within a process, and
-//! how long the other processes wait meanwhile.
+//! Measures cohorts, which pass a contended lock between the callers of one process.
+//!
+//! Reports the throughput with and without cohorts, and how long the other processes wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::arguments::Arguments;
-use crate::contention::{Leg, Turn, contend_in};
+use crate::contention::{Turn, Workload, contend_in};
 use crate::figure::Figures;
 use crate::sample::median;
 use crate::setup;
@@ -14,9 +15,9 @@ const PROCESSES: usize = 8;
 const WAITERS: usize = 16;
 const ROUNDS: u32 = 3;
 /// Long enough for all processes to start and connect.
-const START: Duration = Duration::from_millis(800);
+const SPAWN_DELAY: Duration = Duration::from_millis(800);
 
-/// Measures with and without cohorts, in turns.
+/// Measures alternately with and without cohorts.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     let servers = setup::servers(5);
     let urls = servers.urls();
@@ -31,25 +32,26 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
         for (cohort, rounds) in [(true, &mut with), (false, &mut without)] {
             let name = format!("cohort:{cohort}:{round}");
             let span = arguments.span.max(Duration::from_millis(500)) / 2;
-            let leg = Leg::new(&urls, &name, WAITERS, START, span).with_cohorts(cohort);
-            rounds.push(evaluate(contend_in(PROCESSES, &leg)));
+            let workload =
+                Workload::new(&urls, &name, WAITERS, SPAWN_DELAY, span).with_cohorts(cohort);
+            rounds.push(evaluate(contend_in(PROCESSES, &workload)));
         }
     }
     let rate = |rounds: &[(f64, f64)]| median(rounds.iter().map(|(rate, _)| *rate));
-    let away = |rounds: &[(f64, f64)]| median(rounds.iter().map(|(_, away)| *away));
+    let longest_wait =
+        |rounds: &[(f64, f64)]| median(rounds.iter().map(|(_, longest_wait)| *longest_wait));
     for (title, rounds) in [("with cohorts", &with), ("without", &without)] {
-        let (rate, away) = (rate(rounds), away(rounds));
-        println!("    {title:<34} {rate:>12.0} {away:>18.1}ms");
+        let (rate, longest_wait) = (rate(rounds), longest_wait(rounds));
+        println!("    {title:<34} {rate:>12.0} {longest_wait:>18.1}ms");
         let values = [
             ("sections", rate, "1/s"),
-            ("longest wait of a process", away, "ms"),
+            ("longest wait of a process", longest_wait, "ms"),
         ];
         figures.add("cohort", title, "async", &values);
     }
 }
 
-/// Sections per second, and the longest time in milliseconds that a process whose callers all waited was
-/// without the lock.
+/// Returns the critical sections per second, and the longest time in milliseconds that a process waited for the lock.
 fn evaluate(mut turns: Vec<Turn>) -> (f64, f64) {
     turns.sort_by_key(|turn| turn.acquired_ns);
     let (first, last) = (turns.first(), turns.last());

@@ -1,4 +1,4 @@
-//! Who is measured: the floor, `rslock`, and the engine as each kind of caller uses it.
+//! The lock implementations that are measured: the floor, `rslock`, and Quorlock in several configurations.
 
 use std::rc::Rc;
 use std::sync::Barrier;
@@ -14,14 +14,14 @@ use crate::floor::{Floor, TTL_MS};
 use crate::sample::Sample;
 use crate::usage;
 
-/// A way to take a lock.
+/// A lock implementation and its configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Way {
-    /// The bare client library.
+pub(crate) enum Variant {
+    /// The minimal lock in `floor.rs`, which uses only the `redis` crate.
     Floor,
-    /// `rslock`, the lock that Rust programs have beside ours.
+    /// `rslock`, another Redlock library for Rust.
     Rslock,
-    /// `quorlock::Client`; the engine has a thread of its own.
+    /// `quorlock::Client`, with the engine on a dedicated thread.
     Async,
     /// `quorlock::Client` on the caller's runtime.
     AsyncOnCaller,
@@ -31,43 +31,43 @@ pub(crate) enum Way {
     Blocking,
 }
 
-impl Way {
+impl Variant {
     /// All contenders, in the order of the table.
-    pub(crate) const ALL: [Way; 6] = [
-        Way::Floor,
-        Way::Rslock,
-        Way::Async,
-        Way::AsyncOnCaller,
-        Way::AsyncUnfenced,
-        Way::Blocking,
+    pub(crate) const ALL: [Variant; 6] = [
+        Variant::Floor,
+        Variant::Rslock,
+        Variant::Async,
+        Variant::AsyncOnCaller,
+        Variant::AsyncUnfenced,
+        Variant::Blocking,
     ];
 
-    /// Its name in tables.
+    /// Returns the name that result tables show.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Way::Floor => "floor",
-            Way::Rslock => "rslock",
-            Way::Async => "async",
-            Way::AsyncOnCaller => "async, caller's runtime",
-            Way::AsyncUnfenced => "async, no fencing",
-            Way::Blocking => "blocking",
+            Variant::Floor => "floor",
+            Variant::Rslock => "rslock",
+            Variant::Async => "async",
+            Variant::AsyncOnCaller => "async, caller's runtime",
+            Variant::AsyncUnfenced => "async, no fencing",
+            Variant::Blocking => "blocking",
         }
     }
 }
 
-/// How callers choose names.
+/// How callers choose lock names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Names {
-    /// Each caller has its own and keeps it.
+    /// Each caller always uses the same name, which no other caller uses.
     Kept,
-    /// A new one for every cycle.
+    /// Each cycle uses a new name.
     Fresh,
 }
 
-/// One way, connected to its nodes.
+/// A lock implementation that is connected to its nodes.
 pub(crate) struct Contender {
-    /// Which.
-    pub(crate) way: Way,
+    /// The implementation that this contender uses.
+    pub(crate) variant: Variant,
     runtime: Runtime,
     connected: Connected,
 }
@@ -80,8 +80,8 @@ enum Connected {
 }
 
 impl Contender {
-    /// Connects.
-    pub(crate) fn new(way: Way, urls: &[String]) -> Contender {
+    /// Connects `variant` to the servers at `urls`.
+    pub(crate) fn new(variant: Variant, urls: &[String]) -> Contender {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build()
@@ -91,24 +91,26 @@ impl Contender {
             if own {
                 builder = builder.runtime(runtime.handle().clone());
             }
-            builder.connect(urls).expect("URLs of the test support")
+            builder
+                .connect(urls)
+                .expect("the test servers have valid URLs")
         };
-        let connected = match way {
-            Way::Floor => Connected::Floor(Rc::new(runtime.block_on(Floor::connect(urls)))),
-            Way::Rslock => Connected::Rslock(LockManager::new(urls.to_vec())),
-            Way::Async => Connected::Engine(engine(Fencing::Auto, false)),
-            Way::AsyncOnCaller => Connected::Engine(engine(Fencing::Auto, true)),
-            Way::AsyncUnfenced => Connected::Engine(engine(Fencing::Off, false)),
-            Way::Blocking => Connected::Blocking(engine(Fencing::Auto, false).into()),
+        let connected = match variant {
+            Variant::Floor => Connected::Floor(Rc::new(runtime.block_on(Floor::connect(urls)))),
+            Variant::Rslock => Connected::Rslock(LockManager::new(urls.to_vec())),
+            Variant::Async => Connected::Engine(engine(Fencing::Auto, false)),
+            Variant::AsyncOnCaller => Connected::Engine(engine(Fencing::Auto, true)),
+            Variant::AsyncUnfenced => Connected::Engine(engine(Fencing::Off, false)),
+            Variant::Blocking => Connected::Blocking(engine(Fencing::Auto, false).into()),
         };
         Contender {
-            way,
+            variant,
             runtime,
             connected,
         }
     }
 
-    /// Lets `lanes` callers cycle for `span`; `round` tells new names apart.
+    /// Runs `lanes` concurrent callers that acquire and release locks for `span`. `round` makes fresh names unique.
     pub(crate) fn round(&self, lanes: usize, names: Names, round: usize, span: Duration) -> Sample {
         let name = move |lane: usize, cycle: usize| match names {
             Names::Kept => format!("bench:{lane}"),
@@ -120,15 +122,15 @@ impl Contender {
             Connected::Floor(floor) => self.local(lanes, |lane| {
                 let floor = Rc::clone(floor);
                 async move {
-                    let mut way = floor.lane();
+                    let mut caller = floor.lane();
                     let mut cycles = Vec::new();
                     while Instant::now() < until {
                         let name = name(lane, cycles.len());
                         let begun = Instant::now();
-                        way.cycle(&name).await;
+                        caller.cycle(&name).await;
                         cycles.push(nanos(begun.elapsed()));
                     }
-                    way.finish().await;
+                    caller.finish().await;
                     cycles
                 }
             }),
@@ -139,8 +141,12 @@ impl Contender {
                     while Instant::now() < until {
                         let name = name(lane, cycles.len());
                         let begun = Instant::now();
-                        let guard = client.mutex(name).acquire(()).await.expect("free");
-                        guard.release().await.expect("ours");
+                        let guard = client
+                            .mutex(name)
+                            .acquire(())
+                            .await
+                            .expect("the lock is free");
+                        guard.release().await.expect("the lock is still held");
                         cycles.push(nanos(begun.elapsed()));
                     }
                     cycles
@@ -153,7 +159,10 @@ impl Contender {
                     while Instant::now() < until {
                         let name = name(lane, cycles.len());
                         let begun = Instant::now();
-                        let guard = manager.acquire(name.as_bytes(), ttl).await.expect("free");
+                        let guard = manager
+                            .acquire(name.as_bytes(), ttl)
+                            .await
+                            .expect("the lock is free");
                         guard.release().await;
                         cycles.push(nanos(begun.elapsed()));
                     }
@@ -161,8 +170,8 @@ impl Contender {
                 }
             }),
             Connected::Blocking(client) => threads(lanes, until, name, |name| {
-                let guard = client.mutex(name).acquire(()).expect("free");
-                guard.release().expect("ours");
+                let guard = client.mutex(name).acquire(()).expect("the lock is free");
+                guard.release().expect("the lock is still held");
             }),
         };
         let (wall, cpu) = (begun.elapsed(), usage::own_cpu() - cpu);
@@ -189,15 +198,14 @@ impl Contender {
             for lane in running {
                 done.push(lane.await.expect("no panic"));
             }
-            // What the engine left to finish on this runtime would else stand still until the
-            // next round.
+            // Let the engine finish its background work, which would otherwise be suspended until the next round.
             tokio::time::sleep(Duration::from_millis(2)).await;
             done
         })
     }
 }
 
-/// Runs one thread per lane, which cycles until then.
+/// Runs one thread per lane, which repeats `cycle` until the deadline. Returns each lane's cycle times in nanoseconds.
 fn threads(
     lanes: usize,
     until: Instant,

@@ -1,4 +1,4 @@
-//! Many callers that want one lock, in this process and in others, and the record of their turns.
+//! Runs many callers that contend for one lock, in this process or in child processes, and records their turns.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -7,127 +7,130 @@ use std::time::Duration;
 use quorlock::{AcquireOptions, Client};
 use serde::{Deserialize, Serialize};
 
-use crate::contender::Way;
+use crate::contender::Variant;
 use crate::floor_handover;
 use crate::usage::monotonic_ns;
 
-/// What one process has to do.
+/// The work of one process in a contention benchmark.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Leg {
+pub(crate) struct Workload {
     pub(crate) urls: Vec<String>,
     pub(crate) name: String,
     pub(crate) waiters: usize,
-    /// When all processes begin and end, on the clock they share.
+    /// The start and end time of all processes, on the system's monotonic clock.
     begin_ns: u64,
     pub(crate) end_ns: u64,
-    /// Whether a process passes the lock on among its callers.
+    /// Whether a process passes the lock directly between its callers.
     cohort: bool,
-    /// How its callers take the lock.
-    way: Way,
+    /// The lock implementation that the callers use.
+    variant: Variant,
 }
 
-/// One caller's turn with the lock, on the clock that all processes share.
+/// One acquire and release by one caller. Times are from the system's monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Turn {
-    /// Who, over all processes.
+    /// The index of the process, and of the caller within that process.
     pub(crate) waiter: (usize, usize),
-    /// When it asked.
+    /// When the caller started to acquire the lock.
     pub(crate) called_ns: u64,
-    /// When it got the lock.
+    /// When the acquire returned.
     pub(crate) acquired_ns: u64,
-    /// When it began to give it back.
+    /// When the caller started to release the lock.
     pub(crate) released_ns: u64,
 }
 
-impl Leg {
-    /// The option under which a process is told its leg.
+impl Workload {
+    /// The command-line option that passes a workload to a child process.
     pub(crate) const FLAG: &str = "--leg";
 
-    /// A leg over `urls` that begins after `delay` and lasts for `span`.
+    /// Returns a workload on the servers at `urls` that starts after `delay` and lasts for `span`.
     pub(crate) fn new(
         urls: &[String],
         name: &str,
         waiters: usize,
         delay: Duration,
         span: Duration,
-    ) -> Leg {
+    ) -> Workload {
         let nanos = |span: Duration| u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
         let begin_ns = monotonic_ns() + nanos(delay);
         let end_ns = begin_ns + nanos(span);
-        Leg {
+        Workload {
             urls: urls.to_vec(),
             name: name.to_owned(),
             waiters,
             begin_ns,
             end_ns,
             cohort: true,
-            way: Way::Async,
+            variant: Variant::Async,
         }
     }
 
-    /// The same, with or without passing the lock on within a process.
-    pub(crate) fn with_cohorts(self, cohort: bool) -> Leg {
-        Leg { cohort, ..self }
+    /// Sets whether a process passes the lock directly between its callers.
+    pub(crate) fn with_cohorts(self, cohort: bool) -> Workload {
+        Workload { cohort, ..self }
     }
 
-    /// The same, taken in this `way`: an asynchronous one of the engine, or the floor's.
-    pub(crate) fn taken(self, way: Way) -> Leg {
-        Leg { way, ..self }
+    /// Sets the lock implementation, which must be the floor or an asynchronous Quorlock variant.
+    pub(crate) fn with_variant(self, variant: Variant) -> Workload {
+        Workload { variant, ..self }
     }
 
-    /// Waits until all processes begin.
+    /// Waits until the start time that all processes share.
     pub(crate) async fn begin(&self) {
         let left = self.begin_ns.saturating_sub(monotonic_ns());
         tokio::time::sleep(Duration::from_nanos(left)).await;
     }
 
     fn encode(&self) -> String {
-        serde_json::to_string(self).expect("a leg is serializable")
+        serde_json::to_string(self).expect("a workload is serializable")
     }
 }
 
-/// Runs a leg in this process.
-pub(crate) fn contend(leg: &Leg) -> Vec<Turn> {
+/// Runs a workload in this process.
+pub(crate) fn contend(workload: &Workload) -> Vec<Turn> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.expect("a runtime starts");
     runtime.block_on(async {
-        match leg.way {
-            Way::Floor => floor_handover::contend(leg).await,
-            _ => contend_with_engine(leg).await,
+        match workload.variant {
+            Variant::Floor => floor_handover::contend(workload).await,
+            _ => contend_with_engine(workload).await,
         }
     })
 }
 
-async fn contend_with_engine(leg: &Leg) -> Vec<Turn> {
-    let mut builder = Client::builder().cohort(leg.cohort);
-    if leg.way == Way::AsyncOnCaller {
+async fn contend_with_engine(workload: &Workload) -> Vec<Turn> {
+    let mut builder = Client::builder().cohort(workload.cohort);
+    if workload.variant == Variant::AsyncOnCaller {
         builder = builder.runtime(tokio::runtime::Handle::current());
     }
-    let client = builder.connect(&leg.urls);
-    let client = client.expect("URLs of the test support");
-    // Connected and known to the scripts before the first turn.
+    let client = builder.connect(&workload.urls);
+    let client = client.expect("the test servers have valid URLs");
+    // Connect and load the scripts before the first turn.
     client
         .mutex("warm-up")
         .using((), async |_| ())
         .await
-        .expect("free in the end");
-    leg.begin().await;
-    let tasks: Vec<_> = (0..leg.waiters)
+        .expect("the warm-up lock is acquired");
+    workload.begin().await;
+    let tasks: Vec<_> = (0..workload.waiters)
         .map(|waiter| {
-            let mutex = client.mutex(&leg.name);
-            let end_ns = leg.end_ns;
+            let mutex = client.mutex(&workload.name);
+            let end_ns = workload.end_ns;
             tokio::spawn(async move {
                 let mut turns = Vec::new();
                 while monotonic_ns() < end_ns {
                     let called_ns = monotonic_ns();
                     let patient = AcquireOptions::new().wait(Duration::from_secs(60));
-                    let guard = mutex.acquire(patient).await.expect("in time");
+                    let guard = mutex
+                        .acquire(patient)
+                        .await
+                        .expect("the lock is acquired before the timeout");
                     let acquired_ns = monotonic_ns();
-                    assert!(guard.is_held(), "not lost that soon");
+                    assert!(guard.is_held(), "the lock is held right after the acquire");
                     let released_ns = monotonic_ns();
-                    guard.release().await.expect("ours");
+                    guard.release().await.expect("the lock is still held");
                     turns.push(Turn {
                         waiter: (0, waiter),
                         called_ns,
@@ -146,13 +149,13 @@ async fn contend_with_engine(leg: &Leg) -> Vec<Turn> {
     client
         .close(Duration::from_secs(5))
         .await
-        .expect("this process's own");
+        .expect("the client belongs to this process");
     turns
 }
 
-/// Runs a leg and writes its turns to the standard output: what a started process does.
-pub(crate) fn run_leg(leg: &Leg) {
-    let turns = contend(leg);
+/// The entry point of a child process: runs a workload and prints its turns to stdout.
+pub(crate) fn run_child(workload: &Workload) {
+    let turns = contend(workload);
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     for turn in turns {
         let Turn {
@@ -166,17 +169,17 @@ pub(crate) fn run_leg(leg: &Leg) {
     }
 }
 
-/// Runs the same leg in `processes` other processes at once.
-pub(crate) fn contend_in(processes: usize, leg: &Leg) -> Vec<Turn> {
-    let program = std::env::current_exe().expect("this program has a file");
+/// Runs the same workload concurrently in `processes` child processes.
+pub(crate) fn contend_in(processes: usize, workload: &Workload) -> Vec<Turn> {
+    let program = std::env::current_exe().expect("the path of this executable is known");
     let children: Vec<_> = (0..processes)
         .map(|_| {
             let mut command = Command::new(&program);
             command
-                .args([Leg::FLAG, &leg.encode()])
+                .args([Workload::FLAG, &workload.encode()])
                 .stdin(Stdio::null())
                 .stdout(Stdio::piped());
-            command.spawn().expect("this program starts again")
+            command.spawn().expect("the child process starts")
         })
         .collect();
     let mut turns = Vec::new();
@@ -189,7 +192,7 @@ pub(crate) fn contend_in(processes: usize, leg: &Leg) -> Vec<Turn> {
                 .filter_map(|word| word.parse().ok())
                 .collect();
             let [waiter, called_ns, acquired_ns, released_ns] = numbers[..] else {
-                panic!("process {process} says {line}");
+                panic!("unexpected output from process {process}: {line}");
             };
             let waiter = (process, usize::try_from(waiter).expect("a small number"));
             turns.push(Turn {

@@ -1,20 +1,20 @@
-//! Who runs on which cores: clients on one half and servers on the other, as if on machines of their own.
+//! Pins clients to one half of the CPU cores and servers to the other half, as if they ran on separate machines.
 //!
-//! Left to the system, a client and its server take turns on one core or wake each other across two, as it comes, and a
-//! cycle is six times as quick in the one case as in the other.
+//! Without pinning, the scheduler sometimes puts a client and its server on the same core. That changes the cycle time
+//! by a factor of six.
 
-/// Who is to run.
+/// The group of processes that gets one half of the cores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// This process, and those it starts to contend.
+    /// This process and the child processes that contend for locks.
     Clients,
     /// The servers.
     Servers,
 }
 
-/// Lets this thread, and what it starts from now on, run where that `side` does.
+/// Pins this thread, and all threads and processes that it starts later, to the cores of `side`.
 #[cfg(target_os = "linux")]
-pub(crate) fn keep_to(side: Side) {
+pub(crate) fn pin_to(side: Side) {
     use std::sync::OnceLock;
 
     use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -34,13 +34,13 @@ pub(crate) fn keep_to(side: Side) {
         Side::Servers => servers,
     };
     let mut cores = CpuSet::new();
-    // With one core there is nothing to share out.
+    // A single core cannot be split.
     if !clients.is_empty() && half.iter().all(|&core| cores.set(core).is_ok()) {
-        // Refused, the figures are noisier.
+        // If pinning fails, the figures are only noisier.
         let _ = sched_setaffinity(this, &cores);
     }
 }
 
-/// Other systems place threads as they like.
+/// Does nothing, because pinning is implemented only for Linux.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn keep_to(_side: Side) {}
+pub(crate) fn pin_to(_side: Side) {}

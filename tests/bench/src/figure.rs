@@ -22,7 +22,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// None yet.
+    /// Prints a description of the machine, and returns an empty collection.
     pub(crate) fn new(machine: Machine) -> Self {
         println!(
             "{} cores of {}, Linux {}, {}, load {:.1} per core",
@@ -34,7 +34,7 @@ impl Figures {
         }
     }
 
-    /// Keeps what `who` reached in one case.
+    /// Records the values of the contender `who` in one case, each as (measure, value, unit).
     pub(crate) fn add(
         &mut self,
         bench: &'static str,

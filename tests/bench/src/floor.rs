@@ -1,7 +1,7 @@
-//! The floor: a lock with the bare client library and nothing of what makes one safe.
+//! The floor: a minimal lock that uses only the `redis` crate, as the baseline for the benchmarks.
 //!
-//! One multiplexed connection per node, all nodes at once, back at the majority. No validity, no
-//! clean-up, no waiting, no renewal, no time limit per node.
+//! It has one multiplexed connection per node, sends to all nodes concurrently, and returns when a majority has
+//! replied. It has no validity check, cleanup, waiting, renewal or node timeout.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,7 +24,7 @@ const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis
 /// Maximum wait for outstanding replies at the end of a round.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// No benchmark has more callers.
+/// The maximum number of concurrent callers in any benchmark.
 const LANES_MAX: usize = 100;
 
 /// Connections to all nodes.
@@ -34,7 +34,7 @@ pub(crate) struct Floor {
     last: Cell<u64>,
 }
 
-/// Which half of a cycle an answer belongs to.
+/// The number of the acquire or release that a reply belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Step(u64);
 
@@ -44,7 +44,7 @@ pub(crate) struct Lock {
     token: String,
 }
 
-async fn put(
+async fn send(
     mut node: MultiplexedConnection,
     command: Rc<Cmd>,
     step: Step,
@@ -53,7 +53,7 @@ async fn put(
 }
 
 impl Floor {
-    /// Connects and loads the script; on the runtime that will drive the cycles.
+    /// Connects and loads the release script. Call it on the runtime that will run the cycles.
     pub(crate) async fn connect(urls: &[String]) -> Floor {
         let mut floor = Floor {
             nodes: Vec::new(),
@@ -64,19 +64,20 @@ impl Floor {
             let info = url
                 .as_str()
                 .into_connection_info()
-                .expect("a URL of the test support");
-            let login = info
+                .expect("the test server has a valid URL");
+            let settings = info
                 .redis_settings()
                 .clone()
                 .set_protocol(ProtocolVersion::RESP3);
             let info = info
-                .set_redis_settings(login)
+                .set_redis_settings(settings)
                 .set_tcp_settings(TcpSettings::default().set_nodelay(true));
-            // With room for every lane: one that waits for room can be overtaken by its own release.
+            // The buffer must fit every lane. An acquire that waits for buffer space can be overtaken by its own
+            // release.
             let config = AsyncConnectionConfig::new()
                 .set_response_timeout(None)
                 .set_pipeline_buffer_size(LANES_MAX * 2);
-            let client = Client::open(info).expect("a URL of the test support");
+            let client = Client::open(info).expect("the test server has a valid URL");
             let connected = client
                 .get_multiplexed_async_connection_with_config(&config)
                 .await;
@@ -92,7 +93,7 @@ impl Floor {
         floor
     }
 
-    /// One caller's way through cycles.
+    /// Returns the state for one caller.
     pub(crate) fn lane(&self) -> Lane<'_> {
         Lane {
             floor: self,
@@ -101,23 +102,24 @@ impl Floor {
     }
 }
 
-/// A caller of the floor. Answers after the majority are left to finish while it goes on: a future
-/// that is dropped would un-send its command.
+/// One caller of the floor, which sends one request at a time.
+///
+/// It keeps polling requests after a majority has replied, because dropping a future would cancel its unsent command.
 pub(crate) struct Lane<'a> {
     floor: &'a Floor,
-    pending: FuturesUnordered<Asking>,
+    pending: FuturesUnordered<PendingReply>,
 }
 
-type Asking = std::pin::Pin<Box<dyn Future<Output = (Step, RedisResult<Value>)>>>;
+type PendingReply = std::pin::Pin<Box<dyn Future<Output = (Step, RedisResult<Value>)>>>;
 
 impl Lane<'_> {
     /// Acquires and releases.
     pub(crate) async fn cycle(&mut self, name: &str) {
-        let taken = self.acquire(name).await;
-        self.release(taken).await;
+        let lock = self.acquire(name).await;
+        self.release(lock).await;
     }
 
-    /// One round trip to a majority; what it took is to be given back.
+    /// Acquires the lock `name` in one round trip to a majority.
     pub(crate) async fn acquire(&mut self, name: &str) -> Lock {
         // The token is as long as the engine's, but is not random.
         let token = format!("q1.{:040x}.bench-host/12345/rust/", self.floor.last.get());
@@ -135,7 +137,7 @@ impl Lane<'_> {
         }
     }
 
-    /// One round trip to a majority.
+    /// Releases the lock in one round trip to a majority.
     pub(crate) async fn release(&mut self, lock: Lock) {
         let mut command = redis::cmd("EVALSHA");
         command.arg(&self.floor.release_digest).arg(1);
@@ -143,19 +145,23 @@ impl Lane<'_> {
         self.round(command).await;
     }
 
-    /// The same to all nodes; ends once a majority said yes.
+    /// Sends `command` to all nodes, and returns when it has succeeded on a majority.
     async fn round(&mut self, command: Cmd) {
         let command = Rc::new(command);
         self.floor.last.set(self.floor.last.get() + 1);
         let step = Step(self.floor.last.get());
         for node in &self.floor.nodes {
             self.pending
-                .push(Box::pin(put(node.clone(), Rc::clone(&command), step)));
+                .push(Box::pin(send(node.clone(), Rc::clone(&command), step)));
         }
         let quorum = self.floor.nodes.len() / 2 + 1;
         let mut yes = 0;
         while yes < quorum {
-            let (of, answer) = self.pending.next().await.expect("a majority says yes");
+            let (of, answer) = self
+                .pending
+                .next()
+                .await
+                .expect("the command succeeds on a majority");
             let answer = answer.expect("the server answers");
             if of == step && matches!(answer, Value::Okay | Value::Int(1)) {
                 yes += 1;
@@ -163,7 +169,7 @@ impl Lane<'_> {
         }
     }
 
-    /// Waits for what is still under way.
+    /// Waits for all outstanding replies.
     pub(crate) async fn finish(mut self) {
         let rest = async { while self.pending.next().await.is_some() {} };
         tokio::time::timeout(FINISH_TIMEOUT, rest)

@@ -1,4 +1,4 @@
-//! What a holder asks its guard before each step: no I/O, only the clock.
+//! Measures the guard methods that a holder calls before each step of its work. They only read the clock and do no I/O.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -10,15 +10,15 @@ use crate::arguments::Arguments;
 use crate::figure::Figures;
 use crate::sample::median;
 
-/// Calls between two looks at the clock.
+/// The number of calls between two checks of the elapsed time.
 const BATCH: u32 = 10_000;
-/// Rounds in which each question is asked once.
+/// The number of rounds. Each round measures every method once.
 const ROUNDS: u32 = 9;
 
-/// Measures, with the bare clock as the floor.
+/// Measures each method, with a plain `clock_gettime` call as the baseline.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     let client = Client::connect(["memory://bench"]).expect("a valid URL");
-    let guard = client.mutex("guard").acquire(()).expect("free");
+    let guard = client.mutex("guard").acquire(()).expect("the lock is free");
     let slice = arguments.span / ROUNDS / 4;
     let mut rounds: [Vec<f64>; 4] = Default::default();
     for _ in 0..ROUNDS {
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
             &[("call", value, "ns"), ("call to floor", ratio, "×")],
         );
     }
-    guard.release().expect("ours");
+    guard.release().expect("the lock is still held");
 }
 
 fn nanos_per_call<T>(span: Duration, call: impl Fn() -> T) -> f64 {

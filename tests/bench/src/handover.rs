@@ -1,7 +1,7 @@
-//! One lock that everybody wants: how fast it goes from hand to hand, and how fairly.
+//! Measures how quickly and how fairly a contended lock passes from one holder to the next.
 //!
 //! The gap between holders is compared with the floor's round trip in a tight loop, which excludes the time to wake a
-//! process. It is also compared with the floor's own handover in `baton.rs`, which includes that time.
+//! process. It is also compared with the floor's own handover in `floor_handover.rs`, which includes that time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,34 +9,33 @@ use std::time::Duration;
 use quorlock_test_support::Proxy;
 
 use crate::arguments::Arguments;
-use crate::contender::Way;
-use crate::contention::{Leg, Turn, contend, contend_in};
+use crate::contender::Variant;
+use crate::contention::{Turn, Workload, contend, contend_in};
 use crate::figure::Figures;
 use crate::floor::Floor;
 use crate::sample::{median, percentile};
 use crate::setup::{self, Commands};
 use crate::usage::monotonic_ns;
 
-/// Rounds; between them the floor's round trip is measured anew.
+/// The number of rounds. Each round measures the floor's round trip again.
 const ROUNDS: u32 = 5;
 
-/// For how long each word is under way to and from the servers of the last case. On one machine a round trip is made of
-/// processor time; between machines it is made of this.
-const AWAY: Duration = Duration::from_millis(1);
+/// The one-way network delay in the last case. It models separate machines, where latency outweighs CPU time.
+const NETWORK_DELAY: Duration = Duration::from_millis(1);
 
 /// Long enough for a client of this process to connect.
-const HERE: Duration = Duration::from_millis(50);
+const CONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// Long enough for other processes to start and connect.
-const START: Duration = Duration::from_millis(400);
+const SPAWN_DELAY: Duration = Duration::from_millis(400);
 
-/// What one round says.
+/// The results of one round.
 struct Round {
     handovers_per_s: f64,
     gap_p50_us: f64,
     gap_p99_us: f64,
     wait_max_ms: f64,
-    /// Turns of the waiter with fewest by those of the one with most.
+    /// The fewest turns of any waiter, divided by the most turns of any waiter.
     fairness: f64,
     scripts_per_turn: f64,
     published_per_turn: f64,
@@ -47,7 +46,10 @@ struct Round {
 /// Measures all cases.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     let servers = setup::servers(5);
-    let (near, away) = (servers.urls(), setup::away(&servers, AWAY));
+    let (near, proxies) = (
+        servers.urls(),
+        setup::delayed_proxies(&servers, NETWORK_DELAY),
+    );
     println!(
         "  {:<26} {:>9} {:>8} {:>8} {:>6} {:>7} {:>9} {:>8} {:>7} {:>7} {:>7}",
         "5 nodes",
@@ -62,7 +64,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
         "publish",
         "all"
     );
-    let far: Vec<String> = away.iter().map(Proxy::url).collect();
+    let far: Vec<String> = proxies.iter().map(Proxy::url).collect();
     let cases = [
         (1, 2, &near),
         (1, 20, &near),
@@ -76,20 +78,25 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
             many if urls == &far => format!("{many} processes far away"),
             many => format!("{many} processes, {} waiters", many * waiters),
         };
-        let ways = [Way::Floor, Way::Async, Way::AsyncOnCaller];
-        let mut rounds = ways.map(|_| Vec::new());
+        let variants = [Variant::Floor, Variant::Async, Variant::AsyncOnCaller];
+        let mut rounds = variants.map(|_| Vec::new());
         for round in 0..ROUNDS {
-            // Side by side: the machine's speed changes within minutes.
-            for (way, rounds) in ways.iter().zip(&mut rounds) {
+            // Alternate between the variants, because the machine's speed changes within minutes.
+            for (variant, rounds) in variants.iter().zip(&mut rounds) {
                 let trip_us = round_trip_us(urls, arguments.span / ROUNDS / 4);
                 let before = Commands::of(&servers);
-                let name = format!("relay:{processes}:{waiters}:{round}:{}", *way as usize);
+                let name = format!("relay:{processes}:{waiters}:{round}:{}", *variant as usize);
                 let span = arguments.span.max(Duration::from_millis(500)) / ROUNDS * 2;
-                let delay = if processes == 1 { HERE } else { START };
-                let leg = Leg::new(urls, &name, waiters, delay, span).taken(*way);
+                let delay = if processes == 1 {
+                    CONNECT_DELAY
+                } else {
+                    SPAWN_DELAY
+                };
+                let workload =
+                    Workload::new(urls, &name, waiters, delay, span).with_variant(*variant);
                 let turns = match processes {
-                    1 => contend(&leg),
-                    many => contend_in(many, &leg),
+                    1 => contend(&workload),
+                    many => contend_in(many, &workload),
                 };
                 rounds.push(evaluate(
                     turns,
@@ -99,8 +106,8 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
             }
         }
         println!("  {case}");
-        for (way, of_way) in ways.iter().zip(&rounds) {
-            report(&case, *way, of_way, &rounds[0], figures);
+        for (variant, of_variant) in variants.iter().zip(&rounds) {
+            report(&case, *variant, of_variant, &rounds[0], figures);
         }
     }
 }
@@ -116,9 +123,9 @@ fn round_trip_us(urls: &[String], span: Duration) -> f64 {
         let mut trips = Vec::new();
         while std::time::Instant::now() < until {
             let begun = monotonic_ns();
-            let taken = lane.acquire("relay:floor").await;
+            let lock = lane.acquire("relay:floor").await;
             trips.push(monotonic_ns() - begun);
-            lane.release(taken).await;
+            lane.release(lock).await;
         }
         lane.finish().await;
         trips
@@ -133,7 +140,7 @@ fn evaluate(mut turns: Vec<Turn>, commands: Commands, round_trip_us: f64) -> Rou
         let [before, after] = pair else { continue };
         assert!(
             after.acquired_ns >= before.released_ns,
-            "two holders at once"
+            "two callers held the lock concurrently"
         );
         if after.waiter != before.waiter {
             gaps.push(after.acquired_ns - before.released_ns);
@@ -166,7 +173,7 @@ fn evaluate(mut turns: Vec<Turn>, commands: Commands, round_trip_us: f64) -> Rou
     }
 }
 
-fn report(case: &str, way: Way, rounds: &[Round], floors: &[Round], figures: &mut Figures) {
+fn report(case: &str, variant: Variant, rounds: &[Round], floors: &[Round], figures: &mut Figures) {
     let of = |pick: fn(&Round) -> f64| median(rounds.iter().map(pick));
     let trips = of(|round| round.gap_p50_us / round.round_trip_us);
     let pairs = rounds.iter().zip(floors);
@@ -200,7 +207,7 @@ fn report(case: &str, way: Way, rounds: &[Round], floors: &[Round], figures: &mu
         ),
         ("floor round trip", of(|round| round.round_trip_us), "µs"),
     ];
-    let who = way.name();
+    let who = variant.name();
     println!(
         "    {who:<24} {:>9.0} {:>6.0}µs {:>6.0}µs {trips:>6.1} {to_floor:>7.2} {longest:>7.0}ms {:>8.2} {:>7.1} {:>7.2} {:>7.1}",
         values[0].1, values[1].1, values[2].1, values[6].1, values[7].1, values[8].1, values[9].1

@@ -1,4 +1,4 @@
-//! Lists locks on a server that mostly holds the keys of another application.
+//! Measures listing locks on a server that mostly holds the keys of another application.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -94,11 +94,12 @@ fn store_other_keys(server: &Server, numbers: std::ops::Range<usize>) {
 
 /// Returns the seconds taken and the peak memory in megabytes. A new process has no earlier memory peak.
 fn list_in_child(server: &Server, prefix: &str, expected: usize) -> (f64, f64) {
-    let output = Command::new(std::env::current_exe().expect("this program has a file"))
-        .args([FLAG, &server.url(), prefix])
-        .stderr(Stdio::inherit())
-        .output()
-        .expect("the child process starts");
+    let output =
+        Command::new(std::env::current_exe().expect("the path of this executable is known"))
+            .args([FLAG, &server.url(), prefix])
+            .stderr(Stdio::inherit())
+            .output()
+            .expect("the child process starts");
     let text = String::from_utf8_lossy(&output.stdout);
     let numbers: Vec<usize> = text.split_whitespace().flat_map(str::parse).collect();
     let [locks, micros, bytes] = numbers[..] else {

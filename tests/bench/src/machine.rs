@@ -1,18 +1,18 @@
-//! Where the figures come from.
+//! Describes the machine on which the benchmarks run.
 
 use serde::Serialize;
 
 use crate::figure::rounded;
 use crate::setup;
 
-/// The machine and the server, as far as they matter to a reader of the figures.
+/// The hardware and software that affect the figures.
 #[derive(Serialize)]
 pub(crate) struct Machine {
-    /// Processor's name.
+    /// The processor's model name.
     pub(crate) processor: String,
-    /// Cores this process may use.
+    /// The number of cores that this process may use.
     pub(crate) cores: usize,
-    /// Kernel.
+    /// The kernel version.
     pub(crate) kernel: String,
     /// Kinds and versions of the servers.
     pub(crate) server: String,
@@ -22,7 +22,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// This one.
+    /// Reads the description of this machine.
     pub(crate) fn here() -> Machine {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);

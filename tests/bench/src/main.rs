@@ -1,8 +1,7 @@
-//! Benchmarks of Quorlock as ratios to a raw redis-crate floor of the same run.
+//! Benchmarks of the Rust engine, relative to a minimal lock (the "floor") that uses only the `redis` crate.
 //!
-//! Absolute figures of a shared machine say little; so every contender is measured in turn with a
-//! floor that acquires and releases a minimal lock with the bare client library, round after round, and
-//! the medians of the rounds' ratios are what counts.
+//! Absolute figures vary too much on a shared machine. Each round therefore measures every contender and the floor, and
+//! the result is the median of the rounds' ratios.
 
 mod arguments;
 mod cohort;
@@ -31,7 +30,7 @@ use arguments::Arguments;
 use clap::Parser;
 use figure::Figures;
 
-/// A benchmark: its name, what it is about, how it is run.
+/// A benchmark's name, description and entry point.
 type Bench = (&'static str, &'static str, fn(&Arguments, &mut Figures));
 
 /// Every benchmark, in the order they run.
@@ -61,8 +60,8 @@ const BENCHES: [Bench; 9] = [
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Some(leg) = &arguments.leg {
-        contention::run_leg(leg);
+    if let Some(workload) = &arguments.workload {
+        contention::run_child(workload);
         return ExitCode::SUCCESS;
     }
     if let [url, key_prefix] = &arguments.list[..] {

@@ -1,4 +1,4 @@
-//! Many leases kept alive over five nodes: what that costs beside `rslock`, and that none is lost.
+//! Measures the cost of renewing many leases on five nodes, compared with `rslock`, and counts the lost leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use crate::usage;
 
 /// Short enough for nine renewals of each lease in a run.
 const TTL: Duration = Duration::from_secs(5);
-/// How many are held.
+/// The number of leases that are held.
 const LEASES: usize = 10_000;
-/// Acquired at once while the leases are taken.
+/// The maximum number of concurrent acquires during setup.
 const LANES: u32 = 200;
 
-/// What it took to hold the leases for a while.
+/// The resources used while the leases were held.
 struct Cost {
     wall: Duration,
     client_cpu: Duration,
     servers_cpu: Duration,
-    /// Of a lease on all nodes.
+    /// The number of lease renewals, averaged over the nodes.
     renewals: f64,
     resident_bytes: u64,
     lost: usize,
@@ -86,7 +86,7 @@ fn with_servers(kind: ServerKind, hold: impl AsyncFnOnce(&Servers) -> Cost) -> C
     LocalSet::new().block_on(&runtime.expect("a runtime starts"), hold(&servers))
 }
 
-/// What the next `span` costs, while the leases are held.
+/// Measures the resources used during the next `span`.
 async fn cost(servers: &Servers, span: Duration, bytes_before: u64) -> Cost {
     let (commands, begun) = (Commands::of(servers), Instant::now());
     let (client_cpu, servers_cpu) = (usage::own_cpu(), usage::cpu_of(servers));
@@ -112,7 +112,7 @@ async fn hold(servers: &Servers, span: Duration) -> Cost {
     let client = Client::builder()
         .ttl(TTL)
         .connect(servers.urls())
-        .expect("URLs of the test support");
+        .expect("the test servers have valid URLs");
     let guards = acquire(&client).await;
     let cost = cost(servers, span, bytes_before).await;
     let lost = guards.iter().filter(|guard| !guard.is_held()).count();
@@ -127,35 +127,35 @@ async fn hold(servers: &Servers, span: Duration) -> Cost {
     client
         .close(Duration::from_secs(10))
         .await
-        .expect("this process's own");
+        .expect("the client belongs to this process");
     Cost { lost, ..cost }
 }
 
-/// Takes the locks, a bounded number at once.
+/// Acquires all locks, at most `LANES` concurrently.
 async fn acquire(client: &Client) -> Vec<Guard> {
     let mut guards = Vec::with_capacity(LEASES);
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     for lease in 0..LEASES {
-        if under_way.len() == LANES as usize
-            && let Some(guard) = under_way.next().await
+        if in_flight.len() == LANES as usize
+            && let Some(guard) = in_flight.next().await
         {
             guards.push(guard);
         }
         let mutex = client.mutex(format!("lease:{lease}"));
-        under_way.push(async move { mutex.acquire(()).await.expect("free") });
+        in_flight.push(async move { mutex.acquire(()).await.expect("the lock is free") });
     }
-    guards.extend(under_way.collect::<Vec<Guard>>().await);
+    guards.extend(in_flight.collect::<Vec<Guard>>().await);
     guards
 }
 
-/// The same with the renewal that `rslock` has: `using`, half a second before the end.
+/// Holds the leases with `rslock`, whose `using` renews a lease half a second before it expires.
 async fn hold_rslock(servers: &Servers, span: Duration) -> Cost {
     let bytes_before = usage::resident_bytes(std::process::id());
     let manager = LockManager::new(servers.urls());
     let (end, over) = watch::channel(false);
-    let (room, mut leases) = (Arc::new(Semaphore::new(LANES as usize)), JoinSet::new());
+    let (permits, mut leases) = (Arc::new(Semaphore::new(LANES as usize)), JoinSet::new());
     for lease in 0..LEASES {
-        let entered = Arc::clone(&room).acquire_owned().await;
+        let entered = Arc::clone(&permits).acquire_owned().await;
         let (manager, mut over) = (manager.clone(), over.clone());
         leases.spawn_local(async move {
             let name = format!("lease:{lease}");
@@ -166,7 +166,7 @@ async fn hold_rslock(servers: &Servers, span: Duration) -> Cost {
             manager.using(name.as_bytes(), TTL, work).await.is_ok()
         });
     }
-    drop(room.acquire_many(LANES).await);
+    drop(permits.acquire_many(LANES).await);
     let cost = cost(servers, span, bytes_before).await;
     let ended = leases.len();
     end.send_replace(true);

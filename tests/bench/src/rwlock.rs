@@ -1,5 +1,4 @@
-//! A read/write lock of which most callers want to read: how many get in together, and how long a writer
-//! waits for them.
+//! Measures how long readers and writers wait for a read/write lock under a read-heavy load.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +10,11 @@ use crate::figure::Figures;
 use crate::sample::percentile;
 use crate::setup;
 
-/// How long the lock is kept.
+/// How long each caller holds the lock.
 const HOLD: Duration = Duration::from_millis(10);
-/// Readers inside at a time, if nobody waits; each is a client of its own.
+/// The number of concurrent callers. Each caller has a separate client.
 const CALLERS: usize = 8;
-/// Every so many turns of a caller one is to write: 95 of 100 read.
+/// One in this many turns is a write, so 95 % of the turns are reads.
 const WRITES_EVERY: usize = 20;
 
 /// One caller's turn.
@@ -33,7 +32,8 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     let turns = runtime.block_on(async {
         let tasks: Vec<_> = (0..CALLERS)
             .map(|caller| {
-                let client = Client::connect(servers.urls()).expect("URLs of the test support");
+                let client =
+                    Client::connect(servers.urls()).expect("the test servers have valid URLs");
                 tokio::spawn(call(client, caller, until))
             })
             .collect();
@@ -73,16 +73,20 @@ async fn call(client: Client, caller: usize, until: Instant) -> Vec<Turn> {
     let lock = client.rwlock("bench");
     let mut turns = Vec::new();
     while Instant::now() < until {
-        // Each at another time.
+        // Stagger the writes of the callers.
         let turn = turns.len() + caller * WRITES_EVERY / CALLERS;
         let writes = turn.is_multiple_of(WRITES_EVERY);
         let mode = if writes { Mode::Write } else { Mode::Read };
         let options = AcquireOptions::new().wait(Duration::from_secs(60));
         let asked = Instant::now();
-        let guard = lock.in_mode(mode).acquire(options).await.expect("in time");
+        let guard = lock
+            .in_mode(mode)
+            .acquire(options)
+            .await
+            .expect("the lock is acquired before the timeout");
         let waited = asked.elapsed();
         tokio::time::sleep(HOLD).await;
-        guard.release().await.expect("ours");
+        guard.release().await.expect("the lock is still held");
         turns.push(Turn { mode, waited });
     }
     turns

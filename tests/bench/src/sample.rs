@@ -1,22 +1,22 @@
-//! Durations measured, and what they amount to.
+//! The measurements of one round, and the statistics that summarize them.
 
 use std::time::Duration;
 
-/// What one contender did in one round.
+/// The measurements of one contender in one round.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sample {
     /// How long each cycle took, in nanoseconds.
     pub(crate) cycles_ns: Vec<u64>,
     /// How long the round took.
     pub(crate) wall: Duration,
-    /// CPU time of this process in it.
+    /// The CPU time of this process during the round.
     pub(crate) cpu: Duration,
-    /// CPU time of all servers in it, where that was measured.
+    /// The CPU time of all servers during the round, or zero if it was not measured.
     pub(crate) servers_cpu: Duration,
 }
 
 impl Sample {
-    /// The share `at` (0 to 1) of the cycles took at most this long, in microseconds.
+    /// Returns the quantile `at` (0 to 1) of the cycle times in microseconds.
     pub(crate) fn micros_at(&self, at: f64) -> f64 {
         percentile(&self.cycles_ns, at) / 1e3
     }
@@ -41,7 +41,7 @@ impl Sample {
     }
 }
 
-/// The value below which the share `at` of `values` lies; 0 where there are none.
+/// Returns the quantile `at` (0 to 1) of `values`, or 0 if `values` is empty.
 pub(crate) fn percentile(values: &[u64], at: f64) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();
@@ -51,7 +51,7 @@ pub(crate) fn percentile(values: &[u64], at: f64) -> f64 {
         .map_or(0.0, |&value| value as f64)
 }
 
-/// The median; 0 where there are no values.
+/// Returns the median, or 0 if `values` is empty.
 pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut sorted: Vec<f64> = values.into_iter().collect();
     sorted.sort_by(f64::total_cmp);
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_middle_of_odd_even_and_nothing() {
+    fn median_and_percentile_handle_odd_even_and_empty_input() {
         assert_eq!(median([3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median([4.0, 1.0, 2.0, 3.0]), 2.5);
         assert_eq!(median([]), 0.0);

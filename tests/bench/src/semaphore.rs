@@ -1,5 +1,4 @@
-//! A semaphore under more and more demand: what an acquisition costs, how much of it is used, and how
-//! long the unluckiest wait.
+//! Measures a semaphore under increasing demand: the cost of an acquire, the utilization, and the 99th percentile wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,13 +13,13 @@ use crate::sample::percentile;
 use crate::setup::{self, Commands};
 
 const PERMITS: u32 = 100;
-/// How long a permit is kept.
+/// How long each caller holds a permit.
 const HOLD: Duration = Duration::from_millis(200);
-/// Clients, each with connections and a place in the queue of its own.
+/// The number of clients. Each client has separate connections and a separate queue position.
 const CLIENTS: usize = 8;
 const NODES: usize = 5;
 
-/// Measures at half, once, twice and ten times as many callers as permits.
+/// Measures with 0.5, 1, 2 and 10 times as many callers as permits.
 pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
     println!(
         "  {:<36} {:>9} {:>9} {:>9} {:>9} {:>9}",
@@ -44,12 +43,12 @@ fn measure(percent: usize, arguments: &Arguments, figures: &mut Figures) {
     );
     let clients = (0..CLIENTS).map(|_| {
         let built = Client::builder().connect(servers.urls());
-        built.expect("URLs of the test support")
+        built.expect("the test servers have valid URLs")
     });
     let clients: Vec<Client> = clients.collect();
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime starts");
-    // Two rounds of everybody before, so that the queue is as long as it gets.
+    // Warm up for two turns of every caller, so that the queue reaches its full length.
     let lead = HOLD * 2 * u32::try_from(percent.div_ceil(100)).unwrap_or(1);
     let begun = Instant::now();
     let (from, until) = (begun + lead, begun + lead + arguments.span.max(HOLD * 10));
@@ -90,7 +89,7 @@ fn measure(percent: usize, arguments: &Arguments, figures: &mut Figures) {
     figures.add("semaphore", &title, "async", &values);
 }
 
-/// Takes and keeps permits until `until`; how long it waited for each since `from`.
+/// Acquires and holds permits until `until`. Returns the wait in nanoseconds of each acquire that started after `from`.
 async fn call(
     semaphore: quorlock::Semaphore,
     held_ns: Arc<AtomicU64>,
@@ -101,7 +100,10 @@ async fn call(
     while Instant::now() < until {
         let asked = Instant::now();
         let options = AcquireOptions::new().wait(Duration::from_secs(60));
-        let guard = semaphore.acquire(options).await.expect("in time");
+        let guard = semaphore
+            .acquire(options)
+            .await
+            .expect("the lock is acquired before the timeout");
         let got = Instant::now();
         if asked >= from {
             waits.push(u64::try_from((got - asked).as_nanos()).unwrap_or(u64::MAX));
@@ -113,7 +115,7 @@ async fn call(
             u64::try_from(held.as_nanos()).unwrap_or(0),
             Ordering::Relaxed,
         );
-        guard.release().await.expect("ours");
+        guard.release().await.expect("the lock is still held");
     }
     waits
 }

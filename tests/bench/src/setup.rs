@@ -1,4 +1,4 @@
-//! The servers under every benchmark.
+//! Starts the servers for the benchmarks, and reads their command counts.
 
 use std::io;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorlock_test_support::{Flow, Proxy, ServerKind, ServerOptions, Servers};
 
-use crate::cores::{Side, keep_to};
+use crate::cores::{Side, pin_to};
 
 /// Returns whether `BENCH_SERVER` selected one binary, which then replaces the default kind.
 fn is_server_selected() -> bool {
@@ -23,7 +23,7 @@ pub(crate) fn kinds() -> impl Iterator<Item = ServerKind> {
         .filter(|kind| kind.binary().is_ok())
 }
 
-/// The kind that is measured against where one is enough.
+/// Returns the kind of server for benchmarks that use only one kind.
 pub(crate) fn kind() -> io::Result<ServerKind> {
     kinds().next().ok_or_else(|| {
         io::Error::new(
@@ -33,8 +33,8 @@ pub(crate) fn kind() -> io::Result<ServerKind> {
     })
 }
 
-/// `count` nodes in words.
-pub(crate) fn in_words(count: usize) -> String {
+/// Formats a node count, such as `1 node` or `3 nodes`.
+pub(crate) fn node_count_label(count: usize) -> String {
     match count {
         1 => "1 node".to_owned(),
         many => format!("{many} nodes"),
@@ -67,46 +67,48 @@ pub(crate) fn name(kind: ServerKind) -> String {
 
 /// Starts `count` servers.
 pub(crate) fn servers(count: usize) -> Servers {
-    servers_of(kind().expect("looked for at the start of the run"), count)
+    servers_of(
+        kind().expect("main has checked that a server is installed"),
+        count,
+    )
 }
 
 /// Starts `count` servers of a kind.
 pub(crate) fn servers_of(kind: ServerKind, count: usize) -> Servers {
-    keep_to(Side::Servers);
+    pin_to(Side::Servers);
     let servers = Servers::start(count, ServerOptions::new(kind));
-    keep_to(Side::Clients);
+    pin_to(Side::Clients);
     servers
 }
 
-/// The same servers over a network on which each word is under way for `distance`.
-pub(crate) fn away(servers: &Servers, distance: Duration) -> Vec<Proxy> {
-    keep_to(Side::Servers);
+/// Starts a proxy for each server that adds `delay` in each direction.
+pub(crate) fn delayed_proxies(servers: &Servers, delay: Duration) -> Vec<Proxy> {
+    pin_to(Side::Servers);
     let proxies = servers.into_iter().map(|server| {
         let proxy = Proxy::start(server.addr());
-        proxy.both(Flow::delay(distance));
+        proxy.both(Flow::delay(delay));
         proxy
     });
     let proxies = proxies.collect();
-    keep_to(Side::Clients);
+    pin_to(Side::Clients);
     proxies
 }
 
-/// How often the servers executed commands since they started, as `INFO commandstats` counts:
-/// what clients sent, what was published, and everything with what scripts did inside.
+/// The number of commands that the servers have executed since they started, according to `INFO commandstats`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Commands {
-    /// Scripts called.
+    /// Calls of `EVAL` and `EVALSHA`.
     pub(crate) scripts: u64,
     /// `PUBLISH`, mostly inside scripts.
     pub(crate) published: u64,
-    /// One for each lease renewed on one node: `PEXPIRE`, or the `SET` of others.
+    /// Calls of `PEXPIRE`, and of `SET`, with which other libraries renew. Each renews one lease on one node.
     pub(crate) renewals: u64,
-    /// All, inside scripts as well.
+    /// All commands, including those inside scripts.
     pub(crate) all: u64,
 }
 
 impl Commands {
-    /// The counts of all `servers` together.
+    /// Returns the counts summed over all `servers`.
     pub(crate) fn of(servers: &Servers) -> Commands {
         let mut sum = Commands::default();
         for server in servers {
@@ -138,7 +140,7 @@ impl Commands {
         sum
     }
 
-    /// What was added since `before`.
+    /// Returns the increase since `before`.
     pub(crate) fn since(self, before: Commands) -> Commands {
         Commands {
             scripts: self.scripts - before.scripts,

@@ -1,24 +1,23 @@
-//! A free lock, taken and given back: what the engine adds to the bare client library, and how it stands beside
-//! `rslock`, on every kind of server.
+//! Measures acquiring and releasing a free lock on every kind of server, compared with the floor and with `rslock`.
 
 use std::time::Duration;
 
 use quorlock_test_support::{Server, ServerKind, Servers};
 
 use crate::arguments::Arguments;
-use crate::contender::{Contender, Names, Way};
+use crate::contender::{Contender, Names, Variant};
 use crate::figure::Figures;
 use crate::sample::{Sample, median};
 use crate::setup;
 use crate::usage;
 
-/// Rounds in which every contender is measured once; the ratios' medians are taken over them.
+/// The number of rounds. Each round measures every contender once, and the result is the median ratio.
 const ROUNDS: u32 = 9;
 
-/// Long enough for some hundred cycles.
-const COUNTED: Duration = Duration::from_millis(50);
+/// How long commands are counted. This is enough for a few hundred cycles.
+const COUNTING_SPAN: Duration = Duration::from_millis(50);
 
-/// One shape of load.
+/// One combination of servers, concurrency and lock names.
 struct Case<'a> {
     kind: ServerKind,
     servers: &'a Servers,
@@ -28,7 +27,10 @@ struct Case<'a> {
 
 impl Case<'_> {
     fn title(&self) -> String {
-        let (kind, nodes) = (setup::name(self.kind), setup::in_words(self.servers.len()));
+        let (kind, nodes) = (
+            setup::name(self.kind),
+            setup::node_count_label(self.servers.len()),
+        );
         match (self.lanes, self.names) {
             (1, _) => format!("{kind}, {nodes}, one after the other"),
             (lanes, Names::Kept) => format!("{kind}, {nodes}, {lanes} at once"),
@@ -48,8 +50,10 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
         for &nodes in counts {
             let servers = &setup::servers_of(kind, nodes);
             let urls = servers.urls();
-            let ways = Way::ALL.iter().filter(|way| arguments.measures(way.name()));
-            let contenders = ways.map(|&way| Contender::new(way, &urls));
+            let variants = Variant::ALL
+                .iter()
+                .filter(|variant| arguments.measures(variant.name()));
+            let contenders = variants.map(|&variant| Contender::new(variant, &urls));
             let contenders: Vec<Contender> = contenders.collect();
             let mut shapes = vec![(1, Names::Kept), (100, Names::Kept)];
             if is_first && nodes == 5 {
@@ -82,7 +86,7 @@ fn measure(
     }
     let mut samples: Vec<Vec<Sample>> = vec![Vec::new(); contenders.len()];
     for round in 0..ROUNDS as usize {
-        // Another order each time: whoever comes first after a pause shall not always be the same.
+        // Rotate the order, so that the same contender does not always run first.
         for step in 0..contenders.len() {
             let index = (step + round) % contenders.len();
             let before = usage::cpu_of(case.servers);
@@ -101,19 +105,19 @@ fn measure(
     let of = |index: usize, pick: fn(&Sample) -> f64| median(samples[index].iter().map(pick));
     let p50 = |sample: &Sample| sample.micros_at(0.5);
     let p99 = |sample: &Sample| sample.micros_at(0.99);
-    // Of one caller the middle cycle says more: it is hardly longer where others want the processor now and then.
+    // For a single caller, use the median cycle time, which other processes on the machine affect less than throughput.
     let speed = |sample: &Sample| match case.lanes {
         1 => 1.0 / p50(sample),
         _ => sample.per_second(),
     };
-    let times_faster = |index: usize, than: Way| {
+    let times_faster = |index: usize, than: Variant| {
         let others = contenders.iter().zip(&samples);
-        let others = others.filter(|(contender, _)| contender.way == than);
+        let others = others.filter(|(contender, _)| contender.variant == than);
         let pairs = others.flat_map(|(_, others)| samples[index].iter().zip(others));
         median(pairs.map(|(one, other)| speed(one) / speed(other)))
     };
     for (index, contender) in contenders.iter().enumerate() {
-        let way = contender.way;
+        let variant = contender.variant;
         let values = [
             ("p50", of(index, p50), "µs"),
             ("p99", of(index, p99), "µs"),
@@ -121,25 +125,25 @@ fn measure(
             ("cpu", of(index, Sample::cpu_micros), "µs"),
             ("servers' cpu", of(index, Sample::servers_cpu_micros), "µs"),
             ("commands", commands(case, contender), ""),
-            ("speed to floor", times_faster(index, Way::Floor), "×"),
-            ("speed to rslock", times_faster(index, Way::Rslock), "×"),
+            ("speed to floor", times_faster(index, Variant::Floor), "×"),
+            ("speed to rslock", times_faster(index, Variant::Rslock), "×"),
         ];
         let [p50, p99, rate, cpu, servers, commands, to_floor, to_rslock] =
             values.map(|(_, value, _)| value);
         println!(
             "    {:<34} {p50:>9.1} {p99:>9.1} {rate:>9.0} {cpu:>8.1} {servers:>8.1} {commands:>8.1} {to_floor:>8.2} \
              {to_rslock:>8.2}",
-            way.name(),
+            variant.name(),
         );
-        figures.add("uncontended", &title, way.name(), &values);
+        figures.add("uncontended", &title, variant.name(), &values);
     }
     println!();
 }
 
-/// How many commands a cycle of one caller sends to all servers together, without what scripts do inside.
+/// Returns how many commands one cycle sends to all servers in total, excluding commands inside scripts.
 fn commands(case: &Case<'_>, contender: &Contender) -> f64 {
     let monitors: Vec<_> = case.servers.iter().map(Server::monitor).collect();
-    let sample = contender.round(1, case.names, usize::MAX, COUNTED);
+    let sample = contender.round(1, case.names, usize::MAX, COUNTING_SPAN);
     let sent = monitors.iter().map(|monitor| monitor.tcp_commands().len());
     sent.sum::<usize>() as f64 / sample.cycles_ns.len().max(1) as f64
 }

@@ -1,4 +1,4 @@
-//! What processes cost: CPU time and memory.
+//! Reads the CPU time and memory use of processes, and the monotonic clock.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorlock_test_support::Servers;
 
 /// CPU time of this process so far.
 pub(crate) fn own_cpu() -> Duration {
-    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("the kernel knows this process");
+    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("getrusage succeeds");
     let time = |value: nix::sys::time::TimeVal| {
         let micros = value.tv_sec() * 1_000_000 + value.tv_usec();
         Duration::from_micros(u64::try_from(micros).unwrap_or(0))
@@ -16,13 +16,17 @@ pub(crate) fn own_cpu() -> Duration {
     time(usage.user_time()) + time(usage.system_time())
 }
 
-/// CPU time of all `servers` so far. Each does its work on its first thread, whose time the kernel keeps to the
-/// nanosecond.
+/// Returns the CPU time of all `servers` so far.
+///
+/// Reads only the main thread of each server, which executes the commands. The kernel reports that time in nanoseconds.
 pub(crate) fn cpu_of(servers: &Servers) -> Duration {
     let nanos = servers.iter().map(|server| {
         let path = format!("/proc/{}/schedstat", server.pid());
-        let said = std::fs::read_to_string(path).expect("the server runs, on Linux");
-        let first = said.split(' ').next().and_then(|word| word.parse().ok());
+        let schedstat = std::fs::read_to_string(path).expect("the server runs, on Linux");
+        let first = schedstat
+            .split(' ')
+            .next()
+            .and_then(|word| word.parse().ok());
         first.unwrap_or(0)
     });
     Duration::from_nanos(nanos.sum())
@@ -45,7 +49,7 @@ fn status_bytes(pid: u32, field: &str) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// The monotonic clock in nanoseconds: the same for all processes of this machine.
+/// Returns the monotonic clock in nanoseconds. All processes on a machine share this clock.
 pub(crate) fn monotonic_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).expect("every system has this clock");
     u64::try_from(Duration::from(now).as_nanos()).unwrap_or(u64::MAX)

@@ -1,24 +1,24 @@
-//! Looking at servers by other eyes than the library's.
+//! Inspects the keys and command counts of a server directly, without using Quorlock.
 
 use quorlock_test_support::Server;
 
-/// Every key that is no fencing counter, marker or address record of the node: what a finished test must not leave.
+/// Returns all keys except the permanent ones: fencing counters, the marker and address records.
 ///
-/// Marks of buried claims and spent tickets are in it; they go with their ttl.
+/// The result includes tombstones and the marks of spent tickets until they expire.
 pub fn leftovers(server: &Server) -> Vec<String> {
     let keys = server.command(&["KEYS", "*"]);
     let mut found: Vec<String> = keys.items().iter().filter_map(|key| key.text()).collect();
-    let of_node = ["quorlock:fence", "quorlock:marker", "quorlock:addresses"];
-    found.retain(|key| !of_node.iter().any(|name| key.contains(name)));
+    let permanent = ["quorlock:fence", "quorlock:marker", "quorlock:addresses"];
+    found.retain(|key| !permanent.iter().any(|name| key.contains(name)));
     found.sort();
     found
 }
 
-/// The locks themselves: [`leftovers`] without what stands beside a lock.
+/// Returns only the lock keys: [`leftovers`] without tombstones, ticket records, queues and other auxiliary keys.
 pub fn locks(server: &Server) -> Vec<String> {
     let mut found = leftovers(server);
-    let beside = [":tomb:", ":spent:", ":ticket:"];
-    found.retain(|key| !beside.iter().any(|mark| key.contains(mark)));
+    let auxiliary = [":tomb:", ":spent:", ":ticket:"];
+    found.retain(|key| !auxiliary.iter().any(|mark| key.contains(mark)));
     let waiting = [
         ":queue",
         ":beats",
@@ -35,8 +35,10 @@ pub fn locks(server: &Server) -> Vec<String> {
     found
 }
 
-/// How many requests of clients a server has served, and not many more: what a request is in plain
-/// words is counted by its first, which scripts say as well.
+/// Returns an estimate of how many requests a server has handled.
+///
+/// Counts script calls, `SET`, `DELIFEQ` and `DELEX`. The estimate can be too high, because calls inside scripts also
+/// count.
 pub fn requests(server: &Server) -> u64 {
     let stats = server.command(&["INFO", "commandstats"]).text();
     let stats = stats.unwrap_or_default();

@@ -1,5 +1,4 @@
-//! Quorlock against real Valkey and Redis servers and injected faults: what the tests and the
-//! programs they start share.
+//! Helpers shared by the tests against real Valkey and Redis servers and by the programs that those tests start.
 
 mod audit;
 mod occupancy;

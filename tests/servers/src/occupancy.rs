@@ -1,30 +1,30 @@
-//! Who is inside, in files of one folder that all processes share: what a limit is counted by, apart
-//! from the locks under test.
+//! Counts the holders of a lock across processes, independently of Quorlock. Each holder creates a file in a shared
+//! directory.
 
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A folder in which everybody inside has a file.
+/// A directory that contains one file for each current holder.
 #[derive(Debug, Clone)]
 pub struct Occupancy {
     folder: PathBuf,
 }
 
-/// One's own file; whoever leaves removes it.
+/// The file of one holder. Dropping this value removes the file.
 #[derive(Debug)]
 pub struct Inside(PathBuf);
 
 impl Occupancy {
-    /// The occupancy that this folder shows.
+    /// Uses `folder` as the shared directory.
     pub fn of(folder: &Path) -> Self {
         Occupancy {
             folder: folder.to_owned(),
         }
     }
 
-    /// Comes in with so many permits; says how many are inside then.
+    /// Registers a holder of `permits` permits. Also returns the total permits of all current holders.
     pub fn enter(&self, permits: usize) -> io::Result<(Inside, usize)> {
         static ENTERED: AtomicU64 = AtomicU64::new(0);
         let number = ENTERED.fetch_add(1, Ordering::Relaxed);
@@ -42,7 +42,7 @@ impl Occupancy {
         Ok((inside, sum))
     }
 
-    /// Comes in under a name that nobody else may have meanwhile; an error where somebody has.
+    /// Registers the only holder of `name`. Fails if `name` already has a holder.
     pub fn alone(&self, name: &str) -> io::Result<Inside> {
         let path = self.folder.join(name);
         OpenOptions::new()
@@ -55,7 +55,7 @@ impl Occupancy {
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        // The folder is the test's, which may be over.
+        // The test may already have removed the directory.
         let _ = fs::remove_file(&self.0);
     }
 }

@@ -1,4 +1,4 @@
-//! A program of this package that runs beside a test.
+//! Starts and controls the `worker` and `forker` programs as child processes of a test.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -11,14 +11,15 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use quorlock_test_support::holds_within;
 
-/// A running program: commands go in and words come out, line by line. It is killed with this value,
-/// and ends by itself when the test process does, because its standard input closes.
+/// A child process that reads commands from stdin and prints replies to stdout, one per line.
+///
+/// Dropping this value kills the process. A worker also exits when the test process does, because its stdin closes.
 #[derive(Debug)]
 pub struct Worker {
     child: Child,
     stdin: Option<ChildStdin>,
     lines: Receiver<String>,
-    heard: Vec<String>,
+    output: Vec<String>,
     taken: usize,
 }
 
@@ -45,56 +46,58 @@ impl Worker {
             child,
             stdin,
             lines,
-            heard: Vec::new(),
+            output: Vec::new(),
             taken: 0,
         }
     }
 
-    /// Gives it a command.
+    /// Sends one command line to the process.
     pub fn say(&mut self, line: &str) {
-        let stdin = self.stdin.as_mut().expect("open");
-        writeln!(stdin, "{line}").expect("it reads");
+        let stdin = self.stdin.as_mut().expect("stdin is open");
+        writeln!(stdin, "{line}").expect("the process reads its stdin");
     }
 
-    /// The next line that begins with `word`, what follows the word; other lines are passed over.
+    /// Waits for the next line that starts with `word`, and returns the rest of that line.
+    ///
+    /// Skips other lines. Panics on timeout.
     #[track_caller]
     pub fn hear(&mut self, word: &str, within: Duration) -> String {
         let heard = self.hear_within(word, within);
-        heard.unwrap_or_else(|| panic!("no {word:?} within {within:?}; heard {:?}", self.heard))
+        heard.unwrap_or_else(|| panic!("no {word:?} within {within:?}; output: {:?}", self.output))
     }
 
-    /// The same, or `None` where it does not come.
+    /// Works like [`Self::hear`], but returns `None` on timeout.
     pub fn hear_within(&mut self, word: &str, within: Duration) -> Option<String> {
         let by = Instant::now() + within;
         loop {
-            while let Some(line) = self.heard.get(self.taken) {
+            while let Some(line) = self.output.get(self.taken) {
                 self.taken += 1;
                 if let Some(rest) = line.strip_prefix(word) {
                     return Some(rest.trim().to_owned());
                 }
             }
             let left = by.saturating_duration_since(Instant::now());
-            self.heard.push(self.lines.recv_timeout(left).ok()?);
+            self.output.push(self.lines.recv_timeout(left).ok()?);
         }
     }
 
-    /// Every line so far.
+    /// Returns all lines that the process has printed so far.
     pub fn heard(&mut self) -> &[String] {
-        self.heard.extend(self.lines.try_iter());
-        &self.heard
+        self.output.extend(self.lines.try_iter());
+        &self.output
     }
 
-    /// Its process.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// [`PauseHandle::pause`]
+    /// Pauses the process. See [`PauseHandle::pause`].
     pub fn pause(&self) {
         self.pause_handle().pause();
     }
 
-    /// [`PauseHandle::resume`]
+    /// Resumes the process. See [`PauseHandle::resume`].
     pub fn resume(&self) {
         self.pause_handle().resume();
     }
@@ -106,13 +109,13 @@ impl Worker {
         ))
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL, and waits for it to exit.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Whether it has ended.
+    /// Returns whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
@@ -122,30 +125,30 @@ impl Worker {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Waits for its end; panics if that does not come.
+    /// Waits for the process to exit, and returns its status. Panics on timeout.
     #[track_caller]
     pub fn finish(&mut self, within: Duration) -> ExitStatus {
         let ended = holds_within(within, || self.has_ended());
         assert!(
             ended,
-            "not ended within {within:?}; heard {:?}",
+            "the process did not exit within {within:?}; output: {:?}",
             self.heard()
         );
-        let status = self.child.wait().expect("an own child");
-        // The reader ends with the pipe.
+        let status = self.child.wait().expect("the child can be waited for");
+        // Collect the remaining output. The reader thread exits when the pipe closes.
         while let Ok(line) = self.lines.recv_timeout(Duration::from_secs(1)) {
-            self.heard.push(line);
+            self.output.push(line);
         }
         status
     }
 }
 
-/// Stops and continues a [`Worker`]. It must not be used after the worker's end.
+/// Pauses and resumes a [`Worker`]. Do not use the handle after the worker has exited.
 #[derive(Debug, Clone, Copy)]
 pub struct PauseHandle(Pid);
 
 impl PauseHandle {
-    /// SIGSTOP; returns when it has stopped, as it may run on for a moment on a busy machine.
+    /// Sends SIGSTOP and waits until the process has stopped, which can take a moment on a busy machine.
     pub fn pause(self) {
         self.signal(Signal::SIGSTOP);
         let stopped = waitpid(self.0, Some(WaitPidFlag::WUNTRACED));
@@ -155,13 +158,13 @@ impl PauseHandle {
         );
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(self) {
         self.signal(Signal::SIGCONT);
     }
 
     fn signal(self, signal: Signal) {
-        kill(self.0, signal).expect("an own child that was not waited for");
+        kill(self.0, signal).expect("the child has not been reaped");
     }
 }
 

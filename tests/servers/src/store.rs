@@ -1,4 +1,4 @@
-//! What locks protect in the tests: a counter in a file.
+//! Counters in files, which the tests use as the resource that a lock protects.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 
-/// A counter that is read and written with nothing but the lock under test between the two. Beside
-/// it stands the fencing token of the last writer.
+/// A counter that only the lock under test protects. The file also stores the fencing token of the last writer.
 #[derive(Debug, Clone)]
 pub struct PlainStore {
     path: PathBuf,
 }
 
 impl PlainStore {
-    /// The store in this file, made at 0 if it is not there.
+    /// Opens the store, and creates it with the value 0 if the file does not exist.
     pub fn open(path: &Path) -> io::Result<Self> {
         if !path.exists() {
             fs::write(path, "0 0")?;
@@ -24,27 +23,29 @@ impl PlainStore {
         })
     }
 
-    /// The counter and the token of its last writer. Fails where somebody is writing just now,
-    /// which is a violation too.
+    /// Returns the counter and the token of the last writer.
+    ///
+    /// Can fail during a concurrent write, which also shows that mutual exclusion was violated.
     pub fn read(&self) -> io::Result<(u64, u64)> {
         parse(&fs::read_to_string(&self.path)?)
     }
 
-    /// Writes both.
+    /// Stores the counter and the writer's fencing token.
     pub fn write(&self, count: u64, token: u64) -> io::Result<()> {
         fs::write(&self.path, format!("{count} {token}"))
     }
 }
 
-/// A counter behind a store that checks fencing tokens, as a user's data base would: it never
-/// accepts a token smaller than one it has seen, for reading and for writing.
+/// A counter that checks fencing tokens, as a user's database would.
+///
+/// It rejects every read and write whose token is smaller than the largest token seen so far.
 #[derive(Debug, Clone)]
 pub struct FencedStore {
     path: PathBuf,
 }
 
 impl FencedStore {
-    /// The store in this file, made at 0 if it is not there.
+    /// Opens the store, and creates it with the value 0 if the file does not exist.
     pub fn open(path: &Path) -> io::Result<Self> {
         if !path.exists() {
             fs::write(path, "0 0")?;
@@ -54,17 +55,17 @@ impl FencedStore {
         })
     }
 
-    /// The counter as `token` may read it; `None` where the token is too old.
+    /// Returns the counter, or `None` if `token` is stale.
     pub fn read(&self, token: u64) -> io::Result<Option<u64>> {
         self.fenced(token, |count| (count, count))
     }
 
-    /// Sets the counter; false where the token is too old.
+    /// Sets the counter. Returns `false` if `token` is stale.
     pub fn write(&self, token: u64, count: u64) -> io::Result<bool> {
         Ok(self.fenced(token, |_| (count, ()))?.is_some())
     }
 
-    /// The counter and the largest token seen.
+    /// Returns the counter and the largest token seen.
     pub fn last(&self) -> io::Result<(u64, u64)> {
         let file = File::open(&self.path)?;
         let mut file = Flock::lock(file, FlockArg::LockShared).map_err(|(_, error)| error)?;
@@ -84,7 +85,7 @@ impl FencedStore {
         }
         let (count, result) = change(count);
         file.rewind()?;
-        // Both numbers only grow, so nothing of the old text is left behind the new one.
+        // Both numbers only grow, so the new contents overwrite the old contents completely.
         file.write_all(format!("{count} {token}").as_bytes())?;
         Ok(Some(result))
     }

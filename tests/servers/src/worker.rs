@@ -1,8 +1,10 @@
-//! The worker: a client in a process of its own, driven by lines on standard input.
+//! The `worker` program: a Quorlock client in a separate process, controlled through stdin.
 //!
-//! `worker <nodes, by comma> <ttl ms> <renew> [password file]`, then one command per line; see [`Session::obey`].
-//! Each is answered by one line, which progress lines may precede. It ends when its standard input closes. The campaign
-//! sends the same commands to the worker of the previous release, so they must not change.
+//! Usage: `worker <comma-separated nodes> <ttl ms> <renew> [password file]`. The worker reads one command per line (see
+//! `Session::execute`), and exits when stdin closes. It prints one reply line per command, which progress lines may
+//! precede.
+//!
+//! The campaign sends the same commands to the worker of the previous release, so the commands must not change.
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -16,7 +18,7 @@ use quorlock_test_support::Rng;
 
 use crate::{FencedStore, Occupancy, PlainStore, roles};
 
-/// What it says if a promise is broken.
+/// The first word of the line that a worker prints if a guarantee is violated.
 pub const VIOLATION: &str = "violation";
 
 /// Runs a worker with these arguments.
@@ -28,7 +30,7 @@ pub fn run(args: &[String]) {
     let mut builder = Client::builder()
         .ttl(Duration::from_millis(ttl_ms))
         .renew(renew == "true")
-        // The tests' machines are shared: a busy node is not a broken one.
+        // Use a generous timeout, because servers can be slow on a shared test machine.
         .node_timeout(Duration::from_millis(ttl_ms.min(300)));
     if let [file] = password_file {
         builder = builder.password_file(file);
@@ -40,10 +42,10 @@ pub fn run(args: &[String]) {
         guard: None,
         election: None,
     };
-    say("ready");
+    print_line("ready");
     for line in std::io::stdin().lock().lines().map_while(Result::ok) {
         let words: Vec<&str> = line.split(' ').collect();
-        if !session.obey(&words) {
+        if !session.execute(&words) {
             return;
         }
     }
@@ -56,8 +58,8 @@ struct Session {
 }
 
 impl Session {
-    /// Obeys one command; false where it is to end.
-    fn obey(&mut self, words: &[&str]) -> bool {
+    /// Runs one command. Returns `false` if the worker should exit.
+    fn execute(&mut self, words: &[&str]) -> bool {
         match *words {
             // acquire <name> <wait ms> -> acquired <token>
             ["acquire", name, wait_ms] => {
@@ -73,12 +75,12 @@ impl Session {
             }
             ["is_held"] => {
                 let held = self.guard.as_ref().is_some_and(Guard::is_held);
-                say(&format!("is_held {held}"));
+                print_line(&format!("is_held {held}"));
             }
             ["release"] => match self.guard.take().map(|guard| guard.release()) {
-                Some(Ok(released)) => say(&format!("released {released:?}")),
-                Some(Err(error)) => refuse(&error),
-                None => say("released nothing"),
+                Some(Ok(released)) => print_line(&format!("released {released:?}")),
+                Some(Err(error)) => print_error(&error),
+                None => print_line("released nothing"),
             },
             // detach -> ticket <text>
             ["detach", ttl_ms] => match self
@@ -86,9 +88,9 @@ impl Session {
                 .take()
                 .map(|guard| guard.detach_for(millis(ttl_ms)))
             {
-                Some(Ok(ticket)) => say(&format!("ticket {}", ticket.encode())),
-                Some(Err(error)) => refuse(&error),
-                None => say("ticket none"),
+                Some(Ok(ticket)) => print_line(&format!("ticket {}", ticket.encode())),
+                Some(Err(error)) => print_error(&error),
+                None => print_line("ticket none"),
             },
             ["count", name, file, tasks, times] => {
                 count(
@@ -103,7 +105,7 @@ impl Session {
             ["permits", name, limit, folder, threads, times] => {
                 let limit = limit.parse().expect("a limit");
                 let work = |rng: &mut Rng| {
-                    permit(
+                    hold_permits(
                         &self.client,
                         name,
                         limit,
@@ -112,28 +114,31 @@ impl Session {
                     )
                 };
                 in_threads(number(threads), number(times), &work);
-                say("permitted");
+                print_line("permitted");
             }
-            // bundles <folder> <threads> <times> -> bundled; in the words that the worker of the release before knows
+            // bundles <folder> <threads> <times> -> bundled
+            // This tests multi-resource locks. The previous release's worker knows the command by this name.
             ["bundles", folder, threads, times] => {
                 let work =
                     |rng: &mut Rng| multi(&self.client, &Occupancy::of(Path::new(folder)), rng);
                 in_threads(number(threads), number(times), &work);
-                say("bundled");
+                print_line("bundled");
             }
             // share <file> <threads> <times> -> shared
             ["share", file, threads, times] => {
-                let store = PlainStore::open(Path::new(file)).expect("a file");
+                let store =
+                    PlainStore::open(Path::new(file)).expect("the counter file is accessible");
                 let work = |rng: &mut Rng| roles::share(&self.client, &store, rng);
                 in_threads(number(threads), number(times), &work);
-                say("shared");
+                print_line("shared");
             }
             // lead <file> <steps> <times> -> led
             ["lead", file, steps, times] => {
-                let store = PlainStore::open(Path::new(file)).expect("a file");
+                let store =
+                    PlainStore::open(Path::new(file)).expect("the counter file is accessible");
                 let work = |_: &mut Rng| roles::lead(&self.client, &store, number(steps));
                 in_threads(1, number(times), &work);
-                say("led");
+                print_line("led");
             }
             // jobs <folder> <count> <threads> -> done
             ["jobs", folder, count, threads] => {
@@ -141,7 +146,7 @@ impl Session {
                     roles::jobs(&self.client, Path::new(folder), number(count), rng)
                 };
                 in_threads(number(threads), 1, &work);
-                say("done");
+                print_line("done");
             }
             // hold <read, upgradeable or write> <name> <wait ms> -> acquired <token>
             ["hold", mode, name, wait_ms] => {
@@ -159,29 +164,29 @@ impl Session {
                 let begun = self.client.once(name, Duration::from_secs(600)).begin(());
                 match begun.transpose() {
                     Some(guard) => self.keep("acquired", guard),
-                    None => say("done already"),
+                    None => print_line("done already"),
                 }
             }
             // elect <name>
             ["elect", name] => {
                 self.election = Some(self.client.elect(name, ()).expect("a name"));
             }
-            // leading -> leading <token>, 0 where it does not lead
+            // leading -> leading <token>, or 0 if this worker is not the leader
             ["leading"] => {
                 let token = self.election.as_ref().and_then(Election::fencing_token);
-                say(&format!("leading {}", token.map_or(0, |token| token.get())));
+                print_line(&format!("leading {}", token.map_or(0, |token| token.get())));
             }
             ["campaign", name, file, millis] => {
                 campaign(&self.client, name, Path::new(file), number(millis))
             }
-            // trespass <file> <ms> -> as `campaign`
-            ["trespass", file, millis] => trespass(Path::new(file), number(millis)),
-            // close -> closed <whether all was cleaned up in time>
+            // trespass <file> <ms> -> the same reply as `campaign`
+            ["trespass", file, millis] => write_without_lock(Path::new(file), number(millis)),
+            // close -> closed <whether the cleanup finished in time>
             ["close"] => {
                 let drained = drain(&self.client, Duration::from_secs(30));
-                say(&format!("closed {drained}"));
+                print_line(&format!("closed {drained}"));
             }
-            // With everything it holds.
+            // Exit without releasing any lock.
             ["exit"] => std::process::exit(0),
             ["return"] => return false,
             _ => panic!("not a command: {words:?}"),
@@ -192,24 +197,24 @@ impl Session {
     fn keep(&mut self, word: &str, guard: Result<Guard, Error>) {
         match guard {
             Ok(guard) => {
-                guard.on_lost(|loss| say(&format!("lost {}", loss.name())));
-                say(&format!("{word} {}", token(&guard)));
+                guard.on_lost(|loss| print_line(&format!("lost {}", loss.name())));
+                print_line(&format!("{word} {}", token(&guard)));
                 self.guard = Some(guard);
             }
-            Err(error) => refuse(&error),
+            Err(error) => print_error(&error),
         }
     }
 }
 
-/// Does `work` so many times in each of so many threads; tells what goes wrong.
+/// Runs `work` `times` times in each of `threads` threads. A thread prints its first error as a violation and stops.
 fn in_threads(threads: u64, times: u64, work: &(dyn Fn(&mut Rng) -> Result<(), String> + Sync)) {
     std::thread::scope(|scope| {
         for thread in 0..threads {
             scope.spawn(move || {
                 let mut rng = Rng::new(u64::from(std::process::id()) * 100 + thread);
                 for _ in 0..times {
-                    if let Err(broken) = work(&mut rng) {
-                        return say(&format!("{VIOLATION} {broken}"));
+                    if let Err(violation) = work(&mut rng) {
+                        return print_line(&format!("{VIOLATION} {violation}"));
                     }
                 }
             });
@@ -217,8 +222,8 @@ fn in_threads(threads: u64, times: u64, work: &(dyn Fn(&mut Rng) -> Result<(), S
     });
 }
 
-/// Takes some permits and counts who is inside.
-fn permit(
+/// Acquires up to three permits, and checks that all holders together stay within `limit`.
+fn hold_permits(
     client: &Client,
     name: &str,
     limit: u32,
@@ -235,18 +240,18 @@ fn permit(
         .enter(wanted as usize)
         .map_err(|error| error.to_string())?;
     if sum > limit as usize {
-        return Err(format!("{sum} permits of {limit} are out"));
+        return Err(format!("{sum} permits are held, but the limit is {limit}"));
     }
     std::thread::sleep(Duration::from_micros(rng.below(2000)));
     guard
         .check()
-        .map_err(|error| format!("lost in the middle: {error}"))?;
+        .map_err(|error| format!("lock lost while in use: {error}"))?;
     drop(inside);
     let released = guard.release();
     released.map(drop).map_err(|error| error.to_string())
 }
 
-/// Takes some of four resources, in any order, and sees that it has each of them alone.
+/// Locks a random subset of four resources in varying order, and checks that none of them has another holder.
 fn multi(client: &Client, occupancy: &Occupancy, rng: &mut Rng) -> Result<(), String> {
     let mut names = vec!["a", "b", "c", "d"];
     for _ in 0..rng.below(3) {
@@ -260,20 +265,20 @@ fn multi(client: &Client, occupancy: &Occupancy, rng: &mut Rng) -> Result<(), St
     let mut inside = Vec::new();
     for name in guard.resources() {
         let alone = occupancy.alone(name);
-        inside.push(alone.map_err(|error| format!("{name} is another's as well: {error}"))?);
+        inside.push(alone.map_err(|error| format!("{name} has a second holder: {error}"))?);
     }
     std::thread::sleep(Duration::from_micros(rng.below(1000)));
     guard
         .check()
-        .map_err(|error| format!("lost in the middle: {error}"))?;
+        .map_err(|error| format!("lock lost while in use: {error}"))?;
     drop(inside);
     let released = guard.release();
     released.map(drop).map_err(|error| error.to_string())
 }
 
-/// `tasks` threads increment the counter `times` each under nothing but the lock.
+/// Increments an unfenced counter under the lock, `times` times in each of `tasks` threads.
 fn count(client: &Client, name: &str, file: &Path, tasks: u64, times: u64) {
-    let store = PlainStore::open(file).expect("a file");
+    let store = PlainStore::open(file).expect("the counter file is accessible");
     let threads: Vec<_> = (0..tasks)
         .map(|_| {
             let (mutex, store) = (client.mutex(name), store.clone());
@@ -282,13 +287,15 @@ fn count(client: &Client, name: &str, file: &Path, tasks: u64, times: u64) {
                     let options = AcquireOptions::new().wait(Duration::from_secs(120));
                     let guard = match mutex.acquire(options) {
                         Ok(guard) => guard,
-                        Err(error) => return say(&format!("{VIOLATION} not acquired: {error}")),
+                        Err(error) => {
+                            return print_line(&format!("{VIOLATION} not acquired: {error}"));
+                        }
                     };
-                    if let Err(broken) = increment(&store, token(&guard)) {
-                        return say(&format!("{VIOLATION} {broken}"));
+                    if let Err(violation) = increment(&store, token(&guard)) {
+                        return print_line(&format!("{VIOLATION} {violation}"));
                     }
                     if let Err(error) = guard.check() {
-                        return say(&format!("{VIOLATION} lost in the middle: {error}"));
+                        return print_line(&format!("{VIOLATION} lock lost while in use: {error}"));
                     }
                     let _ = guard.release();
                 }
@@ -298,7 +305,7 @@ fn count(client: &Client, name: &str, file: &Path, tasks: u64, times: u64) {
     for thread in threads {
         thread.join().expect("no panic");
     }
-    say("counted");
+    print_line("counted");
 }
 
 fn increment(store: &PlainStore, token: u64) -> Result<(), String> {
@@ -306,16 +313,18 @@ fn increment(store: &PlainStore, token: u64) -> Result<(), String> {
     if token <= last {
         return Err(format!("token {token} after {last}"));
     }
-    // Room for somebody else to come between.
+    // Give a second holder, if there is one, time to interfere.
     std::thread::sleep(Duration::from_micros(200));
     store
         .write(count + 1, token)
         .map_err(|error| error.to_string())
 }
 
-/// Increments a fenced counter for so long, whatever happens; tells how often it was let.
+/// Increments a fenced counter under the lock for `millis` milliseconds, and continues after errors.
+///
+/// Prints the numbers of accepted writes, rejected writes and failed acquires, and whether the cleanup finished.
 fn campaign(client: &Client, name: &str, file: &Path, millis: u64) {
-    let store = FencedStore::open(file).expect("a file");
+    let store = FencedStore::open(file).expect("the counter file is accessible");
     let over = Arc::new(AtomicBool::new(false));
     let tally: Arc<[AtomicU64; 3]> = Arc::default();
     let threads: Vec<_> = (0..2)
@@ -332,14 +341,16 @@ fn campaign(client: &Client, name: &str, file: &Path, millis: u64) {
                     };
                     let token = token(&guard);
                     if token <= last {
-                        say(&format!("{VIOLATION} token {token} after own {last}"));
+                        print_line(&format!("{VIOLATION} token {token} after own {last}"));
                     }
                     last = token;
-                    let wrote = match store.read(token).expect("a file") {
+                    let wrote = match store.read(token).expect("the counter file is accessible") {
                         Some(count) => {
-                            // Long enough to be stopped in.
+                            // Leave time for the test to pause this process between the read and the write.
                             std::thread::sleep(Duration::from_millis(2));
-                            store.write(token, count + 1).expect("a file")
+                            store
+                                .write(token, count + 1)
+                                .expect("the counter file is accessible")
                         }
                         None => false,
                     };
@@ -356,11 +367,13 @@ fn campaign(client: &Client, name: &str, file: &Path, millis: u64) {
     }
     let drained = drain(client, Duration::from_secs(10));
     let [wrote, fenced, failed] = [0, 1, 2].map(|index| tally[index].load(Ordering::Relaxed));
-    say(&format!("campaign {wrote} {fenced} {failed} {drained}"));
+    print_line(&format!("campaign {wrote} {fenced} {failed} {drained}"));
 }
 
-/// Closes a client; true where it has cleaned up everywhere within `limit`. Closing itself waits only a moment for a
-/// minority, which a busy machine may need longer to answer, and goes on cleaning up there.
+/// Closes a client. Returns whether the client finished its cleanup on all nodes within `limit`.
+///
+/// `close` waits only briefly for a slow minority of nodes and continues their cleanup in the background, so this
+/// function polls.
 pub fn drain(client: &Client, limit: Duration) -> bool {
     let by = Instant::now() + limit;
     loop {
@@ -372,31 +385,35 @@ pub fn drain(client: &Client, limit: Duration) -> bool {
     }
 }
 
-/// A planted bug: increments the counter of a [`campaign`] without a lock, by the token that was seen last.
-fn trespass(file: &Path, millis: u64) {
-    let store = FencedStore::open(file).expect("a file");
+/// An injected bug: increments the counter of a [`campaign`] without the lock, using the latest stored token.
+fn write_without_lock(file: &Path, millis: u64) {
+    let store = FencedStore::open(file).expect("the counter file is accessible");
     let by = Instant::now() + Duration::from_millis(millis);
     let mut wrote = 0;
     while Instant::now() < by {
-        let (count, token) = store.last().expect("a file");
-        wrote += u64::from(store.write(token, count + 1).expect("a file"));
+        let (count, token) = store.last().expect("the counter file is accessible");
+        wrote += u64::from(
+            store
+                .write(token, count + 1)
+                .expect("the counter file is accessible"),
+        );
         std::thread::sleep(Duration::from_millis(1));
     }
-    say(&format!("campaign {wrote} 0 0 true"));
+    print_line(&format!("campaign {wrote} 0 0 true"));
 }
 
 fn token(guard: &Guard) -> u64 {
     guard.fencing_token().map_or(0, |token| token.get())
 }
 
-fn refuse(error: &Error) {
-    say(&format!("error {} {error}", error.kind().name()));
+fn print_error(error: &Error) {
+    print_line(&format!("error {} {error}", error.kind().name()));
 }
 
-/// One line at a time, also from several threads.
-pub(crate) fn say(line: &str) {
+/// Prints one line, without interleaving the output of several threads.
+pub(crate) fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
-    // Nobody listens any more: standard input will close as well.
+    // Ignore write errors: if the test has exited, stdin closes too and the worker exits.
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 

@@ -1,8 +1,11 @@
-//! Forks while a client is idle, acquiring, renewing or looked at, and checks both sides.
+//! The `forker` program: forks while a client is in use, and checks the locks of both the parent and the child.
 //!
-//! `forker <nodes, by comma> <idle|acquiring|renewing|looking|foreign|namespace> <times> <folder for tokens>`. Says `done` and
-//! ends with 0 if everything held; else it says what did not. A test-only program: Rust cannot fork
-//! without `unsafe`, and children of a process with threads are the point here.
+//! Usage: `forker <comma-separated nodes> <mode> <times> <directory for tokens>`. The mode is `idle`, `acquiring`,
+//! `renewing`, `looking` (a thread reads a guard's mode), `foreign` (the client uses the caller's runtime) or
+//! `namespace` (each child is in a new PID namespace).
+//!
+//! Prints `done` and exits with 0 if all checks pass, and panics otherwise. This is a separate program because forking
+//! a multi-threaded process needs `unsafe`.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +24,7 @@ use quorlock::blocking::{Client, Guard};
 use quorlock::{AcquireOptions, ErrorKind, Mode, Process};
 use quorlock_test_support::{RespConnection, eventually};
 
-/// Longer than a child needs unless it hangs, on a busy machine too.
+/// A timeout that only a hanging child reaches, even on a busy machine.
 const CHILD_MAX: Duration = Duration::from_secs(20);
 
 fn main() {
@@ -31,31 +34,43 @@ fn main() {
     };
     let in_namespaces = mode == "namespace";
     if in_namespaces {
-        become_the_first();
+        become_pid_1();
     }
     let mut builder = Client::builder().node_timeout(Duration::from_millis(500));
-    let theirs = tokio::runtime::Builder::new_multi_thread()
+    let caller_runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
         .expect("a runtime");
     if mode == "foreign" {
-        builder = builder.runtime(theirs.handle().clone());
+        builder = builder.runtime(caller_runtime.handle().clone());
     }
     let client = Client::from(builder.connect(nodes.split(',')).expect("valid nodes"));
-    let guard = client.mutex("parent").acquire(()).expect("free");
+    let guard = client
+        .mutex("parent")
+        .acquire(())
+        .expect("the lock is free");
     let server = nodes
         .split(',')
         .next()
         .and_then(|url| url.strip_prefix("redis://"))
         .expect("a node");
-    let mut eyes = RespConnection::tcp(server.parse().expect("an address")).expect("up");
-    // A majority won, perhaps without this node; its grant is on its way.
-    let mut owner = || eyes.command(&["GET", "parent"]).expect("up");
+    let mut connection =
+        RespConnection::tcp(server.parse().expect("an address")).expect("the server is running");
+    // The acquire returned after a majority granted it, so the request to this node may still be in flight.
+    let mut owner = || {
+        connection
+            .command(&["GET", "parent"])
+            .expect("the server is running")
+    };
     eventually(CHILD_MAX, "the first node grants", || !owner().is_nil());
     let owner = owner();
-    let over = Arc::new(AtomicBool::new(false));
-    let page = client.rwlock("page").read().acquire(()).expect("free");
+    let stop = Arc::new(AtomicBool::new(false));
+    let page = client
+        .rwlock("page")
+        .read()
+        .acquire(())
+        .expect("the lock is free");
     let parent = Arc::new(Parent {
         client,
         guard,
@@ -63,14 +78,14 @@ fn main() {
         process: Process::current(),
     });
     let Parent { client, guard, .. } = &*parent;
-    let busy = keep_busy(mode, &parent, &over);
+    let busy = keep_busy(mode, &parent, &stop);
     let times: u32 = times.parse().expect("a number");
     for number in 0..times {
-        // At every point of what the other threads do.
+        // Vary the delay, so that the forks interrupt the other threads at different points.
         thread::sleep(Duration::from_micros(u64::from(number % 10) * 300));
         if in_namespaces {
-            // Its child is the first there again. No thread can be started here from now on.
-            unshare(CloneFlags::CLONE_NEWPID).expect("it was allowed before");
+            // The next child gets PID 1 too, like its parent. This process cannot start threads after this call.
+            unshare(CloneFlags::CLONE_NEWPID).expect("the system allows PID namespaces");
         }
         let status = fork_once(&parent, Path::new(folder), number, 0);
         assert_eq!(status, Ok(0), "{mode}: child {number}");
@@ -79,57 +94,64 @@ fn main() {
             "{mode}: the parent's lock after child {number}"
         );
         assert_eq!(
-            eyes.command(&["GET", "parent"]).expect("up"),
+            connection
+                .command(&["GET", "parent"])
+                .expect("the server is running"),
             owner,
             "{mode}: after child {number}"
         );
-        let left = eyes.command(&["PTTL", "parent"]).expect("up").int();
+        let left = connection
+            .command(&["PTTL", "parent"])
+            .expect("the server is running")
+            .int();
         assert!(
             left.is_some_and(|left| left > 0),
             "{mode}: {left:?} after child {number}"
         );
     }
-    over.store(true, Ordering::Relaxed);
+    stop.store(true, Ordering::Relaxed);
     for thread in busy {
         thread.join().expect("no panic");
     }
-    guard.extend().expect("held");
-    guard.release().expect("held");
-    parent.page.release().expect("held");
+    guard.extend().expect("the lock is held");
+    guard.release().expect("the lock is held");
+    parent.page.release().expect("the lock is held");
     assert!(
-        client.close(Duration::from_secs(10)).expect("own"),
-        "drained"
+        client
+            .close(Duration::from_secs(10))
+            .expect("the client belongs to this process"),
+        "the cleanup finished"
     );
     println!("done");
 }
 
 /// Continues as process 1 of a new PID namespace. Panics if the system forbids that.
-fn become_the_first() {
+fn become_pid_1() {
     // A process without privileges needs a user namespace as well.
     unshare(CloneFlags::CLONE_NEWPID)
         .or_else(|_| unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWPID))
         .expect("the system allows PID namespaces");
-    // SAFETY: there is one thread yet.
-    match unsafe { fork() }.expect("one more process") {
-        ForkResult::Parent { child } => exit(end_of(child).unwrap_or(98)),
+    // SAFETY: the process has only one thread at this point.
+    match unsafe { fork() }.expect("the fork succeeds") {
+        ForkResult::Parent { child } => exit(wait_for_exit(child).unwrap_or(98)),
         ForkResult::Child => assert_eq!(std::process::id(), 1),
     }
 }
 
-/// What a child inherits.
+/// The parent's state, which each child inherits.
 struct Parent {
     client: Client,
     guard: Guard,
-    /// Of a read/write lock, whose mode may change while it is held.
+    /// The guard of a read/write lock, whose mode can change while the lock is held.
     page: Guard,
     process: Process,
 }
 
-/// What the parent does while it forks.
+/// Starts the threads that use the client in the given `mode` while the parent forks.
 fn keep_busy(
     mode: &str,
     parent: &Arc<Parent>,
-    over: &Arc<AtomicBool>,
+    stop: &Arc<AtomicBool>,
 ) -> Vec<thread::JoinHandle<()>> {
     let threads = match mode {
         "idle" | "foreign" | "namespace" => 0,
@@ -138,11 +160,11 @@ fn keep_busy(
         _ => panic!("not a mode: {mode}"),
     };
     let work = |thread: usize| {
-        let (parent, over) = (Arc::clone(parent), Arc::clone(over));
+        let (parent, stop) = (Arc::clone(parent), Arc::clone(stop));
         let (renewing, looking) = (mode == "renewing", mode == "looking");
         thread::spawn(move || {
             let client = &parent.client;
-            // Renewed each 200 ms, each at its own moment.
+            // Each lease is renewed every 200 ms, at a different moment.
             let ttl = AcquireOptions::new().ttl(Duration::from_millis(600));
             let leases = if renewing { 40 } else { 0 };
             let leases: Vec<Guard> = (0..leases)
@@ -153,7 +175,7 @@ fn keep_busy(
                         .ok()
                 })
                 .collect();
-            while !over.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 if renewing {
                     thread::sleep(Duration::from_millis(5));
                 } else if looking {
@@ -162,8 +184,8 @@ fn keep_busy(
                     let guard = client
                         .mutex(format!("busy-{thread}"))
                         .acquire(())
-                        .expect("free");
-                    guard.release().expect("held");
+                        .expect("the lock is free");
+                    guard.release().expect("the lock is held");
                 }
             }
             drop(leases);
@@ -172,24 +194,26 @@ fn keep_busy(
     (0..threads).map(work).collect()
 }
 
-/// Forks, and gives how the child ended.
+/// Forks, and returns the child's exit code.
 fn fork_once(parent: &Parent, folder: &Path, number: u32, depth: u32) -> Result<i32, String> {
-    // SAFETY: the child of a process with threads may only do what needs no lock of a thread that
-    // is gone. It allocates, which glibc makes safe over fork, and calls the library, whose promise
-    // to work here is what is under test.
+    // SAFETY: the child of a multi-threaded process must not need a lock that another thread held during the fork. This
+    // child allocates memory, which glibc makes safe after a fork. It also calls Quorlock, whose fork safety is under
+    // test.
     let forked = unsafe { fork() }.map_err(|error| error.to_string())?;
     match forked {
-        ForkResult::Parent { child } => end_of(child),
+        ForkResult::Parent { child } => wait_for_exit(child),
         ForkResult::Child => {
-            let lived = catch_unwind(AssertUnwindSafe(|| live(parent, folder, number, depth)));
-            // At once: what the parent's runtime left here would join threads that do not exist.
-            exit(lived.unwrap_or(99));
+            let code = catch_unwind(AssertUnwindSafe(|| {
+                check_child(parent, folder, number, depth)
+            }));
+            // Exit without running destructors, which would join runtime threads that do not exist in the child.
+            exit(code.unwrap_or(99));
         }
     }
 }
 
-/// A child's life; what went wrong, as its exit code.
-fn live(parent: &Parent, folder: &Path, number: u32, depth: u32) -> i32 {
+/// Runs the checks in a child. Returns 0, or an exit code that identifies the failed check.
+fn check_child(parent: &Parent, folder: &Path, number: u32, depth: u32) -> i32 {
     let Parent {
         client,
         guard,
@@ -231,7 +255,7 @@ fn live(parent: &Parent, folder: &Path, number: u32, depth: u32) -> i32 {
     if !own.is_held() {
         return 13;
     }
-    // What this child's randomness made, for the parent to compare with its siblings'.
+    // Save the ticket, so that the test can check that all children generate different random tokens.
     let Ok(ticket) = own.detach() else { return 14 };
     let token = ticket.encode();
     if fs::write(folder.join(format!("token-{}", std::process::id())), token).is_err() {
@@ -253,8 +277,8 @@ fn live(parent: &Parent, folder: &Path, number: u32, depth: u32) -> i32 {
     0
 }
 
-/// Waits for a child, not for ever.
-fn end_of(child: Pid) -> Result<i32, String> {
+/// Returns a child's exit code. Kills the child and returns an error if it runs longer than `CHILD_MAX`.
+fn wait_for_exit(child: Pid) -> Result<i32, String> {
     let by = Instant::now() + CHILD_MAX;
     loop {
         match waitpid(child, Some(WaitPidFlag::WNOHANG)) {

@@ -1,4 +1,4 @@
-//! What depends on time: expiry, and proposals cut by the server's clock.
+//! Compares time-dependent behaviour: key expiry, and the cap that the server's clock puts on fencing token proposals.
 
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,23 +7,23 @@ use quorlock::testing::protocol::{
     Claim, Command, FenceStatus, Grant, QueuePosition, Release, Reply,
 };
 
-use crate::harness::{ABLE, Rig};
+use crate::harness::{DEFAULT_CAPABILITIES, Harness};
 use crate::step::*;
 use crate::target::micros;
 
-/// Long enough that a busy machine looks at a key before it ends.
+/// A short TTL that still lets a busy machine inspect a key before it expires.
 const BRIEF_MS: u64 = 500;
 
 #[test]
-fn everything_expires() {
-    let mut rig = Rig::new("expiry", ABLE);
+fn locks_waiters_and_marks_expire() {
+    let mut harness = Harness::new("expiry", DEFAULT_CAPABILITIES);
     let short = |name, by| Claim {
         ttl: ttl(BRIEF_MS),
         ..claim(name, by)
     };
     let brief = |number| QueuePosition {
         heartbeat_ms: BRIEF_MS,
-        ..place("a", number)
+        ..position("a", number)
     };
     let mark = |release| {
         Step::Run(Command::Release(Release {
@@ -32,17 +32,17 @@ fn everything_expires() {
             ..release
         }))
     };
-    rig.run([
+    harness.run([
         Step::Run(Command::Acquire(short("door", 1))),
         poll("roof", 1, brief(1)),
         poll("roof", 2, brief(2)),
-        mark(giving_back("door", 2)),
-        mark(giving_back("roof", 3)),
+        mark(release_of("door", 2)),
+        mark(release_of("roof", 3)),
         acquire("window", 1),
     ]);
     let mut long = short("window", 1);
     long.token = owner(4);
-    rig.run([Step::Run(Command::Adopt {
+    harness.run([Step::Run(Command::Adopt {
         claim: long,
         from: owner(1),
         ticket: ticket(2),
@@ -50,9 +50,9 @@ fn everything_expires() {
         retention_ms: BRIEF_MS,
         takes_free: false,
     })]);
-    // The queue is kept for a second after the last beat.
+    // The queue expires one second after the last heartbeat does.
     thread::sleep(Duration::from_millis(BRIEF_MS + 1500));
-    rig.run([
+    harness.run([
         adopt("window", 4, 5, 2),
         extend(vec![renewal("door", 1)], None),
         release("door", 1),
@@ -65,8 +65,8 @@ fn everything_expires() {
 }
 
 #[test]
-fn proposals_are_cut_by_the_servers_clock() {
-    let mut rig = Rig::new("proposals", ABLE);
+fn proposals_are_capped_by_the_servers_clock() {
+    let mut harness = Harness::new("proposals", DEFAULT_CAPABILITIES);
     let wall = || {
         micros(
             SystemTime::now()
@@ -75,12 +75,12 @@ fn proposals_are_cut_by_the_servers_clock() {
         )
     };
     let (before, ahead) = (wall(), 1_000_000);
-    let answers = rig.answers(&Command::Acquire(Claim {
+    let replies = harness.replies(&Command::Acquire(Claim {
         proposal: Some(u64::MAX),
         ..claim("door", 1)
     }));
     let after = wall();
-    for (name, reply) in answers {
+    for (name, reply) in replies {
         let Reply::Granted(Grant {
             fence: FenceStatus::Raised(token),
             ..
@@ -94,7 +94,7 @@ fn proposals_are_cut_by_the_servers_clock() {
         );
     }
     let exact = before / 2;
-    rig.run([
+    harness.run([
         Step::Remove(keys("door").fence()),
         Step::Run(Command::Acquire(Claim {
             proposal: Some(exact),

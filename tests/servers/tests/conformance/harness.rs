@@ -1,4 +1,4 @@
-//! Runs every step on every target and compares.
+//! The harness that runs each step on the in-memory store and on real servers, and compares the results.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,18 @@ use quorlock::testing::types::Keys;
 use quorlock_test_support::ServerKind;
 
 use crate::step::{OWN_SCORE, PREFIX, Step};
-use crate::target::{Memory, Real, Target};
+use crate::target::{MemoryTarget, RealServer, Target};
 
-/// Machines may be busy; two ttls further apart than this differ in meaning.
+/// Two TTLs count as equal if they differ by at most this much, which allows for a busy machine.
 const TTL_SLACK_MS: u64 = 5_000;
 
-/// Scores above are readings of a clock.
+/// Queue scores at or above this value are timestamps.
 const CLOCK_SCORE_MIN: u64 = 1_000_000_000_000;
 
-/// How many steps a failure shows.
-const SHOWN: usize = 15;
+/// The number of recent steps that a failure message shows.
+const STEPS_SHOWN: usize = 15;
 
-pub(crate) const ABLE: Capabilities = Capabilities {
+pub(crate) const DEFAULT_CAPABILITIES: Capabilities = Capabilities {
     scripts: true,
     time: true,
     fencing: true,
@@ -40,49 +40,52 @@ pub(crate) const ABLE: Capabilities = Capabilities {
     guarded_for_sentinel_acl: false,
 };
 
-/// The store and the servers, in the same state as long as they agree.
-pub(crate) struct Rig {
-    targets: Vec<Seat>,
+/// The in-memory store and the real servers, which all receive the same steps.
+pub(crate) struct Harness {
+    targets: Vec<TargetState>,
     title: String,
     steps: Vec<String>,
 }
 
-struct Seat {
+struct TargetState {
     target: Box<dyn Target>,
-    /// The score each waiter was told last.
+    /// The last queue score that this target returned for each waiter.
     scores: BTreeMap<(String, WaiterId), u64>,
 }
 
-/// What is compared, without what depends on the time of day.
+/// The result of one step on one target, with TTLs and timestamps removed.
 #[derive(Debug, PartialEq)]
-struct Sight {
+struct Observation {
     reply: Result<Reply, (FaultClass, bool)>,
     woken: Vec<u64>,
-    /// Waiters in the order of their scores, and what `inspect` shows.
+    /// The waiters, sorted by queue score.
     order: Vec<(String, WaiterId)>,
     view: Option<Result<Reply, (FaultClass, bool)>>,
 }
 
-impl Rig {
-    pub(crate) fn new(title: impl Into<String>, abilities: Capabilities) -> Self {
-        let memory: Box<dyn Target> = Box::new(Memory::new(abilities));
-        // The oldest knows fewer words.
+impl Harness {
+    pub(crate) fn new(title: impl Into<String>, capabilities: Capabilities) -> Self {
+        let memory: Box<dyn Target> = Box::new(MemoryTarget::new(capabilities));
+        // Redis 6.2 supports neither `SET … NX GET` nor `PEXPIRE … GT`.
         let kinds = ServerKind::tested().into_iter();
-        let is_new = abilities.plain && abilities.set_nx_get || abilities.pexpire_gt;
+        let is_new = capabilities.plain && capabilities.set_nx_get || capabilities.pexpire_gt;
         let kinds = kinds.filter(|kind| !is_new || *kind != ServerKind::Redis62);
-        let start = |kind| Real::start(kind, abilities, PREFIX);
-        let mut servers: Vec<Real> = kinds.filter_map(start).collect();
+        let start = |kind| RealServer::start(kind, capabilities, PREFIX);
+        let mut servers: Vec<RealServer> = kinds.filter_map(start).collect();
         if servers.is_empty() {
             servers.push(start(ServerKind::Valkey9).expect("Valkey 9 has every command"));
         }
         let servers = servers.into_iter();
         let servers = servers.map(|server| Box::new(server) as Box<dyn Target>);
-        let seats = [memory].into_iter().chain(servers).map(|target| Seat {
-            target,
-            scores: BTreeMap::new(),
-        });
-        Rig {
-            targets: seats.collect(),
+        let states = [memory]
+            .into_iter()
+            .chain(servers)
+            .map(|target| TargetState {
+                target,
+                scores: BTreeMap::new(),
+            });
+        Harness {
+            targets: states.collect(),
             title: title.into(),
             steps: Vec::new(),
         }
@@ -94,13 +97,14 @@ impl Rig {
         }
     }
 
-    /// Does one step everywhere and gives what the store answered.
+    /// Runs a step on every target, and panics if the results differ. Returns the reply, or `None` if the command
+    /// failed or the step is not a command.
     pub(crate) fn step(&mut self, step: &Step) -> Option<Reply> {
         self.steps.push(format!("{step:?}"));
         let mut seen = self
             .targets
             .iter_mut()
-            .map(|seat| seat.step(step))
+            .map(|state| state.step(step))
             .collect::<Vec<_>>()
             .into_iter();
         let (memory, memory_ttls) = seen.next()?;
@@ -108,7 +112,7 @@ impl Rig {
             let close = memory_ttls.len() == ttls.len()
                 && memory_ttls.iter().zip(&ttls).all(|(a, b)| near(*a, *b));
             if server != memory || !close {
-                let last = self.steps.len().saturating_sub(SHOWN);
+                let last = self.steps.len().saturating_sub(STEPS_SHOWN);
                 panic!(
                     "{}, step {}: \n  {}\nmemory: {memory:?} {memory_ttls:?}\n{}: {server:?} {ttls:?}",
                     self.title,
@@ -121,11 +125,11 @@ impl Rig {
         memory.reply.ok()
     }
 
-    /// Runs a command everywhere, for answers that a test compares by itself.
-    pub(crate) fn answers(&mut self, command: &Command) -> Vec<(String, Reply)> {
-        let run = |seat: &mut Seat| {
-            let name = seat.target.name();
-            let reply = seat.target.run(command).result;
+    /// Runs a command on every target, and returns each target's name and reply without comparing them.
+    pub(crate) fn replies(&mut self, command: &Command) -> Vec<(String, Reply)> {
+        let run = |state: &mut TargetState| {
+            let name = state.target.name();
+            let reply = state.target.run(command).result;
             (
                 name.clone(),
                 reply.unwrap_or_else(|fault| panic!("{name}: {fault}")),
@@ -135,10 +139,10 @@ impl Rig {
     }
 }
 
-impl Seat {
-    fn step(&mut self, step: &Step) -> (Sight, Vec<Option<u64>>) {
+impl TargetState {
+    fn step(&mut self, step: &Step) -> (Observation, Vec<Option<u64>>) {
         let target = &mut self.target;
-        let mut sight = Sight {
+        let mut observation = Observation {
             reply: Ok(Reply::Left(false)),
             woken: Vec::new(),
             order: Vec::new(),
@@ -151,26 +155,26 @@ impl Seat {
             Step::Remove(key) => target.remove(key),
             Step::Run(command) => {
                 let command = self.with_own_scores(command);
-                let said = self.target.run(&command);
-                sight.woken = said.woken;
-                if let Ok(reply) = &said.result {
-                    self.learn(&command, reply);
+                let outcome = self.target.run(&command);
+                observation.woken = outcome.woken;
+                if let Ok(reply) = &outcome.result {
+                    self.record_score(&command, reply);
                 }
-                sight.reply = said
+                observation.reply = outcome
                     .result
                     .map_err(|fault| (fault.class, fault.may_have_run));
-                ttls.extend(sight.reply.as_mut().ok().map(blur));
+                ttls.extend(observation.reply.as_mut().ok().map(normalize));
                 if let Some(keys) = keys_of(&command) {
                     let keys = keys.clone();
-                    let look = if command.is_rwlock() {
+                    let inspect = if command.is_rwlock() {
                         Command::InspectRwLock { keys }
                     } else {
                         Command::Inspect { keys }
                     };
-                    let view = self.target.run(&look).result;
+                    let view = self.target.run(&inspect).result;
                     let mut view = view.map_err(|fault| (fault.class, fault.may_have_run));
-                    ttls.extend(view.as_mut().ok().map(blur));
-                    sight.view = Some(view);
+                    ttls.extend(view.as_mut().ok().map(normalize));
+                    observation.view = Some(view);
                 }
             }
         }
@@ -180,22 +184,23 @@ impl Seat {
             .map(|(who, score)| (score, who))
             .collect();
         order.sort();
-        sight.order = order.into_iter().map(|(_, who)| who.clone()).collect();
-        (sight, ttls)
+        observation.order = order.into_iter().map(|(_, who)| who.clone()).collect();
+        (observation, ttls)
     }
 
-    /// The command with the scores that this very target told.
+    /// Returns `command` with `OWN_SCORE` replaced by the score that this target last returned for the waiter.
     fn with_own_scores(&self, command: &Command) -> Command {
         let mut command = command.clone();
         let inner = match &mut command {
             Command::RwLock(_, inner) => &mut **inner,
             command => command,
         };
-        let place = match inner {
-            Command::Poll(claim, place) => Some((&claim.keys, place)),
-            Command::Release(release) => {
-                release.requeue.as_mut().map(|place| (&release.keys, place))
-            }
+        let position = match inner {
+            Command::Poll(claim, position) => Some((&claim.keys, position)),
+            Command::Release(release) => release
+                .requeue
+                .as_mut()
+                .map(|position| (&release.keys, position)),
             _ => None,
         };
         if let Some((
@@ -205,14 +210,14 @@ impl Seat {
                 score: score @ Some(OWN_SCORE),
                 ..
             },
-        )) = place
+        )) = position
         {
             *score = self.scores.get(&(keys.queue(), waiter.clone())).copied();
         }
         command
     }
 
-    fn learn(&mut self, command: &Command, reply: &Reply) {
+    fn record_score(&mut self, command: &Command, reply: &Reply) {
         let score = match reply {
             Reply::Granted(grant) => grant.score,
             Reply::Refused(refusal) => refusal.score,
@@ -222,9 +227,9 @@ impl Seat {
             Command::RwLock(_, inner) => inner,
             command => command,
         };
-        if let (Command::Poll(claim, place), Some(score)) = (command, score) {
+        if let (Command::Poll(claim, position), Some(score)) = (command, score) {
             self.scores
-                .insert((claim.keys.queue(), place.waiter.clone()), score);
+                .insert((claim.keys.queue(), position.waiter.clone()), score);
         }
     }
 }
@@ -276,8 +281,8 @@ fn keys_of(command: &Command) -> Option<&Keys> {
     }
 }
 
-/// Takes the ttl out of a reply, and makes all scores by the clock one.
-fn blur(reply: &mut Reply) -> Option<u64> {
+/// Removes the TTL from a reply and returns it. Replaces all timestamps with one constant.
+fn normalize(reply: &mut Reply) -> Option<u64> {
     let by_clock = |score: &mut Option<u64>| {
         if score.is_some_and(|score| score >= CLOCK_SCORE_MIN) {
             *score = Some(CLOCK_SCORE_MIN);
@@ -306,23 +311,24 @@ fn blur(reply: &mut Reply) -> Option<u64> {
             u64::try_from(std::mem::take(&mut status.since_end).as_millis()).ok()
         }
         Reply::Marker(marker) => Some(std::mem::take(&mut marker.left_ms)),
-        Reply::RwLockHolders(sharers) => {
-            let sum = sharers.holders.iter().map(|sharer| sharer.ttl_ms).sum();
-            for sharer in &mut sharers.holders {
-                sharer.ttl_ms = 0;
+        Reply::RwLockHolders(rwlock) => {
+            let sum = rwlock.holders.iter().map(|holder| holder.ttl_ms).sum();
+            for holder in &mut rwlock.holders {
+                holder.ttl_ms = 0;
             }
-            // Readers' times may be the same microsecond here and not there.
-            sharers
+            // Two readers may have the same timestamp on one target and different timestamps on another.
+            rwlock
                 .holders
                 .sort_by(|one, other| one.owner.cmp(&other.owner));
             Some(sum)
         }
-        Reply::Extended(words) => {
-            // Renewed in the same millisecond, a key has no more time than it had; not so a millisecond later.
-            let longer = words
+        Reply::Extended(statuses) => {
+            // `ExpiresLater` and `Renewed` can depend on whether two commands ran in the same millisecond, so treat
+            // them as equal.
+            let longer = statuses
                 .iter_mut()
-                .filter(|word| **word == RenewStatus::ExpiresLater);
-            longer.for_each(|word| *word = RenewStatus::Renewed);
+                .filter(|status| **status == RenewStatus::ExpiresLater);
+            longer.for_each(|status| *status = RenewStatus::Renewed);
             None
         }
         _ => None,

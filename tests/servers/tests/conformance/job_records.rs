@@ -1,9 +1,10 @@
-//! The expiry record of a run-once lock, the removal of its completion mark, and the mark of a displaced ticket.
+//! Compares the records of jobs: the expiry record and completion mark of a run-once lock, and the mark of a displaced
+//! ticket.
 
 use quorlock::testing::protocol::{Command, ExpiryAction, Reply};
 use quorlock::testing::types::TicketId;
 
-use crate::harness::{ABLE, Rig};
+use crate::harness::{DEFAULT_CAPABILITIES, Harness};
 use crate::step::*;
 
 const RECORD: &str = "t:quorlock:{t:door}:expiries";
@@ -20,8 +21,8 @@ fn store(name: &str, by: u64, count: Option<u32>) -> Step {
 }
 
 /// Reads the record on every target, and returns its count.
-fn count(rig: &mut Rig, name: &str) -> Option<u32> {
-    match rig.step(&expiries(name, ExpiryAction::Read)) {
+fn count(harness: &mut Harness, name: &str) -> Option<u32> {
+    match harness.step(&expiries(name, ExpiryAction::Read)) {
         Some(Reply::Expiries(record)) => record.map(|(count, _)| count),
         other => panic!("{other:?}"),
     }
@@ -29,46 +30,46 @@ fn count(rig: &mut Rig, name: &str) -> Option<u32> {
 
 #[test]
 fn only_the_locks_owner_stores_an_expiry_record() {
-    let rig = &mut Rig::new("expiry record", ABLE);
+    let harness = &mut Harness::new("expiry record", DEFAULT_CAPABILITIES);
     for name in ["door", "{user42}:cart"] {
-        rig.run([store(name, 1, Some(5))]);
-        rig.run([acquire(name, 1), store(name, 2, Some(5))]);
-        assert_eq!(count(rig, name), None);
+        harness.run([store(name, 1, Some(5))]);
+        harness.run([acquire(name, 1), store(name, 2, Some(5))]);
+        assert_eq!(count(harness, name), None);
         for (given, stored) in [(None, 0), (Some(3), 3), (None, 3), (Some(0), 0)] {
-            assert_eq!(rig.step(&store(name, 1, given)), Some(Reply::Stored));
-            assert_eq!(count(rig, name), Some(stored));
+            assert_eq!(harness.step(&store(name, 1, given)), Some(Reply::Stored));
+            assert_eq!(count(harness, name), Some(stored));
         }
         for _ in 0..2 {
-            let reply = rig.step(&expiries(name, ExpiryAction::Clear));
-            assert_eq!((reply, count(rig, name)), (Some(Reply::Stored), None));
+            let reply = harness.step(&expiries(name, ExpiryAction::Clear));
+            assert_eq!((reply, count(harness, name)), (Some(Reply::Stored), None));
         }
     }
 }
 
 #[test]
 fn damaged_expiry_record_is_ignored_and_replaced() {
-    let rig = &mut Rig::new("damaged expiry record", ABLE);
-    rig.run([acquire("door", 1)]);
+    let harness = &mut Harness::new("damaged expiry record", DEFAULT_CAPABILITIES);
+    harness.run([acquire("door", 1)]);
     for (value, ttl_ms, expected) in [
         ("7", Some(LONG_MS), Some(7)),
         ("seven", Some(LONG_MS), None),
         ("7", None, None),
     ] {
-        rig.run([Step::Set(RECORD.into(), value, ttl_ms)]);
-        assert_eq!(count(rig, "door"), expected);
+        harness.run([Step::Set(RECORD.into(), value, ttl_ms)]);
+        assert_eq!(count(harness, "door"), expected);
     }
-    rig.run([Step::SetHash(RECORD.into())]);
-    assert_eq!(rig.step(&expiries("door", ExpiryAction::Read)), None);
-    rig.run([store("door", 1, None), store("door", 1, Some(2))]);
-    assert_eq!(count(rig, "door"), Some(2));
+    harness.run([Step::SetHash(RECORD.into())]);
+    assert_eq!(harness.step(&expiries("door", ExpiryAction::Read)), None);
+    harness.run([store("door", 1, None), store("door", 1, Some(2))]);
+    assert_eq!(count(harness, "door"), Some(2));
 }
 
 #[test]
 fn delete_mark_removes_only_the_given_mark() {
-    let rig = &mut Rig::new("delete mark", ABLE);
+    let harness = &mut Harness::new("delete mark", DEFAULT_CAPABILITIES);
     let mut check = |steps: Vec<Step>| {
-        rig.run(steps);
-        let reply = rig.step(&Step::Run(Command::CheckDone {
+        harness.run(steps);
+        let reply = harness.step(&Step::Run(Command::CheckDone {
             keys: keys("door"),
             mark: ticket(9).displaced(),
             owner: None,
@@ -87,8 +88,8 @@ fn delete_mark_removes_only_the_given_mark() {
 
 #[test]
 fn expire_mark_checks_the_owner_if_it_has_one() {
-    let rig = &mut Rig::new("expire mark", ABLE);
-    rig.run([acquire("door", 1)]);
+    let harness = &mut Harness::new("expire mark", DEFAULT_CAPABILITIES);
+    harness.run([acquire("door", 1)]);
     for (by, ms, is_changed, has_mark) in [
         (Some(2), LONG_MS, false, false),
         (Some(1), LONG_MS, true, true),
@@ -102,9 +103,9 @@ fn expire_mark_checks_the_owner_if_it_has_one() {
             mark: TicketId::once(),
             owner: None,
         };
-        let reply = rig.step(&Step::Run(Command::ExpireMark { keys, owner, ms }));
+        let reply = harness.step(&Step::Run(Command::ExpireMark { keys, owner, ms }));
         assert_eq!(reply == Some(Reply::Stored), is_changed);
-        let reply = rig.step(&Step::Run(check));
+        let reply = harness.step(&Step::Run(check));
         assert_eq!(matches!(reply, Some(Reply::DoneFor(Some(_)))), has_mark);
     }
 }

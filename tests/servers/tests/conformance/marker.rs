@@ -1,86 +1,96 @@
-//! The marker of a node, which says whether its answers count.
+//! Compares the restart guard's marker: the key that records whether a server may vote.
+//!
+//! A "run" identifies one server process, so a different run means a restart or a failover.
 
 use std::thread;
 use std::time::Duration;
 
 use quorlock::testing::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, Reply};
 
-use crate::harness::{ABLE, Rig};
+use crate::harness::{DEFAULT_CAPABILITIES, Harness};
 use crate::step::*;
 
 const KEY: &str = "t:quorlock:marker";
 
-fn mark(fresh_id: &str, run: Option<&str>, keeps: Option<bool>, word: MarkerOp) -> MarkerUpdate {
+fn mark(fresh_id: &str, run: Option<&str>, is_durable: Option<bool>, op: MarkerOp) -> MarkerUpdate {
     MarkerUpdate {
         key: KEY.into(),
-        op: word,
+        op,
         ttl: ttl(LONG_MS),
         ttl_max: ttl(LONG_MS),
         fresh_id: fresh_id.to_owned(),
         run: run.map(Into::into),
         compares_run: true,
-        is_durable: keeps,
+        is_durable,
         promotion: None,
         reader: None,
     }
 }
 
-fn look(fresh_id: &str, run: Option<&str>, keeps: Option<bool>) -> Step {
+fn refresh(fresh_id: &str, run: Option<&str>, is_durable: Option<bool>) -> Step {
     Step::Run(Command::Marker(mark(
         fresh_id,
         run,
-        keeps,
+        is_durable,
         MarkerOp::Refresh,
     )))
 }
 
 fn open(id: &str) -> Step {
-    let word = MarkerOp::Open {
+    let op = MarkerOp::Open {
         id: id.to_owned(),
         with: vec![id.to_owned(), "z".to_owned()],
     };
-    Step::Run(Command::Marker(mark("x", None, None, word)))
+    Step::Run(Command::Marker(mark("x", None, None, op)))
 }
 
 fn not_voting(id: &str, in_use: bool) -> Step {
-    let word = MarkerOp::NotVoting {
+    let op = MarkerOp::NotVoting {
         id: id.to_owned(),
         in_use,
     };
-    Step::Run(Command::Marker(mark("x", None, None, word)))
+    Step::Run(Command::Marker(mark("x", None, None, op)))
 }
 
-/// Where the node stands after a step.
-fn after(rig: &mut Rig, step: &Step) -> Marker {
-    match rig.step(step) {
+/// Runs a marker step, and returns the resulting marker.
+fn marker_after(harness: &mut Harness, step: &Step) -> Marker {
+    match harness.step(step) {
         Some(Reply::Marker(marker)) => *marker,
         other => panic!("{step:?}: {other:?}"),
     }
 }
 
 #[test]
-fn a_new_cluster_begins_at_once() {
-    let mut rig = Rig::new("new", ABLE);
-    let found = after(&mut rig, &look("a", Some("1"), Some(false)));
+fn new_server_can_be_opened_immediately() {
+    let mut harness = Harness::new("new", DEFAULT_CAPABILITIES);
+    let found = marker_after(&mut harness, &refresh("a", Some("1"), Some(false)));
     assert_eq!((found.state, &*found.id), (MarkerState::New, "a"));
-    rig.run([look("b", Some("1"), None), open("b"), not_voting("b", true)]);
+    harness.run([
+        refresh("b", Some("1"), None),
+        open("b"),
+        not_voting("b", true),
+    ]);
     assert_eq!(
-        after(&mut rig, &look("c", None, None)).state,
+        marker_after(&mut harness, &refresh("c", None, None)).state,
         MarkerState::New
     );
-    let opened = after(&mut rig, &open("a"));
+    let opened = marker_after(&mut harness, &open("a"));
     assert_eq!(opened.state, MarkerState::Open);
     assert_eq!(opened.opened_with, ["a", "z"]);
-    // Nothing closes it again but another run.
-    rig.run([not_voting("a", true), open("a"), look("d", Some("1"), None)]);
+    // Only a new run can stop an open server from voting.
+    harness.run([
+        not_voting("a", true),
+        open("a"),
+        refresh("d", Some("1"), None),
+    ]);
     assert_eq!(
-        after(&mut rig, &look("e", None, None)).state,
+        marker_after(&mut harness, &refresh("e", None, None)).state,
         MarkerState::Open
     );
 }
 
 #[test]
-fn another_run_does_not_vote_unless_everything_was_kept() {
+fn restarted_server_votes_only_if_both_runs_are_durable() {
     for (then, now, state) in [
         (Some(true), Some(true), MarkerState::Open),
         (Some(false), Some(true), MarkerState::Lost),
@@ -88,91 +98,98 @@ fn another_run_does_not_vote_unless_everything_was_kept() {
         (Some(true), None, MarkerState::Lost),
         (None, Some(true), MarkerState::Lost),
     ] {
-        let mut rig = Rig::new(format!("kept {then:?}, {now:?}"), ABLE);
-        rig.run([look("a", Some("1"), then), open("a")]);
-        let found = after(&mut rig, &look("b", Some("2"), now));
+        let mut harness = Harness::new(format!("kept {then:?}, {now:?}"), DEFAULT_CAPABILITIES);
+        harness.run([refresh("a", Some("1"), then), open("a")]);
+        let found = marker_after(&mut harness, &refresh("b", Some("2"), now));
         assert_eq!(found.state, state, "{then:?} {now:?}");
-        rig.run([
-            look("c", Some("2"), now),
+        harness.run([
+            refresh("c", Some("2"), now),
             open("b"),
-            look("d", Some("3"), now),
+            refresh("d", Some("3"), now),
         ]);
-        rig.run([
+        harness.run([
             not_voting("b", false),
             not_voting("d", false),
-            look("e", Some("3"), now),
+            refresh("e", Some("3"), now),
         ]);
-        rig.run([look("f", Some("4"), now)]);
+        harness.run([refresh("f", Some("4"), now)]);
     }
-    // Who may not ask for the run trusts the marker.
-    let mut rig = Rig::new("no run", ABLE);
-    rig.run([look("a", None, None), open("a"), look("b", None, None)]);
+    // A client that cannot read the server's run ID trusts the marker.
+    let mut harness = Harness::new("no run", DEFAULT_CAPABILITIES);
+    harness.run([
+        refresh("a", None, None),
+        open("a"),
+        refresh("b", None, None),
+    ]);
     assert_eq!(
-        after(&mut rig, &look("c", Some("7"), None)).state,
+        marker_after(&mut harness, &refresh("c", Some("7"), None)).state,
         MarkerState::Open
     );
     assert_eq!(
-        after(&mut rig, &look("d", None, None)).state,
+        marker_after(&mut harness, &refresh("d", None, None)).state,
         MarkerState::Open
     );
     assert_eq!(
-        after(&mut rig, &look("e", Some("8"), None)).state,
+        marker_after(&mut harness, &refresh("e", Some("8"), None)).state,
         MarkerState::Lost
     );
 }
 
 #[test]
-fn readings_of_one_start_are_one_run() {
-    let mut rig = Rig::new("start", ABLE);
-    rig.run([look("a", Some("start:100"), None), open("a")]);
+fn start_times_within_two_seconds_count_as_one_run() {
+    let mut harness = Harness::new("start", DEFAULT_CAPABILITIES);
+    harness.run([refresh("a", Some("start:100"), None), open("a")]);
     let cases = [
         ("start:102", MarkerState::Open),
         ("start:98", MarkerState::Open),
-        // Compared with the first, not with the last.
+        // Start times are compared with the first reading, not with the latest.
         ("start:103", MarkerState::Lost),
     ];
     for (run, state) in cases {
-        let found = after(&mut rig, &look("b", Some(run), None));
+        let found = marker_after(&mut harness, &refresh("b", Some(run), None));
         assert_eq!(found.state, state, "{run}");
     }
     for (run, other) in [("start:1", "1"), ("start:", "start:1"), ("replid:1", "1")] {
-        let mut rig = Rig::new(format!("{run} {other}"), ABLE);
-        rig.run([look("a", Some(run), None), open("a")]);
-        let found = after(&mut rig, &look("b", Some(other), None));
+        let mut harness = Harness::new(format!("{run} {other}"), DEFAULT_CAPABILITIES);
+        harness.run([refresh("a", Some(run), None), open("a")]);
+        let found = marker_after(&mut harness, &refresh("b", Some(other), None));
         assert_eq!(found.state, MarkerState::Lost, "{run} is not {other}");
         assert!(!found.runs_alternate);
     }
 }
 
 #[test]
-fn a_run_that_is_back_takes_turns_with_another() {
-    let mut rig = Rig::new("turns", ABLE);
-    rig.run([look("a", Some("1"), None), open("a")]);
-    // More than are remembered.
+fn recurring_run_is_reported_as_alternating() {
+    let mut harness = Harness::new("turns", DEFAULT_CAPABILITIES);
+    harness.run([refresh("a", Some("1"), None), open("a")]);
+    // Use more runs than the marker remembers.
     for run in ["2", "3", "4", "5", "6", "7", "8", "9"] {
-        let found = after(&mut rig, &look("b", Some(run), None));
+        let found = marker_after(&mut harness, &refresh("b", Some(run), None));
         assert_eq!(
             (found.state, found.runs_alternate),
             (MarkerState::Lost, false)
         );
     }
-    for (run, takes_turns) in [("1", false), ("5", true), ("9", true), ("a", false)] {
-        let found = after(&mut rig, &look("c", Some(run), None));
-        assert_eq!(found.runs_alternate, takes_turns, "{run}");
+    for (run, alternates) in [("1", false), ("5", true), ("9", true), ("a", false)] {
+        let found = marker_after(&mut harness, &refresh("c", Some(run), None));
+        assert_eq!(found.runs_alternate, alternates, "{run}");
         assert_eq!(found.run.as_deref(), Some(run));
-        let again = after(&mut rig, &look("d", None, None));
-        assert_eq!(again.runs_alternate, takes_turns, "{run}");
+        let again = marker_after(&mut harness, &refresh("d", None, None));
+        assert_eq!(again.runs_alternate, alternates, "{run}");
     }
-    rig.run([look("e", Some("4"), None)]);
+    harness.run([refresh("e", Some("4"), None)]);
     let admit = Step::Run(Command::Marker(mark("f", None, None, MarkerOp::Admit)));
-    let found = after(&mut rig, &admit);
-    assert!(!found.runs_alternate, "it votes, so nobody need be told");
+    let found = marker_after(&mut harness, &admit);
+    assert!(
+        !found.runs_alternate,
+        "a voting server is not reported as alternating"
+    );
 }
 
 #[test]
 fn each_promotion_explains_one_return_of_a_run() {
-    let mut rig = Rig::new("failback", ABLE);
-    rig.run([look("a", Some("1"), None), open("a")]);
+    let mut harness = Harness::new("failback", DEFAULT_CAPABILITIES);
+    harness.run([refresh("a", Some("1"), None), open("a")]);
     for (run, promotion, alternates) in [
         ("2", Some("p"), false),
         // An older client reports no promotion.
@@ -186,7 +203,7 @@ fn each_promotion_explains_one_return_of_a_run() {
             promotion: promotion.map(Into::into),
             ..mark("b", Some(run), None, MarkerOp::Refresh)
         };
-        let found = after(&mut rig, &Step::Run(Command::Marker(update)));
+        let found = marker_after(&mut harness, &Step::Run(Command::Marker(update)));
         assert_eq!(
             (found.state, found.runs_alternate),
             (MarkerState::Lost, alternates),
@@ -197,31 +214,35 @@ fn each_promotion_explains_one_return_of_a_run() {
 
 #[test]
 fn new_run_does_not_inherit_durability() {
-    let mut rig = Rig::new("durability", ABLE);
+    let mut harness = Harness::new("durability", DEFAULT_CAPABILITIES);
     let admit = Step::Run(Command::Marker(mark("b", Some("2"), None, MarkerOp::Admit)));
-    rig.run([look("a", Some("1"), Some(true)), open("a"), admit]);
-    let found = after(&mut rig, &look("c", Some("3"), Some(true)));
+    harness.run([refresh("a", Some("1"), Some(true)), open("a"), admit]);
+    let found = marker_after(&mut harness, &refresh("c", Some("3"), Some(true)));
     assert_eq!(found.state, MarkerState::Lost);
 }
 
 #[test]
-fn a_start_that_is_back_is_a_proxys_and_tells_nothing() {
-    let mut rig = Rig::new("proxies", ABLE);
-    rig.run([look("a", Some("start:100"), None), open("a")]);
+fn recurring_start_time_is_attributed_to_a_proxy_and_ignored() {
+    let mut harness = Harness::new("proxies", DEFAULT_CAPABILITIES);
+    harness.run([refresh("a", Some("start:100"), None), open("a")]);
     let admit = || Step::Run(Command::Marker(mark("x", None, None, MarkerOp::Admit)));
-    let other = after(&mut rig, &look("b", Some("start:200"), None));
-    assert_eq!(other.state, MarkerState::Lost, "it may have been restarted");
-    rig.run([admit()]);
+    let other = marker_after(&mut harness, &refresh("b", Some("start:200"), None));
+    assert_eq!(
+        other.state,
+        MarkerState::Lost,
+        "an unknown start time may be a restart"
+    );
+    harness.run([admit()]);
     for run in ["start:101", "start:200", "start:100"] {
-        let found = after(&mut rig, &look("c", Some(run), None));
+        let found = marker_after(&mut harness, &refresh("c", Some(run), None));
         assert_eq!(
             (found.state, found.runs_alternate),
             (MarkerState::Open, false)
         );
     }
-    let third = after(&mut rig, &look("d", Some("start:300"), None));
+    let third = marker_after(&mut harness, &refresh("d", Some("start:300"), None));
     assert_eq!(third.state, MarkerState::Lost);
-    let back = after(&mut rig, &look("e", Some("start:100"), None));
+    let back = marker_after(&mut harness, &refresh("e", Some("start:100"), None));
     assert_eq!(
         (back.state, back.runs_alternate),
         (MarkerState::Lost, false)
@@ -229,69 +250,69 @@ fn a_start_that_is_back_is_a_proxys_and_tells_nothing() {
 }
 
 #[test]
-fn a_run_in_doubt_is_not_compared_and_fills_a_gap() {
-    let doubtful = |fresh_id, run| {
+fn unreliable_run_is_stored_if_missing_but_never_compared() {
+    let unreliable = |fresh_id, run| {
         Step::Run(Command::Marker(MarkerUpdate {
             compares_run: false,
             ..mark(fresh_id, run, None, MarkerOp::Refresh)
         }))
     };
-    let mut rig = Rig::new("doubt", ABLE);
-    let found = after(&mut rig, &doubtful("a", Some("1")));
+    let mut harness = Harness::new("unreliable run", DEFAULT_CAPABILITIES);
+    let found = marker_after(&mut harness, &unreliable("a", Some("1")));
     assert_eq!(found.run.as_deref(), Some("1"));
-    rig.run([open("a")]);
+    harness.run([open("a")]);
     for run in [Some("2"), None] {
-        let found = after(&mut rig, &doubtful("b", run));
+        let found = marker_after(&mut harness, &unreliable("b", run));
         assert_eq!(
             (found.state, found.run.as_deref()),
             (MarkerState::Open, Some("1"))
         );
     }
-    let found = after(&mut rig, &look("c", Some("2"), None));
+    let found = marker_after(&mut harness, &refresh("c", Some("2"), None));
     assert_eq!(found.state, MarkerState::Lost);
 }
 
 #[test]
-fn a_blank_node_that_others_remember_does_not_vote_and_its_operator_may_admit_it() {
-    let mut rig = Rig::new("blank", ABLE);
-    rig.run([
-        look("a", Some("1"), None),
+fn blank_server_of_a_cluster_in_use_does_not_vote_until_admitted() {
+    let mut harness = Harness::new("blank", DEFAULT_CAPABILITIES);
+    harness.run([
+        refresh("a", Some("1"), None),
         not_voting("b", true),
         not_voting("a", false),
     ]);
     assert_eq!(
-        after(&mut rig, &look("b", None, None)).state,
+        marker_after(&mut harness, &refresh("b", None, None)).state,
         MarkerState::Blank
     );
     assert_eq!(
-        after(&mut rig, &not_voting("a", true)).state,
+        marker_after(&mut harness, &not_voting("a", true)).state,
         MarkerState::NotVoting
     );
-    rig.run([open("a"), not_voting("a", false)]);
+    harness.run([open("a"), not_voting("a", false)]);
     let admit = Step::Run(Command::Marker(mark("c", None, None, MarkerOp::Admit)));
-    assert_eq!(after(&mut rig, &admit).state, MarkerState::Open);
-    rig.run([
+    assert_eq!(marker_after(&mut harness, &admit).state, MarkerState::Open);
+    harness.run([
         Step::Remove(KEY.to_owned()),
         admit,
         Step::Remove(KEY.to_owned()),
     ]);
-    // Not ours: somebody was here.
-    rig.run([Step::Set(KEY.to_owned(), "o", None)]);
+    // A value that Quorlock did not write counts as data loss.
+    harness.run([Step::Set(KEY.to_owned(), "o", None)]);
     assert_eq!(
-        after(&mut rig, &look("d", None, None)).state,
+        marker_after(&mut harness, &refresh("d", None, None)).state,
         MarkerState::Lost
     );
-    rig.run([Step::SetHash(KEY.to_owned()), look("e", None, None)]);
+    harness.run([Step::SetHash(KEY.to_owned()), refresh("e", None, None)]);
 }
 
 #[test]
-fn a_guard_ends_by_the_nodes_own_clock_after_the_longest_ttl() {
-    let mut rig = Rig::new("time", ABLE);
-    let brief = |word| MarkerUpdate {
+fn restart_guard_expires_after_the_longest_ttl_on_the_servers_clock() {
+    let mut harness = Harness::new("time", DEFAULT_CAPABILITIES);
+    let brief = |op| MarkerUpdate {
         ttl_max: ttl(700),
-        ..mark("a", Some("1"), None, word)
+        ..mark("a", Some("1"), None, op)
     };
-    let step = |word| Step::Run(Command::Marker(brief(word)));
+    let step = |op| Step::Run(Command::Marker(brief(op)));
     let not_voting = MarkerOp::NotVoting {
         id: "a".to_owned(),
         in_use: true,
@@ -300,41 +321,44 @@ fn a_guard_ends_by_the_nodes_own_clock_after_the_longest_ttl() {
         ttl_max: ttl(1500),
         ..brief(MarkerOp::Refresh)
     }));
-    rig.run([step(MarkerOp::Refresh)]);
+    harness.run([step(MarkerOp::Refresh)]);
     thread::sleep(Duration::from_millis(720));
     assert_eq!(
-        after(&mut rig, &step(MarkerOp::Refresh)).state,
+        marker_after(&mut harness, &step(MarkerOp::Refresh)).state,
         MarkerState::New,
-        "the others were not asked"
+        "the state stays New until a client has checked the other servers"
     );
-    assert_eq!(after(&mut rig, &longer).ttl_max_ms, 1500);
+    assert_eq!(marker_after(&mut harness, &longer).ttl_max_ms, 1500);
     assert_eq!(
-        after(&mut rig, &step(not_voting)).state,
+        marker_after(&mut harness, &step(not_voting)).state,
         MarkerState::NotVoting
     );
     thread::sleep(Duration::from_millis(1500));
     assert_eq!(
-        after(&mut rig, &step(MarkerOp::Refresh)).state,
+        marker_after(&mut harness, &step(MarkerOp::Refresh)).state,
         MarkerState::Open
     );
 }
 
-/// What a marker with this text knows once a client that uses leases of 30 s, and knows of others of 90 s, has looked.
-fn longest_after(text: &'static str) -> (u64, u64) {
-    let mut rig = Rig::new(text, ABLE);
-    rig.run([Step::Set(KEY.to_owned(), text, None)]);
-    let look = MarkerUpdate {
+/// Stores `text` as the marker, refreshes it, and returns the marker's maximum TTL and recorded TTL in milliseconds.
+///
+/// The refreshing client uses a TTL of 30 s, and knows that other clients use 90 s.
+fn ttls_after_refresh(text: &'static str) -> (u64, u64) {
+    let mut harness = Harness::new(text, DEFAULT_CAPABILITIES);
+    harness.run([Step::Set(KEY.to_owned(), text, None)]);
+    let refresh = MarkerUpdate {
         ttl: ttl(30_000),
         ttl_max: ttl(90_000),
         ..mark("x", None, None, MarkerOp::Refresh)
     };
-    let found = after(&mut rig, &Step::Run(Command::Marker(look)));
+    let found = marker_after(&mut harness, &Step::Run(Command::Marker(refresh)));
     (found.ttl_max_ms, found.recorded_ttl_ms)
 }
 
 #[test]
-fn a_ttl_that_nobody_uses_any_more_is_forgotten_after_two_generations() {
-    // The first number behind `told:` is when this generation began: long ago, or now.
+fn unused_ttl_is_dropped_after_two_generations() {
+    // The first number after `told:` is the start of the current generation. It is either long ago (0) or in the
+    // future.
     let cases = [
         (
             "o a - 600000 9999999999999 0 - told:0,20000",
@@ -352,14 +376,16 @@ fn a_ttl_that_nobody_uses_any_more_is_forgotten_after_two_generations() {
             "o a - 20000 9999999999999 0 - told:99999999999999,20000",
             (30_000, 30_000),
         ),
-        // A client of the first release has looked: what it told is somewhere in the first number.
+        // A client of the first release has rewritten the marker. That client records its TTL only in the marker's
+        // first number.
         ("o a - 600000 5 0 -", (600_000, 600_000)),
         (
             "o a - 600000 5 0 - told:99999999999999,20000",
             (600_000, 600_000),
         ),
         ("o a - 600000 5 0 - told:0,20000", (600_000, 30_000)),
-        // A guarded server forgets nothing. It records the client's own TTL for renewals, but not the TTL of others.
+        // A guarded server keeps its maximum TTL. It records the client's own TTL for renewals, but not the TTL of
+        // other clients.
         (
             "g a - 600000 9999999999999 0 - told:0,20000",
             (600_000, 30_000),
@@ -371,28 +397,28 @@ fn a_ttl_that_nobody_uses_any_more_is_forgotten_after_two_generations() {
         ("g a - 60000 0 0 - told:0,20000", (30_000, 30_000)),
     ];
     for (text, expected) in cases {
-        assert_eq!(longest_after(text), expected, "{text}");
+        assert_eq!(ttls_after_refresh(text), expected, "{text}");
     }
 }
 
 #[test]
-fn a_marker_of_a_newer_version_is_left_alone_and_nobody_votes_by_it() {
+fn marker_of_a_newer_version_is_rejected() {
     for text in [
         "o a - 9000 9999999999999 0 - needs:2",
         "o a - 9000 9999999999999 0 - was:1 told:0,9000 needs:3 more",
         "x a - 9000 5 0 -",
         "o {\"id\": 1}",
     ] {
-        let mut rig = Rig::new(text, ABLE);
-        rig.run([Step::Set(KEY.to_owned(), text, None)]);
-        for word in [MarkerOp::Refresh, MarkerOp::Admit] {
-            let step = Step::Run(Command::Marker(mark("x", Some("1"), None, word)));
-            assert_eq!(rig.step(&step), None, "{text}");
+        let mut harness = Harness::new(text, DEFAULT_CAPABILITIES);
+        harness.run([Step::Set(KEY.to_owned(), text, None)]);
+        for op in [MarkerOp::Refresh, MarkerOp::Admit] {
+            let step = Step::Run(Command::Marker(mark("x", Some("1"), None, op)));
+            assert_eq!(harness.step(&step), None, "{text}");
         }
     }
-    let mut rig = Rig::new("what is needed is read", ABLE);
+    let mut harness = Harness::new("supported format version", DEFAULT_CAPABILITIES);
     let text = "o a - 9000 9999999999999 0 - needs:1 more";
-    rig.run([Step::Set(KEY.to_owned(), text, None)]);
-    let found = after(&mut rig, &look("x", Some("1"), None));
+    harness.run([Step::Set(KEY.to_owned(), text, None)]);
+    let found = marker_after(&mut harness, &refresh("x", Some("1"), None));
     assert_eq!(found.state, MarkerState::Open);
 }

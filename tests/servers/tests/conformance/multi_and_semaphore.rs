@@ -1,21 +1,21 @@
-//! Several keys held as one, and slots of a semaphore.
+//! Compares the commands of multi-resource locks and semaphores.
 
 use quorlock::testing::protocol::{Command, QueuePosition, Release, Renewal};
 
-use crate::harness::{ABLE, Rig};
+use crate::harness::{DEFAULT_CAPABILITIES, Harness};
 use crate::step::*;
 
 #[test]
-fn several_names() {
-    let mut rig = Rig::new("several names", ABLE);
+fn multi_resource_commands_match() {
+    let mut harness = Harness::new("several names", DEFAULT_CAPABILITIES);
     let (both, second) = (
         "door+roof",
         QueuePosition {
             index: 1,
-            ..place("a", 1)
+            ..position("a", 1)
         },
     );
-    rig.run([
+    harness.run([
         acquire(both, 1),
         acquire(both, 1),
         acquire("roof", 2),
@@ -26,16 +26,16 @@ fn several_names() {
         raise("roof+shed", 1, 80),
         release(both, 2),
         release(both, 1),
-        // One is there and the other is not: nothing is taken, and what is told is which.
+        // One of the two keys is held. The claim sets neither key, and the reply identifies the held key.
         acquire("roof", 2),
-        poll(both, 4, place("a", 1)),
+        poll(both, 4, position("a", 1)),
         poll(both, 4, second.clone()),
         poll(
             both,
             5,
             QueuePosition {
                 index: 1,
-                ..place("b", 2)
+                ..position("b", 2)
             },
         ),
         release("roof", 2),
@@ -44,7 +44,7 @@ fn several_names() {
             5,
             QueuePosition {
                 index: 1,
-                ..place("b", 2)
+                ..position("b", 2)
             },
         ),
         acquire(both, 6),
@@ -57,11 +57,11 @@ fn several_names() {
                 score: Some(OWN_SCORE),
                 ..second.clone()
             }),
-            ..giving_back(both, 4)
+            ..release_of(both, 4)
         })),
         acquire("door", 7),
         acquire(both, 8),
-        // A lease of which a part is gone is not renewed as a whole.
+        // A lease that has lost one of its keys is not renewed.
         Step::Remove(keys("door").lock().to_owned()),
         leave("roof", waiter("a", 1)),
         acquire(both, 9),
@@ -74,14 +74,14 @@ fn several_names() {
 }
 
 #[test]
-fn several_names_from_hand_to_hand() {
-    let mut rig = Rig::new("several names from hand to hand", ABLE);
+fn multi_resource_adoption_matches() {
+    let mut harness = Harness::new("multi-resource adoption", DEFAULT_CAPABILITIES);
     let both = "door+roof";
     let done = Release {
         spent: Some(spent(1, 1, LONG_MS)),
-        ..giving_back(both, 3)
+        ..release_of(both, 3)
     };
-    rig.run([
+    harness.run([
         adopt(both, 1, 2, 1),
         acquire(both, 1),
         adopt(both, 1, 2, 1),
@@ -90,13 +90,13 @@ fn several_names_from_hand_to_hand() {
         unadopt(both, 1, 2, LONG_MS),
         adopt(both, 1, 2, 1),
         adopt(both, 1, 3, 1),
-        // Another adopter's try stands on one of them.
+        // Roll back one key only, and then an adopt by a different owner.
         unadopt("roof", 1, 3, 0),
         unadopt(both, 1, 4, 0),
         Step::Run(Command::Release(done)),
         adopt(both, 1, 5, 1),
         acquire(both, 6),
-        // Taken, gone, and brought back by an acquire that comes late.
+        // The ticket is adopted, the keys are lost, and a late acquire restores the first owner.
         adopt(both, 6, 7, 2),
         Step::Remove(keys("door").lock().to_owned()),
         Step::Remove(keys("roof").lock().to_owned()),
@@ -106,17 +106,17 @@ fn several_names_from_hand_to_hand() {
 }
 
 #[test]
-fn slots_and_whose_turn_it_is() {
-    let mut rig = Rig::new("slots", ABLE);
+fn semaphore_slots_and_queue_order_match() {
+    let mut harness = Harness::new("slots", DEFAULT_CAPABILITIES);
     let (one, two) = ("pool#4#1", "pool#4#2");
     let all = "pool#4#4";
-    rig.run([
+    harness.run([
         poll(
             one,
             1,
             QueuePosition {
                 index: 3,
-                ..place("a", 1)
+                ..position("a", 1)
             },
         ),
         poll(
@@ -124,7 +124,7 @@ fn slots_and_whose_turn_it_is() {
             1,
             QueuePosition {
                 index: 3,
-                ..place("a", 1)
+                ..position("a", 1)
             },
         ),
         poll(
@@ -132,20 +132,20 @@ fn slots_and_whose_turn_it_is() {
             2,
             QueuePosition {
                 index: 2,
-                ..place("a", 2)
+                ..position("a", 2)
             },
         ),
         acquire("pool#4#1#1", 3),
         acquire("pool#4#2#0,1", 4),
-        poll(all, 5, place("b", 5)),
-        poll(two, 6, place("gone", 6)),
-        poll(one, 7, place("b", 7)),
+        poll(all, 5, position("b", 5)),
+        poll(two, 6, position("gone", 6)),
+        poll(one, 7, position("b", 7)),
         release("pool#4#1#3", 1),
         release("pool#4#2#2,0", 2),
-        // The large one waits for all, and those behind it pass.
-        poll(all, 5, place("b", 5)),
-        poll(one, 8, place("a", 8)),
-        poll(two, 9, place("a", 9)),
+        // The first waiter needs all slots, so smaller waiters overtake it.
+        poll(all, 5, position("b", 5)),
+        poll(one, 8, position("a", 8)),
+        poll(two, 9, position("a", 9)),
         acquire("pool#4#1#3", 1),
         extend(
             vec![
@@ -160,20 +160,26 @@ fn slots_and_whose_turn_it_is() {
         leave(all, waiter("b", 5)),
         release(one, 8),
         release(two, 9),
-        poll(one, 1, place("a", 1)),
+        poll(one, 1, position("a", 1)),
     ]);
 }
 
 #[test]
-fn a_large_waiter_is_passed_only_so_often() {
-    let mut rig = Rig::new("passes", ABLE);
-    rig.run([acquire("pool#2#1#0", 1), poll("pool#2#2", 2, place("a", 2))]);
+fn limit_on_overtaking_a_large_waiter_matches() {
+    let mut harness = Harness::new("passes", DEFAULT_CAPABILITIES);
+    harness.run([
+        acquire("pool#2#1#0", 1),
+        poll("pool#2#2", 2, position("a", 2)),
+    ]);
     for _ in 0..20 {
-        rig.run([poll("pool#2#1", 3, place("b", 3)), release("pool#2#1", 3)]);
+        harness.run([
+            poll("pool#2#1", 3, position("b", 3)),
+            release("pool#2#1", 3),
+        ]);
     }
-    rig.run([
+    harness.run([
         leave("pool#2#1", waiter("b", 3)),
         release("pool#2#1#0", 1),
-        poll("pool#2#2", 2, place("a", 2)),
+        poll("pool#2#2", 2, position("a", 2)),
     ]);
 }

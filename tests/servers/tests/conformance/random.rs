@@ -1,4 +1,4 @@
-//! Random steps from a seed.
+//! Generates random steps from a seed.
 
 use quorlock::testing::protocol::{
     Claim, Command, JobMark, QueuePosition, Release, Renewal, SpentTicket, Wake,
@@ -8,7 +8,7 @@ use quorlock_test_support::Rng;
 
 use crate::step::*;
 
-/// Names with and without a hash tag of their own, also as one lock, and a semaphore's slots.
+/// Lock names in the syntax of [`keys`]: two mutexes (one with a hash tag), a multi-resource lock, and semaphore slots.
 const NAMES: [&str; 6] = [
     "door",
     "win{d}ow",
@@ -21,7 +21,7 @@ const OWNERS: u64 = 5;
 const TOKEN_MAX: u64 = 3000;
 const TICKETS: u64 = 3;
 
-/// A source of steps.
+/// A seeded generator of steps.
 pub(crate) struct Random(Rng);
 
 impl Random {
@@ -29,24 +29,30 @@ impl Random {
         Random(Rng::new(seed))
     }
 
-    /// A few steps that belong together.
+    /// Returns the next steps for a mutex, multi-resource lock or semaphore.
     pub(crate) fn steps(&mut self) -> Vec<Step> {
         let name = self.name();
         let (by, other) = (self.number(OWNERS), self.number(OWNERS));
         match self.below(100) {
             0..18 => vec![Step::Run(Command::Acquire(self.claim(name, by)))],
             18..42 => {
-                let name = unpicked(name);
-                vec![Step::Run(Command::Poll(self.claim(name, by), self.place()))]
+                let name = without_slots(name);
+                vec![Step::Run(Command::Poll(
+                    self.claim(name, by),
+                    self.position(),
+                ))]
             }
-            42..46 => self.dying_waiter(unpicked(name)),
-            46..49 => vec![leave(alone(unpicked(name)), self.place().waiter)],
-            49..51 => vec![call(alone(unpicked(name)), by % 2 == 0)],
+            42..46 => self.expired_waiter(without_slots(name)),
+            46..49 => vec![leave(
+                first_name(without_slots(name)),
+                self.position().waiter,
+            )],
+            49..51 => vec![notify_next(first_name(without_slots(name)), by % 2 == 0)],
             51..69 => vec![Step::Run(Command::Release(self.release(name, by)))],
             69..75 => {
                 let leases = (0..self.number(3)).map(|_| self.renewal()).collect();
-                let fill_in = self.one_in(2).then(|| self.ticket());
-                vec![extend(leases, fill_in)]
+                let restore_for = self.one_in(2).then(|| self.ticket());
+                vec![extend(leases, restore_for)]
             }
             75..80 => vec![Step::Run(Command::RaiseFence {
                 keys: keys(name),
@@ -69,39 +75,39 @@ impl Random {
                 let (value, ttl_ms) = (values[self.below(4)], self.one_in(2).then_some(LONG_MS));
                 vec![Step::Set(self.key(name, by), value, ttl_ms)]
             }
-            // Of several keys some are looked at before, and some are not.
+            // Skip locks with several keys, because a command may or may not read the key that has the wrong type.
             _ if keys(name).is_multi() || keys(name).is_semaphore() => Vec::new(),
             _ => vec![Step::SetHash(self.key(name, by))],
         }
     }
 
-    /// A step about a read/write lock.
-    pub(crate) fn shared_step(&mut self) -> Step {
+    /// Returns the next step for a read/write lock.
+    pub(crate) fn rwlock_step(&mut self) -> Step {
         let name = NAMES[self.below(2)];
         let (by, other) = (self.number(OWNERS), self.number(OWNERS));
         let mode = [Mode::Read, Mode::Read, Mode::Upgradeable, Mode::Write][self.below(4)];
         let op = if self.one_in(3) { self.number(4) } else { 1 };
         let step = match self.below(100) {
             0..22 => Step::Run(Command::Acquire(self.claim(name, by))),
-            22..42 => Step::Run(Command::Poll(self.claim(name, by), self.place())),
-            42..46 => leave(name, self.place().waiter),
+            22..42 => Step::Run(Command::Poll(self.claim(name, by), self.position())),
+            42..46 => leave(name, self.position().waiter),
             46..66 => Step::Run(Command::Release(self.release(name, by))),
             66..74 => {
-                // Of one name each: a read/write lock is none of several.
+                // A read/write lock has exactly one name, so use only the first two names.
                 let leases = (0..self.number(3)).map(|_| Renewal {
                     ttl: self.ttl(),
                     fence: self.fence(),
                     ..renewal(NAMES[self.below(2)], self.number(OWNERS))
                 });
                 let leases = leases.collect();
-                let fill_in = self.one_in(2).then(|| self.ticket());
-                extend(leases, fill_in)
+                let restore_for = self.one_in(2).then(|| self.ticket());
+                extend(leases, restore_for)
             }
             74..79 => {
                 let heartbeat_ms = if self.one_in(3) { 0 } else { LONG_MS };
-                return intend(name, self.place().waiter, self.one_in(4), heartbeat_ms);
+                return write_intent(name, self.position().waiter, self.one_in(4), heartbeat_ms);
             }
-            79..86 => return shift(name, by, mode, op, self.one_in(2)),
+            79..86 => return downgrade(name, by, mode, op, self.one_in(2)),
             86..90 => raise(name, by, self.number(TOKEN_MAX)),
             90..95 => Step::Run(Command::Adopt {
                 claim: self.claim(name, by),
@@ -114,24 +120,26 @@ impl Random {
             95..98 => unadopt(name, by, other, self.mark_ms()),
             _ => return Step::Remove(keys(name).tombstone(&owner(by))),
         };
-        shared(mode, op, step)
+        rwlock(mode, op, step)
     }
 
-    /// A waiter whose beat ends at once, and one behind whom nobody has to hurry: a queue is kept
-    /// for a second after the last beat, which on a busy machine is not long.
-    fn dying_waiter(&mut self, name: &str) -> Vec<Step> {
-        let dying = QueuePosition {
+    /// Queues a waiter whose heartbeat expires immediately, and then a waiter with a long heartbeat.
+    ///
+    /// Without the second waiter, the queue would expire after one second, which a busy machine can take between two
+    /// targets.
+    fn expired_waiter(&mut self, name: &str) -> Vec<Step> {
+        let expired = QueuePosition {
             heartbeat_ms: 0,
-            ..self.place()
+            ..self.position()
         };
         vec![
-            poll(name, self.number(OWNERS), dying),
+            poll(name, self.number(OWNERS), expired),
             poll(
                 name,
                 self.number(OWNERS),
                 QueuePosition {
                     heartbeat_ms: LONG_MS,
-                    ..self.place()
+                    ..self.position()
                 },
             ),
         ]
@@ -153,18 +161,18 @@ impl Random {
         }
     }
 
-    fn place(&mut self) -> QueuePosition {
+    fn position(&mut self) -> QueuePosition {
         let client = ["a", "b", "gone"][self.below(3)];
         let score = match self.below(6) {
             0 => Some(OWN_SCORE),
             1 => Some(self.number(3)),
             _ => None,
         };
-        // 9 and 10: names are ordered as text.
+        // Use the waiter numbers 9 and 10, whose order as strings differs from their numeric order.
         QueuePosition {
             score,
             index: self.below(2),
-            ..place(client, 8 + self.number(2))
+            ..position(client, 8 + self.number(2))
         }
     }
 
@@ -188,8 +196,15 @@ impl Random {
                 Wake::CheckQueue,
                 Wake::ReadersTurn,
             ][self.below(5)],
-            requeue: self.one_in(4).then(|| self.place()),
-            ..giving_back(if self.one_in(4) { unpicked(name) } else { name }, by)
+            requeue: self.one_in(4).then(|| self.position()),
+            ..release_of(
+                if self.one_in(4) {
+                    without_slots(name)
+                } else {
+                    name
+                },
+                by,
+            )
         }
     }
 
@@ -202,7 +217,7 @@ impl Random {
         }
     }
 
-    /// Any key of the resource.
+    /// Returns a random key that belongs to the lock `name`.
     fn key(&mut self, name: &str, by: u64) -> String {
         let keys = keys(name);
         match self.below(7) {
@@ -223,11 +238,11 @@ impl Random {
     }
 
     fn ticket(&mut self) -> quorlock::testing::types::TicketId {
-        ticket(u8::try_from(self.number(TICKETS)).expect("few"))
+        ticket(u8::try_from(self.number(TICKETS)).expect("fits in a u8"))
     }
 
     fn ttl(&mut self) -> quorlock::testing::types::Ttl {
-        // Far enough apart to show which one counts.
+        // The TTLs differ enough to show which of them was applied.
         ttl([LONG_MS, 2 * LONG_MS, 4 * LONG_MS][self.below(3)])
     }
 
@@ -239,7 +254,7 @@ impl Random {
         self.number(chances) == 1
     }
 
-    /// From 1 to `max`.
+    /// Returns a number from 1 to `max`, inclusive.
     fn number(&mut self, max: u64) -> u64 {
         1 + self.0.below(max)
     }
@@ -249,8 +264,8 @@ impl Random {
     }
 }
 
-/// The semaphore before its home has picked slots; other names as they are.
-fn unpicked(name: &'static str) -> &'static str {
+/// Removes the chosen slots from a semaphore's name. Returns other names unchanged.
+fn without_slots(name: &'static str) -> &'static str {
     match name {
         "pool#3#1#1" => "pool#3#1",
         "pool#3#2#2,0" | "pool#3#2#0,1" => "pool#3#2",
@@ -258,8 +273,8 @@ fn unpicked(name: &'static str) -> &'static str {
     }
 }
 
-/// One of several names: a waiter stands in one queue at a time.
-fn alone(name: &'static str) -> &'static str {
+/// Returns the first name of a multi-resource lock, because a waiter is in only one queue at a time.
+fn first_name(name: &'static str) -> &'static str {
     if name == "door+win{d}ow" {
         "door"
     } else {

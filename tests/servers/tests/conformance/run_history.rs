@@ -1,9 +1,9 @@
-//! The script that maintains the run history of a schedule.
+//! Compares the script that maintains the run history of a schedule.
 
 use quorlock::testing::protocol::{Capabilities, Command, HistoryChange, Reply};
 use quorlock::testing::types::{RunEntry, RunState};
 
-use crate::harness::{ABLE, Rig};
+use crate::harness::{DEFAULT_CAPABILITIES, Harness};
 use crate::step::*;
 
 const DUE_MS: u64 = 1_795_000_000_000;
@@ -33,8 +33,13 @@ fn change(name: &str, add: Option<&RunEntry>, remove: &[RunEntry]) -> Step {
 }
 
 /// Changes the history on every target, and returns its entries.
-fn apply(rig: &mut Rig, name: &str, add: Option<&RunEntry>, remove: &[RunEntry]) -> Vec<RunEntry> {
-    match rig.step(&change(name, add, remove)) {
+fn apply(
+    harness: &mut Harness,
+    name: &str,
+    add: Option<&RunEntry>,
+    remove: &[RunEntry],
+) -> Vec<RunEntry> {
+    match harness.step(&change(name, add, remove)) {
         Some(Reply::Runs(entries)) => entries,
         other => panic!("{other:?}"),
     }
@@ -42,7 +47,7 @@ fn apply(rig: &mut Rig, name: &str, add: Option<&RunEntry>, remove: &[RunEntry])
 
 #[test]
 fn entries_are_added_once_sorted_and_removed() {
-    let rig = &mut Rig::new("run history", ABLE);
+    let harness = &mut Harness::new("run history", DEFAULT_CAPABILITIES);
     let entries = [
         run(DUE_MS, RunState::Failed),
         run(DUE_MS, RunState::Running),
@@ -53,45 +58,48 @@ fn entries_are_added_once_sorted_and_removed() {
         },
     ];
     for name in ["report", "{user42}:report"] {
-        assert_eq!(apply(rig, name, None, &entries), []);
+        assert_eq!(apply(harness, name, None, &entries), []);
         for entry in entries.iter().rev().chain(&entries) {
-            apply(rig, name, Some(entry), &[]);
+            apply(harness, name, Some(entry), &[]);
         }
-        assert_eq!(apply(rig, name, None, &[]), entries);
+        assert_eq!(apply(harness, name, None, &[]), entries);
         // The script deletes before it adds.
-        let kept = apply(rig, name, Some(&entries[2]), &entries[..3]);
+        let kept = apply(harness, name, Some(&entries[2]), &entries[..3]);
         assert_eq!(kept, entries[2..]);
-        assert_eq!(apply(rig, name, None, &entries), []);
+        assert_eq!(apply(harness, name, None, &entries), []);
     }
 }
 
 #[test]
 fn full_history_rejects_only_waiting_firings() {
-    let rig = &mut Rig::new("full run history", ABLE);
+    let harness = &mut Harness::new("full run history", DEFAULT_CAPABILITIES);
     let waiting: Vec<_> = (0..=WAITING_MAX).map(RunEntry::waiting).collect();
     let (extra, accepted) = waiting.split_last().expect("not empty");
-    rig.run((accepted.iter()).map(|entry| change("report", Some(entry), &[])));
-    assert_eq!(apply(rig, "report", Some(extra), &[]), accepted);
-    let after_removal = apply(rig, "report", Some(extra), &waiting[..1]);
+    harness.run((accepted.iter()).map(|entry| change("report", Some(entry), &[])));
+    assert_eq!(apply(harness, "report", Some(extra), &[]), accepted);
+    let after_removal = apply(harness, "report", Some(extra), &waiting[..1]);
     assert_eq!(after_removal, waiting[1..]);
     let start = run(DUE_MS, RunState::Running);
-    assert_eq!(apply(rig, "report", Some(&start), &[]).last(), Some(&start));
+    assert_eq!(
+        apply(harness, "report", Some(&start), &[]).last(),
+        Some(&start)
+    );
 }
 
 #[test]
 fn history_of_another_type_or_without_permission_is_an_error() {
     let start = run(DUE_MS, RunState::Running);
-    let rig = &mut Rig::new("foreign run history", ABLE);
+    let harness = &mut Harness::new("foreign run history", DEFAULT_CAPABILITIES);
     let key = keys("report").runs();
     for foreign in [Step::SetHash(key.clone()), Step::Set(key, "v2", None)] {
-        rig.run([foreign]);
-        assert_eq!(rig.step(&change("report", Some(&start), &[])), None);
-        assert_eq!(rig.step(&change("report", None, &[])), None);
+        harness.run([foreign]);
+        assert_eq!(harness.step(&change("report", Some(&start), &[])), None);
+        assert_eq!(harness.step(&change("report", None, &[])), None);
     }
     let without_sorted_sets = Capabilities {
         queue: false,
-        ..ABLE
+        ..DEFAULT_CAPABILITIES
     };
-    let rig = &mut Rig::new("denied run history", without_sorted_sets);
-    assert_eq!(rig.step(&change("report", Some(&start), &[])), None);
+    let harness = &mut Harness::new("denied run history", without_sorted_sets);
+    assert_eq!(harness.step(&change("report", Some(&start), &[])), None);
 }

@@ -1,4 +1,4 @@
-//! What is done to every target in turn, and the small world it is done in.
+//! The steps that tests run on every target, and constructors for their commands, keys and owners.
 
 use quorlock::testing::protocol::{
     Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, WaiterId, Wake,
@@ -7,19 +7,19 @@ use quorlock::testing::types::{
     Entropy, FencingToken, Keys, Mode, OwnerToken, RwState, TicketId, Ttl,
 };
 
-/// Clients that are subscribed to their channels; every other one is gone.
-pub(crate) const LISTENING: [&str; 2] = ["a", "b"];
+/// The clients that subscribe to their wake-up channels. Any other client counts as disconnected.
+pub(crate) const SUBSCRIBED: [&str; 2] = ["a", "b"];
 
 /// The prefix of all keys.
 pub(crate) const PREFIX: &str = "t:";
 
-/// A score that stands for the one the target itself told the waiter last.
+/// A placeholder for the queue score that each target last returned for the waiter.
 pub(crate) const OWN_SCORE: u64 = u64::MAX;
 
-/// Long enough not to end within a test.
+/// A duration that does not expire during a test.
 pub(crate) const LONG_MS: u64 = 60_000;
 
-/// One step.
+/// A Quorlock command, or a direct change to a key as another program would make it.
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
     Run(Command),
@@ -28,8 +28,12 @@ pub(crate) enum Step {
     Remove(String),
 }
 
-/// The keys of `door`, of `door+roof` as one lock, of two slots of three of a semaphore (`pool#3#2`), or
-/// of these very ones (`pool#3#2#0,2`).
+/// Returns the keys of a lock, whose type depends on the syntax of `name`:
+///
+/// * `door` is a mutex.
+/// * `door+roof` is a multi-resource lock.
+/// * `pool#3#2` is any two slots of a semaphore that has three.
+/// * `pool#3#2#0,2` is the slots 0 and 2 of that semaphore.
 pub(crate) fn keys(name: &str) -> Keys {
     let fields: Vec<&str> = name.split('#').collect();
     let number = |text: &str| text.parse().expect("a number");
@@ -90,7 +94,7 @@ pub(crate) fn waiter(client: &str, number: u64) -> WaiterId {
     }
 }
 
-pub(crate) fn place(client: &str, number: u64) -> QueuePosition {
+pub(crate) fn position(client: &str, number: u64) -> QueuePosition {
     QueuePosition {
         waiter: waiter(client, number),
         // Notifications change after a tenth of the heartbeat, and no test may run for that long.
@@ -106,8 +110,8 @@ pub(crate) fn acquire(name: &str, by: u64) -> Step {
     Step::Run(Command::Acquire(claim(name, by)))
 }
 
-pub(crate) fn poll(name: &str, by: u64, place: QueuePosition) -> Step {
-    Step::Run(Command::Poll(claim(name, by), place))
+pub(crate) fn poll(name: &str, by: u64, position: QueuePosition) -> Step {
+    Step::Run(Command::Poll(claim(name, by), position))
 }
 
 pub(crate) fn leave(name: &str, waiter: WaiterId) -> Step {
@@ -117,18 +121,18 @@ pub(crate) fn leave(name: &str, waiter: WaiterId) -> Step {
     })
 }
 
-pub(crate) fn call(name: &str, in_any_case: bool) -> Step {
+pub(crate) fn notify_next(name: &str, even_if_locked: bool) -> Step {
     Step::Run(Command::NotifyNext {
         keys: keys(name),
-        even_if_locked: in_any_case,
+        even_if_locked,
     })
 }
 
-pub(crate) fn look(name: &str) -> Step {
+pub(crate) fn check_queue(name: &str) -> Step {
     Step::Run(Command::CheckQueue { keys: keys(name) })
 }
 
-pub(crate) fn giving_back(name: &str, by: u64) -> Release {
+pub(crate) fn release_of(name: &str, by: u64) -> Release {
     Release {
         keys: keys(name),
         token: owner(by),
@@ -141,7 +145,7 @@ pub(crate) fn giving_back(name: &str, by: u64) -> Release {
 }
 
 pub(crate) fn release(name: &str, by: u64) -> Step {
-    Step::Run(Command::Release(giving_back(name, by)))
+    Step::Run(Command::Release(release_of(name, by)))
 }
 
 pub(crate) fn renewal(name: &str, by: u64) -> Renewal {
@@ -159,10 +163,10 @@ pub(crate) fn renewal(name: &str, by: u64) -> Renewal {
     }
 }
 
-pub(crate) fn extend(leases: Vec<Renewal>, fill_in: Option<TicketId>) -> Step {
+pub(crate) fn extend(leases: Vec<Renewal>, restore_for: Option<TicketId>) -> Step {
     Step::Run(Command::Extend {
         leases,
-        restore_for: fill_in,
+        restore_for,
     })
 }
 
@@ -175,7 +179,7 @@ pub(crate) fn raise(name: &str, by: u64, to: u64) -> Step {
     })
 }
 
-/// A ticket whose work is done.
+/// Returns the record of a ticket whose job has completed.
 pub(crate) fn spent(number: u8, from: u64, retention_ms: u64) -> SpentTicket {
     SpentTicket {
         ticket: ticket(number),
@@ -197,33 +201,38 @@ pub(crate) fn adopt(name: &str, from: u64, to: u64, by_ticket: u8) -> Step {
     })
 }
 
-/// The same step about a read/write lock, in this mode and operation.
-pub(crate) fn shared(mode: Mode, op: u64, step: Step) -> Step {
-    let stance = RwState { mode, op };
+/// Converts a mutex step into a read/write lock step with this mode and operation number.
+pub(crate) fn rwlock(mode: Mode, op: u64, step: Step) -> Step {
+    let state = RwState { mode, op };
     match step {
         Step::Run(Command::Extend {
             leases,
-            restore_for: fill_in,
+            restore_for,
         }) => {
-            let stance = Some(stance);
+            let state = Some(state);
             let leases = leases.into_iter();
             let leases = leases
                 .map(|lease| Renewal {
-                    rw_state: stance,
+                    rw_state: state,
                     ..lease
                 })
                 .collect();
             Step::Run(Command::Extend {
                 leases,
-                restore_for: fill_in,
+                restore_for,
             })
         }
-        Step::Run(command) => Step::Run(Command::RwLock(stance, Box::new(command))),
+        Step::Run(command) => Step::Run(Command::RwLock(state, Box::new(command))),
         step => step,
     }
 }
 
-pub(crate) fn intend(name: &str, waiter: WaiterId, upgrades: bool, heartbeat_ms: u64) -> Step {
+pub(crate) fn write_intent(
+    name: &str,
+    waiter: WaiterId,
+    upgrades: bool,
+    heartbeat_ms: u64,
+) -> Step {
     Step::Run(Command::WriteIntent {
         keys: keys(name),
         waiter,
@@ -232,7 +241,7 @@ pub(crate) fn intend(name: &str, waiter: WaiterId, upgrades: bool, heartbeat_ms:
     })
 }
 
-pub(crate) fn shift(name: &str, by: u64, mode: Mode, op: u64, undo: bool) -> Step {
+pub(crate) fn downgrade(name: &str, by: u64, mode: Mode, op: u64, undo: bool) -> Step {
     Step::Run(Command::Downgrade {
         keys: keys(name),
         token: owner(by),

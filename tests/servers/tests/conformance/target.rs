@@ -1,4 +1,5 @@
-//! The things compared: one embedded store, and real servers through the protocol's own words.
+//! The targets that the tests compare: the in-memory store, and real servers that receive the engine's encoded
+//! commands.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,37 +12,37 @@ use quorlock::testing::protocol::{
 use quorlock::testing::types::wake_channel;
 use quorlock_test_support::{Reply as Resp, RespConnection, Server, ServerKind};
 
-use crate::step::LISTENING;
+use crate::step::SUBSCRIBED;
 
-/// What a command was answered, and which waiters were told.
-pub(crate) struct Said {
+/// The result of a command, and the waiters that the command notified.
+pub(crate) struct Outcome {
     pub(crate) result: Result<Reply, Fault>,
     pub(crate) woken: Vec<u64>,
 }
 
-/// One of the things compared.
+/// A store or server on which steps run.
 pub(crate) trait Target {
     fn name(&self) -> String;
-    fn run(&mut self, command: &Command) -> Said;
-    /// Writes a string as somebody else.
+    fn run(&mut self, command: &Command) -> Outcome;
+    /// Writes a string key, as another program would.
     fn set(&mut self, key: &str, value: &str, ttl_ms: Option<u64>);
-    /// Writes a key of another type.
+    /// Replaces a key with a hash, a type that no lock uses.
     fn set_hash(&mut self, key: &str);
     /// Removes a key.
     fn remove(&mut self, key: &str);
 }
 
-/// The embedded store under the machine's clock.
-pub(crate) struct Memory {
+/// The in-memory store, using the system clock.
+pub(crate) struct MemoryTarget {
     store: MemoryStore,
-    abilities: Capabilities,
+    capabilities: Capabilities,
 }
 
-impl Memory {
-    pub(crate) fn new(abilities: Capabilities) -> Self {
-        Memory {
+impl MemoryTarget {
+    pub(crate) fn new(capabilities: Capabilities) -> Self {
+        MemoryTarget {
             store: MemoryStore::default(),
-            abilities,
+            capabilities,
         }
     }
 
@@ -51,21 +52,23 @@ impl Memory {
     }
 }
 
-impl Target for Memory {
+impl Target for MemoryTarget {
     fn name(&self) -> String {
         "memory".to_owned()
     }
 
-    fn run(&mut self, command: &Command) -> Said {
+    fn run(&mut self, command: &Command) -> Outcome {
         let (now, mut woken) = (self.now(), Vec::new());
         let mut publish = |client: &ClientId, waiter| {
-            let listens = LISTENING.contains(&&*client.0);
+            let listens = SUBSCRIBED.contains(&&*client.0);
             woken.extend(listens.then_some(waiter));
             listens
         };
         let request = Request::from(command.clone());
-        let result = self.store.run(now, &request, &self.abilities, &mut publish);
-        Said { result, woken }
+        let result = self
+            .store
+            .run(now, &request, &self.capabilities, &mut publish);
+        Outcome { result, woken }
     }
 
     fn set(&mut self, key: &str, value: &str, ttl_ms: Option<u64>) {
@@ -82,59 +85,63 @@ impl Target for Memory {
     }
 }
 
-/// A real server, spoken to by one connection and listened to by another.
-pub(crate) struct Real {
+/// A real server, with one connection for commands and one for wake-up messages.
+pub(crate) struct RealServer {
     server: Server,
     connection: RespConnection,
-    ear: RespConnection,
-    abilities: Capabilities,
+    subscriber: RespConnection,
+    capabilities: Capabilities,
 }
 
-impl Real {
+impl RealServer {
     /// Starts a server that uses its own compare-and-delete command. Returns `None` if the server lacks a command that
-    /// `abilities` needs.
+    /// `capabilities` needs.
     pub(crate) fn start(
         kind: ServerKind,
-        mut abilities: Capabilities,
+        mut capabilities: Capabilities,
         prefix: &str,
     ) -> Option<Self> {
         let server = Server::start(kind);
-        if abilities.msetex && !server.knows("MSETEX") {
+        if capabilities.msetex && !server.knows("MSETEX") {
             return None;
         }
-        if abilities.compare_delete.is_some() {
-            abilities.compare_delete = Some(match server.compare_delete()? {
+        if capabilities.compare_delete.is_some() {
+            capabilities.compare_delete = Some(match server.compare_delete()? {
                 "DELEX" => CompareDelete::DelEx,
                 _ => CompareDelete::DelIfEq,
             });
         }
-        let connection = server.connect().expect("it has just started");
-        let mut ear = server.connect().expect("it has just started");
-        for client in LISTENING {
-            ear.command(&["SUBSCRIBE", &wake_channel(prefix, client)])
+        let connection = server.connect().expect("the server accepts connections");
+        let mut subscriber = server.connect().expect("the server accepts connections");
+        for client in SUBSCRIBED {
+            subscriber
+                .command(&["SUBSCRIBE", &wake_channel(prefix, client)])
                 .expect("subscribes");
         }
-        Some(Real {
+        Some(RealServer {
             server,
             connection,
-            ear,
-            abilities,
+            subscriber,
+            capabilities,
         })
     }
 
-    fn ask(&mut self, words: &[Vec<u8>]) -> Resp {
-        self.connection.command(words).expect("the server answers")
+    fn send(&mut self, args: &[Vec<u8>]) -> Resp {
+        self.connection.command(args).expect("the server replies")
     }
 
-    fn order(&mut self, words: &[&str]) {
-        let reply = self.connection.command(words).expect("the server answers");
-        assert!(reply.error().is_none(), "{words:?}: {reply:?}");
+    fn run_checked(&mut self, args: &[&str]) {
+        let reply = self.connection.command(args).expect("the server replies");
+        assert!(reply.error().is_none(), "{args:?}: {reply:?}");
     }
 
-    /// The wake-up messages so far: what was published before the ping comes before its answer.
+    /// Returns the waiters notified since the last call. Earlier messages always arrive before the reply to `PING`.
     fn woken(&mut self) -> Vec<u64> {
         let mut woken = Vec::new();
-        let mut reply = self.ear.command(&["PING"]).expect("the server answers");
+        let mut reply = self
+            .subscriber
+            .command(&["PING"])
+            .expect("the server replies");
         while reply.items().first().and_then(Resp::text).as_deref() == Some("message") {
             let message = reply
                 .items()
@@ -142,24 +149,25 @@ impl Real {
                 .and_then(Resp::text)
                 .expect("a message");
             woken.push(waiter_number(message.as_bytes()).expect("a waiter"));
-            reply = self.ear.read().expect("the server answers");
+            reply = self.subscriber.read().expect("the server replies");
         }
         woken
     }
 }
 
-impl Target for Real {
+impl Target for RealServer {
     fn name(&self) -> String {
         format!("{:?} {}", self.server.kind(), self.server.version())
     }
 
-    fn run(&mut self, command: &Command) -> Said {
-        let result = encode(command, &self.abilities).and_then(|speech| {
-            let lines = speech.frames().map(|line| words(&speech, line));
-            let said: Vec<RespValue> = lines.map(|words| raw(self.ask(&words))).collect();
-            parse(command, &self.abilities, said)
+    fn run(&mut self, command: &Command) -> Outcome {
+        let result = encode(command, &self.capabilities).and_then(|encoded| {
+            let lines = encoded.frames().map(|line| args(&encoded, line));
+            let replies: Vec<RespValue> =
+                lines.map(|args| to_resp_value(self.send(&args))).collect();
+            parse(command, &self.capabilities, replies)
         });
-        Said {
+        Outcome {
             result,
             woken: self.woken(),
         }
@@ -167,30 +175,30 @@ impl Target for Real {
 
     fn set(&mut self, key: &str, value: &str, ttl_ms: Option<u64>) {
         match ttl_ms {
-            Some(ms) => self.order(&["SET", key, value, "PX", &ms.to_string()]),
-            None => self.order(&["SET", key, value]),
+            Some(ms) => self.run_checked(&["SET", key, value, "PX", &ms.to_string()]),
+            None => self.run_checked(&["SET", key, value]),
         }
     }
 
     fn set_hash(&mut self, key: &str) {
-        self.order(&["DEL", key]);
-        self.order(&["HSET", key, "field", "1"]);
+        self.run_checked(&["DEL", key]);
+        self.run_checked(&["HSET", key, "field", "1"]);
     }
 
     fn remove(&mut self, key: &str) {
-        self.order(&["DEL", key]);
+        self.run_checked(&["DEL", key]);
     }
 }
 
-fn words(speech: &Encoded, line: Frame) -> Vec<Vec<u8>> {
+fn args(encoded: &Encoded, line: Frame) -> Vec<Vec<u8>> {
     let call = line.script.map(|script| ["EVAL", script.body()]);
     let call = call.iter().flatten().map(|word| word.as_bytes());
-    call.chain(speech.args_of(line))
+    call.chain(encoded.args_of(line))
         .map(<[u8]>::to_vec)
         .collect()
 }
 
-fn raw(reply: Resp) -> RespValue {
+fn to_resp_value(reply: Resp) -> RespValue {
     match reply {
         Resp::Simple(text) if text == "OK" => RespValue::Okay,
         Resp::Error(text) => {
@@ -200,7 +208,7 @@ fn raw(reply: Resp) -> RespValue {
         Resp::Int(number) => RespValue::Int(number),
         Resp::Bulk(Some(bytes)) => RespValue::Bytes(bytes),
         Resp::Bulk(None) | Resp::Null => RespValue::Nil,
-        Resp::Array(items) => RespValue::List(items.into_iter().map(raw).collect()),
+        Resp::Array(items) => RespValue::List(items.into_iter().map(to_resp_value).collect()),
         _ => RespValue::Other,
     }
 }

@@ -1,10 +1,10 @@
-//! The script that maintains the line of requeued jobs.
+//! Compares the scripts that maintain the line of requeued jobs and count the backlog.
 
 use std::time::Duration;
 
 use quorlock::testing::protocol::{Command, Reply, TurnAction};
 
-use crate::harness::{ABLE, Rig};
+use crate::harness::{DEFAULT_CAPABILITIES, Harness};
 use crate::step::*;
 
 const POOL: &str = "pool#2#1";
@@ -18,95 +18,99 @@ fn store(value: &'static str) -> Step {
     Step::Set(keys(POOL).turns(), value, Some(LONG_MS))
 }
 
-/// Asks every target, and returns the turn number, the position, the samples and the mean in milliseconds.
-fn ask(rig: &mut Rig, number: u64) -> (u64, u32, u32, u128) {
-    match rig.step(&turn(TurnAction::Ask(number, Duration::ZERO))) {
+/// Sends `TurnAction::Ask` to every target. Returns the turn number, the position, the samples and the mean in
+/// milliseconds.
+fn ask(harness: &mut Harness, number: u64) -> (u64, u32, u32, u128) {
+    match harness.step(&turn(TurnAction::Ask(number, Duration::ZERO))) {
         Some(Reply::Turn(at)) => (at.turn, at.position, at.samples, at.mean.as_millis()),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn line_of_requeued_jobs() {
-    let rig = &mut Rig::new("turns", ABLE);
+fn line_assigns_turns_and_tracks_the_mean_job_duration() {
+    let harness = &mut Harness::new("turns", DEFAULT_CAPABILITIES);
     let end = |ms| turn(TurnAction::End(Duration::from_millis(ms)));
     let start = |number| turn(TurnAction::Start(number));
     // Reports do not create a line.
-    rig.run([end(700), start(1)]);
-    let (_, position, samples, _) = ask(rig, 0);
+    harness.run([end(700), start(1)]);
+    let (_, position, samples, _) = ask(harness, 0);
     assert_eq!((position, samples), (1, 0));
-    assert_eq!(ask(rig, 0).1, 2);
+    assert_eq!(ask(harness, 0).1, 2);
 
     // Times in the future count as now.
-    rig.run([store("103 100 90 0 0 9000000000000 9000000000000")]);
-    assert_eq!(ask(rig, 0), (104, 4, 0, 0));
-    assert_eq!(ask(rig, 102), (102, 2, 0, 0));
-    rig.run([end(1000), end(2000), start(101)]);
-    assert_eq!(ask(rig, 104), (104, 3, 2, 1500));
-    // Void and unknown numbers do not advance the line, and are replaced.
-    rig.run([start(90), start(999)]);
-    assert_eq!(ask(rig, 90), (105, 4, 2, 1500));
-    assert_eq!(ask(rig, u64::MAX), (106, 5, 2, 1500));
+    harness.run([store("103 100 90 0 0 9000000000000 9000000000000")]);
+    assert_eq!(ask(harness, 0), (104, 4, 0, 0));
+    assert_eq!(ask(harness, 102), (102, 2, 0, 0));
+    harness.run([end(1000), end(2000), start(101)]);
+    assert_eq!(ask(harness, 104), (104, 3, 2, 1500));
+    // Obsolete and unknown turn numbers do not advance the line, and are replaced.
+    harness.run([start(90), start(999)]);
+    assert_eq!(ask(harness, 90), (105, 4, 2, 1500));
+    assert_eq!(ask(harness, u64::MAX), (106, 5, 2, 1500));
     // A job that was overtaken is at the front.
-    assert_eq!(ask(rig, 95), (95, 1, 2, 1500));
+    assert_eq!(ask(harness, 95), (95, 1, 2, 1500));
 
     // The front jobs were last seen long ago, so the line restarts and keeps its mean.
-    rig.run([store("150 100 90 32 64000 0 0")]);
-    assert_eq!(ask(rig, 140), (151, 1, 32, 64));
-    rig.run([end(96)]);
-    assert_eq!(ask(rig, 151), (151, 1, 32, 65));
+    harness.run([store("150 100 90 32 64000 0 0")]);
+    assert_eq!(ask(harness, 140), (151, 1, 32, 64));
+    harness.run([end(96)]);
+    assert_eq!(ask(harness, 151), (151, 1, 32, 65));
     // A much shorter job has a higher weight.
-    rig.run([end(5)]);
-    assert_eq!(ask(rig, 151), (151, 1, 32, 50));
+    harness.run([end(5)]);
+    assert_eq!(ask(harness, 151), (151, 1, 32, 50));
 
     // A later version may append fields.
-    rig.run([store("103 100 90 1 5000 9000000000000 9000000000000 more")]);
-    assert_eq!(ask(rig, 0), (104, 4, 1, 5));
+    harness.run([store("103 100 90 1 5000 9000000000000 9000000000000 more")]);
+    assert_eq!(ask(harness, 0), (104, 4, 1, 5));
     for damaged in ["garbage", "1 2 3", "99999999999999999999 1 0 1 1 0 0"] {
-        rig.run([store(damaged), end(5), start(1)]);
-        let (_, position, samples, _) = ask(rig, 0);
+        harness.run([store(damaged), end(5), start(1)]);
+        let (_, position, samples, _) = ask(harness, 0);
         assert_eq!((position, samples), (1, 0), "{damaged}");
     }
-    rig.run([Step::SetHash(keys(POOL).turns())]);
-    assert_eq!(rig.step(&turn(TurnAction::Ask(0, Duration::ZERO))), None);
+    harness.run([Step::SetHash(keys(POOL).turns())]);
+    assert_eq!(
+        harness.step(&turn(TurnAction::Ask(0, Duration::ZERO))),
+        None
+    );
 }
 
 #[test]
 fn line_measures_late_jobs_and_changes_of_holders() {
-    let rig = &mut Rig::new("turn-feedback", ABLE);
-    let ask = |rig: &mut Rig, number, late| {
+    let harness = &mut Harness::new("turn-feedback", DEFAULT_CAPABILITIES);
+    let ask = |harness: &mut Harness, number, late| {
         let action = TurnAction::Ask(number, Duration::from_secs(late));
-        match rig.step(&turn(action)) {
+        match harness.step(&turn(action)) {
             Some(Reply::Turn(at)) => (at.late.as_secs(), at.patience.as_millis()),
             other => panic!("{other:?}"),
         }
     };
     let holder = |owner| Step::Set(keys(POOL).slot(1), owner, Some(LONG_MS));
-    rig.run([store("104 100 90 0 0 9000000000000 9000000000000")]);
+    harness.run([store("104 100 90 0 0 9000000000000 9000000000000")]);
     for (owner, late, expected) in [
         ("q1.1a", 8, (8, 0)),
         ("q1.1a", 0, (8, 0)),
         ("q1.2b", 0, (8, 500)),
         ("q1.3c", 0, (8, 1000)),
     ] {
-        rig.run([holder(owner)]);
-        assert_eq!(ask(rig, 101, late), expected);
+        harness.run([holder(owner)]);
+        assert_eq!(ask(harness, 101, late), expected);
     }
-    assert_eq!(ask(rig, 104, 0), (8, 0));
-    rig.run([turn(TurnAction::Start(101)), holder("q1.4d")]);
-    assert_eq!(ask(rig, 102, 0), (6, 500));
+    assert_eq!(ask(harness, 104, 0), (8, 0));
+    harness.run([turn(TurnAction::Start(101)), holder("q1.4d")]);
+    assert_eq!(ask(harness, 102, 0), (6, 500));
 }
 
 #[test]
-fn backlog_of_requeued_jobs() {
-    let rig = &mut Rig::new("backlog", ABLE);
+fn backlog_counts_the_requeued_jobs() {
+    let harness = &mut Harness::new("backlog", DEFAULT_CAPABILITIES);
     let read = Step::Run(Command::ReadBacklog { keys: keys(POOL) });
-    assert_eq!(rig.step(&read), Some(Reply::Backlog(0)));
-    rig.run([
+    assert_eq!(harness.step(&read), Some(Reply::Backlog(0)));
+    harness.run([
         turn(TurnAction::Ask(0, Duration::ZERO)),
         turn(TurnAction::Ask(0, Duration::ZERO)),
     ]);
-    assert_eq!(rig.step(&read), Some(Reply::Backlog(2)));
+    assert_eq!(harness.step(&read), Some(Reply::Backlog(2)));
     for (stored, jobs) in [
         ("103 100 90 0 0 0 0", 3),
         ("103 100 90 0 0 0 0 more", 3),
@@ -114,16 +118,16 @@ fn backlog_of_requeued_jobs() {
         ("garbage", 0),
         ("99999999999999999999 1 0 1 1 0 0", 0),
     ] {
-        rig.run([store(stored)]);
-        assert_eq!(rig.step(&read), Some(Reply::Backlog(jobs)), "{stored}");
+        harness.run([store(stored)]);
+        assert_eq!(harness.step(&read), Some(Reply::Backlog(jobs)), "{stored}");
     }
-    rig.run([Step::SetHash(keys(POOL).turns())]);
-    assert_eq!(rig.step(&read), None);
+    harness.run([Step::SetHash(keys(POOL).turns())]);
+    assert_eq!(harness.step(&read), None);
 }
 
 #[test]
 fn parked_jobs_are_summed_over_workers() {
-    let rig = &mut Rig::new("parked", ABLE);
+    let harness = &mut Harness::new("parked", DEFAULT_CAPABILITIES);
     let read = Step::Run(Command::ReadParked { keys: keys(POOL) });
     for (worker, jobs, total) in [
         ("a:1", 5, 5),
@@ -132,7 +136,7 @@ fn parked_jobs_are_summed_over_workers() {
         ("a:12", 0, 2),
     ] {
         let (keys, worker) = (keys(POOL), worker.to_owned());
-        rig.run([Step::Run(Command::ReportParked { keys, worker, jobs })]);
-        assert_eq!(rig.step(&read), Some(Reply::Backlog(total)));
+        harness.run([Step::Run(Command::ReportParked { keys, worker, jobs })]);
+        assert_eq!(harness.step(&read), Some(Reply::Backlog(total)));
     }
 }

@@ -1,4 +1,4 @@
-//! Ways to a server: Unix socket, database, wake-up channel.
+//! Tests the ways to connect (Unix socket, database number, Sentinel, host name) and the wake-up subscription.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use quorlock::testing::protocol::{Command, Reply};
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 use tokio::time::timeout;
 
-use crate::helpers::{Driven, LONG, acquire, claim, place, release, token};
+use crate::helpers::{LONG, TestNode, acquire, claim, position, release, token};
 
 #[tokio::test]
-async fn a_unix_socket_and_a_database() {
+async fn database_number_is_selected_over_unix_socket_and_tcp() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let urls = [
@@ -18,10 +18,10 @@ async fn a_unix_socket_and_a_database() {
             format!("{}/3", server.url()),
         ];
         for url in urls {
-            let node = Driven::to(&url);
+            let node = TestNode::connect(&url);
             let mine = token();
             assert!(
-                matches!(node.ask(acquire("a", &mine)).await, Ok(Reply::Granted(_))),
+                matches!(node.run(acquire("a", &mine)).await, Ok(Reply::Granted(_))),
                 "{url}"
             );
             assert_eq!(
@@ -29,63 +29,69 @@ async fn a_unix_socket_and_a_database() {
                 Some(0),
                 "not in database 0"
             );
-            node.ask(release("a", &mine)).await.expect("released");
+            node.run(release("a", &mine)).await.expect("released");
         }
-        let node = Driven::to(&format!("{}/99", server.url()));
+        let node = TestNode::connect(&format!("{}/99", server.url()));
         node.down(FaultClass::Permission).await;
     }
 }
 
 #[tokio::test]
-async fn a_primary_is_found_by_sentinels_with_a_password_of_their_own() {
+async fn primary_is_found_through_sentinels_with_a_separate_password() {
     for kind in ServerKind::tested() {
         let options = ServerOptions::new(kind);
-        let primary = options.clone().password("one").start().expect("starts");
+        let primary = options
+            .clone()
+            .password("one")
+            .start()
+            .expect("the server starts");
         let sentinel = options
             .sentinel("main", &primary, 1)
             .password("two")
             .start();
-        let sentinel = sentinel.expect("starts");
+        let sentinel = sentinel.expect("the server starts");
         let url = |password| {
             let options = format!("db=3&sentinel_password={password}");
             format!("redis+sentinel://:one@{}/main?{options}", sentinel.addr())
         };
-        let node = Driven::to(&url("two"));
+        let node = TestNode::connect(&url("two"));
         assert!(matches!(
-            node.ask(acquire("a", &token())).await,
+            node.run(acquire("a", &token())).await,
             Ok(Reply::Granted(_))
         ));
         let keys = primary.command(&["DBSIZE"]).int();
         assert_eq!(keys, Some(0), "not in database 0");
-        let refused = Driven::to(&url("three")).down(FaultClass::Permission).await;
+        let refused = TestNode::connect(&url("three"))
+            .down(FaultClass::Permission)
+            .await;
         assert!(refused.detail.starts_with("sentinel error: "), "{refused}");
     }
 }
 
 #[tokio::test]
-async fn a_name_is_resolved() {
+async fn host_name_is_resolved() {
     let server = Server::start(ServerKind::Valkey);
-    let node = Driven::to(&format!("redis://localhost:{}", server.port()));
+    let node = TestNode::connect(&format!("redis://localhost:{}", server.port()));
     node.up().await;
 }
 
 #[tokio::test]
-async fn a_release_wakes_the_first_waiter_of_this_client() {
+async fn release_wakes_the_first_waiter_of_this_client() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
-        let mut node = Driven::to(&server.url());
+        let mut node = TestNode::connect(&server.url());
         let (holder, waiting) = (token(), token());
-        node.ask(acquire("w", &holder)).await.expect("granted");
-        let poll = Command::Poll(claim("w", &waiting), place(41, None));
+        node.run(acquire("w", &holder)).await.expect("granted");
+        let poll = Command::Poll(claim("w", &waiting), position(41, None));
         assert!(matches!(
-            node.ask(poll.clone()).await,
+            node.run(poll.clone()).await,
             Ok(Reply::Refused(_))
         ));
-        node.ask(release("w", &holder)).await.expect("released");
+        node.run(release("w", &holder)).await.expect("released");
         let woken = timeout(LONG, node.woken.recv()).await.expect("woken");
         assert_eq!(woken, Some(41));
-        assert!(matches!(node.ask(poll).await, Ok(Reply::Granted(_))));
-        // What is no waiter, or not on our channel, is passed over.
+        assert!(matches!(node.run(poll).await, Ok(Reply::Granted(_))));
+        // The node ignores malformed messages and messages on another client's channel.
         server.command(&["PUBLISH", "app:quorlock:wake:c1", "nonsense"]);
         server.command(&["PUBLISH", "app:quorlock:wake:c2", "c2:7:s"]);
         server.command(&["PUBLISH", "app:quorlock:wake:c1", "c1:8:s"]);
@@ -95,7 +101,7 @@ async fn a_release_wakes_the_first_waiter_of_this_client() {
 }
 
 #[tokio::test]
-async fn the_old_connection_is_ended_by_the_new_one() {
+async fn half_open_connection_is_killed_after_reconnecting() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = quorlock_test_support::Proxy::start(server.addr());
     let stall_after = Duration::from_millis(50);
@@ -103,7 +109,7 @@ async fn the_old_connection_is_ended_by_the_new_one() {
         stall_after,
         ..Default::default()
     };
-    let node = Driven::with(&proxy.url(), options);
+    let node = TestNode::connect_with(&proxy.url(), options);
     let (epoch, _) = node.up().await;
     let clients = || {
         let list = server
@@ -113,19 +119,22 @@ async fn the_old_connection_is_ended_by_the_new_one() {
         list.lines().count()
     };
     assert_eq!(clients(), 1);
-    // Half open: the server hears neither the command nor the end of the old connection.
+    // Make the connection half-open: the server receives neither the command nor the close.
     proxy.existing().both(quorlock_test_support::Flow::Swallow);
     let fault = node
-        .ask(acquire("a", &token()))
+        .run(acquire("a", &token()))
         .await
-        .expect_err("swallowed");
+        .expect_err("the proxy drops the command");
     assert_eq!(
         (fault.class, fault.may_have_run),
         (FaultClass::Disconnected, true)
     );
-    node.link(
-        |link| matches!(link, quorlock::testing::node::ConnectionState::Up { epoch: now, .. } if *now > epoch),
+    node.wait_for_state(
+        |state| matches!(state, quorlock::testing::node::ConnectionState::Up { epoch: now, .. } if *now > epoch),
     )
     .await;
-    quorlock_test_support::eventually_async(LONG, "the old one is gone", || clients() == 1).await;
+    quorlock_test_support::eventually_async(LONG, "the old connection is closed", || {
+        clients() == 1
+    })
+    .await;
 }

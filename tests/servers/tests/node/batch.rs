@@ -1,4 +1,4 @@
-//! Commands that callers collect, to send them in one write.
+//! Tests command batches, which a caller collects so that the node sends them in one write.
 
 use std::time::Duration;
 
@@ -6,33 +6,35 @@ use quorlock::testing::node::{Batch, CancelFlag};
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{Flow, Proxy, Server, ServerKind};
 
-use crate::helpers::{Driven, Pending, acquire, keys, token};
+use crate::helpers::{Pending, TestNode, acquire, keys, token};
 
-/// A node whose connection has worked, so that the next one is dialled at once.
-async fn in_use(proxy: &Proxy) -> Driven {
-    let node = Driven::to(&proxy.url());
-    node.ask(acquire("first", &token())).await.expect("free");
+/// Returns a node that has completed a command, so it reconnects without a backoff delay.
+async fn connected_node(proxy: &Proxy) -> TestNode {
+    let node = TestNode::connect(&proxy.url());
+    node.run(acquire("first", &token()))
+        .await
+        .expect("the lock is free");
     node
 }
 
-/// An acquire of `name` that waits for its batch.
-fn collected(node: &Driven, name: &str) -> (Pending, Batch) {
+/// Submits an acquire of `name` in a new batch. Dropping the batch sends the command.
+fn batched_acquire(node: &TestNode, name: &str) -> (Pending, Batch) {
     Batch::collect(50, || {
         node.submit(acquire(name, &token()), &CancelFlag::default())
     })
 }
 
 #[tokio::test]
-async fn an_answer_does_not_cut_a_batch() {
+async fn incoming_reply_does_not_flush_an_open_batch() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
-    let node = in_use(&proxy).await;
+    let node = connected_node(&proxy).await;
     proxy.replies(Flow::Hold);
     let before = node.submit(acquire("a", &token()), &CancelFlag::default());
-    let (waiting, batch) = collected(&node, "b");
+    let (waiting, batch) = batched_acquire(&node, "b");
     proxy.pass();
-    before.get().await.expect("free");
-    // Nothing is to happen, so there is nothing to wait for.
+    before.get().await.expect("the lock is free");
+    // The batch must stay unsent, so there is no event to wait for.
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(server.command(&["EXISTS", &key("b")]).int(), Some(0));
     drop(batch);
@@ -40,28 +42,28 @@ async fn an_answer_does_not_cut_a_batch() {
 }
 
 #[tokio::test]
-async fn a_batch_whose_connection_ends_leaves_on_the_next() {
+async fn open_batch_is_sent_on_the_new_connection_after_a_disconnect() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
-    let node = in_use(&proxy).await;
+    let node = connected_node(&proxy).await;
     let (first, _) = node.up().await;
-    let (waiting, batch) = collected(&node, "a");
+    let (waiting, batch) = batched_acquire(&node, "a");
     proxy.cut();
-    node.link(|link| link.epoch().is_some_and(|epoch| epoch > first))
+    node.wait_for_state(|state| state.epoch().is_some_and(|epoch| epoch > first))
         .await;
     drop(batch);
     assert!(matches!(waiting.get().await, Ok(Reply::Granted(_))));
     assert_eq!(server.command(&["EXISTS", &key("a")]).int(), Some(1));
 }
 
-/// Its caller may be stuck, and a renewal must not wait for it.
+/// The caller that collects the batch may be blocked, and a renewal must not wait for that caller.
 #[tokio::test]
-async fn any_other_command_takes_a_batch_along() {
+async fn unbatched_command_flushes_an_open_batch() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
-    let node = in_use(&proxy).await;
-    let (waiting, _stuck) = collected(&node, "a");
-    let behind = node.ask(acquire("a", &token())).await;
+    let node = connected_node(&proxy).await;
+    let (waiting, _stuck) = batched_acquire(&node, "a");
+    let behind = node.run(acquire("a", &token())).await;
     assert!(matches!(behind, Ok(Reply::Refused(_))), "{behind:?}");
     assert!(matches!(waiting.get().await, Ok(Reply::Granted(_))));
 }

@@ -1,4 +1,4 @@
-//! `CLIENT KILL` closes the node's previous connection, and never a connection of another program.
+//! Tests that `CLIENT KILL` closes the node's previous connection, and never a connection of another program.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,14 +7,14 @@ use quorlock_test_support::{
     Flow, Proxy, Rule, Ruling, Server, ServerKind, ServerOptions, Service,
 };
 
-use crate::helpers::{CLIENT, Driven, NodeOptions, PREFIX, acquire, token};
+use crate::helpers::{CLIENT, NodeOptions, PREFIX, TestNode, acquire, token};
 
-async fn reconnected(node: &Driven, epoch: u64) {
-    node.link(|link| link.epoch().is_some_and(|now| now > epoch))
+async fn reconnected(node: &TestNode, epoch: u64) {
+    node.wait_for_state(|state| state.epoch().is_some_and(|now| now > epoch))
         .await;
 }
 
-/// Returns the ids of the server's subscribed connections, which are those of the node.
+/// Returns the ids of the server's subscribed connections, which all belong to the node.
 fn subscribers(server: &Server) -> Vec<String> {
     let list = server.command(&["CLIENT", "LIST", "TYPE", "pubsub"]).text();
     let list = list.expect("a list");
@@ -38,13 +38,13 @@ async fn restarted_server_reuses_the_id_for_another_program_on_a_unix_socket() {
     for rules in ["+@all", "+@all -info"] {
         let options = ServerOptions::new(ServerKind::Valkey);
         let server = options.user("app", &format!("on >secret ~* &* {rules}"));
-        let server = server.start().expect("starts");
+        let server = server.start().expect("the server starts");
         // Skip the ids that the test's own connections use after the restart.
         for _ in 0..10 {
             let mut connection = server.connect().expect("connects");
             connection.command(&["PING"]).expect("replies");
         }
-        let node = Driven::to(&format!("{}?user=app&password=secret", server.unix_url()));
+        let node = TestNode::connect(&format!("{}?user=app&password=secret", server.unix_url()));
         let (epoch, _) = node.up().await;
         // The node runs on this thread, so it cannot reconnect before the other programs have connected.
         server.restart_empty();
@@ -67,18 +67,20 @@ async fn abandoned_connection_behind_a_proxy_is_killed() {
     for rules in ["+@all", "+@all -info"] {
         let options = ServerOptions::new(ServerKind::Valkey);
         let server = options.user("app", &format!("on >secret ~* &* {rules}"));
-        let server = server.start().expect("starts");
+        let server = server.start().expect("the server starts");
         let proxy = Proxy::start(server.addr());
         let options = NodeOptions {
             stall_after: std::time::Duration::from_millis(100),
             ..NodeOptions::default()
         };
         let url = format!("{}?user=app&password=secret", proxy.url());
-        let node = Driven::with(&url, options);
+        let node = TestNode::connect_with(&url, options);
         let (epoch, _) = node.up().await;
         let old = subscribers(&server);
         proxy.existing().both(Flow::Swallow);
-        node.ask(acquire("a", &token())).await.expect_err("lost");
+        node.run(acquire("a", &token()))
+            .await
+            .expect_err("the proxy drops the command");
         reconnected(&node, epoch).await;
         let now = subscribers(&server);
         assert!(now.len() == 1 && now != old, "{rules}: {old:?}, {now:?}");
@@ -93,7 +95,7 @@ async fn nothing_is_killed_on_another_server_behind_the_same_address() {
         .each_ref()
         .map(|server| Service::start(server, counting_kills(&kills)));
     let proxy = Proxy::start(services[0].addr());
-    let node = Driven::to(&proxy.url());
+    let node = TestNode::connect(&proxy.url());
     let (epoch, _) = node.up().await;
     proxy.redirect(services[1].addr());
     proxy.cut();
@@ -107,14 +109,14 @@ async fn subscription_of_an_interrupted_handshake_does_not_justify_a_kill() {
     let servers = [(); 2].map(|()| {
         let options = ServerOptions::new(ServerKind::Valkey);
         let server = options.user("app", "on >secret ~* &* +@all -info");
-        server.start().expect("starts")
+        server.start().expect("the server starts")
     });
     let kills = Arc::default();
     let services = servers
         .each_ref()
         .map(|server| Service::start(server, counting_kills(&kills)));
     let proxy = Proxy::start(services[0].addr());
-    let node = Driven::to(&format!("{}?user=app&password=secret", proxy.url()));
+    let node = TestNode::connect(&format!("{}?user=app&password=secret", proxy.url()));
     let (epoch, _) = node.up().await;
     // This is what a handshake leaves on the second server if its connection breaks after the first round trip.
     let mut interrupted = servers[1].connect().expect("connects");
@@ -145,11 +147,13 @@ async fn connection_of_a_proxys_pool_is_not_killed() {
         plain_claims: true,
         ..NodeOptions::default()
     };
-    let node = Driven::with(&proxy.url(), options);
-    let (epoch, can) = node.up().await;
-    assert!(!can.plain, "plain commands rely on CLIENT KILL");
+    let node = TestNode::connect_with(&proxy.url(), options);
+    let (epoch, capabilities) = node.up().await;
+    assert!(!capabilities.plain, "plain commands rely on CLIENT KILL");
     proxy.existing().both(Flow::Swallow);
-    node.ask(acquire("a", &token())).await.expect_err("lost");
+    node.run(acquire("a", &token()))
+        .await
+        .expect_err("the proxy drops the command");
     reconnected(&node, epoch).await;
     assert_eq!(kills.load(Ordering::Relaxed), 0);
 }

@@ -1,4 +1,4 @@
-//! Servers that go and come, and nodes that end.
+//! Tests how a node connects, reconnects and closes when its server fails or is slow.
 
 use std::time::Duration;
 
@@ -11,23 +11,26 @@ use quorlock_test_support::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::helpers::{Driven, LONG, NodeOptions, acquire, keys_left, release, token};
+use crate::helpers::{LONG, NodeOptions, TestNode, acquire, keys_left, release, token};
 
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn a_server_that_is_killed_and_started_again_is_found_again() {
+async fn node_reconnects_after_a_server_restart() {
     let server = Server::start_with(&ServerOptions::new(ServerKind::Valkey).append_only());
-    let server = server.expect("starts");
-    let node = Driven::to(&server.url());
+    let server = server.expect("the server starts");
+    let node = TestNode::connect(&server.url());
     let mine = token();
-    node.ask(acquire("a", &mine)).await.expect("granted");
+    node.run(acquire("a", &mine)).await.expect("granted");
     let mut epoch = node.up().await.0;
     for _ in 0..3 {
         server.kill();
         node.down(FaultClass::Unreachable).await;
         in_time_async(Duration::from_millis(200), "refused", async || {
             let begin = Instant::now();
-            let fault = node.ask(acquire("a", &mine)).await.expect_err("down");
+            let fault = node
+                .run(acquire("a", &mine))
+                .await
+                .expect_err("the server is down");
             assert!(!fault.may_have_run, "{fault}");
             begin.elapsed()
         })
@@ -38,32 +41,34 @@ async fn a_server_that_is_killed_and_started_again_is_found_again() {
         epoch = again;
     }
     assert_eq!(
-        node.ask(release("a", &mine)).await,
+        node.run(release("a", &mine)).await,
         Ok(Reply::Released(ReleaseStatus::Done))
     );
 }
 
 #[tokio::test]
-async fn a_broken_connection_is_replaced_at_once_and_nobody_is_refused() {
+async fn broken_connection_is_replaced_without_backoff() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
-    let node = Driven::to(&proxy.url());
+    let node = TestNode::connect(&proxy.url());
     for round in 0..20 {
         let mine = token();
-        node.ask(acquire("a", &mine)).await.expect("granted");
+        node.run(acquire("a", &mine)).await.expect("granted");
         proxy.cut();
-        let link = node.link(|link| *link != ConnectionState::Connecting).await;
+        let state = node
+            .wait_for_state(|state| *state != ConnectionState::Connecting)
+            .await;
         assert!(matches!(
-            link,
+            state,
             ConnectionState::Up { .. } | ConnectionState::Down(_)
         ));
-        // Either the new connection is there already, or the command waits for it.
-        let mut released = node.ask(release("a", &mine)).await;
+        // The new connection is either ready, or the command waits for it.
+        let mut released = node.run(release("a", &mine)).await;
         if released
             .as_ref()
             .is_err_and(|fault| fault.class == FaultClass::Disconnected)
         {
-            released = node.ask(release("a", &mine)).await;
+            released = node.run(release("a", &mine)).await;
         }
         assert_eq!(
             released,
@@ -74,14 +79,14 @@ async fn a_broken_connection_is_replaced_at_once_and_nobody_is_refused() {
 }
 
 #[tokio::test]
-async fn dials_are_rare_while_a_server_is_down() {
+async fn reconnects_back_off_while_a_server_is_down() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
     proxy.on_connect(NewConnections::Reset);
-    let node = Driven::to(&proxy.url());
+    let node = TestNode::connect(&proxy.url());
     sleep(Duration::from_millis(3000)).await;
     let dials = proxy.connections();
-    // 0, 20, 60, 140, 300, 620 ms … at most twice as often, then once in half a second to a second.
+    // The node dials at about 0, 20, 60, 140, 300 and 620 ms, and then every 0.5 to 1 s. Jitter can halve each delay.
     assert!((5..=16).contains(&dials), "{dials} dials");
     proxy.on_connect(NewConnections::Accept);
     node.up().await;
@@ -89,10 +94,10 @@ async fn dials_are_rare_while_a_server_is_down() {
 
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn commands_wait_for_a_dial_no_longer_than_they_may() {
+async fn command_waits_for_a_connection_only_until_its_deadline() {
     let tarpit = LyingServer::tarpit(Phase::Hello);
     let connect_timeout = Duration::from_secs(3);
-    let node = Driven::with(
+    let node = TestNode::connect_with(
         &tarpit.url(),
         NodeOptions {
             connect_timeout,
@@ -103,7 +108,7 @@ async fn commands_wait_for_a_dial_no_longer_than_they_may() {
     let wait = Duration::from_millis(100);
     let short = node.submit_within(wait, acquire("a", &token()), &CancelFlag::default());
     let long = node.submit_within(LONG, acquire("b", &token()), &CancelFlag::default());
-    let fault = short.get().await.expect_err("late");
+    let fault = short.get().await.expect_err("the deadline has passed");
     assert_eq!(
         (fault.class, fault.may_have_run),
         (FaultClass::Timeout, false)
@@ -128,7 +133,7 @@ async fn commands_wait_for_a_dial_no_longer_than_they_may() {
 
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn every_phase_of_connecting_is_bounded() {
+async fn every_phase_of_connecting_times_out() {
     for phase in [Phase::Connect, Phase::Hello, Phase::Setup, Phase::Commands] {
         let tarpit = LyingServer::tarpit(phase);
         let connect_timeout = Duration::from_millis(150);
@@ -138,7 +143,7 @@ async fn every_phase_of_connecting_is_bounded() {
                 connect_timeout,
                 ..NodeOptions::default()
             };
-            let (node, begin) = (Driven::with(&url, options), Instant::now());
+            let (node, begin) = (TestNode::connect_with(&url, options), Instant::now());
             node.down(FaultClass::Timeout).await;
             begin.elapsed()
         })
@@ -147,20 +152,20 @@ async fn every_phase_of_connecting_is_bounded() {
 }
 
 #[tokio::test]
-async fn an_unreachable_server_is_told_as_such() {
-    let nobody = PortReservation::new().expect("a port");
+async fn unreachable_server_is_reported_as_unreachable() {
+    let closed_port = PortReservation::new().expect("a port");
     let cases = [
-        format!("redis://{}", nobody.addr()),
+        format!("redis://{}", closed_port.addr()),
         "redis://no-such-host.invalid".to_owned(),
         "unix:///nowhere/socket".to_owned(),
     ];
     for url in cases {
-        let node = Driven::to(&url);
+        let node = TestNode::connect(&url);
         node.down(FaultClass::Unreachable).await;
         let fault = node
-            .ask(acquire("a", &token()))
+            .run(acquire("a", &token()))
             .await
-            .expect_err("nobody there");
+            .expect_err("the server is unreachable");
         assert_eq!(
             (fault.class, fault.may_have_run),
             (FaultClass::Unreachable, false),
@@ -170,39 +175,41 @@ async fn an_unreachable_server_is_told_as_such() {
 }
 
 #[tokio::test]
-async fn a_replica_is_told_and_the_name_resolved_again() {
+async fn node_reports_a_replica_and_reconnects_to_find_the_primary() {
     let (primary, other) = (
         Server::start(ServerKind::Valkey),
         Server::start(ServerKind::Valkey),
     );
     let proxy = Proxy::start(primary.addr());
-    let node = Driven::to(&proxy.url());
+    let node = TestNode::connect(&proxy.url());
     let (epoch, _) = node.up().await;
     let port = other.port().to_string();
     assert!(primary.command(&["REPLICAOF", "127.0.0.1", &port]).is_ok());
     let fault = node
-        .ask(acquire("a", &token()))
+        .run(acquire("a", &token()))
         .await
-        .expect_err("a replica");
+        .expect_err("a replica rejects writes");
     assert_eq!(
         (fault.class, fault.may_have_run),
         (FaultClass::Operator, false),
         "{fault}"
     );
     proxy.redirect(other.addr());
-    node.link(|link| matches!(link, ConnectionState::Up { epoch: now, .. } if *now > epoch))
-        .await;
+    node.wait_for_state(
+        |state| matches!(state, ConnectionState::Up { epoch: now, .. } if *now > epoch),
+    )
+    .await;
     assert!(matches!(
-        node.ask(acquire("a", &token())).await,
+        node.run(acquire("a", &token())).await,
         Ok(Reply::Granted(_))
     ));
-    // As long as the name leads to a replica, dials do not come in a storm.
+    // While the address points to a replica, the node backs off between dials.
     proxy.redirect(primary.addr());
     proxy.cut();
     let before = proxy.connections();
     let over = Instant::now() + Duration::from_secs(1);
     while Instant::now() < over {
-        let _ = node.ask(acquire("b", &token())).await;
+        let _ = node.run(acquire("b", &token())).await;
         sleep(Duration::from_millis(1)).await;
     }
     let dials = proxy.connections() - before;
@@ -210,10 +217,10 @@ async fn a_replica_is_told_and_the_name_resolved_again() {
 }
 
 #[tokio::test]
-async fn close_answers_what_was_submitted_and_ends_the_driver() {
+async fn close_completes_submitted_commands_and_stops_the_driver() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
-    let node = Driven::to(&proxy.url());
+    let node = TestNode::connect(&proxy.url());
     node.up().await;
     proxy.replies(Flow::delay(Duration::from_millis(100)));
     let mine = token();
@@ -230,7 +237,7 @@ async fn close_answers_what_was_submitted_and_ends_the_driver() {
     );
     timeout(LONG, node.driver)
         .await
-        .expect("ends")
+        .expect("the driver stops")
         .expect("no panic");
     assert!(
         matches!(&*node.node.connection_state().borrow(), ConnectionState::Down(f) if f.class == FaultClass::Closed)
@@ -239,15 +246,20 @@ async fn close_answers_what_was_submitted_and_ends_the_driver() {
 
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn close_is_bounded_whatever_the_server_does() {
-    in_time_async(Duration::from_millis(500), "closed", close_in_silence).await;
+async fn close_times_out_if_the_server_does_not_reply() {
+    in_time_async(
+        Duration::from_millis(500),
+        "closed",
+        close_with_paused_server,
+    )
+    .await;
 }
 
-/// Gives the time that it takes to close a node whose server owes it an answer.
-async fn close_in_silence() -> Duration {
+/// Returns how long it takes to close a node while a command waits for the reply of a paused server.
+async fn close_with_paused_server() -> Duration {
     let server = Server::start(ServerKind::Valkey);
     let connect_timeout = Duration::from_millis(200);
-    let node = Driven::with(
+    let node = TestNode::connect_with(
         &server.url(),
         NodeOptions {
             connect_timeout,
@@ -256,42 +268,42 @@ async fn close_in_silence() -> Duration {
     );
     node.up().await;
     server.pause();
-    let asked = node.submit(acquire("a", &token()), &CancelFlag::default());
+    let pending = node.submit(acquire("a", &token()), &CancelFlag::default());
     sleep(Duration::from_millis(20)).await;
     let begin = Instant::now();
     node.node.close();
-    let fault = asked.get().await.expect_err("no reply");
+    let fault = pending.get().await.expect_err("no reply");
     assert_eq!(
         (fault.class, fault.may_have_run),
         (FaultClass::Closed, true)
     );
     timeout(LONG, node.driver)
         .await
-        .expect("ends")
+        .expect("the driver stops")
         .expect("no panic");
     begin.elapsed()
 }
 
 #[tokio::test]
-async fn the_driver_ends_with_its_node_and_the_node_survives_its_driver() {
+async fn driver_stops_with_its_node_and_commands_fail_without_a_driver() {
     let server = Server::start(ServerKind::Valkey);
-    let Driven { node, driver, .. } = Driven::to(&server.url());
+    let TestNode { node, driver, .. } = TestNode::connect(&server.url());
     drop(node);
     timeout(LONG, driver)
         .await
-        .expect("ends")
+        .expect("the driver stops")
         .expect("no panic");
 
     let tarpit = LyingServer::tarpit(Phase::Commands);
-    let node = Driven::to(&tarpit.url());
-    let asked = node.submit(acquire("a", &token()), &CancelFlag::default());
+    let node = TestNode::connect(&tarpit.url());
+    let pending = node.submit(acquire("a", &token()), &CancelFlag::default());
     node.driver.abort();
-    let fault = asked.get().await.expect_err("the driver is gone");
+    let fault = pending.get().await.expect_err("the driver has stopped");
     assert_eq!(fault.class, FaultClass::Closed);
     let fault = node
-        .ask(acquire("a", &token()))
+        .run(acquire("a", &token()))
         .await
-        .expect_err("the driver is gone");
+        .expect_err("the driver has stopped");
     assert_eq!(
         (fault.class, fault.may_have_run),
         (FaultClass::Closed, false)
@@ -299,16 +311,16 @@ async fn the_driver_ends_with_its_node_and_the_node_survives_its_driver() {
 }
 
 #[tokio::test]
-async fn what_was_given_up_while_it_waited_is_not_sent() {
+async fn command_cancelled_while_connecting_is_not_sent() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
     proxy.both(Flow::delay(Duration::from_millis(100)));
-    let node = Driven::to(&proxy.url());
-    let (void, mine) = (CancelFlag::default(), token());
-    let asked = node.submit(acquire("a", &mine), &void);
-    void.set();
-    let undone = node.submit(release("a", &mine), &void);
-    let fault = asked.get().await.expect_err("given up");
+    let node = TestNode::connect(&proxy.url());
+    let (cancelled, mine) = (CancelFlag::default(), token());
+    let pending = node.submit(acquire("a", &mine), &cancelled);
+    cancelled.set();
+    let undone = node.submit(release("a", &mine), &cancelled);
+    let fault = pending.get().await.expect_err("the command was cancelled");
     assert!(!fault.may_have_run, "{fault}");
     assert_eq!(
         undone.get().await,
@@ -318,7 +330,7 @@ async fn what_was_given_up_while_it_waited_is_not_sent() {
 }
 
 #[tokio::test]
-async fn the_old_connection_is_ended_whatever_its_number_was() {
+async fn previous_connection_is_killed_however_the_server_assigns_ids() {
     let numberings: [fn(usize) -> usize; 3] = [
         |connection| 7 + connection,
         |connection| 7_000 - connection,
@@ -327,24 +339,29 @@ async fn the_old_connection_is_ended_whatever_its_number_was() {
     for numbers in numberings {
         let info = ("INFO", Action::send("$8\r\nrun_id:a\r\n"));
         let server = LyingServerOptions::table(&[info]).numbers(numbers).start();
-        let node = Driven::to(&server.url());
+        let node = TestNode::connect(&server.url());
         let (first, _) = node.up().await;
-        // What no command may be answered ends the connection.
+        // An unsolicited reply makes the node close the connection.
         server.send_to_all(b"+unasked\r\n");
-        node.link(|link| link.epoch().is_some_and(|epoch| epoch > first))
+        node.wait_for_state(|state| state.epoch().is_some_and(|epoch| epoch > first))
             .await;
         let number = numbers(0);
         let kill = format!("CLIENT KILL ID {number} ADDR 127.0.0.1:{number}");
-        let said = server.commands();
-        let said = said.iter().map(|words| words.join(&b' '));
-        assert_eq!(said.filter(|said| said == kill.as_bytes()).count(), 1);
+        let received = server.commands();
+        let received = received.iter().map(|words| words.join(&b' '));
+        assert_eq!(
+            received
+                .filter(|command| command == kill.as_bytes())
+                .count(),
+            1
+        );
     }
 }
 
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn replicas_that_are_told_late_are_missed_in_time() {
-    // With `hz 10` a server looks ten times a second whether the time of a `WAIT` is up.
+async fn missing_replicas_are_reported_before_a_late_wait_reply() {
+    // A server checks `WAIT` timeouts only `hz` times per second, so its reply can be late.
     let late = Action::SendAfter(Duration::from_millis(1200), b":0\r\n".to_vec());
     let rows = [
         ("SET", Action::send("+OK\r\n")),
@@ -358,27 +375,33 @@ async fn replicas_that_are_told_late_are_missed_in_time() {
         stall_after,
         ..NodeOptions::default()
     };
-    let node = Driven::with(&format!("{}?min_replicas=1", server.url()), options);
+    let node = TestNode::connect_with(&format!("{}?min_replicas=1", server.url()), options);
     node.up().await;
-    // Long before the server tells.
+    // This limit is shorter than the delay of the `WAIT` reply.
     let in_time = Duration::from_millis(1100);
     let begin = Instant::now();
-    let fault = node.ask(acquire("a", &token())).await.expect_err("none");
+    let fault = node
+        .run(acquire("a", &token()))
+        .await
+        .expect_err("no replica acknowledges the write");
     assert!(begin.elapsed() < in_time, "{:?}", begin.elapsed());
     assert!(
         fault.may_have_run && fault.detail.contains("replicas"),
         "{fault}"
     );
-    // Whoever comes before the server has answered is told the same at once, and was not sent.
-    let fault = node.ask(acquire("b", &token())).await.expect_err("none");
+    // Until the server replies, further acquires fail immediately with the same error and are not sent.
+    let fault = node
+        .run(acquire("b", &token()))
+        .await
+        .expect_err("no replica acknowledges the write");
     assert!(begin.elapsed() < in_time, "{:?}", begin.elapsed());
     assert!(
         !fault.may_have_run && fault.detail.contains("replicas"),
         "{fault}"
     );
     assert_eq!(fault.class, FaultClass::Operator);
-    // Clean-up goes on behind it, on the same connection.
-    let released = node.ask(release("a", &token())).await;
+    // A release is still sent, on the same connection.
+    let released = node.run(release("a", &token())).await;
     assert_eq!(released, Ok(Reply::Released(ReleaseStatus::Missing)));
     assert_eq!(server.connections(), 1);
 }

@@ -1,4 +1,4 @@
-//! A node with its driver, and short ways to say commands.
+//! Helpers for the node tests: a node with a running driver task, and constructors for commands.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use tokio::time::{Instant, timeout};
 
 pub(crate) const PREFIX: &str = "app:";
 pub(crate) const CLIENT: &str = "c1";
-/// Longer than anything takes unless it hangs.
+/// A timeout that only a hanging operation reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(10);
 
-/// Fresh bits; good enough for tokens that only must differ.
-pub(crate) struct Dice;
+/// A weak source of random bytes, which is enough to make tokens unique.
+pub(crate) struct TestEntropy;
 
-impl Entropy for Dice {
+impl Entropy for TestEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let number = RandomState::new().build_hasher().finish();
@@ -36,7 +36,7 @@ impl Entropy for Dice {
     }
 }
 
-/// What a test may want otherwise.
+/// The node settings that a test can override.
 pub(crate) struct NodeOptions {
     pub(crate) stall_after: Duration,
     pub(crate) connect_timeout: Duration,
@@ -61,20 +61,20 @@ impl Default for NodeOptions {
     }
 }
 
-/// A node that is driven.
-pub(crate) struct Driven {
+/// A node whose driver task is running.
+pub(crate) struct TestNode {
     pub(crate) node: Arc<RedisNode>,
     pub(crate) woken: mpsc::UnboundedReceiver<u64>,
     pub(crate) driver: JoinHandle<()>,
     connect_timeout: Duration,
 }
 
-impl Driven {
-    pub(crate) fn to(url: &str) -> Driven {
-        Driven::with(url, NodeOptions::default())
+impl TestNode {
+    pub(crate) fn connect(url: &str) -> TestNode {
+        TestNode::connect_with(url, NodeOptions::default())
     }
 
-    pub(crate) fn with(url: &str, options: NodeOptions) -> Driven {
+    pub(crate) fn connect_with(url: &str, options: NodeOptions) -> TestNode {
         let address = NodeAddress::parse("nodes[0]", url).expect("a valid URL");
         let (wake, woken) = mpsc::unbounded_channel();
         let settings = RedisSettings {
@@ -84,7 +84,7 @@ impl Driven {
             sources: options.sources,
             wake_channel: format!("{}quorlock:wake:{CLIENT}", options.prefix),
             key_prefix: options.prefix.to_owned(),
-            entropy: Arc::new(Dice),
+            entropy: Arc::new(TestEntropy),
             bugs: Default::default(),
             network: None,
             plain_claims: options.plain_claims,
@@ -93,7 +93,7 @@ impl Driven {
         };
         let (node, driver) = RedisNode::with_pipeline(address, settings, wake, options.pipeline);
         let connect_timeout = options.connect_timeout;
-        Driven {
+        TestNode {
             node: Arc::new(node),
             woken,
             driver: tokio::spawn(driver),
@@ -101,64 +101,66 @@ impl Driven {
         }
     }
 
-    /// Submits and gives where the answer will come.
-    pub(crate) fn submit(&self, command: Command, void: &CancelFlag) -> Pending {
-        self.submit_within(self.connect_timeout, command, void)
+    /// Submits a command, and returns a handle to its reply.
+    pub(crate) fn submit(&self, command: Command, cancelled: &CancelFlag) -> Pending {
+        self.submit_within(self.connect_timeout, command, cancelled)
     }
 
-    /// Submits what may wait so long for a connection.
+    /// Submits a command that waits up to `wait` for a connection.
     pub(crate) fn submit_within(
         &self,
         wait: Duration,
         command: Command,
-        void: &CancelFlag,
+        cancelled: &CancelFlag,
     ) -> Pending {
         let answers = Mailbox::new();
         self.node.submit(Submission {
             command: command.into(),
             connect_by: Instant::now() + wait,
-            cancelled: void.clone(),
+            cancelled: cancelled.clone(),
             responder: Responder::new(0, answers.clone()),
         });
         Pending(answers)
     }
 
-    pub(crate) async fn ask(&self, command: Command) -> Result<Reply, Fault> {
+    pub(crate) async fn run(&self, command: Command) -> Result<Reply, Fault> {
         self.submit(command, &CancelFlag::default()).get().await
     }
 
-    /// Waits for a link that is as wished.
-    pub(crate) async fn link(
+    /// Waits until the connection state satisfies `predicate`, and returns that state.
+    pub(crate) async fn wait_for_state(
         &self,
-        mut wished: impl FnMut(&ConnectionState) -> bool,
+        mut predicate: impl FnMut(&ConnectionState) -> bool,
     ) -> ConnectionState {
-        let mut link = self.node.connection_state();
-        let found = timeout(LONG, link.wait_for(|link| wished(link))).await;
+        let mut state = self.node.connection_state();
+        let found = timeout(LONG, state.wait_for(|state| predicate(state))).await;
         found
-            .expect("the link comes to it")
-            .expect("the driver lives")
+            .expect("the connection reaches the expected state")
+            .expect("the driver is running")
             .clone()
     }
 
-    /// Waits for a connection: its number and what can be done there.
+    /// Waits until the node is connected, and returns the connection's epoch and the server's capabilities.
     pub(crate) async fn up(&self) -> (u64, Capabilities) {
         match self
-            .link(|link| matches!(link, ConnectionState::Up { .. }))
+            .wait_for_state(|state| matches!(state, ConnectionState::Up { .. }))
             .await
         {
             ConnectionState::Up {
                 epoch,
-                capabilities: abilities,
+                capabilities,
                 ..
-            } => (epoch, abilities),
+            } => (epoch, capabilities),
             other => panic!("not up: {other:?}"),
         }
     }
 
-    /// Waits until the link is down for a reason of this class.
+    /// Waits until the node is disconnected with a fault of this class, and returns the fault.
     pub(crate) async fn down(&self, class: FaultClass) -> Fault {
         match self
-            .link(|link| matches!(link, ConnectionState::Down(fault) if fault.class == class))
+            .wait_for_state(
+                |state| matches!(state, ConnectionState::Down(fault) if fault.class == class),
+            )
             .await
         {
             ConnectionState::Down(fault) => fault,
@@ -167,11 +169,11 @@ impl Driven {
     }
 }
 
-/// An answer that is to come.
+/// A handle to the reply of a submitted command.
 pub(crate) struct Pending(Arc<Mailbox>);
 
 impl Pending {
-    /// The answer. That there is only one needs no look: giving it uses the way back up.
+    /// Waits for the reply. A second reply is impossible, because replying consumes the `Responder`.
     pub(crate) async fn get(self) -> Result<Reply, Fault> {
         let answered = timeout(LONG, self.0.next()).await;
         answered.expect("every submission is answered").result
@@ -183,7 +185,7 @@ pub(crate) fn keys(name: &str) -> Keys {
 }
 
 pub(crate) fn token() -> OwnerToken {
-    OwnerToken::random(&Dice, &OwnerLabel::new("host", 1, "test", ""))
+    OwnerToken::random(&TestEntropy, &OwnerLabel::new("host", 1, "test", ""))
 }
 
 pub(crate) fn claim(name: &str, token: &OwnerToken) -> Claim {
@@ -227,7 +229,7 @@ pub(crate) fn waiter(number: u64) -> WaiterId {
     }
 }
 
-pub(crate) fn place(number: u64, score: Option<u64>) -> QueuePosition {
+pub(crate) fn position(number: u64, score: Option<u64>) -> QueuePosition {
     QueuePosition {
         waiter: waiter(number),
         heartbeat_ms: 60_000,
@@ -242,7 +244,7 @@ pub(crate) fn fence(number: u64) -> FencingToken {
     FencingToken::new(number).expect("in bounds")
 }
 
-/// Keys on a server beside the fencing counters, which stay.
+/// Returns the number of keys on a server, excluding the permanent key of the fencing counters.
 pub(crate) fn keys_left(server: &Server) -> i64 {
     let counters = [PREFIX, "quorlock:fence"].concat();
     let keys = server.command(&["DBSIZE"]).int();

@@ -1,26 +1,26 @@
-//! Servers that answer nonsense, too much or nothing.
+//! Tests how a node handles malformed, oversized, unsolicited and truncated replies.
 
 use quorlock::FaultClass;
 use quorlock::testing::node::{CancelFlag, ConnectionState};
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{Action, LyingServer, LyingServerOptions};
 
-use crate::helpers::{Driven, acquire, token};
+use crate::helpers::{TestNode, acquire, token};
 
-/// What a script's reply begins with on a good server.
-const ABLE: &str = "*5\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n";
+/// The reply to the capability probe if the ACL allows every command.
+const ALL_ALLOWED: &str = "*5\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n";
 const PROBE_MARK: &[u8] = b"Detects which commands the ACL allows";
 
-/// Answers the greeting well and every other script by `reply`.
-fn liar(reply: Action) -> LyingServer {
+/// Starts a fake server that completes the handshake and responds to all other scripts with `reply`.
+fn fake_server(reply: Action) -> LyingServer {
     LyingServer::start(move |command: &[Vec<u8>]| {
         let is_probe = command.get(1).is_some_and(|body| {
             body.windows(PROBE_MARK.len())
                 .any(|part| part == PROBE_MARK)
         });
         match command[0].to_ascii_uppercase().as_slice() {
-            b"EVAL" if is_probe => Action::send(ABLE),
-            // Whether shards hide behind the address: the only scripts with two keys.
+            b"EVAL" if is_probe => Action::send(ALL_ALLOWED),
+            // The probe for a sharding proxy is the only script here that has two keys.
             b"EVAL" | b"EVALSHA" if command[2] == b"2" => Action::send(":0\r\n"),
             b"EVALSHA" if command[1].iter().all(|digit| *digit == b'0') => {
                 Action::send("-NOSCRIPT No matching script\r\n")
@@ -34,7 +34,7 @@ fn liar(reply: Action) -> LyingServer {
 }
 
 #[tokio::test]
-async fn nonsense_is_a_protocol_fault_and_costs_the_connection() {
+async fn malformed_reply_is_a_protocol_fault_and_causes_a_reconnect() {
     let long = format!("+{}\r\n", "x".repeat(20_000));
     let deep = format!("{}:1\r\n", "*1\r\n".repeat(200));
     let cases: Vec<Action> = [
@@ -71,31 +71,33 @@ async fn nonsense_is_a_protocol_fault_and_costs_the_connection() {
     ])
     .collect();
     for action in cases {
-        let server = liar(action.clone());
-        let node = Driven::to(&server.url());
+        let server = fake_server(action.clone());
+        let node = TestNode::connect(&server.url());
         let (epoch, _) = node.up().await;
         let fault = node
-            .ask(acquire("a", &token()))
+            .run(acquire("a", &token()))
             .await
-            .expect_err("nonsense");
+            .expect_err("the reply is malformed");
         assert_eq!(
             (fault.class, fault.may_have_run),
             (FaultClass::Protocol, true),
             "{action:?}"
         );
-        node.link(|link| matches!(link, ConnectionState::Up { epoch: now, .. } if *now > epoch))
-            .await;
+        node.wait_for_state(
+            |state| matches!(state, ConnectionState::Up { epoch: now, .. } if *now > epoch),
+        )
+        .await;
     }
 }
 
 #[tokio::test]
-async fn an_answer_nobody_asked_for_is_not_taken_for_the_next() {
-    let server = liar(Action::send("*2\r\n:1\r\n$0\r\n\r\n*2\r\n:1\r\n$0\r\n\r\n"));
-    let node = Driven::to(&server.url());
+async fn unsolicited_reply_is_not_matched_to_the_next_command() {
+    let server = fake_server(Action::send("*2\r\n:1\r\n$0\r\n\r\n*2\r\n:1\r\n$0\r\n\r\n"));
+    let node = TestNode::connect(&server.url());
     let (epoch, _) = node.up().await;
-    // The first may count as answered; the second reply must never become the next answer.
-    let _ = node.ask(acquire("a", &token())).await;
-    node.link(|link| match link {
+    // The first reply may count as the result. The second must never be matched to a later command.
+    let _ = node.run(acquire("a", &token())).await;
+    node.wait_for_state(|state| match state {
         ConnectionState::Down(fault) => fault.class == FaultClass::Protocol,
         ConnectionState::Up { epoch: now, .. } => *now > epoch,
         ConnectionState::Connecting => false,
@@ -104,28 +106,28 @@ async fn an_answer_nobody_asked_for_is_not_taken_for_the_next() {
 }
 
 #[tokio::test]
-async fn an_early_end_is_told_and_the_rest_unresolved() {
+async fn closed_connection_fails_all_pending_commands() {
     for action in [Action::Close, Action::send_and_close("$100\r\nabc")] {
-        let server = liar(action);
-        let node = Driven::to(&server.url());
+        let server = fake_server(action);
+        let node = TestNode::connect(&server.url());
         node.up().await;
         let answers: Vec<_> = (0..5)
             .map(|_| node.submit(acquire("a", &token()), &CancelFlag::default()))
             .collect();
         for answer in answers {
-            let fault = answer.get().await.expect_err("the end");
+            let fault = answer.get().await.expect_err("the connection is closed");
             assert!(fault.class == FaultClass::Disconnected, "{fault}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_greeting_of_nonsense_is_a_protocol_fault() {
+async fn invalid_handshake_replies_are_classified() {
     let hellos = ["+OK\r\n", "*1\r\n:1\r\n", "x", "$-7\r\n", "%99999999\r\n"];
     for hello in hellos {
         let options = LyingServerOptions::table(&[]).hello_instead(Action::send(hello));
         let server = options.start();
-        let node = Driven::to(&server.url());
+        let node = TestNode::connect(&server.url());
         node.down(FaultClass::Protocol).await;
     }
     let full = LyingServerOptions::table(&[])
@@ -133,21 +135,27 @@ async fn a_greeting_of_nonsense_is_a_protocol_fault() {
             "-ERR max number of clients reached\r\n",
         ))
         .start();
-    Driven::to(&full.url()).down(FaultClass::Transient).await;
+    TestNode::connect(&full.url())
+        .down(FaultClass::Transient)
+        .await;
     let old = LyingServerOptions::table(&[])
         .hello_instead(Action::send(
             "-ERR unknown command `HELLO`, with args beginning with: `3`\r\n",
         ))
         .start();
-    Driven::to(&old.url()).down(FaultClass::Unsupported).await;
+    TestNode::connect(&old.url())
+        .down(FaultClass::Unsupported)
+        .await;
     let resp2 = LyingServerOptions::table(&[])
         .hello_instead(Action::send("-NOPROTO unsupported protocol version\r\n"))
         .start();
-    Driven::to(&resp2.url()).down(FaultClass::Unsupported).await;
+    TestNode::connect(&resp2.url())
+        .down(FaultClass::Unsupported)
+        .await;
 }
 
 #[tokio::test]
-async fn error_replies_are_classed_and_their_text_is_dropped() {
+async fn error_replies_are_classified_and_their_text_is_dropped() {
     let cases = [
         ("-LOADING canary\r\n", FaultClass::Transient),
         ("-BUSY canary\r\n", FaultClass::Transient),
@@ -169,10 +177,10 @@ async fn error_replies_are_classed_and_their_text_is_dropped() {
         ("-\r\n", FaultClass::Unknown),
     ];
     for (reply, class) in cases {
-        let server = liar(Action::send(reply));
-        let node = Driven::to(&server.url());
+        let server = fake_server(Action::send(reply));
+        let node = TestNode::connect(&server.url());
         let fault = node
-            .ask(acquire("a", &token()))
+            .run(acquire("a", &token()))
             .await
             .expect_err("an error");
         assert_eq!(fault.class, class, "{reply:?}");
@@ -186,13 +194,13 @@ async fn error_replies_are_classed_and_their_text_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_good_reply_among_pushes_is_found() {
+async fn reply_between_push_messages_is_delivered() {
     let push = ">3\r\n$7\r\nmessage\r\n$1\r\nx\r\n$1\r\ny\r\n>2\r\n+invalidate\r\n_\r\n";
-    let server = liar(Action::send(format!("{push}*2\r\n:1\r\n$0\r\n\r\n{push}")));
-    let node = Driven::to(&server.url());
+    let server = fake_server(Action::send(format!("{push}*2\r\n:1\r\n$0\r\n\r\n{push}")));
+    let node = TestNode::connect(&server.url());
     for _ in 0..3 {
         assert!(matches!(
-            node.ask(acquire("a", &token())).await,
+            node.run(acquire("a", &token())).await,
             Ok(Reply::Granted(_))
         ));
     }

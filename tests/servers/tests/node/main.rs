@@ -1,4 +1,4 @@
-//! The Redis/Valkey node against real servers, faulty networks and servers that lie.
+//! Tests a single Redis or Valkey node (`core/src/node/redis`) against real servers, faulty networks and fake servers.
 
 mod acl;
 mod addresses;

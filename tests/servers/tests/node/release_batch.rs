@@ -1,4 +1,4 @@
-//! Releases that share one call of a script, on servers without a compare-and-delete command.
+//! Tests releases that share one script call, on servers without a compare-and-delete command.
 
 use quorlock::testing::node::CancelFlag;
 use quorlock::testing::protocol::{Command, Release, ReleaseStatus, Reply, Wake};
@@ -7,7 +7,7 @@ use quorlock::{Fault, FaultClass};
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 
 use crate::helpers::{
-    Driven, NodeOptions, acquire, claim, fence, keys, keys_left, place, release_of, token,
+    NodeOptions, TestNode, acquire, claim, fence, keys, keys_left, position, release_of, token,
 };
 
 const KINDS: [ServerKind; 2] = [ServerKind::Redis82, ServerKind::Redis62];
@@ -22,12 +22,12 @@ fn without_compare_delete(kind: ServerKind) -> ServerOptions {
     }
 }
 
-async fn connected(url: &str) -> Driven {
+async fn connected(url: &str) -> TestNode {
     let options = NodeOptions {
         plain_claims: true,
         ..NodeOptions::default()
     };
-    let node = Driven::with(url, options);
+    let node = TestNode::connect_with(url, options);
     node.up().await;
     node
 }
@@ -39,8 +39,10 @@ fn plain(name: &str, owner: &OwnerToken, wake: Wake) -> Release {
     }
 }
 
-/// The answers to `releases`, which leave together: a few that are unanswered keep them from leaving one by one.
-async fn together(node: &Driven, releases: Vec<Release>) -> Vec<Result<Reply, Fault>> {
+/// Sends `releases` as one batch, and returns their replies.
+///
+/// The node batches releases only while other commands are in flight, so five other commands are submitted first.
+async fn release_as_batch(node: &TestNode, releases: Vec<Release>) -> Vec<Result<Reply, Fault>> {
     let submit = |command| node.submit(command, &CancelFlag::default());
     for _ in 0..5 {
         submit(Command::CheckQueue { keys: keys("any") });
@@ -54,20 +56,24 @@ async fn together(node: &Driven, releases: Vec<Release>) -> Vec<Result<Reply, Fa
 }
 
 #[tokio::test]
-async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
+async fn each_release_gets_its_reply_and_deletes_only_its_key() {
     for kind in ServerKind::tested_among(&KINDS) {
-        let server = without_compare_delete(kind).start().expect("starts");
+        let server = without_compare_delete(kind)
+            .start()
+            .expect("the server starts");
         let node = connected(&server.url()).await;
         let [a, b, c, other] = [(); 4].map(|()| token());
         for (name, owner) in [("a", &a), ("b", &b), ("c", &c), ("taken", &other)] {
-            node.ask(acquire(name, owner)).await.expect("free");
+            node.run(acquire(name, owner))
+                .await
+                .expect("the lock is free");
         }
-        let waiter = Command::Poll(claim("b", &other), place(1, None));
-        node.ask(waiter).await.expect("answered");
+        let waiter = Command::Poll(claim("b", &other), position(1, None));
+        node.run(waiter).await.expect("the server replies");
         let monitor = server.monitor();
         let releases = vec![
             plain("a", &a, Wake::Skip),
-            // With the token of its neighbour.
+            // This release has the owner token of another lock in the batch.
             plain("taken", &a, Wake::CheckQueue),
             plain("b", &b, Wake::CheckQueue),
             plain("gone", &b, Wake::Skip),
@@ -76,10 +82,10 @@ async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
                 ..plain("c", &c, Wake::CheckQueue)
             },
         ];
-        let awaited = Ok(Reply::ReleasedWithWaiters(ReleaseStatus::Done));
+        let with_waiters = Ok(Reply::ReleasedWithWaiters(ReleaseStatus::Done));
         assert_eq!(
-            together(&node, releases).await,
-            [DONE, MISSING, awaited, MISSING, DONE]
+            release_as_batch(&node, releases).await,
+            [DONE, MISSING, with_waiters, MISSING, DONE]
         );
         let seen = monitor.tcp_commands();
         let calls = seen.iter().filter(|seen| seen.name().starts_with("EVAL"));
@@ -93,18 +99,22 @@ async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
 }
 
 #[tokio::test]
-async fn many_are_all_released_also_where_the_server_loses_the_script() {
+async fn large_batch_is_released_even_after_script_flush() {
     for kind in ServerKind::tested_among(&KINDS) {
-        let server = without_compare_delete(kind).start().expect("starts");
+        let server = without_compare_delete(kind)
+            .start()
+            .expect("the server starts");
         let node = connected(&server.url()).await;
         for _ in 0..2 {
             let mut releases = Vec::new();
             for number in 0..129 {
                 let (name, owner) = (number.to_string(), token());
-                node.ask(acquire(&name, &owner)).await.expect("free");
+                node.run(acquire(&name, &owner))
+                    .await
+                    .expect("the lock is free");
                 releases.push(plain(&name, &owner, Wake::CheckQueue));
             }
-            assert_eq!(together(&node, releases).await, [DONE; 129]);
+            assert_eq!(release_as_batch(&node, releases).await, [DONE; 129]);
             assert_eq!(keys_left(&server), 0);
             server.command(&["SCRIPT", "FLUSH"]);
         }
@@ -112,18 +122,20 @@ async fn many_are_all_released_also_where_the_server_loses_the_script() {
 }
 
 #[tokio::test]
-async fn a_key_that_the_user_may_not_touch_fails_its_own_release_alone() {
+async fn key_denied_by_the_acl_fails_only_its_release() {
     for kind in ServerKind::tested_among(&KINDS) {
         let rules = "on >hunter2hunter2 ~app:own:* ~app:quorlock:* ~app:any allchannels +@all";
         let server = Server::start_with(&without_compare_delete(kind).user("lock", rules));
-        let server = server.expect("starts");
+        let server = server.expect("the server starts");
         let node = connected(&server.url_as("lock", "hunter2hunter2")).await;
         let owner = token();
         for name in ["own:a", "own:b"] {
-            node.ask(acquire(name, &owner)).await.expect("free");
+            node.run(acquire(name, &owner))
+                .await
+                .expect("the lock is free");
         }
         let releases = ["own:a", "forbidden", "own:b"].map(|name| plain(name, &owner, Wake::Skip));
-        let answers = together(&node, releases.into()).await;
+        let answers = release_as_batch(&node, releases.into()).await;
         let classes = answers.into_iter().map(|one| one.map_err(|why| why.class));
         let done = || Ok(Reply::Released(ReleaseStatus::Done));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Every command on every kind of server: what the scripts answer and leave behind.
+//! Tests the reply and the stored keys of each lock command, on every kind of server.
 
 use quorlock::FaultClass;
 use quorlock::testing::node::ConnectionState;
@@ -10,8 +10,8 @@ use quorlock::testing::types::{FENCE_COUNTERS, Keys, TicketId, Ttl};
 use quorlock_test_support::{Server, ServerKind};
 
 use crate::helpers::{
-    Dice, Driven, NodeOptions, acquire, claim, fence, keys, keys_left, place, release, release_of,
-    token, waiter,
+    NodeOptions, TestEntropy, TestNode, acquire, claim, fence, keys, keys_left, position, release,
+    release_of, token, waiter,
 };
 
 fn granted(reply: Result<Reply, quorlock::Fault>) -> Grant {
@@ -21,7 +21,7 @@ fn granted(reply: Result<Reply, quorlock::Fault>) -> Grant {
     }
 }
 
-fn counted(reply: Result<Reply, quorlock::Fault>) -> u64 {
+fn fencing_token(reply: Result<Reply, quorlock::Fault>) -> u64 {
     match granted(reply).fence {
         FenceStatus::Raised(token) => token.get(),
         other => panic!("no token: {other:?}"),
@@ -42,26 +42,26 @@ fn fenced(name: &str, token: &quorlock::testing::types::OwnerToken, proposal: u6
     })
 }
 
-async fn on_every_server(test: impl AsyncFn(&Server, &Driven)) {
+async fn on_every_server(test: impl AsyncFn(&Server, &TestNode)) {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
-        let node = Driven::to(&server.url());
-        let (_, can) = node.up().await;
+        let node = TestNode::connect(&server.url());
+        let (_, capabilities) = node.up().await;
         assert!(
-            can.scripts && can.time && can.queue && can.wake,
-            "{kind:?}: {can:?}"
+            capabilities.scripts && capabilities.time && capabilities.queue && capabilities.wake,
+            "{kind:?}: {capabilities:?}"
         );
         test(&server, &node).await;
     }
 }
 
 #[tokio::test]
-async fn acquire_again_and_release() {
+async fn acquire_is_idempotent_and_only_the_owner_can_release() {
     on_every_server(async |server, node| {
         let (mine, other) = (token(), token());
-        assert!(!granted(node.ask(acquire("a", &mine)).await).already_owned);
-        assert!(granted(node.ask(acquire("a", &mine)).await).already_owned);
-        let refusal = refused(node.ask(acquire("a", &other)).await);
+        assert!(!granted(node.run(acquire("a", &mine)).await).already_owned);
+        assert!(granted(node.run(acquire("a", &mine)).await).already_owned);
+        let refusal = refused(node.run(acquire("a", &other)).await);
         assert_eq!(refusal.kind, RefusalKind::Held);
         assert!(
             refusal
@@ -70,20 +70,20 @@ async fn acquire_again_and_release() {
             "{refusal:?}"
         );
         assert_eq!(
-            node.ask(release("a", &other)).await,
+            node.run(release("a", &other)).await,
             Ok(Reply::Released(ReleaseStatus::OtherOwner))
         );
         assert_eq!(
-            node.ask(release("a", &mine)).await,
+            node.run(release("a", &mine)).await,
             Ok(Reply::Released(ReleaseStatus::Done))
         );
         assert_eq!(
-            node.ask(release("a", &mine)).await,
+            node.run(release("a", &mine)).await,
             Ok(Reply::Released(ReleaseStatus::Missing))
         );
         server.command(&["SET", "app:f", "somebody"]);
         assert_eq!(
-            refused(node.ask(acquire("f", &mine)).await).kind,
+            refused(node.run(acquire("f", &mine)).await).kind,
             RefusalKind::Foreign
         );
         server.command(&["DEL", "app:f"]);
@@ -93,14 +93,20 @@ async fn acquire_again_and_release() {
 }
 
 #[tokio::test]
-async fn another_type_is_told_and_left() {
+async fn key_of_another_type_is_reported_and_left_unchanged() {
     on_every_server(async |server, node| {
         server.command(&["HSET", "app:h", "a", "1"]);
-        let fault = node.ask(acquire("h", &token())).await.expect_err("a hash");
+        let fault = node
+            .run(acquire("h", &token()))
+            .await
+            .expect_err("the key is a hash");
         assert_eq!(fault.class, FaultClass::ForeignFormat, "{fault}");
-        let fault = node.ask(release("h", &token())).await.expect_err("a hash");
+        let fault = node
+            .run(release("h", &token()))
+            .await
+            .expect_err("the key is a hash");
         assert_eq!(fault.class, FaultClass::ForeignFormat, "{fault}");
-        let view = node.ask(Command::Inspect { keys: keys("h") }).await;
+        let view = node.run(Command::Inspect { keys: keys("h") }).await;
         assert!(
             matches!(view, Ok(Reply::Inspected(view)) if view.other_type),
             "{}",
@@ -118,9 +124,15 @@ async fn another_type_is_told_and_left() {
 async fn fencing_tokens_rise_and_are_bounded_by_the_servers_clock() {
     on_every_server(async |server, node| {
         let mine = token();
-        assert_eq!(counted(node.ask(fenced("n", &mine, 1000)).await), 1000);
-        let again = counted(node.ask(fenced("n", &mine, 900)).await);
-        assert_eq!(again, 1001, "whether it was counted before is not known");
+        assert_eq!(
+            fencing_token(node.run(fenced("n", &mine, 1000)).await),
+            1000
+        );
+        let again = fencing_token(node.run(fenced("n", &mine, 900)).await);
+        assert_eq!(
+            again, 1001,
+            "a repeated acquire increments the counter again"
+        );
         let raise = |to, past| Command::RaiseFence {
             keys: keys("n"),
             token: mine.clone(),
@@ -128,15 +140,18 @@ async fn fencing_tokens_rise_and_are_bounded_by_the_servers_clock() {
             must_increase: past,
         };
         let raised = |number| Ok(Reply::Raised(Some(fence(number))));
-        assert_eq!(node.ask(raise(5000, false)).await, raised(5000));
-        assert_eq!(node.ask(raise(4000, false)).await, raised(5000));
-        assert_eq!(node.ask(raise(4000, true)).await, raised(5001));
-        node.ask(release("n", &mine)).await.expect("released");
+        assert_eq!(node.run(raise(5000, false)).await, raised(5000));
+        assert_eq!(node.run(raise(4000, false)).await, raised(5000));
+        assert_eq!(node.run(raise(4000, true)).await, raised(5001));
+        node.run(release("n", &mine)).await.expect("released");
         for past in [false, true] {
-            assert_eq!(node.ask(raise(9000, past)).await, Ok(Reply::Raised(None)));
+            assert_eq!(node.run(raise(9000, past)).await, Ok(Reply::Raised(None)));
         }
-        assert_eq!(counted(node.ask(fenced("n", &token(), 1)).await), 5002);
-        let far = counted(node.ask(fenced("far", &token(), 1 << 52)).await);
+        assert_eq!(
+            fencing_token(node.run(fenced("n", &token(), 1)).await),
+            5002
+        );
+        let far = fencing_token(node.run(fenced("far", &token(), 1 << 52)).await);
         let time = server.command(&["TIME"]);
         let seconds: u64 = time.items()[0]
             .text()
@@ -145,19 +160,21 @@ async fn fencing_tokens_rise_and_are_bounded_by_the_servers_clock() {
             .expect("a number");
         let bound = (seconds + 2) * 1_000_000;
         assert!(far > bound - 60_000_000 && far <= bound, "{far}");
-        // A release lifts the counter as well.
+        // A release also raises the counter.
         let release = Release {
             fence: Some(fence(far + 7)),
             ..release_of("far", &token())
         };
-        node.ask(Command::Release(release)).await.expect("answered");
+        node.run(Command::Release(release))
+            .await
+            .expect("the server replies");
         let score = server.command(&["ZSCORE", &keys("far").fence(), &counter_of("far")]);
         let score: f64 = score.text().expect("a number").parse().expect("a number");
         assert_eq!(score as u64, far + 7);
         assert_eq!(
             server.command(&["TTL", &keys("far").fence()]).int(),
             Some(-1),
-            "counters do not end"
+            "fencing counters do not expire"
         );
     })
     .await;
@@ -168,7 +185,7 @@ fn counter_of(name: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_release_that_came_first_buries_its_acquire() {
+async fn tombstone_rejects_an_acquire_that_arrives_after_its_release() {
     on_every_server(async |_, node| {
         let late = token();
         let first = Release {
@@ -176,26 +193,26 @@ async fn a_release_that_came_first_buries_its_acquire() {
             ..release_of("b", &late)
         };
         assert_eq!(
-            node.ask(Command::Release(first)).await,
+            node.run(Command::Release(first)).await,
             Ok(Reply::Released(ReleaseStatus::Missing))
         );
         assert_eq!(
-            refused(node.ask(acquire("b", &late)).await).kind,
+            refused(node.run(acquire("b", &late)).await).kind,
             RefusalKind::Tombstoned
         );
-        let poll = Command::Poll(claim("b", &late), place(1, None));
-        assert_eq!(refused(node.ask(poll).await).kind, RefusalKind::Tombstoned);
-        granted(node.ask(Command::Acquire(claim("b", &token()))).await);
+        let poll = Command::Poll(claim("b", &late), position(1, None));
+        assert_eq!(refused(node.run(poll).await).kind, RefusalKind::Tombstoned);
+        granted(node.run(Command::Acquire(claim("b", &token()))).await);
     })
     .await;
 }
 
 #[tokio::test]
-async fn extend_tells_each_lease() {
+async fn extend_returns_a_status_for_each_lease() {
     on_every_server(async |server, node| {
         let (mine, other) = (token(), token());
-        node.ask(acquire("mine", &mine)).await.expect("granted");
-        node.ask(acquire("other", &other)).await.expect("granted");
+        node.run(acquire("mine", &mine)).await.expect("granted");
+        node.run(acquire("other", &other)).await.expect("granted");
         server.command(&["HSET", "app:hash", "a", "1"]);
         let lease = |name: &str| Renewal {
             keys: keys(name),
@@ -211,21 +228,21 @@ async fn extend_tells_each_lease() {
         };
         let leases = vec![lease("mine"), lease("gone"), lease("other"), lease("hash")];
         use RenewStatus::{Missing, OtherOwner, Renewed, Restored};
-        let extend = |fill_in| Command::Extend {
+        let extend = |restore_for| Command::Extend {
             leases: leases.clone(),
-            restore_for: fill_in,
+            restore_for,
         };
-        let said = node.ask(extend(None)).await;
+        let reply = node.run(extend(None)).await;
         assert_eq!(
-            said,
+            reply,
             Ok(Reply::Extended(vec![
                 Renewed, Missing, OtherOwner, OtherOwner
             ]))
         );
         assert!(server.command(&["PTTL", "app:mine"]).int() > Some(60_000));
-        let said = node.ask(extend(Some(TicketId::random(&Dice)))).await;
+        let reply = node.run(extend(Some(TicketId::random(&TestEntropy)))).await;
         assert_eq!(
-            said,
+            reply,
             Ok(Reply::Extended(vec![
                 Renewed, Restored, OtherOwner, OtherOwner
             ]))
@@ -242,11 +259,11 @@ async fn extend_tells_each_lease() {
 }
 
 #[tokio::test]
-async fn a_renewal_without_counters_gives_each_key_its_own_time() {
+async fn renewal_without_fencing_sets_a_separate_ttl_for_each_key() {
     on_every_server(async |server, node| {
         let (mine, other) = (token(), token());
         for (name, owner) in [("long", &mine), ("other", &other), ("longer", &mine)] {
-            node.ask(acquire(name, owner)).await.expect("granted");
+            node.run(acquire(name, owner)).await.expect("granted");
         }
         let lease = |(name, ttl_ms)| Renewal {
             keys: keys(name),
@@ -266,12 +283,12 @@ async fn a_renewal_without_counters_gives_each_key_its_own_time() {
             ("other", 900_000),
             ("longer", 180_000),
         ];
-        let (leases, fill_in) = (asked.map(lease).into(), None);
+        let (leases, restore_for) = (asked.map(lease).into(), None);
         use RenewStatus::{Missing, OtherOwner, Renewed};
         assert_eq!(
-            node.ask(Command::Extend {
+            node.run(Command::Extend {
                 leases,
-                restore_for: fill_in
+                restore_for
             })
             .await,
             Ok(Reply::Extended(vec![Renewed, Missing, OtherOwner, Renewed]))
@@ -286,38 +303,38 @@ async fn a_renewal_without_counters_gives_each_key_its_own_time() {
 }
 
 #[tokio::test]
-async fn the_queue_goes_in_order_and_wakes() {
+async fn queue_grants_the_lock_in_arrival_order() {
     on_every_server(async |server, node| {
         let (holder, first, second) = (token(), token(), token());
-        node.ask(acquire("q", &holder)).await.expect("granted");
-        let poll = |token, number, score| Command::Poll(claim("q", token), place(number, score));
-        let one = refused(node.ask(poll(&first, 1, None)).await);
+        node.run(acquire("q", &holder)).await.expect("granted");
+        let poll = |token, number, score| Command::Poll(claim("q", token), position(number, score));
+        let one = refused(node.run(poll(&first, 1, None)).await);
         assert_eq!((one.kind, one.waiters_ahead), (RefusalKind::Held, Some(0)));
-        let two = refused(node.ask(poll(&second, 2, None)).await);
+        let two = refused(node.run(poll(&second, 2, None)).await);
         assert_eq!((two.kind, two.waiters_ahead), (RefusalKind::Held, Some(1)));
         assert!(one.score < two.score, "{one:?} {two:?}");
-        node.ask(release("q", &holder)).await.expect("released");
-        // The waiter's number has come by the channel: the caller reads it.
-        let barging = Command::Acquire(Claim {
+        node.run(release("q", &holder)).await.expect("released");
+        // The lock is free now, but a newcomer must not overtake the waiters.
+        let newcomer = Command::Acquire(Claim {
             respects_queue: true,
             ..claim("q", &holder)
         });
-        assert_eq!(refused(node.ask(barging).await).kind, RefusalKind::Queued);
-        let early = refused(node.ask(poll(&second, 2, None)).await);
+        assert_eq!(refused(node.run(newcomer).await).kind, RefusalKind::Queued);
+        let early = refused(node.run(poll(&second, 2, None)).await);
         assert_eq!(
             (early.kind, early.waiters_ahead),
             (RefusalKind::Queued, Some(1))
         );
-        let grant = granted(node.ask(poll(&first, 1, None)).await);
+        let grant = granted(node.run(poll(&first, 1, None)).await);
         assert_eq!(grant.score, one.score);
-        assert!(granted(node.ask(poll(&first, 1, None)).await).already_owned);
-        // A winner without a majority goes back to its place.
+        assert!(granted(node.run(poll(&first, 1, None)).await).already_owned);
+        // A waiter that acquired this node but no majority returns to its queue position.
         let back = Release {
-            requeue: Some(place(1, one.score)),
+            requeue: Some(position(1, one.score)),
             ..release_of("q", &first)
         };
-        node.ask(Command::Release(back)).await.expect("released");
-        let early = refused(node.ask(poll(&second, 2, None)).await);
+        node.run(Command::Release(back)).await.expect("released");
+        let early = refused(node.run(poll(&second, 2, None)).await);
         assert_eq!(
             (early.kind, early.waiters_ahead),
             (RefusalKind::Queued, Some(1))
@@ -326,10 +343,10 @@ async fn the_queue_goes_in_order_and_wakes() {
             keys: keys("q"),
             waiter: waiter(number),
         };
-        assert_eq!(node.ask(leave(1)).await, Ok(Reply::Left(true)));
-        assert_eq!(node.ask(leave(1)).await, Ok(Reply::Left(false)));
-        granted(node.ask(poll(&second, 2, None)).await);
-        assert_eq!(node.ask(leave(2)).await, Ok(Reply::Left(true)));
+        assert_eq!(node.run(leave(1)).await, Ok(Reply::Left(true)));
+        assert_eq!(node.run(leave(1)).await, Ok(Reply::Left(false)));
+        granted(node.run(poll(&second, 2, None)).await);
+        assert_eq!(node.run(leave(2)).await, Ok(Reply::Left(true)));
         assert_eq!(
             server
                 .command(&["EXISTS", "app:quorlock:{app:q}:queue"])
@@ -341,10 +358,10 @@ async fn the_queue_goes_in_order_and_wakes() {
 }
 
 #[tokio::test]
-async fn adoption_swaps_and_swaps_back() {
+async fn adopt_replaces_the_owner_and_unadopt_restores_it() {
     on_every_server(async |_, node| {
         let (old, new, late) = (token(), token(), token());
-        let ticket = TicketId::random(&Dice);
+        let ticket = TicketId::random(&TestEntropy);
         let adopt = |to: &quorlock::testing::types::OwnerToken| Command::Adopt {
             claim: Claim {
                 proposal: Some(50),
@@ -357,10 +374,10 @@ async fn adoption_swaps_and_swaps_back() {
             takes_free: false,
         };
         assert_eq!(
-            refused(node.ask(adopt(&new)).await).kind,
+            refused(node.run(adopt(&new)).await).kind,
             RefusalKind::Missing
         );
-        let first = counted(node.ask(fenced("t", &old, 40)).await);
+        let first = fencing_token(node.run(fenced("t", &old, 40)).await);
         let unadopt = |tombstone_ms| Command::Unadopt {
             keys: keys("t"),
             from: old.clone(),
@@ -370,16 +387,16 @@ async fn adoption_swaps_and_swaps_back() {
             tombstone_ms,
         };
         assert_eq!(
-            node.ask(unadopt(60_000)).await,
+            node.run(unadopt(60_000)).await,
             Ok(Reply::Released(ReleaseStatus::OtherOwner))
         );
         assert_eq!(
-            refused(node.ask(adopt(&late)).await).kind,
+            refused(node.run(adopt(&late)).await).kind,
             RefusalKind::Tombstoned
         );
-        assert!(counted(node.ask(adopt(&new)).await) > first);
-        assert!(granted(node.ask(adopt(&new)).await).already_owned);
-        let refusal = refused(node.ask(adopt(&token())).await);
+        assert!(fencing_token(node.run(adopt(&new)).await) > first);
+        assert!(granted(node.run(adopt(&new)).await).already_owned);
+        let refusal = refused(node.run(adopt(&token())).await);
         assert_eq!(refusal.owner.as_deref(), Some(new.as_bytes()));
         let back = Command::Unadopt {
             keys: keys("t"),
@@ -390,12 +407,12 @@ async fn adoption_swaps_and_swaps_back() {
             tombstone_ms: 0,
         };
         assert_eq!(
-            node.ask(back.clone()).await,
+            node.run(back.clone()).await,
             Ok(Reply::Released(ReleaseStatus::Done))
         );
         assert!(
-            granted(node.ask(fenced("t", &old, 1)).await).already_owned,
-            "the old owner stands again"
+            granted(node.run(fenced("t", &old, 1)).await).already_owned,
+            "the previous owner is restored"
         );
         let done = Release {
             spent: Some(SpentTicket {
@@ -407,15 +424,15 @@ async fn adoption_swaps_and_swaps_back() {
             ..release_of("t", &old)
         };
         assert_eq!(
-            node.ask(Command::Release(done)).await,
+            node.run(Command::Release(done)).await,
             Ok(Reply::Released(ReleaseStatus::Done))
         );
         assert_eq!(
-            node.ask(back).await,
+            node.run(back).await,
             Ok(Reply::Released(ReleaseStatus::Missing))
         );
         assert_eq!(
-            refused(node.ask(adopt(&token())).await).kind,
+            refused(node.run(adopt(&token())).await).kind,
             RefusalKind::Spent
         );
     })
@@ -423,27 +440,27 @@ async fn adoption_swaps_and_swaps_back() {
 }
 
 #[tokio::test]
-async fn inspect_and_facts() {
+async fn inspect_reports_the_lock_and_info_reports_the_server() {
     on_every_server(async |server, node| {
         let view = |reply| match reply {
             Ok(Reply::Inspected(view)) => view,
-            other => panic!("no view: {other:?}"),
+            other => panic!("expected an Inspected reply: {other:?}"),
         };
         let inspect = || Command::Inspect { keys: keys("i") };
-        let empty = view(node.ask(inspect()).await);
+        let empty = view(node.run(inspect()).await);
         assert_eq!(
             (empty.value, empty.ttl_ms, empty.waiters),
             (None, None, Some(0))
         );
         let mine = token();
-        node.ask(fenced("i", &mine, 77)).await.expect("granted");
-        let poll = Command::Poll(claim("i", &token()), place(1, None));
-        node.ask(poll).await.expect("answered");
-        let held = view(node.ask(inspect()).await);
+        node.run(fenced("i", &mine, 77)).await.expect("granted");
+        let poll = Command::Poll(claim("i", &token()), position(1, None));
+        node.run(poll).await.expect("the server replies");
+        let held = view(node.run(inspect()).await);
         assert_eq!(held.value.as_deref(), Some(mine.as_bytes()));
         assert_eq!((held.counter, held.waiters), (Some(fence(77)), Some(1)));
-        let Ok(Reply::Info(facts)) = node.ask(Command::Info).await else {
-            panic!("no facts")
+        let Ok(Reply::Info(facts)) = node.run(Command::Info).await else {
+            panic!("expected an Info reply")
         };
         assert_eq!(facts.version.as_deref(), Some(server.version().as_str()));
         assert_eq!(facts.role.as_deref(), Some("master"));
@@ -465,21 +482,21 @@ async fn inspect_and_facts() {
     .await;
 }
 
-fn in_plain_commands(server: &Server) -> Driven {
+fn node_with_plain_commands(server: &Server) -> TestNode {
     let options = NodeOptions {
         plain_claims: true,
         ..NodeOptions::default()
     };
-    Driven::with(&server.url(), options)
+    TestNode::connect_with(&server.url(), options)
 }
 
 #[tokio::test]
-async fn claims_go_in_plain_commands() {
+async fn acquire_and_release_send_the_expected_plain_commands() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
-        let node = in_plain_commands(&server);
-        let (_, can) = node.up().await;
-        assert!(can.plain, "{kind:?}: {can:?}");
+        let node = node_with_plain_commands(&server);
+        let (_, capabilities) = node.up().await;
+        assert!(capabilities.plain, "{kind:?}: {capabilities:?}");
         let monitor = server.monitor();
         let (mine, other) = (token(), token());
         let plain = |token| {
@@ -488,28 +505,32 @@ async fn claims_go_in_plain_commands() {
                 ..release_of("p", token)
             })
         };
-        let heeding = Command::Acquire(Claim {
+        let fair_acquire = Command::Acquire(Claim {
             respects_queue: true,
             ..claim("p", &mine)
         });
-        assert_eq!(counted(node.ask(fenced("p", &mine, 500)).await), 500);
-        let again = granted(node.ask(fenced("p", &mine, 400)).await);
+        assert_eq!(fencing_token(node.run(fenced("p", &mine, 500)).await), 500);
+        let again = granted(node.run(fenced("p", &mine, 400)).await);
         assert!(again.already_owned, "{again:?}");
         assert_eq!(again.fence, FenceStatus::ProposalTooLow);
-        let refusal = refused(node.ask(acquire("p", &other)).await);
+        let refusal = refused(node.run(acquire("p", &other)).await);
         assert_eq!(refusal.kind, RefusalKind::Held);
-        let released = |word| Ok(Reply::Released(word));
-        let said = node.ask(plain(&other)).await;
-        assert_eq!(said, released(ReleaseStatus::Missing), "it does not tell");
-        let said = node.ask(plain(&mine)).await;
-        assert_eq!(said, released(ReleaseStatus::Done));
-        granted(node.ask(heeding).await);
+        let released = |status| Ok(Reply::Released(status));
+        let reply = node.run(plain(&other)).await;
+        assert_eq!(
+            reply,
+            released(ReleaseStatus::Missing),
+            "a plain release reports another owner's key as missing"
+        );
+        let reply = node.run(plain(&mine)).await;
+        assert_eq!(reply, released(ReleaseStatus::Done));
+        granted(node.run(fair_acquire).await);
         let names: Vec<String> = monitor
             .tcp_commands()
             .iter()
             .map(|seen| seen.name())
             .collect();
-        // The oldest does not tell with `SET` who has the key.
+        // Redis 6.2 does not support `SET` with both `NX` and `GET`, so it needs a separate `GET`.
         let set = match kind {
             ServerKind::Redis62 => &["SET", "GET"][..],
             _ => &["SET"],
@@ -518,8 +539,8 @@ async fn claims_go_in_plain_commands() {
             Some(name) => [name; 2],
             None => ["EVAL", "EVALSHA"],
         };
-        let counted = [set, &["ZADD"]].concat();
-        let expected = [&counted, &counted, set, &delete, set, &["EXISTS"]].concat();
+        let fenced_set = [set, &["ZADD"]].concat();
+        let expected = [&fenced_set, &fenced_set, set, &delete, set, &["EXISTS"]].concat();
         assert_eq!(names, expected, "{kind:?}");
     }
 }
@@ -527,7 +548,7 @@ async fn claims_go_in_plain_commands() {
 #[tokio::test]
 async fn plain_commands_report_waiters_and_the_waiting_flag() {
     let server = Server::start(ServerKind::Valkey);
-    let node = in_plain_commands(&server);
+    let node = node_with_plain_commands(&server);
     node.up().await;
     let (holder, newcomer) = (token(), token());
     let checking = |owner| {
@@ -537,30 +558,30 @@ async fn plain_commands_report_waiters_and_the_waiting_flag() {
             ..claim("door", owner)
         })
     };
-    assert!(!granted(node.ask(checking(&holder)).await).waiting_flag);
-    assert!(!refused(node.ask(checking(&newcomer)).await).has_waiters_ahead());
-    let poll = Command::Poll(claim("door", &token()), place(1, None));
-    refused(node.ask(poll).await);
-    assert!(refused(node.ask(checking(&newcomer)).await).has_waiters_ahead());
+    assert!(!granted(node.run(checking(&holder)).await).waiting_flag);
+    assert!(!refused(node.run(checking(&newcomer)).await).has_waiters_ahead());
+    let poll = Command::Poll(claim("door", &token()), position(1, None));
+    refused(node.run(poll).await);
+    assert!(refused(node.run(checking(&newcomer)).await).has_waiters_ahead());
 
     let (keys, ms) = (keys("other"), 60_000);
-    node.ask(Command::SetWaitingFlag { keys, ms })
+    node.run(Command::SetWaitingFlag { keys, ms })
         .await
         .expect("set");
     let flagged = Command::Acquire(Claim {
         checks_flag: true,
         ..claim("other", &newcomer)
     });
-    assert!(granted(node.ask(flagged).await).waiting_flag);
+    assert!(granted(node.run(flagged).await).waiting_flag);
 }
 
 #[tokio::test]
 #[ignore = "long: needs Valkey 9"]
-async fn several_keys_go_in_plain_commands_where_the_server_has_them() {
+async fn multi_resource_lock_needs_no_script_if_the_server_has_msetex() {
     let server = Server::start(ServerKind::Valkey);
-    let node = in_plain_commands(&server);
-    let (_, can) = node.up().await;
-    assert!(can.msetex, "{can:?}");
+    let node = node_with_plain_commands(&server);
+    let (_, capabilities) = node.up().await;
+    assert!(capabilities.msetex, "{capabilities:?}");
     let monitor = server.monitor();
     let (mine, other) = (token(), token());
     let multi = |names: &[&str]| Keys::multi("", names).expect("valid");
@@ -572,13 +593,13 @@ async fn several_keys_go_in_plain_commands_where_the_server_has_them() {
         })
     };
     assert_eq!(
-        counted(node.ask(fenced(&["a", "b"], &mine, 500)).await),
+        fencing_token(node.run(fenced(&["a", "b"], &mine, 500)).await),
         500
     );
-    let refusal = refused(node.ask(fenced(&["0", "b"], &other, 600)).await);
-    // Which it is, the queue tells.
+    let refusal = refused(node.run(fenced(&["0", "b"], &other, 600)).await);
+    // The plain commands identify the held key only if it is the first key.
     assert_eq!((refusal.kind, refusal.key_index), (RefusalKind::Held, None));
-    let refusal = refused(node.ask(fenced(&["a", "c"], &other, 600)).await);
+    let refusal = refused(node.run(fenced(&["a", "c"], &other, 600)).await);
     assert_eq!(
         (refusal.kind, refusal.key_index),
         (RefusalKind::Held, Some(0))
@@ -586,9 +607,9 @@ async fn several_keys_go_in_plain_commands_where_the_server_has_them() {
     assert_eq!(
         server.command(&["EXISTS", "0"]).int(),
         Some(0),
-        "all or none"
+        "a refused acquire sets no key"
     );
-    let again = granted(node.ask(fenced(&["a", "b"], &mine, 550)).await);
+    let again = granted(node.run(fenced(&["a", "b"], &mine, 550)).await);
     assert!(
         again.already_owned && again.fence == FenceStatus::ProposalTooLow,
         "{again:?}"
@@ -598,43 +619,46 @@ async fn several_keys_go_in_plain_commands_where_the_server_has_them() {
         wake: Wake::CheckQueue,
         ..release_of("any", &mine)
     });
-    let released = |word| Ok(Reply::Released(word));
-    assert_eq!(node.ask(plain.clone()).await, released(ReleaseStatus::Done));
-    assert_eq!(node.ask(plain).await, released(ReleaseStatus::Missing));
+    let released = |status| Ok(Reply::Released(status));
+    assert_eq!(node.run(plain.clone()).await, released(ReleaseStatus::Done));
+    assert_eq!(node.run(plain).await, released(ReleaseStatus::Missing));
     let seen = monitor.tcp_commands();
     let scripts = seen.iter().filter(|seen| seen.name().starts_with("EVAL"));
     assert_eq!(scripts.count(), 0);
 }
 
 #[tokio::test]
-async fn a_claim_in_plain_commands_gives_way_to_the_queue() {
+async fn plain_acquire_is_refused_if_waiters_are_queued() {
     let server = Server::start(ServerKind::Valkey);
-    let node = in_plain_commands(&server);
+    let node = node_with_plain_commands(&server);
     node.up().await;
     let (holder, first) = (token(), token());
-    granted(node.ask(acquire("q", &holder)).await);
-    let poll = Command::Poll(claim("q", &first), place(1, None));
-    assert_eq!(refused(node.ask(poll).await).kind, RefusalKind::Held);
-    node.ask(release("q", &holder)).await.expect("released");
-    let barging = token();
-    let heeding = Command::Acquire(Claim {
+    granted(node.run(acquire("q", &holder)).await);
+    let poll = Command::Poll(claim("q", &first), position(1, None));
+    assert_eq!(refused(node.run(poll).await).kind, RefusalKind::Held);
+    node.run(release("q", &holder)).await.expect("released");
+    let newcomer = token();
+    let fair_acquire = Command::Acquire(Claim {
         respects_queue: true,
-        ..claim("q", &barging)
+        ..claim("q", &newcomer)
     });
-    assert_eq!(refused(node.ask(heeding).await).kind, RefusalKind::Queued);
-    // It has the key, and whoever asked gives it back.
     assert_eq!(
-        node.ask(release("q", &barging)).await,
+        refused(node.run(fair_acquire).await).kind,
+        RefusalKind::Queued
+    );
+    // The refused acquire has still set the key, and the caller must release it.
+    assert_eq!(
+        node.run(release("q", &newcomer)).await,
         Ok(Reply::Released(ReleaseStatus::Done))
     );
 }
 
 #[tokio::test]
-async fn a_proposal_far_ahead_goes_to_a_script() {
+async fn far_future_proposal_is_capped_even_with_plain_commands() {
     let server = Server::start(ServerKind::Valkey);
-    let node = in_plain_commands(&server);
+    let node = node_with_plain_commands(&server);
     node.up().await;
-    let far = counted(node.ask(fenced("far", &token(), 1 << 52)).await);
+    let far = fencing_token(node.run(fenced("far", &token(), 1 << 52)).await);
     let time = server.command(&["TIME"]);
     let seconds = time.items()[0].text().expect("text");
     let seconds: u64 = seconds.parse().expect("a number");
@@ -646,7 +670,7 @@ async fn a_proposal_far_ahead_goes_to_a_script() {
 async fn server_clock_does_not_raise_a_proposal() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
-        let node = in_plain_commands(&server);
+        let node = node_with_plain_commands(&server);
         node.up().await;
         let seconds = server.command(&["TIME"]).items()[0].text().expect("text");
         let now = seconds.parse::<u64>().expect("a number") * 1_000_000;
@@ -656,20 +680,20 @@ async fn server_clock_does_not_raise_a_proposal() {
         };
         for command in [
             Command::Acquire(slow("a")),
-            Command::Poll(slow("b"), place(1, None)),
+            Command::Poll(slow("b"), position(1, None)),
         ] {
-            let token = counted(node.ask(command).await);
+            let token = fencing_token(node.run(command).await);
             assert_eq!(token, now - 5_000_000, "{kind:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_new_connection_ends_what_the_old_one_holds() {
+async fn reconnect_sends_client_kill_for_the_previous_connection() {
     let server = Server::start(ServerKind::Valkey);
-    let node = in_plain_commands(&server);
+    let node = node_with_plain_commands(&server);
     let (epoch, _) = node.up().await;
-    let ended = || {
+    let kill_calls = || {
         let stats = server.command(&["INFO", "commandstats"]).text();
         let stats = stats.expect("text");
         let line = stats
@@ -677,14 +701,24 @@ async fn a_new_connection_ends_what_the_old_one_holds() {
             .find_map(|line| line.strip_prefix("cmdstat_client|kill:calls="));
         line.and_then(|line| line.split(',').next()?.parse::<u64>().ok())
     };
-    assert_eq!(ended(), Some(1), "asked whether it may");
+    assert_eq!(
+        kill_calls(),
+        Some(1),
+        "the handshake probes CLIENT KILL once"
+    );
     let ids = server.command(&["CLIENT", "LIST", "TYPE", "pubsub"]);
     let ids = ids.text().expect("a list");
     let id = ids
         .lines()
         .find_map(|line| line.split(' ').next()?.strip_prefix("id="));
     server.command(&["CLIENT", "KILL", "ID", id.expect("the node's connection")]);
-    node.link(|link| matches!(link, ConnectionState::Up { epoch: now, .. } if *now > epoch))
-        .await;
-    assert_eq!(ended(), Some(3), "ours, and the node's");
+    node.wait_for_state(
+        |state| matches!(state, ConnectionState::Up { epoch: now, .. } if *now > epoch),
+    )
+    .await;
+    assert_eq!(
+        kill_calls(),
+        Some(3),
+        "the test and the node each add one call"
+    );
 }

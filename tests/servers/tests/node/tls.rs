@@ -1,4 +1,4 @@
-//! TLS: what is trusted, and each way a handshake fails, told apart.
+//! Tests which TLS certificates a node accepts, and that each handshake failure has a specific error message.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,29 +21,29 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use crate::helpers::{Driven, NodeOptions, acquire, token};
+use crate::helpers::{NodeOptions, TestNode, acquire, token};
 
-/// An authority of a test.
-pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
+/// A self-signed certificate authority (CA) for one test.
+pub(crate) struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
-    pub(crate) fn new() -> Authority {
+impl TestCa {
+    pub(crate) fn new() -> TestCa {
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("valid");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
-        Authority(CertifiedIssuer::self_signed(params, key).expect("signed"))
+        TestCa(CertifiedIssuer::self_signed(params, key).expect("signed"))
     }
 
     pub(crate) fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// What a server with a certificate for `name` until `year` accepts connections by.
+    /// Returns an acceptor whose certificate is issued for `name` and expires at the start of `year`.
     pub(crate) fn acceptor(&self, name: &str, year: i32) -> TlsAcceptor {
         self.acceptor_for(name, year, WebPkiClientVerifier::no_client_auth())
     }
 
-    /// The same for a server that has a look at its clients.
+    /// Returns an acceptor like [`Self::acceptor`] that checks client certificates with `clients`.
     fn acceptor_for(
         &self,
         name: &str,
@@ -71,8 +71,8 @@ impl Authority {
         accepting(clients, certificate.der().clone(), &key)
     }
 
-    /// The same for a server that shows the authority's own certificate.
-    fn own_acceptor(&self) -> TlsAcceptor {
+    /// Returns an acceptor that presents the CA certificate as its server certificate.
+    fn acceptor_with_ca_certificate(&self) -> TlsAcceptor {
         let clients = WebPkiClientVerifier::no_client_auth();
         accepting(clients, self.0.der().clone(), self.0.key())
     }
@@ -89,33 +89,33 @@ fn accepting(
         .expect("valid")
         .with_client_cert_verifier(clients)
         .with_single_cert(vec![certificate], key)
-        .expect("fits");
+        .expect("the key matches the certificate");
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// A certificate and its key, in PEM.
-fn identity(authority: &Authority) -> (String, String) {
+/// Returns a new client certificate and its key in PEM format.
+fn identity(test_ca: &TestCa) -> (String, String) {
     let params = CertificateParams::new(Vec::<String>::new()).expect("valid");
     let key = KeyPair::generate().expect("a key");
-    let certificate = params.signed_by(&key, &authority.0).expect("signed");
+    let certificate = params.signed_by(&key, &test_ca.0).expect("signed");
     (certificate.pem(), key.serialize_pem())
 }
 
-/// Stands before a server and speaks TLS; gives its URL.
-pub(crate) async fn terminator(acceptor: TlsAcceptor, upstream: SocketAddr) -> String {
+/// Starts a proxy that terminates TLS in front of `upstream`, and returns the proxy's URL.
+pub(crate) async fn tls_proxy(acceptor: TlsAcceptor, upstream: SocketAddr) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("rediss://{}", listener.local_addr().expect("bound"));
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let acceptor = acceptor.clone();
             tokio::spawn(async move {
-                // A client that does not like the certificate leaves.
+                // The handshake fails if the client rejects the certificate.
                 let Ok(mut stream) = acceptor.accept(stream).await else {
                     return;
                 };
                 let mut server = TcpStream::connect(upstream)
                     .await
-                    .expect("the server is there");
+                    .expect("the server is running");
                 let _ = copy_bidirectional(&mut stream, &mut server).await;
             });
         }
@@ -134,27 +134,27 @@ pub(crate) fn trusting(pem: Option<String>) -> NodeOptions {
 }
 
 #[tokio::test]
-async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
+async fn valid_certificate_is_accepted_and_each_invalid_one_has_a_specific_error() {
     let server = Server::start(ServerKind::Valkey);
-    let authority = Authority::new();
-    let good = terminator(authority.acceptor("127.0.0.1", 2100), server.addr()).await;
-    let node = Driven::with(&good, trusting(Some(authority.pem())));
+    let test_ca = TestCa::new();
+    let good = tls_proxy(test_ca.acceptor("127.0.0.1", 2100), server.addr()).await;
+    let node = TestNode::connect_with(&good, trusting(Some(test_ca.pem())));
     assert!(matches!(
-        node.ask(acquire("a", &token())).await,
+        node.run(acquire("a", &token())).await,
         Ok(Reply::Granted(_))
     ));
 
-    let expired = terminator(authority.acceptor("127.0.0.1", 2002), server.addr()).await;
-    let other = terminator(authority.acceptor("elsewhere.example", 2100), server.addr()).await;
+    let expired = tls_proxy(test_ca.acceptor("127.0.0.1", 2002), server.addr()).await;
+    let other = tls_proxy(test_ca.acceptor("elsewhere.example", 2100), server.addr()).await;
     let cases = [
         (
             &expired,
-            trusting(Some(authority.pem())),
+            trusting(Some(test_ca.pem())),
             "the server's certificate has expired",
         ),
         (
             &other,
-            trusting(Some(authority.pem())),
+            trusting(Some(test_ca.pem())),
             "the server's certificate does not match the host name. Behind a tunnel or a CNAME, add ?tls_server_name=NAME to the URL",
         ),
         (
@@ -164,7 +164,7 @@ async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
         ),
         (
             &good,
-            trusting(Some(Authority::new().pem())),
+            trusting(Some(TestCa::new().pem())),
             "the server's certificate is not signed by a trusted CA. Set tls_ca_pem to the CA's certificate",
         ),
         (
@@ -174,37 +174,41 @@ async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
         ),
     ];
     for (url, options, detail) in cases {
-        let fault = Driven::with(url, options).down(FaultClass::Tls).await;
+        let fault = TestNode::connect_with(url, options)
+            .down(FaultClass::Tls)
+            .await;
         assert_eq!((&*fault.detail, fault.may_have_run), (detail, false));
     }
-    // Servers are often given the authority's own certificate.
-    let own = terminator(authority.own_acceptor(), server.addr()).await;
-    Driven::with(&own, trusting(Some(authority.pem())))
+    // Servers are often configured with the CA certificate as their server certificate.
+    let own = tls_proxy(test_ca.acceptor_with_ca_certificate(), server.addr()).await;
+    TestNode::connect_with(&own, trusting(Some(test_ca.pem())))
         .up()
         .await;
-    let others = trusting(Some(Authority::new().pem()));
-    let fault = Driven::with(&own, others).down(FaultClass::Tls).await;
+    let others = trusting(Some(TestCa::new().pem()));
+    let fault = TestNode::connect_with(&own, others)
+        .down(FaultClass::Tls)
+        .await;
     let detail =
         "the server presents a CA certificate as its own. Set tls_ca_pem to that certificate";
     assert!(fault.detail.starts_with(detail), "{fault}");
-    let careless = NodeOptions {
+    let unverified = NodeOptions {
         tls: TlsSettings {
             verify: false,
             ..TlsSettings::default()
         },
         ..NodeOptions::default()
     };
-    Driven::with(&expired, careless).up().await;
+    TestNode::connect_with(&expired, unverified).up().await;
 }
 
 #[tokio::test]
 async fn health_names_the_ca_option_that_the_user_set() {
     let server = Server::start(ServerKind::Valkey);
-    let acceptor = Authority::new().acceptor("127.0.0.1", 2100);
-    let url = terminator(acceptor, server.addr()).await;
+    let acceptor = TestCa::new().acceptor("127.0.0.1", 2100);
+    let url = tls_proxy(acceptor, server.addr()).await;
     let directory = TempDir::new().expect("a directory");
     let other_ca = directory.join("ca.pem");
-    std::fs::write(&other_ca, Authority::new().pem()).expect("written");
+    std::fs::write(&other_ca, TestCa::new().pem()).expect("written");
     let builder = quorlock::Client::builder().connect_timeout(Duration::from_secs(20));
     let client = builder
         .tls_ca_file(&other_ca)
@@ -218,20 +222,20 @@ async fn health_names_the_ca_option_that_the_user_set() {
 }
 
 #[tokio::test]
-async fn a_server_that_asks_for_a_client_certificate_gets_it() {
+async fn client_certificate_is_presented_and_its_errors_are_explained() {
     let server = Server::start(ServerKind::Valkey);
-    let (authority, stranger) = (Authority::new(), Authority::new());
+    let (test_ca, untrusted_ca) = (TestCa::new(), TestCa::new());
     let mut trusted = RootCertStore::empty();
-    trusted.add(authority.0.der().clone()).expect("usable");
+    trusted.add(test_ca.0.der().clone()).expect("usable");
     let provider = Arc::new(ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), provider);
     let clients = clients.build().expect("valid");
-    let acceptor = authority.acceptor_for("127.0.0.1", 2100, clients);
-    let url = terminator(acceptor, server.addr()).await;
-    let showing = |identity: Option<(String, String)>| {
+    let acceptor = test_ca.acceptor_for("127.0.0.1", 2100, clients);
+    let url = tls_proxy(acceptor, server.addr()).await;
+    let with_identity = |identity: Option<(String, String)>| {
         let (cert_pem, key_pem) = identity.unzip();
         let tls = TlsSettings {
-            ca_pem: Some(authority.pem()),
+            ca_pem: Some(test_ca.pem()),
             cert_pem,
             key_pem,
             verify: true,
@@ -241,22 +245,22 @@ async fn a_server_that_asks_for_a_client_certificate_gets_it() {
             ..NodeOptions::default()
         }
     };
-    let node = Driven::with(&url, showing(Some(identity(&authority))));
+    let node = TestNode::connect_with(&url, with_identity(Some(identity(&test_ca))));
     assert!(matches!(
-        node.ask(acquire("a", &token())).await,
+        node.run(acquire("a", &token())).await,
         Ok(Reply::Granted(_))
     ));
 
     let asks = "the server asks for a client certificate: set tls_cert_pem and tls_key_pem";
     let refuses = "the server does not accept the client's certificate";
-    for (shown, detail) in [(None, asks), (Some(identity(&stranger)), refuses)] {
-        let fault = Driven::with(&url, showing(shown))
+    for (shown, detail) in [(None, asks), (Some(identity(&untrusted_ca)), refuses)] {
+        let fault = TestNode::connect_with(&url, with_identity(shown))
             .down(FaultClass::Tls)
             .await;
         assert_eq!(fault.detail, detail);
     }
-    let ((cert, _), (_, other_key)) = (identity(&authority), identity(&authority));
-    let fault = Driven::with(&url, showing(Some((cert, other_key))))
+    let ((cert, _), (_, other_key)) = (identity(&test_ca), identity(&test_ca));
+    let fault = TestNode::connect_with(&url, with_identity(Some((cert, other_key))))
         .down(FaultClass::Tls)
         .await;
     let detail = "tls_key_pem: is not the key of the first certificate in tls_cert_pem";
@@ -264,19 +268,19 @@ async fn a_server_that_asks_for_a_client_certificate_gets_it() {
 }
 
 #[tokio::test]
-async fn certificates_that_are_renewed_in_their_files_are_taken() {
+async fn rotated_certificate_files_are_reloaded() {
     let server = Server::start(ServerKind::Valkey);
-    let (old, new) = (Authority::new(), Authority::new());
+    let (old, new) = (TestCa::new(), TestCa::new());
     let mut trusted = RootCertStore::empty();
     trusted.add(new.0.der().clone()).expect("usable");
     let provider = Arc::new(ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), provider);
     let clients = clients.build().expect("valid");
-    let url = terminator(new.acceptor_for("127.0.0.1", 2100, clients), server.addr()).await;
-    let folder = TempDir::new().expect("a folder");
-    let [ca, cert, key] = ["ca", "cert", "key"].map(|name| folder.join(name));
-    let write = |authority: &Authority, own: (String, String)| {
-        for (path, text) in [(&ca, authority.pem()), (&cert, own.0), (&key, own.1)] {
+    let url = tls_proxy(new.acceptor_for("127.0.0.1", 2100, clients), server.addr()).await;
+    let directory = TempDir::new().expect("a directory");
+    let [ca, cert, key] = ["ca", "cert", "key"].map(|name| directory.join(name));
+    let write = |test_ca: &TestCa, own: (String, String)| {
+        for (path, text) in [(&ca, test_ca.pem()), (&cert, own.0), (&key, own.1)] {
             std::fs::write(path, text).expect("written");
         }
     };
@@ -298,18 +302,18 @@ async fn certificates_that_are_renewed_in_their_files_are_taken() {
         sources,
         ..NodeOptions::default()
     };
-    let node = Driven::with(&url, options);
+    let node = TestNode::connect_with(&url, options);
     let fault = node.down(FaultClass::Tls).await;
     assert!(
         fault.detail.contains("not signed by a trusted CA"),
         "{fault}"
     );
     write(&new, identity(&old));
-    node.link(
-        |link| matches!(link, ConnectionState::Down(fault) if fault.detail.contains("accept the client")),
+    node.wait_for_state(
+        |state| matches!(state, ConnectionState::Down(fault) if fault.detail.contains("accept the client")),
     )
     .await;
-    // Half of the renewal: the key belongs to another certificate.
+    // Simulate a half-finished rotation: the key does not match the certificate.
     std::fs::write(&key, identity(&new).1).expect("written");
     let fault = node.down(FaultClass::Operator).await;
     assert!(fault.detail.starts_with("tls_key_file: "), "{fault}");
@@ -318,40 +322,45 @@ async fn certificates_that_are_renewed_in_their_files_are_taken() {
 }
 
 #[tokio::test]
-async fn sentinels_and_their_primary_are_both_asked_with_tls() {
+async fn tls_is_used_for_both_sentinels_and_their_primary() {
     let primary = Server::start(ServerKind::Valkey);
-    let authority = Authority::new();
-    let front = terminator(authority.acceptor("127.0.0.1", 2100), primary.addr()).await;
+    let test_ca = TestCa::new();
+    let front = tls_proxy(test_ca.acceptor("127.0.0.1", 2100), primary.addr()).await;
     let port = front.rsplit(':').next().expect("a port");
-    // It cannot watch a server with TLS, and tells all the same where it is.
+    // This sentinel cannot monitor the TLS port of `main`, but it still announces that address.
     let sentinel = ServerOptions::new(ServerKind::Valkey)
         .sentinel("other", &primary, 1)
         .config(format!("sentinel monitor main 127.0.0.1 {port} 1"));
-    let sentinel = sentinel.start().expect("starts");
-    let door = terminator(authority.acceptor("127.0.0.1", 2100), sentinel.addr()).await;
-    let url = |name| format!("{}/{name}", door.replace("rediss:", "rediss+sentinel:"));
-    let node = Driven::with(&url("main"), trusting(Some(authority.pem())));
+    let sentinel = sentinel.start().expect("the server starts");
+    let proxy_url = tls_proxy(test_ca.acceptor("127.0.0.1", 2100), sentinel.addr()).await;
+    let url = |name| {
+        format!(
+            "{}/{name}",
+            proxy_url.replace("rediss:", "rediss+sentinel:")
+        )
+    };
+    let node = TestNode::connect_with(&url("main"), trusting(Some(test_ca.pem())));
     assert!(matches!(
-        node.ask(acquire("a", &token())).await,
+        node.run(acquire("a", &token())).await,
         Ok(Reply::Granted(_))
     ));
-    Driven::with(&url("main"), trusting(None))
+    TestNode::connect_with(&url("main"), trusting(None))
         .down(FaultClass::Tls)
         .await;
-    // The one it names speaks none.
+    // The primary named `other` does not use TLS.
     let options = NodeOptions {
         connect_timeout: Duration::from_millis(500),
-        ..trusting(Some(authority.pem()))
+        ..trusting(Some(test_ca.pem()))
     };
-    let fault = Driven::with(&url("other"), options)
+    let fault = TestNode::connect_with(&url("other"), options)
         .down(FaultClass::Tls)
         .await;
     assert!(fault.detail.contains("the primary"), "{fault}");
 }
 
 #[tokio::test]
-async fn old_protocols_and_plain_servers_are_told_apart() {
-    // A fatal alert in the dress of TLS 1.0: protocol_version.
+async fn old_tls_version_and_missing_tls_have_different_errors() {
+    // A TLS 1.0 record with the fatal alert `protocol_version`.
     let alert = vec![0x15, 3, 1, 0, 2, 2, 70];
     let old = LyingServerOptions::table(&[])
         .greeting(Action::send(alert))
@@ -364,7 +373,7 @@ async fn old_protocols_and_plain_servers_are_told_apart() {
         (plain.url(), NO_TLS),
     ];
     for (url, detail) in details {
-        let node = Driven::to(&url.replace("redis://", "rediss://"));
+        let node = TestNode::connect(&url.replace("redis://", "rediss://"));
         assert_eq!(node.down(FaultClass::Tls).await.detail, detail);
     }
 }
@@ -372,36 +381,37 @@ async fn old_protocols_and_plain_servers_are_told_apart() {
 const NO_TLS: &str = "the port does not use TLS: begin the URL with redis://";
 
 #[tokio::test]
-async fn the_scheme_that_fits_the_port_is_named() {
+async fn tls_mismatch_error_names_the_correct_url_scheme() {
     for kind in ServerKind::tested() {
-        // A server without TLS waits for the end of what it takes for a command.
-        let server = Server::start_with(&ServerOptions::new(kind).password("pw")).expect("starts");
-        let node = Driven::to(&server.url().replace("redis://", "rediss://"));
+        // A server without TLS reads the TLS handshake as an incomplete command, and waits for the rest.
+        let server = Server::start_with(&ServerOptions::new(kind).password("pw"))
+            .expect("the server starts");
+        let node = TestNode::connect(&server.url().replace("redis://", "rediss://"));
         assert_eq!(node.down(FaultClass::Tls).await.detail, NO_TLS);
         let url = format!("rediss+cluster://{}", server.addr());
         let group = client_error(&url).await;
         assert!(group.contains("redis+cluster://"), "{group}");
     }
     let server = Server::start(ServerKind::Valkey);
-    let acceptor = Authority::new().acceptor("127.0.0.1", 2100);
-    let door = terminator(acceptor, server.addr()).await;
-    let node = Driven::to(&door.replace("rediss:", "redis:"));
+    let acceptor = TestCa::new().acceptor("127.0.0.1", 2100);
+    let proxy_url = tls_proxy(acceptor, server.addr()).await;
+    let node = TestNode::connect(&proxy_url.replace("rediss:", "redis:"));
     let named = "the port requires TLS: begin the URL with rediss://";
     assert_eq!(node.down(FaultClass::Tls).await.detail, named);
-    let sentinels = door.replace("rediss:", "redis+sentinel:") + "/main";
-    let fault = Driven::to(&sentinels).down(FaultClass::Tls).await;
+    let sentinels = proxy_url.replace("rediss:", "redis+sentinel:") + "/main";
+    let fault = TestNode::connect(&sentinels).down(FaultClass::Tls).await;
     assert!(fault.detail.contains("rediss+sentinel://"), "{fault}");
 }
 
 #[tokio::test]
-async fn a_group_is_not_taken_for_a_server_nor_the_reverse() {
+async fn topology_mismatch_error_names_the_correct_url_scheme() {
     let server = Server::start(ServerKind::Valkey);
     let sentinel = ServerOptions::new(ServerKind::Valkey).sentinel("main", &server, 1);
-    let sentinel = sentinel.start().expect("starts");
-    let fault = Driven::to(&format!("redis://{}/1", sentinel.addr()));
+    let sentinel = sentinel.start().expect("the server starts");
+    let fault = TestNode::connect(&format!("redis://{}/1", sentinel.addr()));
     let fault = fault.down(FaultClass::Topology).await;
     assert!(fault.detail.contains("redis+sentinel://"), "{fault}");
-    let fault = Driven::to(&format!("redis+sentinel://{}/main", server.addr()));
+    let fault = TestNode::connect(&format!("redis+sentinel://{}/main", server.addr()));
     let fault = fault.down(FaultClass::Topology).await;
     assert!(fault.detail.contains("redis://"), "{fault}");
     for (at, named) in [
@@ -413,10 +423,10 @@ async fn a_group_is_not_taken_for_a_server_nor_the_reverse() {
     }
 }
 
-/// What a client over this node says when it wants a lock.
+/// Returns the error message of an acquire by a client whose only node is `url`.
 async fn client_error(url: &str) -> String {
     let client = quorlock::Client::connect([url]).expect("valid");
     let wait = quorlock::AcquireOptions::new().wait(Duration::from_secs(1));
     let error = client.mutex("a").acquire(wait).await;
-    error.expect_err("no such node").to_string()
+    error.expect_err("the node is unusable").to_string()
 }

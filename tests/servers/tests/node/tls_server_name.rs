@@ -1,22 +1,22 @@
-//! The URL options `tls_server_name` and `sentinel_tls_server_name`.
+//! Tests the URL options `tls_server_name` and `sentinel_tls_server_name`.
 
 use quorlock::FaultClass;
 use quorlock::testing::config::NodeAddress;
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 
-use crate::helpers::Driven;
-use crate::tls::{Authority, terminator, trusting};
+use crate::helpers::TestNode;
+use crate::tls::{TestCa, tls_proxy, trusting};
 
 #[tokio::test]
 async fn certificate_is_checked_against_the_server_name_instead_of_the_host() {
-    let (server, authority) = (Server::start(ServerKind::Valkey), Authority::new());
-    let connect = |url: &str| Driven::with(url, trusting(Some(authority.pem())));
-    let tunnel = terminator(authority.acceptor("cache.test", 2100), server.addr()).await;
+    let (server, test_ca) = (Server::start(ServerKind::Valkey), TestCa::new());
+    let connect = |url: &str| TestNode::connect_with(url, trusting(Some(test_ca.pem())));
+    let tunnel = tls_proxy(test_ca.acceptor("cache.test", 2100), server.addr()).await;
     let fault = connect(&tunnel).down(FaultClass::Tls).await;
     assert!(fault.detail.contains("tls_server_name"), "{fault}");
     let option = "?tls_server_name=cache.test";
     connect(&format!("{tunnel}{option}")).up().await;
-    let other = terminator(authority.acceptor("127.0.0.1", 2100), server.addr()).await;
+    let other = tls_proxy(test_ca.acceptor("127.0.0.1", 2100), server.addr()).await;
     let node = connect(&format!("{other}{option}"));
     let fault = node.down(FaultClass::Tls).await;
     let cause = "does not match \"cache.test\", the TLS server name in the URL";
@@ -25,21 +25,21 @@ async fn certificate_is_checked_against_the_server_name_instead_of_the_host() {
 
 #[tokio::test]
 async fn sentinels_use_the_server_name_unless_they_have_a_separate_one() {
-    let (primary, authority) = (Server::start(ServerKind::Valkey), Authority::new());
-    let front = terminator(authority.acceptor("cache.test", 2100), primary.addr()).await;
+    let (primary, test_ca) = (Server::start(ServerKind::Valkey), TestCa::new());
+    let front = tls_proxy(test_ca.acceptor("cache.test", 2100), primary.addr()).await;
     let port = front.rsplit(':').next().expect("a port");
     let sentinel = ServerOptions::new(ServerKind::Valkey)
         .sentinel("other", &primary, 1)
         .config(format!("sentinel monitor main 127.0.0.1 {port} 1"));
-    let sentinel = sentinel.start().expect("starts");
+    let sentinel = sentinel.start().expect("the server starts");
     for (name, option) in [
         ("cache.test", ""),
         ("sentinel.test", "&sentinel_tls_server_name=sentinel.test"),
     ] {
-        let url = terminator(authority.acceptor(name, 2100), sentinel.addr()).await;
+        let url = tls_proxy(test_ca.acceptor(name, 2100), sentinel.addr()).await;
         let url = url.replace("rediss:", "rediss+sentinel:");
         let url = format!("{url}/main?tls_server_name=cache.test{option}");
-        let node = Driven::with(&url, trusting(Some(authority.pem())));
+        let node = TestNode::connect_with(&url, trusting(Some(test_ca.pem())));
         node.up().await;
     }
 }
