@@ -1,4 +1,4 @@
-//! Where the server binaries are.
+//! Finds the Valkey and Redis server binaries.
 
 use std::env;
 use std::io;
@@ -11,7 +11,7 @@ use crate::{PortReservation, TempDir};
 /// The variable by which `make test-servers` replaces the default server.
 const UNDER_TEST: &str = "QUORLOCK_SERVER_UNDER_TEST";
 
-/// Which server a test wants.
+/// The server product and version that a test needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ServerKind {
     /// The default server: Valkey, or Redis 7.0 or later. All other kinds are only available in long tests.
@@ -51,8 +51,8 @@ impl ServerKind {
         }
     }
 
-    /// The binary: named by an environment variable (`QUORLOCK_VALKEY_SERVER`, `QUORLOCK_REDIS62_SERVER`,
-    /// `QUORLOCK_REDIS82_SERVER`), or from `.venv` of the workspace, or `valkey-server` / `redis-server` on `PATH`.
+    /// Returns the path of the binary. Checks the kind's environment variable (`QUORLOCK_VALKEY_SERVER`,
+    /// `QUORLOCK_REDIS62_SERVER` or `QUORLOCK_REDIS82_SERVER`), then the workspace's `.venv`, then `PATH`.
     ///
     /// The links in `.venv/servers` can point to installed servers, so the version may differ from the name of the kind.
     /// [`crate::Server::version`] returns the real version.
@@ -88,7 +88,7 @@ impl ServerKind {
 
     /// Whether the binary was built with TLS. The pinned Valkey wheel was not.
     ///
-    /// The configuration names exist in binaries without TLS too, so the server is asked: it tells before it listens.
+    /// Binaries without TLS also know the TLS settings, so this starts the server and reads its startup error.
     pub fn supports_tls(self) -> io::Result<bool> {
         let dir = TempDir::new()?;
         let port = PortReservation::new()?;
@@ -106,9 +106,9 @@ impl ServerKind {
             .current_dir(dir.path())
             .stdin(Stdio::null())
             .output()?;
-        let said =
+        let printed =
             String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        Ok(!(said.contains("Failed finding TLS support") || said.contains("Bad directive")))
+        Ok(!(printed.contains("Failed finding TLS support") || printed.contains("Bad directive")))
     }
 
     fn variable(self) -> &'static str {
@@ -145,7 +145,7 @@ impl ServerKind {
     }
 }
 
-/// The folder of the workspace's `Cargo.toml`, above this crate.
+/// Returns the directory that contains the workspace's `Cargo.toml`.
 fn workspace_root() -> Option<&'static Path> {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
@@ -179,9 +179,9 @@ mod tests {
     }
 
     #[test]
-    fn tls_support_is_told_without_a_certificate() {
+    fn tls_support_is_detected_without_a_certificate() {
         for kind in ServerKind::tested() {
-            kind.supports_tls().expect("the server says yes or no");
+            kind.supports_tls().expect("the server starts");
         }
     }
 }

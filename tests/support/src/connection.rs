@@ -1,4 +1,4 @@
-//! A tiny blocking client, so that tests look at a server by other eyes than those of the library under test.
+//! A small blocking Redis client, so that tests can inspect a server independently of Quorlock.
 
 use std::fmt;
 use std::io::{self, BufReader, Read, Write};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::Reply;
 use crate::reply::encode_command;
 
-/// No answer of a healthy local server takes this long; a test that stops a server sets less.
+/// Longer than any reply of a healthy local server takes. A test that pauses a server sets a shorter timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One blocking connection to a server, RESP2 until a `HELLO 3` is sent.
@@ -26,9 +26,9 @@ pub(crate) enum Socket {
 }
 
 impl Socket {
-    /// Ends reads and writes, also those that wait in another thread.
+    /// Aborts reads and writes, including those that are blocked in another thread.
     pub(crate) fn shutdown(&self) {
-        // It fails if the other end was quicker.
+        // This fails if the peer has already closed the connection.
         let _ = match self {
             Socket::Tcp(socket) => socket.shutdown(Shutdown::Both),
             Socket::Unix(socket) => socket.shutdown(Shutdown::Both),
@@ -75,16 +75,16 @@ impl RespConnection {
         Ok(connection)
     }
 
-    /// The longest time one read or write may take from now on (at first five seconds).
+    /// Sets the timeout of each later read and write. Default: five seconds.
     pub fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         self.socket.set_timeouts(Some(timeout))
     }
 
-    pub(crate) fn wait_for_ever(&mut self) -> io::Result<()> {
+    pub(crate) fn clear_timeout(&mut self) -> io::Result<()> {
         self.socket.set_timeouts(None)
     }
 
-    /// The same socket once more, to shut it down from elsewhere.
+    /// Returns a second handle to the socket, so that another thread can shut it down.
     pub(crate) fn socket(&self) -> io::Result<Socket> {
         Ok(match &self.socket {
             Socket::Tcp(socket) => Socket::Tcp(socket.try_clone()?),
@@ -92,8 +92,8 @@ impl RespConnection {
         })
     }
 
-    /// Sends a command and reads its reply. After an error the connection is of no more use: a late reply would be
-    /// taken for the next one.
+    /// Sends a command and reads its reply. Discard the connection after an error, because a late reply would be
+    /// mistaken for the reply to the next command.
     pub fn command(&mut self, args: &[impl AsRef<[u8]>]) -> io::Result<Reply> {
         self.send(args)?;
         self.read()

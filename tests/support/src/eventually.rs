@@ -1,12 +1,12 @@
-//! Waiting for something to become true, instead of sleeping for a guess.
+//! Polls a condition with a timeout, so that tests need no fixed sleeps.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Short enough not to slow a test down, long enough to leave the processor to those who do the work.
+/// The polling interval. It keeps tests fast and leaves CPU time for the code under test.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Waits until the condition holds; panics at the caller's line, saying `what`, if it does not `within` that time.
+/// Waits until `condition` is true. Panics with the description `what` if that takes longer than `within`.
 #[track_caller]
 pub fn eventually(within: Duration, what: &str, condition: impl FnMut() -> bool) {
     assert!(
@@ -15,7 +15,7 @@ pub fn eventually(within: Duration, what: &str, condition: impl FnMut() -> bool)
     );
 }
 
-/// Whether the condition comes to hold within that time. It is asked at least once, and once more at the end.
+/// Returns whether `condition` becomes true within the time limit. The last check runs after the deadline.
 pub fn holds_within(within: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + within;
     loop {
@@ -30,9 +30,9 @@ pub fn holds_within(within: Duration, mut condition: impl FnMut() -> bool) -> bo
     }
 }
 
-/// [`eventually`] for a test on a tokio runtime, which goes on running its tasks meanwhile.
+/// Works like [`eventually`], but lets the tokio runtime run other tasks during the wait.
 ///
-/// The limit is one of real time, also where tokio's time is paused.
+/// The limit is in real time, even if tokio's clock is paused.
 pub async fn eventually_async(within: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + within;
     loop {
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_no_longer_than_needed() {
+    fn eventually_returns_as_soon_as_the_condition_is_true() {
         let mut asked = 0;
         let began = Instant::now();
         eventually(Duration::from_secs(10), "third time", || {
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_up_at_the_limit() {
+    fn holds_within_returns_false_at_the_limit() {
         let began = Instant::now();
         assert!(!holds_within(Duration::from_millis(20), || false));
         assert!(began.elapsed() >= Duration::from_millis(20));
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "not within 0ns: the moon turns green")]
-    fn says_what_was_waited_for() {
+    fn eventually_panics_with_the_description() {
         eventually(Duration::ZERO, "the moon turns green", || false);
     }
 }

@@ -5,21 +5,21 @@ use std::process::Command;
 
 use crate::{ServerKind, Servers, repeat_if_paused};
 
-/// A program among the examples, and what it says when it went as it should.
+/// An example program and its expected output.
 #[derive(Debug, Clone, Copy)]
 pub struct Example<'a> {
-    /// Where it is.
+    /// The path of the executable.
     pub program: &'a Path,
-    /// A part of its standard output.
+    /// A string that the standard output must contain.
     pub says: &'a str,
 }
 
 impl Example<'_> {
-    /// Panics unless it goes well over the embedded node.
+    /// Panics unless the example succeeds on the embedded node.
     #[track_caller]
     pub fn run_embedded(self) {
-        if let Err(told) = self.run(None) {
-            panic!("{told}");
+        if let Err(message) = self.run(None) {
+            panic!("{message}");
         }
     }
 
@@ -34,19 +34,19 @@ impl Example<'_> {
 
     fn run(self, nodes: Option<&str>) -> Result<(), String> {
         let mut command = Command::new(self.program);
-        // Cargo's own folders, which may hold the library of another build.
+        // Cargo adds its build directories to this path, and they may contain the library of another build.
         command.env_remove("LD_LIBRARY_PATH");
         command.env_remove("QUORLOCK_NODES");
         if let Some(nodes) = nodes {
             command.env("QUORLOCK_NODES", nodes);
         }
         let output = command.output().expect("the example starts");
-        let said = String::from_utf8_lossy(&output.stdout);
-        if output.status.success() && said.contains(self.says) {
+        let printed = String::from_utf8_lossy(&output.stdout);
+        if output.status.success() && printed.contains(self.says) {
             return Ok(());
         }
-        let complained = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         let (program, status) = (self.program.display(), output.status);
-        Err(format!("{program}: {status}\n{said}{complained}"))
+        Err(format!("{program}: {status}\n{printed}{stderr}"))
     }
 }

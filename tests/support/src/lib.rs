@@ -1,17 +1,17 @@
-//! Real servers, a TCP fault proxy, a lying server and rented services for Quorlock's tests.
+//! Shared test tools: real servers, a TCP fault proxy, a mock server and an emulator of managed services.
 //!
-//! * [`Server`] and [`Servers`] run real Valkey or Redis processes on loopback ports of their own; they can be paused,
-//!   killed and started again, and [`Monitor`] records every command they execute.
-//! * [`Proxy`] stands between a client and one server and delays, holds, loses or cuts what passes, each direction apart.
-//! * [`LyingServer`] speaks the handshake of a server and then answers whatever a test wants, down to garbage and silence.
-//! * [`Service`] stands before a real server and answers as a rented service does, by the [`Rule`]s that it gets.
+//! * [`Server`] and [`Servers`] run real Valkey or Redis processes on reserved loopback ports. A test can pause, kill
+//!   and restart them. [`Monitor`] records every command that they execute.
+//! * [`Proxy`] forwards connections to one server. It can delay, hold, drop or cut the traffic in each direction.
+//! * [`LyingServer`] is a mock server. After the handshake, it sends any reply that a test specifies, or none.
+//! * [`Service`] is a proxy that makes a real server behave like a managed service, according to [`Rule`]s.
 //! * [`Example`] runs a program that users copy.
-//! * [`eventually`] waits for a condition instead of sleeping for a guess.
+//! * [`eventually`] polls a condition with a timeout.
 //! * [`repeat_if_paused`] and [`in_time`] repeat a failed round only if a [`PauseWatcher`] measured a pause of the
 //!   machine that explains the failure.
 //!
-//! Everything here is synchronous for its user: no call needs a runtime, so that the tests of the blocking facade, of the
-//! engine with its own runtime and of the bindings all use the same tools. Nothing leaves the loopback interface.
+//! These tools need no async runtime, so blocking tests, async tests and the bindings' tests can all use them. All
+//! traffic stays on the loopback interface.
 
 mod binary;
 mod cluster;
@@ -62,7 +62,7 @@ pub use temp_dir::TempDir;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks, also after a panic elsewhere: a failing test must still stop its servers.
+/// Locks a mutex even if it is poisoned, because a failing test must still stop its servers.
 fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

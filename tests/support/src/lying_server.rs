@@ -1,7 +1,7 @@
-//! A server that answers what a test wants.
+//! A mock Redis server whose replies the test specifies.
 
 mod action;
-mod conversation;
+mod connection;
 mod full_queue;
 mod hello;
 mod options;
@@ -19,19 +19,19 @@ use crate::socket::ShutdownOnDrop;
 use crate::{PortReservation, lock};
 
 pub use action::Action;
-use conversation::converse;
+use connection::serve;
 use full_queue::FullQueue;
 pub use hello::Hello;
 pub use options::{LyingServerOptions, Phase};
 
-/// A TCP server that completes the handshake as a server would (`HELLO` with or without `AUTH`, `AUTH`, `SELECT`, all of
-/// `CLIENT`), and answers everything else by a function, down to garbage and silence. Commands in a pipeline are answered
-/// one after the other. It ends, with its connections, when it is dropped.
+/// A mock Redis server. It answers the handshake commands (`HELLO`, `AUTH`, `SELECT` and `CLIENT`) correctly, and
+/// passes all other commands to a function, which can send invalid data or no reply. Pipelined commands are answered in
+/// order. Dropping the server closes its connections.
 pub struct LyingServer {
     port: PortReservation,
     shared: Arc<Shared>,
     acceptor: Option<JoinHandle<()>>,
-    /// Instead of the acceptor, for [`Phase::Connect`].
+    /// Replaces the acceptor if the server is silent from [`Phase::Connect`].
     full_queue: Option<FullQueue>,
 }
 
@@ -44,26 +44,27 @@ struct Shared {
 #[derive(Default)]
 struct Seen {
     connections: usize,
-    /// Of every connection, of the handshake too.
+    /// The commands of all connections, including the handshakes.
     commands: Vec<Vec<Vec<u8>>>,
-    /// Those that are open, to be closed from outside.
+    /// The open connections, so that another thread can close them.
     streams: BTreeMap<usize, TcpStream>,
 }
 
 impl LyingServer {
-    /// A proper handshake, then answers by the function: an [`Action`], or just the bytes to send.
+    /// Starts a server that calls `answer` for each command after the handshake. `answer` returns an [`Action`] or
+    /// bytes.
     pub fn start<A: Into<Action>>(
         answer: impl FnMut(&[Vec<u8>]) -> A + Send + 'static,
     ) -> LyingServer {
         LyingServerOptions::answering(answer).start()
     }
 
-    /// A proper handshake, then answers by command name: see [`LyingServerOptions::table`].
+    /// Starts a server that replies by command name. See [`LyingServerOptions::table`].
     pub fn table(rows: &[(&str, Action)]) -> LyingServer {
         LyingServerOptions::table(rows).start()
     }
 
-    /// Says nothing from that phase on, and closes nothing.
+    /// Starts a server that stops replying at `phase`, but keeps its connections open.
     pub fn tarpit(phase: Phase) -> LyingServer {
         LyingServerOptions::answering(|_| Action::Nothing)
             .silent_from(phase)
@@ -71,13 +72,13 @@ impl LyingServer {
     }
 
     fn start_with(options: LyingServerOptions) -> io::Result<LyingServer> {
-        let deaf = options.silent_from == Some(Phase::Connect);
+        let drops_connects = options.silent_from == Some(Phase::Connect);
         let shared = Shared {
             options: Mutex::new(options),
             seen: Mutex::default(),
             ended: AtomicBool::new(false),
         };
-        let (port, listener) = match deaf {
+        let (port, listener) = match drops_connects {
             true => (PortReservation::new()?, None),
             false => PortReservation::listen().map(|(port, listener)| (port, Some(listener)))?,
         };
@@ -98,7 +99,7 @@ impl LyingServer {
                 if shared.ended.load(Ordering::Acquire) {
                     return;
                 }
-                shared.welcome(stream);
+                shared.spawn_connection(stream);
             }
         };
         server.acceptor = Some(
@@ -109,7 +110,7 @@ impl LyingServer {
         Ok(server)
     }
 
-    /// Where clients connect.
+    /// Returns the address that clients connect to.
     pub fn addr(&self) -> SocketAddr {
         self.port.addr()
     }
@@ -119,7 +120,7 @@ impl LyingServer {
         format!("redis://{}", self.addr())
     }
 
-    /// How many connections were accepted: how often clients have dialled.
+    /// Returns the total number of accepted connections.
     pub fn connections(&self) -> usize {
         lock(&self.shared.seen).connections
     }
@@ -129,12 +130,12 @@ impl LyingServer {
         lock(&self.shared.seen).streams.len()
     }
 
-    /// Every command so far, of the handshake too, in the order in which they were read.
+    /// Returns all received commands in order, including the handshakes.
     pub fn commands(&self) -> Vec<Vec<Vec<u8>>> {
         lock(&self.shared.seen).commands.clone()
     }
 
-    /// Answers by another function from now on.
+    /// Replaces the function that answers commands.
     pub fn answer<A: Into<Action>>(
         &self,
         mut answer: impl FnMut(&[Vec<u8>]) -> A + Send + 'static,
@@ -142,7 +143,7 @@ impl LyingServer {
         lock(&self.shared.options).answer = Box::new(move |command| answer(command).into());
     }
 
-    /// Sends bytes on every open connection, unasked: a push, or trailing garbage.
+    /// Sends unsolicited bytes on every open connection, such as a push message or invalid data.
     pub fn send_to_all(&self, bytes: &[u8]) {
         for mut stream in lock(&self.shared.seen).streams.values() {
             // A connection may be closing.
@@ -152,9 +153,9 @@ impl LyingServer {
 }
 
 impl Shared {
-    /// Gives the connection a thread of its own, which ends with the connection.
-    fn welcome(self: &Arc<Self>, stream: TcpStream) {
-        // Answers are small, and their delay would be the test's.
+    /// Spawns a thread that serves the connection until it closes.
+    fn spawn_connection(self: &Arc<Self>, stream: TcpStream) {
+        // Nagle's algorithm would delay the small replies.
         let _ = stream.set_nodelay(true);
         let Ok(handle) = stream.try_clone() else {
             return;
@@ -165,16 +166,16 @@ impl Shared {
         seen.streams.insert(id, handle);
         drop(seen);
         let shared = Arc::clone(self);
-        let talk = move || {
-            // How it ends is of no interest: the client has gone, or has sent what is no command.
-            let _ = converse(&shared, id, &stream);
-            // Not just dropped: the clone in the list would keep it open.
+        let run = move || {
+            // An error means that the client disconnected or sent an invalid command.
+            let _ = serve(&shared, id, &stream);
+            // Dropping the stream is not enough, because its clone in `seen.streams` keeps the socket open.
             let _ = stream.shutdown(Shutdown::Both);
             lock(&shared.seen).streams.remove(&id);
         };
         thread::Builder::new()
             .name("lying-server".to_owned())
-            .spawn(talk)
+            .spawn(run)
             .expect("a thread for a connection");
     }
 }
@@ -183,7 +184,7 @@ impl Drop for LyingServer {
     fn drop(&mut self) {
         self.shared.ended.store(true, Ordering::Release);
         if let Some(acceptor) = self.acceptor.take() {
-            // Wakes it up; it sees that it is to end.
+            // A connection wakes the acceptor, which then reads `ended` and exits.
             let _ = TcpStream::connect_timeout(&self.addr(), Duration::from_secs(1));
             let _ = acceptor.join();
         }

@@ -1,4 +1,4 @@
-//! A record of what a server has executed.
+//! Records the commands that a server executes.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,16 +9,16 @@ use std::time::Duration;
 use crate::connection::Socket;
 use crate::{Reply, RespConnection, holds_within, lock};
 
-/// Records every command that a server executes, by `MONITOR` on a connection of its own, until it is dropped.
+/// Records every command that a server executes until this value is dropped. Uses `MONITOR` on a dedicated connection.
 ///
-/// Servers leave out what would show a password (`AUTH`, and the arguments of `HELLO`).
+/// Servers omit commands and arguments that would show a password (`AUTH`, and the arguments of `HELLO`).
 #[derive(Debug)]
 pub struct Monitor {
     record: Arc<Mutex<Record>>,
     /// Sends the marks; see [`Monitor::lines`].
     marker: Mutex<RespConnection>,
     /// The socket of the recording thread.
-    hang_up: Socket,
+    socket: Socket,
 }
 
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ struct Record {
     marks: Vec<u64>,
 }
 
-/// Who sent a command.
+/// The sender of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Source {
     /// A client over TCP, with its `address:port`: one connection.
@@ -41,18 +41,19 @@ pub enum Source {
 /// One executed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
-    /// Where it came from.
+    /// The sender.
     pub source: Source,
-    /// The command and its arguments; bytes that are no printable ASCII stay escaped as `\x00`.
+    /// The command and its arguments. Bytes other than printable ASCII stay escaped, such as `\x00`.
     pub args: Vec<String>,
 }
 
-/// No command of a test; told apart by its number, as several monitors may look at one server.
+/// The prefix of the marks that [`Monitor::lines`] sends. Each mark has a unique number, because several monitors can
+/// watch one server.
 const MARK: &str = "quorlock-monitor-mark";
 static NEXT_MARK: AtomicU64 = AtomicU64::new(1);
 
 impl Monitor {
-    /// Both connections are to one server.
+    /// Starts recording. Both connections must lead to the same server.
     pub(crate) fn start(
         mut connection: RespConnection,
         mut marker: RespConnection,
@@ -62,8 +63,8 @@ impl Monitor {
             return Err(io::Error::other(format!("{answer:?}")));
         }
         marker.set_timeout(Duration::from_secs(1))?;
-        connection.wait_for_ever()?;
-        let hang_up = connection.socket()?;
+        connection.clear_timeout()?;
+        let socket = connection.socket()?;
         let record = Arc::new(Mutex::new(Record::default()));
         let kept = Arc::clone(&record);
         thread::Builder::new()
@@ -72,14 +73,14 @@ impl Monitor {
         Ok(Monitor {
             record,
             marker: Mutex::new(marker),
-            hang_up,
+            socket,
         })
     }
 
     /// All lines so far, as `MONITOR` writes them: `time [db source] "SET" "key" …`.
     ///
-    /// What was executed before this call is in them: the server is sent a mark, and the record is read up to it. With a
-    /// server that does not answer they are what has arrived.
+    /// The result includes every command that ran before this call: the monitor sends a mark and waits until the mark
+    /// is recorded. If the server does not reply, the result contains only the lines received so far.
     pub fn lines(&self) -> Vec<String> {
         let mark = NEXT_MARK.fetch_add(1, Ordering::Relaxed);
         let sent = lock(&self.marker).command(&["ECHO", &format!("{MARK} {mark}")]);
@@ -99,7 +100,7 @@ impl Monitor {
             .collect()
     }
 
-    /// The commands that came over TCP: those of the library under test, and neither the test's own nor those in scripts.
+    /// Returns the commands that arrived over TCP. This excludes commands in scripts and the test's own commands.
     pub fn tcp_commands(&self) -> Vec<Observed> {
         self.commands()
             .into_iter()
@@ -107,7 +108,7 @@ impl Monitor {
             .collect()
     }
 
-    /// Forgets what was recorded so far.
+    /// Discards the recorded commands.
     pub fn clear(&self) {
         self.lines();
         lock(&self.record).lines.clear();
@@ -116,8 +117,8 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        // The thread's read fails, and it ends.
-        self.hang_up.shutdown();
+        // This makes the recording thread's read fail, so the thread exits.
+        self.socket.shutdown();
     }
 }
 
@@ -167,7 +168,7 @@ fn split_args(text: &str) -> Vec<String> {
 }
 
 fn keep_record(connection: &mut RespConnection, record: &Mutex<Record>) {
-    // Until the server is gone or the monitor is dropped.
+    // The loop ends when the server exits or the monitor is dropped.
     while let Ok(reply) = connection.read() {
         if let Reply::Simple(line) = reply {
             let mut record = lock(record);
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_what_monitor_writes() {
+    fn parses_monitor_lines() {
         let line = r#"1700000000.123456 [0 127.0.0.1:5000] "set" "k" "a \"b\" \\ \x00" """#;
         let observed = Observed::parse(line).expect("a line of MONITOR");
         assert_eq!(observed.source, Source::Tcp("127.0.0.1:5000".to_owned()));

@@ -1,4 +1,4 @@
-//! A loopback port that stays one's own while nobody listens on it.
+//! Reserves a loopback port, even while no server listens on it.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -9,16 +9,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::net::TcpSocket;
 
-/// Below the range from which the kernel takes the ports of outgoing connections: a client that dials a stopped server
-/// again and again would otherwise get that very port as its own some day, and be connected to itself.
+/// These ports are below the kernel's ephemeral range. Otherwise, a client that keeps reconnecting to a stopped server
+/// could get the server's port as its local port, and connect to itself.
 const RANGE: std::ops::Range<u32> = 15_000..32_000;
 
 const LISTEN_ATTEMPTS_MAX: usize = 20;
 
 /// A TCP port of 127.0.0.1, reserved among all users of this crate, in this process and in others.
 ///
-/// The reservation is a bound UDP socket of the same number: exclusive, without a file, and gone with the process, also
-/// when it is killed. So a server can be down for a while and come back on its port, with no other test moving in.
+/// The reservation is a bound UDP socket with the same port number. It is exclusive, needs no file, and is released
+/// even if the process is killed. A server can therefore restart on its port without another test taking that port.
 #[derive(Debug)]
 pub struct PortReservation {
     port: u16,
@@ -26,7 +26,7 @@ pub struct PortReservation {
 }
 
 impl PortReservation {
-    /// Reserves a port on which nobody listens.
+    /// Reserves an unused port.
     pub fn new() -> io::Result<PortReservation> {
         let mut last = io::Error::other("no port in range");
         for _ in RANGE {
@@ -57,7 +57,7 @@ impl PortReservation {
         }
     }
 
-    /// The number.
+    /// Returns the port number.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -87,8 +87,8 @@ fn probe(port: u16) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Counts up through the range from a place that differs between processes: a port is not used again soon, and parallel
-/// test processes rarely meet.
+/// Returns the next port of the range. Ports are not reused soon, and each process starts at a different offset, so
+/// parallel test processes rarely collide.
 fn next_port() -> u16 {
     static NEXT: OnceLock<AtomicU32> = OnceLock::new();
     let next = NEXT.get_or_init(|| {

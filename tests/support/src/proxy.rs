@@ -1,11 +1,11 @@
-//! A TCP proxy that makes a network faulty.
+//! A TCP proxy that injects network faults.
 
 mod acceptor;
-mod carriage;
 mod flow;
+mod forward;
 mod interceptor;
 mod scope;
-mod switchboard;
+mod state;
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,58 +22,57 @@ pub use flow::Flow;
 use interceptor::Interceptor;
 pub use interceptor::Verdict;
 pub use scope::Scope;
-use scope::Who;
-pub use switchboard::Mark;
-use switchboard::Switchboard;
+use scope::Selection;
+pub use state::Mark;
+use state::ProxyState;
 
-/// Stands on a loopback port of its own between clients and one server, on a thread of its own. At first everything
-/// passes; faults are set and healed while it runs, and hold for what passes from then on.
+/// A TCP proxy for one server, with a dedicated loopback port and thread. Initially it forwards all traffic. A test can
+/// set and remove faults at any time, and they apply to the traffic from then on.
 ///
-/// What a fault applies to is a [`Scope`]: [`Proxy::all`], the connections that exist now ([`Proxy::existing`]), or
-/// [`Proxy::new_connections`]. The proxy knows no protocol: what it delays or loses are chunks as they were read.
+/// A [`Scope`] selects the affected connections: [`Proxy::all`], [`Proxy::existing`] or [`Proxy::new_connections`]. The
+/// proxy does not parse RESP. It delays or drops chunks, each of which is the result of one socket read.
 #[derive(Debug)]
 pub struct Proxy {
-    board: Arc<Switchboard>,
+    shared: Arc<ProxyState>,
     port: PortReservation,
-    door: Option<watch::Sender<NewConnections>>,
+    policy: Option<watch::Sender<NewConnections>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Proxy {
-    /// Starts a proxy for one server; random delays take their seed from 0.
+    /// Starts a proxy for one server. Random delays use the seed 0.
     pub fn start(upstream: SocketAddr) -> Proxy {
         Proxy::start_seeded(upstream, 0)
     }
 
-    /// Starts a proxy whose random delays follow the seed: connection by connection and direction by direction they
-    /// are the same in every run.
+    /// Starts a proxy with a seed. Each connection and direction gets the same random delays in every run.
     pub fn start_seeded(upstream: SocketAddr, seed: u64) -> Proxy {
         Proxy::try_start(upstream, seed)
-            .unwrap_or_else(|error| panic!("no proxy for {upstream}: {error}"))
+            .unwrap_or_else(|error| panic!("cannot start a proxy for {upstream}: {error}"))
     }
 
     fn try_start(upstream: SocketAddr, seed: u64) -> io::Result<Proxy> {
         let (port, listener) = PortReservation::listen()?;
         listener.set_nonblocking(true)?;
-        let board = Arc::new(Switchboard::new(upstream, seed));
-        let (door, orders) = watch::channel(NewConnections::Accept);
+        let shared = Arc::new(ProxyState::new(upstream, seed));
+        let (policy, policies) = watch::channel(NewConnections::Accept);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let serving = acceptor::serve(Arc::clone(&board), listener, port.addr(), orders);
+        let serving = acceptor::serve(Arc::clone(&shared), listener, port.addr(), policies);
         let thread = thread::Builder::new()
             .name("proxy".to_owned())
-            // The connections are tasks of this runtime and end with it.
+            // The connections are tasks of this runtime, so they close when it shuts down.
             .spawn(move || runtime.block_on(serving))?;
         Ok(Proxy {
-            board,
+            shared,
             port,
-            door: Some(door),
+            policy: Some(policy),
             thread: Some(thread),
         })
     }
 
-    /// Where clients connect.
+    /// Returns the address that clients connect to.
     pub fn addr(&self) -> SocketAddr {
         self.port.addr()
     }
@@ -85,41 +84,41 @@ impl Proxy {
 
     /// Connections accepted from now on go to another server.
     pub fn redirect(&self, upstream: SocketAddr) {
-        self.board.redirect(upstream);
+        self.shared.redirect(upstream);
     }
 
     /// Calls `decide` before it forwards each chunk of a client's bytes. The proxy forwards nothing during the call.
     /// Panics if the proxy already has an interceptor.
     pub fn intercept(&self, decide: impl Fn(&[u8]) -> Verdict + Send + Sync + 'static) {
-        let result = self.board.interceptor.set(Interceptor(Box::new(decide)));
+        let result = self.shared.interceptor.set(Interceptor(Box::new(decide)));
         assert!(result.is_ok(), "the proxy already has an interceptor");
     }
 
-    /// Every connection, now and later.
+    /// Selects all current and future connections.
     pub fn all(&self) -> Scope {
-        Scope::new(&self.board, Who::All)
+        Scope::new(&self.shared, Selection::All)
     }
 
-    /// The connections that exist now, and no later one. Keep the value to heal just them.
+    /// Selects only the current connections. Keep the value to remove their faults later.
     pub fn existing(&self) -> Scope {
-        Scope::new(&self.board, Who::These(self.board.links()))
+        Scope::new(&self.shared, Selection::These(self.shared.links()))
     }
 
     /// Calls `connect`. Returns its result, and the connections that were opened during the call and are still open.
     pub fn opened_by<T>(proxies: &[Proxy], connect: impl FnOnce() -> T) -> (T, Vec<Scope>) {
-        let before: Vec<_> = proxies.iter().map(|proxy| proxy.board.links()).collect();
+        let before: Vec<_> = proxies.iter().map(|proxy| proxy.shared.links()).collect();
         let connected = connect();
         let scopes = proxies.iter().zip(before).map(|(proxy, before)| {
-            let mut links = proxy.board.links();
+            let mut links = proxy.shared.links();
             links.retain(|link| before.iter().all(|old| old.id != link.id));
-            Scope::new(&proxy.board, Who::These(links))
+            Scope::new(&proxy.shared, Selection::These(links))
         });
         (connected, scopes.collect())
     }
 
-    /// The connections that are yet to come.
+    /// Selects only future connections.
     pub fn new_connections(&self) -> Scope {
-        Scope::new(&self.board, Who::New)
+        Scope::new(&self.shared, Selection::New)
     }
 
     /// [`Scope::requests`] of [`Proxy::all`].
@@ -137,8 +136,8 @@ impl Proxy {
         self.all().both(flow);
     }
 
-    /// Heals everything: both directions of every connection pass, and new ones are accepted. What was held goes out, in
-    /// order; what was swallowed is lost, and what was delayed comes when it was to come.
+    /// Removes all faults and accepts new connections. Held bytes are forwarded in order. Swallowed bytes stay lost,
+    /// and delayed bytes keep their delay.
     pub fn pass(&self) {
         self.all().pass();
         self.on_connect(NewConnections::Accept);
@@ -154,65 +153,66 @@ impl Proxy {
         self.existing().hold_replies_then_cut(Duration::ZERO);
     }
 
-    /// What is done with new connections. In force when this returns.
+    /// Sets how new connections are handled, and waits until the setting is in effect.
     pub fn on_connect(&self, new: NewConnections) {
-        if let Some(door) = &self.door {
-            door.send_replace(new);
-            self.board.wait_for_door(new);
+        if let Some(policy) = &self.policy {
+            policy.send_replace(new);
+            self.shared.wait_for_policy(new);
         }
     }
 
-    /// How many connections were accepted, or accepted and reset: how often clients have dialled. (What the kernel
-    /// refuses for [`NewConnections::Refuse`] is seen by nobody: count with [`NewConnections::Reset`].)
+    /// Returns the total number of accepted connections, including those that were reset. The proxy cannot count the
+    /// attempts that the kernel rejects for [`NewConnections::Refuse`]. Use [`NewConnections::Reset`] to count
+    /// attempts.
     pub fn connections(&self) -> usize {
-        self.board.dial_times().len()
+        self.shared.dial_times().len()
     }
 
     /// How many connections are open now.
     pub fn open_connections(&self) -> usize {
-        self.board.links().len()
+        self.shared.links().len()
     }
 
     /// When each connection was accepted.
     pub fn dial_times(&self) -> Vec<Instant> {
-        self.board.dial_times()
+        self.shared.dial_times()
     }
 
     /// How many bytes clients have sent.
     pub fn request_bytes(&self) -> u64 {
-        self.board.tally().requests.read
+        self.shared.counts().requests.read
     }
 
     /// How many bytes the server has sent.
     pub fn reply_bytes(&self) -> u64 {
-        self.board.tally().replies.read
+        self.shared.counts().replies.read
     }
 
-    /// How many bytes of clients are delayed or held now. A test that holds can wait for what it holds.
+    /// Returns the number of request bytes that are currently delayed or held.
     pub fn requests_waiting(&self) -> u64 {
-        self.board.tally().requests.waiting
+        self.shared.counts().requests.waiting
     }
 
-    /// How many bytes of the server are delayed or held now: above zero, the server has executed something.
+    /// Returns the number of reply bytes that are currently delayed or held. Above zero, the server has run a command.
     pub fn replies_waiting(&self) -> u64 {
-        self.board.tally().replies.waiting
+        self.shared.counts().replies.waiting
     }
 
-    /// When each chunk of clients' bytes came, and on which connection; the last 65,536 are kept.
+    /// Returns the arrival time and connection of the last 65,536 request chunks.
     pub fn request_marks(&self) -> Vec<Mark> {
-        self.board.request_marks()
+        self.shared.request_marks()
     }
 
-    /// Forgets [`Proxy::request_marks`].
+    /// Clears [`Proxy::request_marks`].
     pub fn clear_request_marks(&self) {
-        self.board.clear_request_marks();
+        self.shared.clear_request_marks();
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        // The acceptor sees that nobody gives orders any more, and ends.
-        self.door.take();
+        // Closing the channel makes the acceptor exit.
+        self.policy.take();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

@@ -1,9 +1,9 @@
-//! Ends the servers of a test process that did not come to end them itself.
+//! Kills the servers that a test process leaves running when it exits.
 //!
-//! `Drop` does not run when a test process is killed, aborts or calls `exit`, and then its servers would live for ever.
-//! (`PR_SET_PDEATHSIG` is no remedy: it fires when the *thread* that started the server ends.) So one small shell per test
-//! process reads the ids of its servers from a pipe, and kills what is left when the pipe closes. Then it removes the
-//! folders of that test process.
+//! `Drop` does not run if a test process is killed, aborts or calls `exit`. `PR_SET_PDEATHSIG` does not help, because
+//! it fires when the *thread* that started the server exits. Each test process therefore starts a small shell that
+//! reads server process IDs from a pipe. When the pipe closes, the shell kills the remaining servers and removes the
+//! temporary directories of that test process.
 
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -13,8 +13,8 @@ use std::sync::{Mutex, OnceLock};
 
 use crate::{TempDir, lock};
 
-/// Reads `+ pid` and `- pid` until the other end is gone. An id is taken off the list before its process is reaped by
-/// the test, so that no id is killed which has come to mean another process.
+/// Reads `+ pid` and `- pid` lines until the pipe closes. The test removes an ID before it reaps the process, so the
+/// script never kills a process that has reused the ID.
 const SCRIPT: &str = r#"
 trap '' INT HUP TERM
 all=' '
@@ -30,17 +30,17 @@ rm -rf "$1"*
 
 static REAPER: OnceLock<Option<Mutex<Child>>> = OnceLock::new();
 
-/// From now on the process is killed when this one ends.
+/// Registers a process to be killed when the test process exits.
 pub(crate) fn register(pid: u32) {
-    tell(&format!("+ {pid}\n"));
+    send(&format!("+ {pid}\n"));
 }
 
-/// The process is about to be ended by its owner.
+/// Unregisters a process that its owner is about to kill or has reaped.
 pub(crate) fn forget(pid: u32) {
-    tell(&format!("- {pid}\n"));
+    send(&format!("- {pid}\n"));
 }
 
-fn tell(line: &str) {
+fn send(line: &str) {
     // Without a shell the tests still work; only a killed run leaves servers behind.
     let Some(reaper) = REAPER.get_or_init(|| start(&TempDir::prefix()).map(Mutex::new)) else {
         return;
@@ -50,12 +50,12 @@ fn tell(line: &str) {
     }
 }
 
-fn start(folders: &Path) -> Option<Child> {
+fn start(prefix: &Path) -> Option<Child> {
     Command::new("sh")
         .args(["-c", SCRIPT, "sh"])
-        .arg(folders)
+        .arg(prefix)
         .stdin(Stdio::piped())
-        // Not inherited: whoever reads the output of the test process would wait for the shell as well.
+        // If the shell inherited the output, a reader of that output would also wait for the shell to exit.
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         // A Ctrl-C is meant for the tests; the shell must outlive them.
@@ -78,11 +78,11 @@ mod tests {
     }
 
     #[test]
-    fn kills_what_is_left_and_spares_what_was_forgotten() {
+    fn reaper_kills_only_processes_that_are_still_registered() {
         let (mut left, mut forgotten) = (sleeper(), sleeper());
-        // A reaper of its own: the one of this process lives until the process ends.
-        let dir = TempDir::new().expect("a folder");
-        std::fs::create_dir(dir.join("left-1")).expect("a folder");
+        // Start a separate reaper, because the global one runs until this process exits.
+        let dir = TempDir::new().expect("a directory");
+        std::fs::create_dir(dir.join("left-1")).expect("a directory");
         let mut reaper = start(&dir.join("left-")).expect("a shell");
         let mut pipe = reaper.stdin.take().expect("a pipe");
         let lines = format!(

@@ -1,4 +1,4 @@
-//! What a server answers, in RESP2 or RESP3.
+//! Parses and encodes RESP2 and RESP3 replies.
 
 use std::io::{self, BufRead, Read};
 
@@ -17,7 +17,7 @@ pub enum Reply {
     Array(Vec<Reply>),
     /// `%1`
     Map(Vec<(Reply, Reply)>),
-    /// `>2`: not an answer to any command
+    /// `>2`: an unsolicited message
     Push(Vec<Reply>),
     /// `,1.5`
     Double(f64),
@@ -51,7 +51,7 @@ impl Reply {
         }
     }
 
-    /// The text of a simple or bulk string; bytes that are no UTF-8 are replaced.
+    /// Returns a simple or bulk string, with invalid UTF-8 replaced.
     pub fn text(&self) -> Option<String> {
         match self {
             Reply::Simple(text) => Some(text.clone()),
@@ -76,7 +76,7 @@ impl Reply {
         }
     }
 
-    /// With this text in a field of a map, or of the list that RESP2 has in its place.
+    /// Replaces the value of the field `name` in a RESP3 map, or in the equivalent RESP2 array.
     pub(crate) fn with_field(mut self, name: &str, text: &str) -> Reply {
         let is_name = |key: &Reply| key.text().as_deref() == Some(name);
         let value = match &mut self {
@@ -98,19 +98,19 @@ impl Reply {
         self
     }
 
-    /// The words of a command, which has the form of an array of bulk strings.
+    /// Converts an array of bulk strings into the arguments of a command.
     pub(crate) fn into_command(self) -> io::Result<Vec<Vec<u8>>> {
         let Reply::Array(args) = self else {
-            return Err(garbage("no command"));
+            return Err(invalid_resp("no command"));
         };
         let bytes = |arg| match arg {
             Reply::Bulk(Some(bytes)) => Ok(bytes),
-            other => Err(garbage(&format!("no argument: {other:?}"))),
+            other => Err(invalid_resp(&format!("no argument: {other:?}"))),
         };
         args.into_iter().map(bytes).collect()
     }
 
-    /// The bytes by which a server would say it. Null is that of RESP2, which every client takes.
+    /// Encodes the reply. Null uses the RESP2 form, which every client accepts.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let all = |kind: char, length: usize, items: &mut dyn Iterator<Item = &Reply>| {
             let mut bytes = format!("{kind}{length}\r\n").into_bytes();
@@ -137,16 +137,16 @@ impl Reply {
         }
     }
 
-    /// Reads one reply, and not a byte more than the reader's buffer takes.
+    /// Reads one reply, and leaves any later bytes in the reader.
     pub fn read(from: &mut impl BufRead) -> io::Result<Reply> {
         let line = read_line(from)?;
         let (kind, rest) = line
             .split_at_checked(1)
-            .ok_or_else(|| garbage("an empty line"))?;
+            .ok_or_else(|| invalid_resp("an empty line"))?;
         Ok(match kind {
             "+" => Reply::Simple(rest.to_owned()),
             "-" => Reply::Error(rest.to_owned()),
-            // A big number that does not fit is of no use to a test.
+            // Tests need no big numbers beyond the range of `i64`.
             ":" | "(" => Reply::Int(number(rest)?),
             "$" | "=" | "!" => match number(rest)? {
                 -1 => Reply::Bulk(None),
@@ -172,10 +172,10 @@ impl Reply {
                 }
                 Reply::Map(pairs)
             }
-            "," => Reply::Double(rest.parse().map_err(|_| garbage(rest))?),
+            "," => Reply::Double(rest.parse().map_err(|_| invalid_resp(rest))?),
             "#" => Reply::Bool(rest == "t"),
             "_" => Reply::Null,
-            _ => return Err(garbage(&line)),
+            _ => return Err(invalid_resp(&line)),
         })
     }
 }
@@ -207,9 +207,9 @@ fn read_line(from: &mut impl BufRead) -> io::Result<String> {
 }
 
 fn read_bytes(from: &mut impl BufRead, length: i64) -> io::Result<Vec<u8>> {
-    let length = u64::try_from(length).map_err(|_| garbage("a negative length"))?;
+    let length = u64::try_from(length).map_err(|_| invalid_resp("a negative length"))?;
     let mut bytes = Vec::new();
-    // Grows with what arrives, not with what is announced.
+    // Do not preallocate, because the announced length may be false.
     from.take(length.saturating_add(2))
         .read_to_end(&mut bytes)?;
     if !bytes.ends_with(b"\r\n") || bytes.len() as u64 != length + 2 {
@@ -220,10 +220,10 @@ fn read_bytes(from: &mut impl BufRead, length: i64) -> io::Result<Vec<u8>> {
 }
 
 fn number(text: &str) -> io::Result<i64> {
-    text.parse().map_err(|_| garbage(text))
+    text.parse().map_err(|_| invalid_resp(text))
 }
 
-fn garbage(what: &str) -> io::Error {
+fn invalid_resp(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("not RESP: {what:?}"))
 }
 
@@ -264,14 +264,14 @@ mod tests {
         ];
         for (bytes, reply) in cases {
             assert_eq!(read(bytes).expect(bytes), reply);
-            let said_again = Reply::read(&mut reply.encode().as_slice()).expect(bytes);
-            let nothing = reply.is_nil() && said_again.is_nil();
-            assert!(nothing || said_again == reply, "{bytes:?}");
+            let decoded = Reply::read(&mut reply.encode().as_slice()).expect(bytes);
+            let nothing = reply.is_nil() && decoded.is_nil();
+            assert!(nothing || decoded == reply, "{bytes:?}");
         }
     }
 
     #[test]
-    fn refuses_what_is_cut_short_or_nonsense() {
+    fn rejects_truncated_and_invalid_replies() {
         for bytes in [
             "",
             "+OK",

@@ -1,4 +1,4 @@
-//! One real server process.
+//! Starts and controls one real Valkey or Redis server.
 
 use std::fs;
 use std::io;
@@ -14,14 +14,14 @@ use crate::server_options::{log_path, socket_path};
 use crate::server_process::ServerProcess;
 use crate::{Monitor, PortReservation, Reply, RespConnection, ServerKind, ServerOptions, TempDir};
 
-/// A server starts in some 20 ms; two busy cores and an append-only file may need more.
+/// A server usually starts in about 20 ms, but takes longer on a busy machine or with an append-only file.
 const START_MAX: Duration = Duration::from_secs(10);
 const START_ATTEMPTS_MAX: usize = 20;
 
-/// A running Valkey or Redis of a test: on a loopback port and a Unix socket, in a folder of its own. It ends with this
-/// value, and with the test process however that ends.
+/// A Valkey or Redis process with a loopback port, a Unix socket and a temporary directory. The process is killed when
+/// this value is dropped, or when the test process exits for any reason.
 ///
-/// Everything takes `&self`: a test may stop a server in one thread while it is used in another.
+/// All methods take `&self`, so one thread can stop a server while another thread uses it.
 #[derive(Debug)]
 pub struct Server {
     options: ServerOptions,
@@ -30,7 +30,7 @@ pub struct Server {
     tls_port: Option<PortReservation>,
     dir: TempDir,
     process: Mutex<ServerProcess>,
-    /// Over the Unix socket, so that it neither counts nor suffers where a test looks at TCP.
+    /// Uses the Unix socket, so that it neither appears in TCP statistics nor is affected by TCP faults.
     control: Mutex<Option<RespConnection>>,
 }
 
@@ -38,10 +38,10 @@ impl Server {
     /// Starts a server with the defaults; panics with the reason if that fails.
     pub fn start(kind: ServerKind) -> Server {
         Server::start_with(&ServerOptions::new(kind))
-            .unwrap_or_else(|error| panic!("{kind:?} does not start: {error}"))
+            .unwrap_or_else(|error| panic!("{kind:?} failed to start: {error}"))
     }
 
-    /// Starts a server as the options say. When this returns it answers, on TCP as well.
+    /// Starts a server with these options, and waits until it accepts commands.
     pub fn start_with(options: &ServerOptions) -> io::Result<Server> {
         let binary = options.kind.binary()?;
         if options.tls.is_some() && !options.kind.supports_tls()? {
@@ -65,7 +65,7 @@ impl Server {
             };
             match server.launch() {
                 Ok(()) => return Ok(server),
-                // Somebody who knows nothing of reservations was quicker: take another port.
+                // An unrelated program bound the port first. Retry with another port.
                 Err(error)
                     if error.kind() == io::ErrorKind::AddrInUse && attempt < START_ATTEMPTS_MAX =>
                 {
@@ -81,7 +81,7 @@ impl Server {
         format!("redis://{}", self.addr())
     }
 
-    /// `redis://user:password@127.0.0.1:port`; give an empty user for the default one. Nothing is escaped.
+    /// Returns `redis://user:password@127.0.0.1:port`, without escaping. Pass an empty `user` for the default user.
     pub fn url_as(&self, user: &str, password: &str) -> String {
         format!("redis://{user}:{password}@{}", self.addr())
     }
@@ -103,7 +103,7 @@ impl Server {
         socket_path(self.dir.path())
     }
 
-    /// Where it listens. The port stays its own while it is down.
+    /// Returns the TCP address. The port stays reserved while the server is down.
     pub fn addr(&self) -> SocketAddr {
         self.port.addr()
     }
@@ -123,7 +123,7 @@ impl Server {
         self.options.kind
     }
 
-    /// What `INFO` says: `valkey_version` where there is one, else `redis_version`.
+    /// Returns `valkey_version` from `INFO`, or `redis_version` if that field is missing.
     pub fn version(&self) -> String {
         let info = self.command(&["INFO", "server"]).text().unwrap_or_default();
         let field = |name: &str| {
@@ -159,7 +159,7 @@ impl Server {
         lock(&self.process).is_running()
     }
 
-    /// Runs a command as administrator, and panics if no answer comes. An error reply is an answer.
+    /// Runs a command as administrator. Panics if there is no reply. An error reply is returned like any other.
     #[track_caller]
     pub fn command(&self, args: &[impl AsRef<[u8]>]) -> Reply {
         match self.try_command(args) {
@@ -182,7 +182,7 @@ impl Server {
             Some(connection) => connection,
             None => self.connect()?,
         };
-        // Put back only after a reply: what was sent on a broken one is never sent twice.
+        // Keep the connection only if it works. A failed command is never resent.
         let reply = connection.command(args)?;
         *control = Some(connection);
         Ok(reply)
@@ -211,45 +211,45 @@ impl Server {
         ready().unwrap_or_else(|error| panic!("no MONITOR on {}: {error}", self.url()))
     }
 
-    /// Stops the process (SIGSTOP): its sockets stay open, and nothing answers.
+    /// Pauses the process with SIGSTOP. Its sockets stay open, but it sends no replies.
     pub fn pause(&self) {
         let paused = lock(&self.process).pause();
         paused.unwrap_or_else(|error| panic!("{} cannot be paused: {error}", self.url()));
     }
 
-    /// Lets a paused process go on (SIGCONT).
+    /// Resumes a paused process with SIGCONT.
     pub fn resume(&self) {
         let resumed = lock(&self.process).resume();
         resumed.unwrap_or_else(|error| panic!("{} cannot be resumed: {error}", self.url()));
     }
 
-    /// Ends the process at once (SIGKILL), paused or not. Its port is kept for [`Server::start_again`].
+    /// Kills the process with SIGKILL, even if it is paused. The port stays reserved for [`Server::start_again`].
     pub fn kill(&self) {
         lock(&self.process).kill();
-        // Only then: a command that another thread waits for fails with the process, and sets this free.
+        // Kill first: another thread may hold this mutex while it waits for a reply from the process.
         lock(&self.control).take();
     }
 
-    /// Starts it on the same port, with the data that is on disk: all of it with an append-only file, else none. A server
-    /// that still runs is killed first.
+    /// Restarts the server on the same port, and kills it first if it is running. The data survives only with an
+    /// append-only file.
     pub fn start_again(&self) {
         self.kill();
         let deadline = Instant::now() + Duration::from_secs(2);
         loop {
             match self.launch() {
                 Ok(()) => return,
-                // A client that dials may hold the port for a moment, if the kernel was told a wider range.
+                // If the kernel's ephemeral range includes this port, a connecting client can occupy it briefly.
                 Err(error)
                     if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline =>
                 {
                     thread::sleep(Duration::from_millis(20));
                 }
-                Err(error) => panic!("{} does not start again: {error}", self.url()),
+                Err(error) => panic!("{} failed to restart: {error}", self.url()),
             }
         }
     }
 
-    /// Kills it and starts it on the same port with nothing at all, as after the loss of a disk.
+    /// Restarts the server on the same port without any data, as after the loss of a disk.
     pub fn restart_empty(&self) {
         self.kill();
         let wiped = fs::remove_dir_all(self.data_dir());
@@ -270,14 +270,14 @@ impl Server {
             &config,
             self.options.config_file(dir, &data, self.port(), tls_port),
         )?;
-        // What an earlier run left: an old log would explain a new failure.
+        // Remove the files of the previous process, so that its log is not reported for a new failure.
         for stale in [socket_path(dir), log_path(dir)] {
             match fs::remove_file(stale) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
-        // Complaints about the configuration come before there is a log file.
+        // The server prints configuration errors before it opens its log file.
         let early = fs::File::create(self.dir.join("early"))?;
         let mut command = Command::new(&self.binary);
         command.arg(&config).current_dir(&data).stdin(Stdio::null());
@@ -293,8 +293,8 @@ impl Server {
         ready
     }
 
-    /// The server binds its TCP port before its Unix socket, and the socket lies in a folder of its own. So an answer on
-    /// the socket proves that *this* server has the port, which an answer on the port would not.
+    /// Waits for a reply on the Unix socket. The server binds its TCP port first, and the socket is in a private
+    /// directory. A reply on the socket therefore proves that this server owns the port. A reply on the port would not.
     fn wait_until_ready(&self) -> io::Result<()> {
         let deadline = Instant::now() + START_MAX;
         while Instant::now() < deadline {
@@ -316,7 +316,7 @@ impl Server {
                 connection.set_timeout(Duration::from_secs(1))?;
                 connection.command(&["PING"])
             });
-            // Also an error is an answer (a password is asked for), unless it still loads its data.
+            // An error reply such as `NOAUTH` also shows that the server is ready, except for `LOADING`.
             if pong.is_ok_and(|reply| {
                 !reply
                     .error()

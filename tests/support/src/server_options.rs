@@ -1,4 +1,4 @@
-//! How a test server is to be started.
+//! Options for starting a test server.
 
 use std::fmt::Write as _;
 use std::io;
@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use crate::{Server, ServerKind};
 
-/// What to start: a kind of server, and what it shall be told beyond the defaults.
+/// The kind and configuration of a test server.
 ///
-/// By default a server listens on a free loopback port and on a Unix socket, keeps nothing on disk, and asks for no password.
+/// By default, a server listens on a free loopback port and a Unix socket, and has no persistence and no password.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
     pub(crate) kind: ServerKind,
     pub(crate) append_only: bool,
     pub(crate) sentinel: bool,
     pub(crate) tls: Option<TlsFiles>,
-    /// The user (none: the default one) and password by which [`Server::command`] and [`crate::Monitor`] log in.
+    /// The credentials for [`Server::command`] and [`crate::Monitor`]. A user of `None` is the default user.
     pub(crate) admin: Option<(Option<String>, String)>,
     lines: Vec<String>,
 }
@@ -27,7 +27,7 @@ pub struct TlsFiles {
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// The authority's certificate.
+    /// The CA certificate.
     pub authority: PathBuf,
 }
 
@@ -44,7 +44,7 @@ impl ServerOptions {
         }
     }
 
-    /// One more line of the configuration file, for example `maxmemory 3mb`. The last of equal names counts.
+    /// Adds a line to the configuration file, such as `maxmemory 3mb`. A later line overrides an earlier one.
     #[must_use]
     pub fn config(mut self, line: impl Into<String>) -> ServerOptions {
         self.lines.push(line.into());
@@ -58,20 +58,20 @@ impl ServerOptions {
             .admin(None, password)
     }
 
-    /// One more user, by ACL rules such as `on >secret ~lock:* resetchannels -@all +set`.
+    /// Adds a user with ACL rules such as `on >secret ~lock:* resetchannels -@all +set`.
     #[must_use]
     pub fn user(self, name: &str, rules: &str) -> ServerOptions {
         self.config(format!("user {name} {rules}"))
     }
 
-    /// The user by which [`Server::command`] and [`crate::Monitor`] log in, where the default one will not do.
+    /// Sets the credentials for [`Server::command`] and [`crate::Monitor`]. Use it if the default user is restricted.
     #[must_use]
     pub fn admin(mut self, user: Option<&str>, password: &str) -> ServerOptions {
         self.admin = Some((user.map(str::to_owned), password.to_owned()));
         self
     }
 
-    /// Keep the data in an append-only file, synced at once: it survives [`Server::kill`] and [`Server::start_again`].
+    /// Enables an append-only file with `appendfsync always`, so that data survives [`Server::start_again`].
     #[must_use]
     pub fn append_only(mut self) -> ServerOptions {
         self.append_only = true;
@@ -84,12 +84,12 @@ impl ServerOptions {
         self.config(format!("replicaof 127.0.0.1 {}", primary.port()))
     }
 
-    /// A sentinel that watches over `primary` under this name, and replaces it within a few seconds where `quorum`
-    /// sentinels miss it.
+    /// Starts a sentinel that monitors `primary` as `name`. A failover begins a few seconds after `quorum` sentinels
+    /// lose contact with the primary.
     #[must_use]
     pub fn sentinel(mut self, name: &str, primary: &Server, quorum: usize) -> ServerOptions {
         self.sentinel = true;
-        // Where a busy machine holds a server up for as long, sentinels replace it once more.
+        // If a busy machine stalls a server for `down-after-milliseconds`, the sentinels start an extra failover.
         self.config(format!(
             "sentinel monitor {name} 127.0.0.1 {} {quorum}",
             primary.port()
@@ -98,20 +98,20 @@ impl ServerOptions {
         .config(format!("sentinel failover-timeout {name} 5000"))
     }
 
-    /// Listen with TLS on a second port. Starting fails with [`io::ErrorKind::Unsupported`] where the binary has none:
-    /// see [`ServerKind::supports_tls`].
+    /// Listens with TLS on a second port. If the binary lacks TLS, starting fails with [`io::ErrorKind::Unsupported`].
+    /// See [`ServerKind::supports_tls`].
     #[must_use]
     pub fn tls(mut self, files: TlsFiles) -> ServerOptions {
         self.tls = Some(files);
         self
     }
 
-    /// Starts it.
+    /// Starts the server.
     pub fn start(&self) -> io::Result<Server> {
         Server::start_with(self)
     }
 
-    /// The configuration file. A file and not arguments: `user` may be repeated, and quoting is the server's own.
+    /// Returns the configuration file. Unlike arguments, a file can repeat `user`, and uses the server's quoting rules.
     pub(crate) fn config_file(
         &self,
         dir: &Path,
@@ -121,7 +121,7 @@ impl ServerOptions {
     ) -> String {
         let mut file = String::new();
         let mut line = |text: std::fmt::Arguments<'_>| {
-            writeln!(file, "{text}").expect("a String takes everything");
+            writeln!(file, "{text}").expect("writing to a String cannot fail");
         };
         line(format_args!("bind 127.0.0.1"));
         line(format_args!("port {port}"));
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_lines_come_last_and_tls_only_when_asked() {
+    fn custom_lines_come_last_and_tls_is_off_by_default() {
         let options = ServerOptions::new(ServerKind::Valkey)
             .config("port 1")
             .user("a", "on nopass");

@@ -1,4 +1,4 @@
-//! The process of a test server.
+//! Starts, pauses and kills the process of a test server.
 
 use std::fs;
 use std::io;
@@ -10,8 +10,8 @@ use nix::unistd::Pid;
 
 use crate::{holds_within, reaper};
 
-/// The process, or nothing while the server is down. What has ended is dropped here at once: its id may soon mean
-/// another process, which no signal must reach.
+/// A server's process. `child` is cleared as soon as the process is reaped, because another process may reuse its ID
+/// and must not receive a signal.
 #[derive(Debug, Default)]
 pub(crate) struct ServerProcess {
     child: Option<Child>,
@@ -28,7 +28,7 @@ impl ServerProcess {
         Ok(())
     }
 
-    /// Of the process that runs, else of the last one.
+    /// Returns the ID of the running process, or of the last process.
     pub(crate) fn pid(&self) -> u32 {
         self.pid
     }
@@ -47,13 +47,13 @@ impl ServerProcess {
     pub(crate) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             reaper::forget(child.id());
-            // It may have ended by itself, which is as good.
+            // An error means that the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
-    /// Stops it, and returns when it has stopped: a command that it was about to execute shall not slip through.
+    /// Sends SIGSTOP and waits until the process has stopped, so that it executes no further command.
     pub(crate) fn pause(&mut self) -> io::Result<()> {
         let pid = self.signal(Signal::SIGSTOP)?;
         holds_within(Duration::from_millis(200), || {
@@ -85,8 +85,8 @@ impl Drop for ServerProcess {
     }
 }
 
-/// The letter of `/proc/<pid>/stat`, where there is one. It comes after the name, which may hold anything but ends with
-/// the last `)`.
+/// Returns the state letter from `/proc/<pid>/stat`, if that file exists. The letter follows the process name, which
+/// can contain any character and ends at the last `)`.
 fn state_of(pid: Pid) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()

@@ -1,4 +1,4 @@
-//! Several servers, as a quorum lock needs them.
+//! Starts a group of independent servers for a quorum.
 
 use std::io;
 use std::ops::Deref;
@@ -13,20 +13,20 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Starts that many, of a [`crate::ServerKind`] or with [`ServerOptions`]; panics with the reason if one fails.
+    /// Starts `count` servers from a [`crate::ServerKind`] or [`ServerOptions`]. Panics if any server fails to start.
     pub fn start(count: usize, options: impl Into<ServerOptions>) -> Servers {
         let options = options.into();
         Servers::try_start(count, &options)
-            .unwrap_or_else(|error| panic!("{:?} does not start: {error}", options.kind))
+            .unwrap_or_else(|error| panic!("{:?} failed to start: {error}", options.kind))
     }
 
-    /// Starts that many; if one fails, those that were started are ended.
+    /// Starts `count` servers. If any server fails to start, the others are killed.
     pub fn try_start(count: usize, options: &ServerOptions) -> io::Result<Servers> {
         let servers: io::Result<Vec<Server>> = thread::scope(|scope| {
             let starting: Vec<_> = (0..count)
                 .map(|_| scope.spawn(|| options.start()))
                 .collect();
-            // Joined all before the first error is looked at.
+            // Join all threads before returning the first error.
             let started: Vec<_> = starting
                 .into_iter()
                 .map(|thread| thread.join().expect("start does not panic"))
@@ -36,7 +36,7 @@ impl Servers {
         Ok(Servers { servers: servers? })
     }
 
-    /// The URL of each.
+    /// Returns the URLs of the servers.
     pub fn urls(&self) -> Vec<String> {
         self.iter().map(Server::url).collect()
     }

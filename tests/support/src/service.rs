@@ -1,8 +1,8 @@
-//! A server as a service that is rented: other rules, and a front that may go on with another server.
+//! Emulates a managed Redis service with a proxy that rewrites commands and can switch to another server.
 
 mod frames;
-mod kinds;
 mod link;
+mod presets;
 mod rule;
 
 use std::collections::BTreeMap;
@@ -27,8 +27,8 @@ use crate::{PortReservation, Reply, Server, TlsFiles, eventually, lock};
 use frames::Frames;
 pub use rule::{Change, Rule, Ruling};
 
-/// Stands on a loopback port of its own before a real server, and answers as its [`Rule`]s say: each command is passed
-/// on, answered here, or its answer is changed. The order of a pipeline is kept. It ends when it is dropped.
+/// A proxy that makes a real server behave like a managed service. Its [`Rule`]s decide whether it forwards a command,
+/// answers the command itself, or changes the reply. Pipelined replies stay in order. Dropping the service stops it.
 pub struct Service {
     shared: Arc<Shared>,
     port: PortReservation,
@@ -37,7 +37,7 @@ pub struct Service {
     thread: Option<JoinHandle<()>>,
 }
 
-/// How a service is to be.
+/// Options for starting a [`Service`].
 #[derive(Clone, Debug)]
 pub struct ServiceOptions {
     upstreams: Vec<SocketAddr>,
@@ -49,8 +49,8 @@ pub struct ServiceOptions {
 
 struct Shared {
     state: Mutex<State>,
-    /// The number of the last order, for connections that wait for something.
-    news: watch::Sender<u64>,
+    /// Notifies the connections of each new configuration version.
+    versions: watch::Sender<u64>,
     keeps_connections: bool,
     idle_max: Option<Duration>,
 }
@@ -58,18 +58,18 @@ struct Shared {
 struct State {
     upstreams: Vec<SocketAddr>,
     rules: Vec<Rule>,
-    /// Counts what was ordered while it runs.
-    orders: u64,
-    /// The order by which the servers became others.
-    moved: u64,
+    /// The configuration version, which increases with each change.
+    version: u64,
+    /// The configuration version in which the upstream servers last changed.
+    switched_at: u64,
     connections: u64,
-    /// Those that are open, with the last order that each follows.
+    /// The configuration version that each open connection has applied.
     links: BTreeMap<u64, u64>,
     refusals: Vec<String>,
 }
 
 impl ServiceOptions {
-    /// Before this server, and like it in everything.
+    /// Returns options for a proxy in front of `server`, without any rules.
     pub fn before(server: &Server) -> ServiceOptions {
         ServiceOptions {
             upstreams: vec![server.addr()],
@@ -80,49 +80,49 @@ impl ServiceOptions {
         }
     }
 
-    /// Each new connection meets the next of these servers, as with active replicas behind one address.
+    /// Assigns new connections to these servers in turn, like active replicas behind one address.
     pub fn before_each_of(servers: &[Server]) -> ServiceOptions {
         let mut options = ServiceOptions::before(&servers[0]);
         options.upstreams = servers.iter().map(Server::addr).collect();
         options
     }
 
-    /// One more rule.
+    /// Adds a rule.
     #[must_use]
     pub fn rule(mut self, rule: Rule) -> ServiceOptions {
         self.rules.push(rule);
         self
     }
 
-    /// Clients speak TLS with it, whatever the server can. Their certificates are not asked for.
+    /// Terminates TLS in the proxy, so the server needs no TLS support. Client certificates are not requested.
     #[must_use]
     pub fn tls(mut self, files: TlsFiles) -> ServiceOptions {
         self.tls = Some(files);
         self
     }
 
-    /// Clients stay connected when the server ends: what they wait for fails, and what they send waits for a server.
+    /// Keeps clients connected if the server exits. Pending commands fail, and new commands wait for a server.
     #[must_use]
     pub fn keeps_connections(mut self) -> ServiceOptions {
         self.keeps_connections = true;
         self
     }
 
-    /// Connections end on which nothing is said for so long, as load balancers have it. Channels are no exception.
+    /// Closes connections that are idle for `after`, as a load balancer does. This includes subscribed connections.
     #[must_use]
     pub fn ends_idle_connections(mut self, after: Duration) -> ServiceOptions {
         self.idle_max = Some(after);
         self
     }
 
-    /// Starts it; panics with the reason if that fails.
+    /// Starts the service. Panics if that fails.
     pub fn start(self) -> Service {
-        Service::try_start(self).unwrap_or_else(|error| panic!("no service: {error}"))
+        Service::try_start(self).unwrap_or_else(|error| panic!("cannot start the service: {error}"))
     }
 }
 
 impl Service {
-    /// Stands before this server with one rule.
+    /// Starts a service in front of `server`, with one rule.
     pub fn start(server: &Server, rule: Rule) -> Service {
         ServiceOptions::before(server).rule(rule).start()
     }
@@ -134,15 +134,15 @@ impl Service {
         let state = State {
             upstreams: options.upstreams,
             rules: options.rules,
-            orders: 1,
-            moved: 1,
+            version: 1,
+            switched_at: 1,
             connections: 0,
             links: BTreeMap::new(),
             refusals: Vec::new(),
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
-            news: watch::Sender::new(1),
+            versions: watch::Sender::new(1),
             keeps_connections: options.keeps_connections,
             idle_max: options.idle_max,
         });
@@ -154,7 +154,7 @@ impl Service {
         let serving = accept(Arc::clone(&shared), listener, acceptor, end);
         let thread = thread::Builder::new()
             .name("service".to_owned())
-            // The connections are tasks of this runtime and end with it.
+            // The connections are tasks of this runtime, so they close when it shuts down.
             .spawn(move || runtime.block_on(serving))?;
         Ok(Service {
             shared,
@@ -165,7 +165,7 @@ impl Service {
         })
     }
 
-    /// Where clients connect.
+    /// Returns the address that clients connect to.
     pub fn addr(&self) -> SocketAddr {
         self.port.addr()
     }
@@ -176,66 +176,70 @@ impl Service {
         format!("{scheme}://{}", self.addr())
     }
 
-    /// Goes on with another server, as after a failover: new connections go there, and so do those that exist, of which
-    /// clients notice nothing. What was sent before is answered by the old server first, if it still lives. When this
-    /// returns, nobody talks to the old one any more.
+    /// Switches all connections to another server without disconnecting the clients, as in a failover. The old server
+    /// first answers the pending commands, if it is still running. When this returns, no connection uses the old
+    /// server.
     pub fn go_on_with(&self, server: &Server) {
-        self.order(|state| {
+        self.reconfigure(|state| {
             state.upstreams = vec![server.addr()];
-            state.moved = state.orders;
+            state.switched_at = state.version;
         });
     }
 
-    /// From now on other rules hold, on the connections that exist as well.
+    /// Replaces the rules, for existing connections too.
     pub fn follow(&self, rules: impl IntoIterator<Item = Rule>) {
         let rules = rules.into_iter().collect();
-        self.order(|state| state.rules = rules);
+        self.reconfigure(|state| state.rules = rules);
     }
 
-    fn order(&self, change: impl FnOnce(&mut State)) {
-        let orders = {
+    fn reconfigure(&self, change: impl FnOnce(&mut State)) {
+        let version = {
             let mut state = lock(&self.shared.state);
-            state.orders += 1;
+            state.version += 1;
             change(&mut state);
-            state.orders
+            state.version
         };
-        self.shared.news.send_replace(orders);
-        eventually(Duration::from_secs(10), "the service goes on", || {
-            let state = lock(&self.shared.state);
-            state.links.values().all(|followed| *followed >= orders)
-        });
+        self.shared.versions.send_replace(version);
+        eventually(
+            Duration::from_secs(10),
+            "all connections apply the change",
+            || {
+                let state = lock(&self.shared.state);
+                state.links.values().all(|followed| *followed >= version)
+            },
+        );
     }
 
-    /// How many connections were accepted: how often clients have dialled.
+    /// Returns the total number of accepted connections.
     pub fn connections(&self) -> u64 {
         lock(&self.shared.state).connections
     }
 
-    /// Every error that clients were answered, by the rules or by the server.
+    /// Returns all error replies that clients received, from the rules or from the server.
     pub fn refusals(&self) -> Vec<String> {
         lock(&self.shared.state).refusals.clone()
     }
 }
 
 impl State {
-    /// The server of a connection.
+    /// Returns the upstream server for a connection.
     fn upstream(&self, link: u64) -> SocketAddr {
         let turn = usize::try_from(link).expect("few connections");
         self.upstreams[turn % self.upstreams.len()]
     }
 
-    /// The last order, and the rules of now for one connection.
-    fn begin(&self) -> (u64, Vec<rule::Judge>) {
+    /// Returns the configuration version, and new handlers of the current rules for one connection.
+    fn begin(&self) -> (u64, Vec<rule::Handler>) {
         (
-            self.orders,
+            self.version,
             self.rules.iter().flat_map(Rule::begin).collect(),
         )
     }
 }
 
 impl Shared {
-    fn note_orders(&self, link: u64, orders: u64) {
-        lock(&self.state).links.insert(link, orders);
+    fn note_version(&self, link: u64, version: u64) {
+        lock(&self.state).links.insert(link, version);
     }
 
     fn note(&self, reply: &Reply) {
@@ -257,7 +261,7 @@ fn acceptor(files: &TlsFiles) -> io::Result<TlsAcceptor> {
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// Serves until nobody wants the service any more.
+/// Accepts connections until the service is dropped.
 async fn accept(
     shared: Arc<Shared>,
     listener: std::net::TcpListener,
@@ -281,14 +285,14 @@ async fn accept(
             state.connections - 1
         };
         tokio::spawn(async move {
-            // How it ends is of no interest: one of the two has gone.
-            let _ = welcome(&shared, id, client, acceptor).await;
+            // An error means that the client or the server disconnected.
+            let _ = serve_client(&shared, id, client, acceptor).await;
             lock(&shared.state).links.remove(&id);
         });
     }
 }
 
-async fn welcome(
+async fn serve_client(
     shared: &Arc<Shared>,
     id: u64,
     client: ShutdownOnDrop<TcpStream>,

@@ -1,4 +1,4 @@
-//! A folder of one test, gone with it.
+//! Creates a temporary directory for one test.
 
 use std::fs;
 use std::io;
@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
-/// A fresh folder below the system's temporary folder, removed when dropped.
+/// A new directory in the system's temporary directory. It is removed when this value is dropped.
 ///
-/// Its path is kept short: a Unix socket path may have no more than 107 bytes.
+/// The path is short, because a Unix socket path can have at most 107 bytes.
 #[derive(Debug)]
 pub struct TempDir {
     path: PathBuf,
 }
 
 impl TempDir {
-    /// Makes a folder that did not exist before.
+    /// Creates an empty directory.
     pub fn new() -> io::Result<TempDir> {
         loop {
             let mut path = TempDir::prefix().into_os_string();
@@ -32,17 +32,17 @@ impl TempDir {
         }
     }
 
-    /// What the paths of all folders of this process begin with, and of no other's.
+    /// Returns the path prefix of this process's directories. No other process uses that prefix.
     pub(crate) fn prefix() -> PathBuf {
         std::env::temp_dir().join(format!("quorlock-test-{}-", process::id()))
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The path of something in it.
+    /// Returns the path of an entry in the directory.
     pub fn join(&self, name: impl AsRef<Path>) -> PathBuf {
         self.path.join(name)
     }
@@ -50,7 +50,7 @@ impl TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        // Nothing sensible is left to do if it fails, and a folder in /tmp harms no later test.
+        // Ignore errors, because a leftover directory does not affect later tests.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_fresh_and_goes_with_its_content() {
+    fn directory_is_unique_and_is_removed_on_drop() {
         let (one, two) = (TempDir::new().expect("one"), TempDir::new().expect("two"));
         assert_ne!(one.path(), two.path());
         fs::write(one.join("file"), "content").expect("a file in it");

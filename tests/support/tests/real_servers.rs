@@ -1,4 +1,4 @@
-//! Real server processes: start, control, stop.
+//! Tests that `Server` starts, configures, monitors and stops real server processes.
 
 use std::collections::HashSet;
 use std::io::ErrorKind;
@@ -63,7 +63,7 @@ fn every_kind_starts_quickly_and_serves_tcp_and_unix() {
 }
 
 #[test]
-fn many_start_in_parallel_and_none_outlives_its_value() {
+fn servers_start_in_parallel_and_stop_on_drop() {
     let groups: Vec<Servers> = thread::scope(|scope| {
         let starting: Vec<_> = (0..3)
             .map(|_| scope.spawn(|| Servers::start(5, ServerKind::Valkey)))
@@ -93,13 +93,13 @@ fn many_start_in_parallel_and_none_outlives_its_value() {
 }
 
 #[test]
-fn a_paused_server_accepts_and_says_nothing_until_resumed() {
+fn paused_server_accepts_connections_but_replies_only_after_resume() {
     let server = Server::start(ServerKind::Valkey);
     server.pause();
     let mut tcp = RespConnection::tcp(server.addr()).expect("the kernel still accepts");
     tcp.set_timeout(Duration::from_millis(50))
         .expect("a timeout");
-    tcp.send(&["PING"]).expect("the kernel takes it");
+    tcp.send(&["PING"]).expect("sent");
     let late = tcp.read().expect_err("no answer").kind();
     assert!(
         matches!(late, ErrorKind::WouldBlock | ErrorKind::TimedOut),
@@ -134,11 +134,11 @@ fn killing_does_not_wait_for_a_command_that_hangs() {
 }
 
 #[test]
-fn a_server_that_ends_by_itself_is_seen_to() {
+fn server_that_shuts_down_is_detected_and_can_restart() {
     let server = Server::start(ServerKind::Redis82.or_default());
     assert!(server.is_running());
     assert!(server.try_command(&["SHUTDOWN", "NOSAVE"]).is_err());
-    eventually(SOON, "it ends", || !server.is_running());
+    eventually(SOON, "the server exits", || !server.is_running());
     server.start_again();
     assert!(server.is_running());
 }
@@ -168,7 +168,7 @@ fn a_killed_server_comes_back_on_its_port() {
 }
 
 #[test]
-fn with_an_append_only_file_data_survives_as_asked() {
+fn append_only_data_survives_a_restart_but_not_restart_empty() {
     for kind in ServerKind::tested() {
         let server = ServerOptions::new(kind)
             .append_only()
@@ -233,7 +233,7 @@ fn passwords_users_and_limits_are_configured() {
 }
 
 #[test]
-fn an_administrator_serves_where_the_default_user_is_off() {
+fn admin_credentials_are_used_if_the_default_user_is_disabled() {
     let server = ServerOptions::new(ServerKind::Redis82.or_default())
         .user("default", "off")
         .user("root", "on >top ~* &* +@all")
@@ -244,7 +244,7 @@ fn an_administrator_serves_where_the_default_user_is_off() {
 }
 
 #[test]
-fn a_refused_configuration_is_explained() {
+fn start_error_names_the_invalid_setting() {
     for kind in ServerKind::tested() {
         let error = ServerOptions::new(kind)
             .config("no-such-option 1")
@@ -258,9 +258,9 @@ fn a_refused_configuration_is_explained() {
 }
 
 #[test]
-fn tls_is_refused_where_the_binary_has_none() {
+fn tls_fails_as_unsupported_if_the_binary_lacks_it() {
     for kind in ServerKind::tested() {
-        if kind.supports_tls().expect("the server says") {
+        if kind.supports_tls().expect("the server starts") {
             continue;
         }
         let file = || "/nowhere.pem".into();
@@ -278,7 +278,7 @@ fn tls_is_refused_where_the_binary_has_none() {
 }
 
 #[test]
-fn a_monitor_records_clients_and_scripts_up_to_now() {
+fn monitor_records_commands_of_clients_and_scripts() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let (monitor, other) = (server.monitor(), server.monitor());
@@ -318,17 +318,17 @@ fn a_monitor_records_clients_and_scripts_up_to_now() {
 #[test]
 fn a_dropped_monitor_leaves_no_connection() {
     let server = Server::start(ServerKind::Valkey);
-    let is_there = || {
-        let told = server.command(&["CLIENT", "LIST"]).text().expect("text");
-        told.contains("cmd=monitor")
+    let is_connected = || {
+        let reported = server.command(&["CLIENT", "LIST"]).text().expect("text");
+        reported.contains("cmd=monitor")
     };
     let monitor = server.monitor();
-    assert!(is_there());
+    assert!(is_connected());
     drop(monitor);
-    eventually(SOON, "its connection closes", || !is_there());
+    eventually(SOON, "its connection closes", || !is_connected());
 }
 
-/// Not a test of its own: the process that the next test starts. Without the variable it does nothing.
+/// The child process of the next test. It does nothing unless `QUORLOCK_TEST_ABORT` is set.
 #[test]
 fn start_a_server_and_abort() {
     if std::env::var_os(ABORT).is_some() {
@@ -352,16 +352,19 @@ fn a_server_does_not_outlive_a_test_process_that_aborts() {
         .output()
         .expect("runs");
     assert!(!output.status.success());
-    let said = String::from_utf8_lossy(&output.stdout);
-    let told = |name| {
-        said.lines()
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let reported = |name| {
+        printed
+            .lines()
             .find_map(|line| line.strip_prefix(name))
             .expect("it has started a server")
     };
-    let addr = format!("127.0.0.1:{}", told("port="));
-    eventually(SOON, "the server is ended", || {
+    let addr = format!("127.0.0.1:{}", reported("port="));
+    eventually(SOON, "the server is killed", || {
         TcpStream::connect(&addr).is_err()
     });
-    let folder = Path::new(told("socket=")).parent().expect("a folder");
-    eventually(SOON, "its folder is removed", || !folder.exists());
+    let directory = Path::new(reported("socket="))
+        .parent()
+        .expect("a directory");
+    eventually(SOON, "its directory is removed", || !directory.exists());
 }

@@ -1,4 +1,4 @@
-//! The front of a rented service, by the eyes of a plain client.
+//! Tests the managed service emulator, `Service`, with a plain Redis client.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use quorlock_test_support::{
     Reply, RespConnection, Rule, Ruling, Server, ServerKind, Service, ServiceOptions, eventually,
 };
 
-fn say(connection: &mut RespConnection, command: &str) -> Reply {
+fn run(connection: &mut RespConnection, command: &str) -> Reply {
     let words: Vec<&str> = command.split(' ').collect();
     connection.command(&words).expect("an answer")
 }
 
-fn named(server: &Server, name: &str) {
+fn set_name(server: &Server, name: &str) {
     server.command(&["SET", "name", name]);
 }
 
 #[test]
-fn passes_answers_changes_and_rewrites_and_keeps_the_order_of_a_pipeline() {
+fn every_ruling_keeps_the_order_of_a_pipeline() {
     let server = Server::start(ServerKind::Valkey);
     let service = Service::start(
         &server,
@@ -65,7 +65,7 @@ fn passes_answers_changes_and_rewrites_and_keeps_the_order_of_a_pipeline() {
 }
 
 #[test]
-fn each_connection_has_a_memory_of_its_own() {
+fn by_connection_rule_has_separate_state_for_each_connection() {
     let server = Server::start(ServerKind::Valkey);
     let count = || {
         let mut commands = 0;
@@ -77,23 +77,23 @@ fn each_connection_has_a_memory_of_its_own() {
     let service = Service::start(&server, Rule::by_connection(count));
     let connect = || RespConnection::tcp(service.addr()).expect("accepts");
     let (mut one, mut other) = (connect(), connect());
-    assert_eq!(say(&mut one, "PING"), Reply::Int(1));
-    assert_eq!(say(&mut one, "PING"), Reply::Int(2));
-    assert_eq!(say(&mut other, "PING"), Reply::Int(1));
-    // Other rules reach the connections that exist.
+    assert_eq!(run(&mut one, "PING"), Reply::Int(1));
+    assert_eq!(run(&mut one, "PING"), Reply::Int(2));
+    assert_eq!(run(&mut other, "PING"), Reply::Int(1));
+    // New rules also apply to existing connections.
     service.follow([]);
-    assert_eq!(say(&mut one, "PING"), Reply::Simple("PONG".into()));
+    assert_eq!(run(&mut one, "PING"), Reply::Simple("PONG".into()));
     assert_eq!(service.connections(), 2);
 }
 
 #[test]
-fn messages_are_no_answers_in_either_protocol() {
+fn pubsub_messages_are_not_treated_as_replies() {
     let server = Server::start(ServerKind::Valkey);
     let changed = Rule::new(|_| Ruling::change_text(|text| text + "!"));
     let service = Service::start(&server, changed);
     for protocol in ["2", "3"] {
         let mut client = RespConnection::tcp(service.addr()).expect("accepts");
-        say(&mut client, &format!("HELLO {protocol}"));
+        run(&mut client, &format!("HELLO {protocol}"));
         client.send(&["SUBSCRIBE", "a", "b"]).expect("sent");
         for channel in ["a", "b"] {
             let confirmed = client.read().expect("confirmed");
@@ -106,39 +106,41 @@ fn messages_are_no_answers_in_either_protocol() {
         for _ in 0..2 {
             client.read().expect("confirmed");
         }
-        assert_eq!(say(&mut client, "ECHO a"), Reply::bulk("a!"));
+        assert_eq!(run(&mut client, "ECHO a"), Reply::bulk("a!"));
     }
 }
 
 #[test]
-fn goes_on_with_another_server_under_the_same_connections() {
+fn switching_servers_keeps_client_connections_and_subscriptions() {
     let servers: Vec<Server> = (0..2).map(|_| Server::start(ServerKind::Valkey)).collect();
-    named(&servers[0], "first");
+    set_name(&servers[0], "first");
     servers[1].command(&["SELECT", "0"]);
-    named(&servers[1], "second");
+    set_name(&servers[1], "second");
     let service = ServiceOptions::before(&servers[0])
         .keeps_connections()
         .start();
     let connect = || RespConnection::tcp(service.addr()).expect("accepts");
     let (mut client, mut listener) = (connect(), connect());
-    say(&mut client, "HELLO 3");
-    say(&mut listener, "HELLO 3");
-    say(&mut listener, "SUBSCRIBE news");
-    assert_eq!(say(&mut client, "GET name"), Reply::bulk("first"));
+    run(&mut client, "HELLO 3");
+    run(&mut listener, "HELLO 3");
+    run(&mut listener, "SUBSCRIBE news");
+    assert_eq!(run(&mut client, "GET name"), Reply::bulk("first"));
 
     service.go_on_with(&servers[1]);
-    assert_eq!(say(&mut client, "GET name"), Reply::bulk("second"));
-    eventually(Duration::from_secs(5), "the channel is heard there", || {
-        servers[1].command(&["PUBLISH", "news", "x"]) == Reply::Int(1)
-    });
+    assert_eq!(run(&mut client, "GET name"), Reply::bulk("second"));
+    eventually(
+        Duration::from_secs(5),
+        "the new server has the subscriber",
+        || servers[1].command(&["PUBLISH", "news", "x"]) == Reply::Int(1),
+    );
     assert!(matches!(
         listener.read().expect("a message"),
         Reply::Push(_)
     ));
 
-    // A server that dies takes the answers that are due with it, and nothing else.
+    // If the server is killed, only the pending commands fail.
     client.send(&["BLPOP", "nothing", "0"]).expect("sent");
-    eventually(Duration::from_secs(5), "the server has it", || {
+    eventually(Duration::from_secs(5), "the client is blocked", || {
         let clients = servers[1].command(&["INFO", "clients"]).text();
         clients.is_some_and(|clients| clients.contains("blocked_clients:1"))
     });
@@ -147,16 +149,19 @@ fn goes_on_with_another_server_under_the_same_connections() {
     assert_eq!(failed.error(), Some("ERR upstream failure"));
     client.send(&["GET", "name"]).expect("sent");
     service.go_on_with(&servers[0]);
-    assert_eq!(client.read().expect("it waited"), Reply::bulk("first"));
+    assert_eq!(
+        client.read().expect("a reply from the new server"),
+        Reply::bulk("first")
+    );
     assert_eq!(service.connections(), 2);
 }
 
 #[test]
-fn without_being_told_to_it_keeps_no_connection_longer_than_the_server() {
+fn client_is_disconnected_by_default_when_the_server_is_killed() {
     let server = Server::start(ServerKind::Valkey);
     let service = ServiceOptions::before(&server).start();
     let mut client = RespConnection::tcp(service.addr()).expect("accepts");
-    say(&mut client, "PING");
+    run(&mut client, "PING");
     server.kill();
     assert_eq!(
         client.read().expect_err("ended").kind(),
@@ -165,25 +170,25 @@ fn without_being_told_to_it_keeps_no_connection_longer_than_the_server() {
 }
 
 #[test]
-fn each_new_connection_meets_the_next_replica() {
+fn new_connections_rotate_through_the_servers() {
     let servers: Vec<Server> = (0..2).map(|_| Server::start(ServerKind::Valkey)).collect();
-    named(&servers[0], "even");
-    named(&servers[1], "odd");
+    set_name(&servers[0], "even");
+    set_name(&servers[1], "odd");
     let service = ServiceOptions::before_each_of(&servers).start();
     for name in ["even", "odd", "even"] {
         let mut client = RespConnection::tcp(service.addr()).expect("accepts");
-        assert_eq!(say(&mut client, "GET name"), Reply::bulk(name));
+        assert_eq!(run(&mut client, "GET name"), Reply::bulk(name));
     }
 }
 
-/// All that an answer says, in short.
-fn shown(reply: &Reply) -> String {
+/// Formats a reply as a short string.
+fn summary(reply: &Reply) -> String {
     match reply {
         Reply::Array(items) | Reply::Push(items) => {
-            items.iter().map(shown).collect::<Vec<_>>().join(" ")
+            items.iter().map(summary).collect::<Vec<_>>().join(" ")
         }
         Reply::Map(pairs) => {
-            let pair = |(key, value): &(Reply, Reply)| shown(key) + " " + &shown(value);
+            let pair = |(key, value): &(Reply, Reply)| summary(key) + " " + &summary(value);
             pairs.iter().map(pair).collect::<Vec<_>>().join(" ")
         }
         Reply::Int(number) => number.to_string(),
@@ -195,26 +200,26 @@ fn shown(reply: &Reply) -> String {
     }
 }
 
-/// The answer of each command on a connection of its own, in short.
+/// Sends the commands through a service with `rule`, and checks that each reply contains the expected string.
 #[track_caller]
-fn answers(rule: Rule, kind: ServerKind, cases: &[(&str, &str)]) {
+fn assert_replies(rule: Rule, kind: ServerKind, cases: &[(&str, &str)]) {
     let server = Server::start(kind);
     let service = Service::start(&server, rule);
     let mut client = RespConnection::tcp(service.addr()).expect("accepts");
     for (command, expected) in cases {
-        // A bar stands for a blank within a word.
+        // `|` represents a space inside an argument.
         let words: Vec<String> = command
             .split(' ')
             .map(|word| word.replace('|', " "))
             .collect();
         let reply = client.command(&words).expect("an answer");
-        let said = shown(&reply);
-        assert!(said.contains(expected), "{kind:?}: {command}: {said}");
+        let printed = summary(&reply);
+        assert!(printed.contains(expected), "{kind:?}: {command}: {printed}");
     }
 }
 
 #[test]
-fn scripts_touch_only_the_keys_that_they_were_given() {
+fn strict_scripts_rejects_undeclared_keys() {
     for kind in ServerKind::tested() {
         let cases = [
             ("EVAL return|redis.call('SET',KEYS[1],ARGV[1]) 1 k v", "OK"),
@@ -233,12 +238,12 @@ fn scripts_touch_only_the_keys_that_they_were_given() {
                 "NOSCRIPT",
             ),
         ];
-        answers(Rule::strict_scripts(), kind, &cases);
+        assert_replies(Rule::strict_scripts(), kind, &cases);
     }
 }
 
 #[test]
-fn a_digest_calls_the_script_that_was_sent_until_the_server_forgets_it() {
+fn evalsha_works_after_eval_until_the_scripts_are_flushed() {
     let server = Server::start(ServerKind::Valkey);
     let service = Service::start(&server, Rule::strict_scripts());
     let mut client = RespConnection::tcp(service.addr()).expect("accepts");
@@ -260,9 +265,9 @@ fn a_digest_calls_the_script_that_was_sent_until_the_server_forgets_it() {
 
 #[test]
 #[ignore = "long: needs another server version"]
-fn services_answer_as_their_documents_say() {
+fn preset_rules_return_the_documented_replies() {
     let one = "EVAL return|1 1 k";
-    answers(
+    assert_replies(
         Rule::serverless(),
         ServerKind::Valkey,
         &[
@@ -272,7 +277,7 @@ fn services_answer_as_their_documents_say() {
             ("WAIT 0 0", "ERR unknown command"),
         ],
     );
-    answers(
+    assert_replies(
         Rule::hidden_shards(),
         ServerKind::Valkey,
         &[
@@ -283,7 +288,7 @@ fn services_answer_as_their_documents_say() {
             ("CLUSTER SLOTS", "cluster support disabled"),
         ],
     );
-    answers(
+    assert_replies(
         Rule::own_version("redis", "255.255.255").and(Rule::without_run_id()),
         ServerKind::Redis62,
         &[
@@ -292,7 +297,7 @@ fn services_answer_as_their_documents_say() {
             ("INFO server", "redis_version:255.255.255\r\n"),
         ],
     );
-    answers(
+    assert_replies(
         Rule::resp2_rules_when_subscribed(),
         ServerKind::Redis82,
         &[
@@ -308,15 +313,15 @@ fn services_answer_as_their_documents_say() {
         ("PING", "PONG"),
         ("PING", "ERR max requests"),
     ];
-    answers(Rule::plan_limit(2), ServerKind::Valkey, &limited);
+    assert_replies(Rule::plan_limit(2), ServerKind::Valkey, &limited);
 }
 
 #[test]
-fn info_loses_the_fields_that_a_service_does_not_have() {
+fn without_info_removes_the_listed_fields() {
     let server = Server::start(ServerKind::Valkey);
     let service = Service::start(&server, Rule::without_info(&["run_id", "redis_mode"]));
     let mut client = RespConnection::tcp(service.addr()).expect("accepts");
-    let text = say(&mut client, "INFO server").text().expect("a text");
+    let text = run(&mut client, "INFO server").text().expect("a text");
     assert!(
         text.contains("tcp_port:") && !text.contains("run_id:"),
         "{text}"
@@ -325,15 +330,15 @@ fn info_loses_the_fields_that_a_service_does_not_have() {
 }
 
 #[test]
-fn who_comes_beyond_the_limit_is_sent_away_until_somebody_leaves() {
+fn connection_limit_rejects_clients_until_a_connection_closes() {
     let server = Server::start(ServerKind::Valkey);
     let service = Service::start(&server, Rule::connection_limit(1));
     let connect = || RespConnection::tcp(service.addr()).expect("accepts");
     let mut first = connect();
-    assert_eq!(say(&mut first, "PING"), Reply::Simple("PONG".into()));
+    assert_eq!(run(&mut first, "PING"), Reply::Simple("PONG".into()));
     let mut second = connect();
     assert_eq!(
-        say(&mut second, "PING").error(),
+        run(&mut second, "PING").error(),
         Some("ERR max number of clients reached")
     );
     assert_eq!(
@@ -341,7 +346,7 @@ fn who_comes_beyond_the_limit_is_sent_away_until_somebody_leaves() {
         ErrorKind::UnexpectedEof
     );
     drop(first);
-    eventually(Duration::from_secs(5), "there is room", || {
-        say(&mut connect(), "PING").error().is_none()
+    eventually(Duration::from_secs(5), "a connection is accepted", || {
+        run(&mut connect(), "PING").error().is_none()
     });
 }

@@ -1,24 +1,24 @@
-//! What a lying server does instead of serving.
+//! The ways in which the mock server can respond to a command.
 
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-/// What is done upon one command.
+/// The mock server's response to one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Send these bytes, whatever they are.
+    /// Send these bytes, which need not be valid RESP.
     Send(Vec<u8>),
-    /// Send these bytes after a time; what the client sends meanwhile waits.
+    /// Send these bytes after a delay. Later commands on the connection wait.
     SendAfter(Duration, Vec<u8>),
     /// Send these bytes and close.
     SendAndClose(Vec<u8>),
-    /// Send these bytes again and again until the client closes: a reply without end.
+    /// Send these bytes repeatedly until the client disconnects.
     SendForever(Vec<u8>),
-    /// Close without a word.
+    /// Close the connection without a reply.
     Close,
-    /// Say nothing, and stay.
+    /// Send no reply, and keep the connection open.
     Nothing,
 }
 
@@ -33,7 +33,7 @@ impl Action {
         Action::SendAndClose(bytes.into())
     }
 
-    /// Returns whether the connection goes on.
+    /// Performs the action, and returns whether the connection stays open.
     pub(super) fn perform(self, mut stream: &TcpStream) -> io::Result<bool> {
         match self {
             Action::Send(bytes) => stream.write_all(&bytes).map(|()| true),
@@ -43,7 +43,7 @@ impl Action {
             }
             Action::SendAndClose(bytes) => stream.write_all(&bytes).map(|()| false),
             Action::SendForever(bytes) => {
-                assert!(!bytes.is_empty(), "nothing, sent for ever, would spin");
+                assert!(!bytes.is_empty(), "SendForever needs at least one byte");
                 loop {
                     stream.write_all(&bytes)?;
                 }

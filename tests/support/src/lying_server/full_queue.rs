@@ -1,4 +1,4 @@
-//! A port that does not even answer who dials.
+//! A port on which connection attempts hang.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,13 +12,13 @@ use tokio::time::timeout;
 
 use crate::socket::ShutdownOnDrop;
 
-/// A local connection is made in microseconds; one that is not made by then never will be.
-const DIAL_MAX: Duration = Duration::from_millis(50);
-/// A queue of length 1 takes two on Linux; elsewhere a few more.
+/// A loopback connection takes microseconds, so a timeout of this length shows that the backlog is full.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
+/// On Linux, two connections fill a backlog of 1. Other systems need a few more.
 const FILLERS_MAX: usize = 64;
 
-/// A listener that accepts nobody, and whose queue is full: the kernel drops further attempts to connect, which thus hang
-/// as those to an address behind a silent firewall do.
+/// A listener with a full backlog that never accepts. The kernel drops further connection attempts, so they hang as
+/// they would behind a firewall that drops packets.
 pub(super) struct FullQueue {
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -30,8 +30,8 @@ impl FullQueue {
             .enable_all()
             .build()?;
         let (end, ended) = oneshot::channel::<()>();
-        let (tell, told) = mpsc::channel();
-        // A thread of its own: the caller may be within a runtime, where no other may be entered.
+        let (result_sender, result_receiver) = mpsc::channel();
+        // Use a separate thread, because the caller may be inside a runtime and runtimes cannot be nested.
         let thread = thread::Builder::new()
             .name("full-queue".to_owned())
             .spawn(move || {
@@ -41,12 +41,12 @@ impl FullQueue {
                         Ok(kept) => (Some(kept), Ok(())),
                         Err(error) => (None, Err(error)),
                     };
-                    let _ = tell.send(result);
+                    let _ = result_sender.send(result);
                     let _ = ended.await;
                     drop(kept);
                 });
             })?;
-        told.recv().map_err(io::Error::other)??;
+        result_receiver.recv().map_err(io::Error::other)??;
         Ok(FullQueue {
             end: Some(end),
             thread: Some(thread),
@@ -61,12 +61,12 @@ async fn fill(addr: SocketAddr) -> io::Result<(ShutdownOnDrop<TcpListener>, Vec<
     let listener = ShutdownOnDrop(socket.listen(1)?);
     let mut fillers = Vec::new();
     while fillers.len() < FILLERS_MAX {
-        match timeout(DIAL_MAX, TcpStream::connect(addr)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await {
             Ok(filler) => fillers.push(filler?),
             Err(_) => return Ok((listener, fillers)),
         }
     }
-    Err(io::Error::other("the queue of a listener does not fill"))
+    Err(io::Error::other("cannot fill the listener's backlog"))
 }
 
 impl Drop for FullQueue {

@@ -1,6 +1,6 @@
-//! How a lying server introduces itself.
+//! The mock server's reply to `HELLO`.
 
-/// What the answer to `HELLO` says.
+/// The fields of the reply to `HELLO`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// `redis` or `valkey`.
@@ -25,7 +25,7 @@ impl Default for Hello {
 }
 
 impl Hello {
-    /// The reply to `HELLO 3`, a map, or to `HELLO` and `HELLO 2`, the same as a flat array.
+    /// Returns a map for `HELLO 3`, and a flat array for `HELLO` and `HELLO 2`.
     pub(super) fn reply(&self, command: &[Vec<u8>], connection: usize) -> Vec<u8> {
         let resp3 = command.get(1).is_some_and(|protocol| protocol == b"3");
         let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
@@ -34,13 +34,13 @@ impl Hello {
         } else {
             "*14\r\n".to_owned()
         };
-        let texts = [
+        let fields = [
             ("server", &self.server),
             ("version", &self.version),
             ("mode", &self.mode),
             ("role", &self.role),
         ];
-        for (name, value) in texts {
+        for (name, value) in fields {
             reply += &bulk(name);
             reply += &bulk(value);
         }
@@ -60,7 +60,7 @@ mod tests {
     use crate::Reply;
 
     #[test]
-    fn says_the_same_in_both_protocols() {
+    fn hello_has_the_same_fields_in_resp2_and_resp3() {
         let hello = Hello::default();
         let of = |protocol: &[u8]| {
             let bytes = hello.reply(&[b"HELLO".to_vec(), protocol.to_vec()], 4);
@@ -70,7 +70,7 @@ mod tests {
             reply
         };
         let Reply::Map(pairs) = of(b"3") else {
-            panic!("no map")
+            panic!("expected a map")
         };
         assert!(pairs.contains(&(Reply::bulk("proto"), Reply::Int(3))));
         assert!(pairs.contains(&(Reply::bulk("id"), Reply::Int(5))));

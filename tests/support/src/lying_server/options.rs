@@ -1,4 +1,4 @@
-//! How a lying server behaves.
+//! Options of the mock server.
 
 use std::fmt;
 
@@ -7,12 +7,12 @@ use super::{Action, Hello, LyingServer};
 /// Called with each command that is not part of the handshake, on whichever connection it came.
 pub(super) type Answer = Box<dyn FnMut(&[Vec<u8>]) -> Action + Send>;
 
-/// Where a tarpit stops answering.
+/// The stage of a connection at which the mock server stops replying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// The connection is not even made: the packets that ask for one are dropped.
+    /// The TCP connection is never established, because its packets are dropped.
     Connect,
-    /// The connection is made, and nothing is said: `HELLO` (or a TLS handshake) gets no answer.
+    /// The connection is established, but `HELLO` or a TLS handshake gets no reply.
     Hello,
     /// `HELLO` is answered, and nothing after it: `SELECT` and `CLIENT SETINFO` get no answer.
     Setup,
@@ -31,7 +31,7 @@ pub struct LyingServerOptions {
 }
 
 impl LyingServerOptions {
-    /// A proper handshake, then answers by the function: an [`Action`], or just the bytes to send.
+    /// Calls `answer` for each command after the handshake. `answer` returns an [`Action`] or the bytes to send.
     pub fn answering<A: Into<Action>>(
         mut answer: impl FnMut(&[Vec<u8>]) -> A + Send + 'static,
     ) -> LyingServerOptions {
@@ -45,7 +45,7 @@ impl LyingServerOptions {
         }
     }
 
-    /// A proper handshake, then answers by command name in any case; one that is missing gets `-ERR unknown command`.
+    /// Replies by command name, ignoring case. An unlisted command gets `-ERR unknown command`.
     pub fn table(rows: &[(&str, Action)]) -> LyingServerOptions {
         let rows: Vec<(String, Action)> = rows
             .iter()
@@ -63,45 +63,46 @@ impl LyingServerOptions {
         })
     }
 
-    /// What is done when a connection is accepted, before anything is read: `-ERR max number of clients reached` comes
-    /// so, for example.
+    /// Sets an action to perform as soon as a connection is accepted, such as sending `-ERR max number of clients
+    /// reached`.
     #[must_use]
     pub fn greeting(mut self, action: Action) -> LyingServerOptions {
         self.greeting = action;
         self
     }
 
-    /// What `HELLO` tells of the server.
+    /// Sets the fields of the reply to `HELLO`.
     #[must_use]
     pub fn hello(mut self, hello: Hello) -> LyingServerOptions {
         self.hello = hello;
         self
     }
 
-    /// What is done at `HELLO` instead of a proper answer.
+    /// Replaces the reply to `HELLO` with `action`.
     #[must_use]
     pub fn hello_instead(mut self, action: Action) -> LyingServerOptions {
         self.hello_instead = Some(action);
         self
     }
 
-    /// From this phase on nothing is answered, and what comes is read.
+    /// Stops replying at `phase`. The server still reads commands.
     #[must_use]
     pub fn silent_from(mut self, phase: Phase) -> LyingServerOptions {
         self.silent_from = Some(phase);
         self
     }
 
-    /// `CLIENT INFO` tells each connection, by its place from 0 on, this number and an address with it as port.
+    /// Makes `CLIENT INFO` report `of(index)` as the client's ID and port. `index` counts connections from 0.
     #[must_use]
     pub fn numbers(mut self, of: fn(usize) -> usize) -> LyingServerOptions {
         self.numbers = Some(of);
         self
     }
 
-    /// Starts it; panics with the reason if that fails.
+    /// Starts the server. Panics if that fails.
     pub fn start(self) -> LyingServer {
-        LyingServer::start_with(self).unwrap_or_else(|error| panic!("no lying server: {error}"))
+        LyingServer::start_with(self)
+            .unwrap_or_else(|error| panic!("cannot start the mock server: {error}"))
     }
 
     pub(super) fn is_silent_at(&self, phase: Phase) -> bool {

@@ -1,4 +1,4 @@
-//! The thread of a proxy: takes new connections, or does not.
+//! The proxy's accept loop, which accepts, refuses or resets new connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,48 +6,48 @@ use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::carriage::carry;
-use super::switchboard::Switchboard;
+use super::forward::forward;
+use super::state::ProxyState;
 use crate::socket::{ShutdownOnDrop, reset};
 
-/// What a proxy does with clients that dial.
+/// How a proxy handles new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewConnections {
-    /// Connect them to the server. If that refuses, they are reset.
+    /// Connect them to the server. If that fails, reset them.
     Accept,
-    /// Nobody listens: the kernel refuses them. Those that wait to be accepted are reset.
+    /// Close the listener, so that the kernel refuses connections. Connections in the backlog are reset.
     Refuse,
     /// Accept, count and reset them.
     Reset,
 }
 
-/// Serves until the giver of orders is gone.
+/// Accepts connections until the proxy is dropped.
 pub(crate) async fn serve(
-    board: Arc<Switchboard>,
+    shared: Arc<ProxyState>,
     listener: std::net::TcpListener,
     addr: SocketAddr,
-    mut orders: watch::Receiver<NewConnections>,
+    mut policies: watch::Receiver<NewConnections>,
 ) {
     let listener = TcpListener::from_std(listener).expect("a non-blocking listener");
     let mut listener = Some(ShutdownOnDrop(listener));
     loop {
-        let door = *orders.borrow_and_update();
-        match door {
+        let policy = *policies.borrow_and_update();
+        match policy {
             NewConnections::Refuse => listener = None,
             NewConnections::Accept | NewConnections::Reset if listener.is_none() => {
                 let bound = TcpListener::bind(addr).await.map(ShutdownOnDrop);
-                listener = Some(bound.expect("the port is reserved while nobody listens on it"));
+                listener = Some(bound.expect("the port is reserved while the listener is closed"));
             }
             NewConnections::Accept | NewConnections::Reset => {}
         }
-        board.note_door(door);
+        shared.note_policy(policy);
         let ended = match &listener {
-            None => orders.changed().await.is_err(),
+            None => policies.changed().await.is_err(),
             Some(listener) => tokio::select! {
-                changed = orders.changed() => changed.is_err(),
+                changed = policies.changed() => changed.is_err(),
                 accepted = listener.0.accept() => {
                     if let Ok((client, _)) = accepted {
-                        greet(&board, client, door);
+                        handle_connection(&shared, client, policy);
                     }
                     false
                 }
@@ -59,11 +59,11 @@ pub(crate) async fn serve(
     }
 }
 
-fn greet(board: &Arc<Switchboard>, client: TcpStream, door: NewConnections) {
-    if door == NewConnections::Accept {
-        tokio::spawn(carry(Arc::clone(board), ShutdownOnDrop(client)));
+fn handle_connection(shared: &Arc<ProxyState>, client: TcpStream, policy: NewConnections) {
+    if policy == NewConnections::Accept {
+        tokio::spawn(forward(Arc::clone(shared), ShutdownOnDrop(client)));
     } else {
-        board.note_dial();
+        shared.note_dial();
         reset(&client);
     }
 }

@@ -1,4 +1,4 @@
-//! How bytes pass in one direction.
+//! The faults that can apply to one direction of a connection.
 
 use std::time::Duration;
 
@@ -7,32 +7,31 @@ use crate::Rng;
 /// What happens to the bytes of one direction of a connection. Order is always kept within a direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
-    /// They pass at once.
+    /// Forward the bytes immediately.
     Pass,
-    /// Each chunk passes after a time between the two, drawn when it is read. Chunks read while this holds keep their
-    /// time also when the flow is changed to [`Flow::Pass`], as packets do that are under way.
+    /// Delay each chunk by a random time, chosen when the chunk is read. Like a packet in flight, a chunk keeps its
+    /// delay if the flow changes to [`Flow::Pass`].
     Delay {
-        /// The shortest time.
+        /// The minimum delay.
         min: Duration,
-        /// The longest time.
+        /// The maximum delay.
         max: Duration,
     },
-    /// They are kept, with the connection open, until the flow is another.
+    /// Buffer the bytes and keep the connection open until the flow changes.
     Hold,
-    /// They are lost, also those held or delayed till now, and so is the end of the stream: a half-open connection. One
-    /// that is healed has a hole in it.
+    /// Discard the bytes, including buffered bytes, and withhold the end of the stream. This simulates a half-open
+    /// connection. If the fault is removed, the stream has a gap.
     Swallow,
-    /// They pass a few at a time.
+    /// Forward a few bytes at a time.
     Trickle {
-        /// How many bytes at a time.
+        /// The number of bytes per write.
         bytes: usize,
-        /// How long after each.
+        /// The pause after each write.
         every: Duration,
     },
-    /// They are kept, and so long after the first of them is there the connection is cut: see
-    /// [`crate::Scope::hold_replies_then_cut`].
+    /// Hold the bytes, and cut the connection after a delay. See [`crate::Scope::hold_replies_then_cut`].
     Cut {
-        /// From the first byte to the cut.
+        /// The time from the first held byte to the cut.
         after: Duration,
     },
 }
@@ -51,12 +50,12 @@ impl Flow {
         Flow::Delay { min, max }
     }
 
-    /// So many bytes at a time, with a pause after each time.
+    /// Forwards `bytes` bytes at a time, and pauses for `every` after each write.
     pub fn trickle(bytes: usize, every: Duration) -> Flow {
         Flow::Trickle { bytes, every }
     }
 
-    /// How long a chunk that is read now is to be delayed.
+    /// Returns the delay for a chunk that was just read.
     pub(crate) fn delay_of_chunk(self, rng: &mut Rng) -> Duration {
         match self {
             Flow::Delay { min, max } => min + max.saturating_sub(min).mul_f64(rng.fraction()),

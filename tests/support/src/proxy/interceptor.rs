@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::Flow;
-use super::switchboard::{Direction, Link};
+use super::state::{Direction, Link};
 
 /// What a proxy does with one chunk of a client's bytes. See [`crate::Proxy::intercept`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

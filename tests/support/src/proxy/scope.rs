@@ -1,12 +1,12 @@
-//! Which connections a fault is for.
+//! Selects the connections that a fault applies to.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Flow;
-use super::switchboard::{Direction, Link, Switchboard};
+use super::state::{Direction, Link, ProxyState};
 
-/// Some connections of a [`crate::Proxy`]; what is set holds as soon as the call returns.
+/// A set of connections of a [`crate::Proxy`]. Each setting is in effect when the call returns.
 ///
 /// ```no_run
 /// # use quorlock_test_support::{Flow, Proxy};
@@ -15,75 +15,74 @@ use super::switchboard::{Direction, Link, Switchboard};
 /// // A request is late on the old connection, while a new one passes.
 /// let old = proxy.existing();
 /// old.requests(Flow::Hold);
-/// // … the client dials again …
+/// // … the client reconnects …
 /// old.requests(Flow::Pass);
 /// ```
 #[derive(Clone, Debug)]
 pub struct Scope {
-    board: Arc<Switchboard>,
-    who: Who,
+    shared: Arc<ProxyState>,
+    selection: Selection,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Who {
+pub(crate) enum Selection {
     All,
     New,
     These(Vec<Arc<Link>>),
 }
 
 impl Scope {
-    pub(crate) fn new(board: &Arc<Switchboard>, who: Who) -> Scope {
+    pub(crate) fn new(shared: &Arc<ProxyState>, selection: Selection) -> Scope {
         Scope {
-            board: Arc::clone(board),
-            who,
+            shared: Arc::clone(shared),
+            selection,
         }
     }
 
-    /// How what clients send passes.
+    /// Sets the flow from the clients to the server.
     pub fn requests(&self, flow: Flow) {
         self.set(Direction::Requests, flow);
     }
 
-    /// How what the server sends passes.
+    /// Sets the flow from the server to the clients.
     pub fn replies(&self, flow: Flow) {
         self.set(Direction::Replies, flow);
     }
 
-    /// How both pass, each for itself.
+    /// Sets the flow of both directions.
     pub fn both(&self, flow: Flow) {
         self.requests(flow);
         self.replies(flow);
     }
 
-    /// Both directions pass again.
+    /// Removes the faults of both directions.
     pub fn pass(&self) {
         self.both(Flow::Pass);
     }
 
-    /// Closes the connections and waits until they are closed: the client gets a reset, the server an end of stream after
-    /// what was passed on to it. What is held or delayed is lost. For [`crate::Proxy::new_connections`] there is nothing to
-    /// close.
+    /// Closes the connections and waits until they are closed. The client gets a reset, and the server gets the end of
+    /// the stream. Held and delayed bytes are lost. Has no effect on [`crate::Proxy::new_connections`].
     pub fn cut(&self) {
-        match &self.who {
-            Who::All => self.board.cut(&self.board.links()),
-            Who::New => {}
-            Who::These(links) => self.board.cut(links),
+        match &self.selection {
+            Selection::All => self.shared.cut(&self.shared.links()),
+            Selection::New => {}
+            Selection::These(links) => self.shared.cut(links),
         }
     }
 
-    /// The lost reply: requests go on to the server; on each connection its next reply is kept back, and the connection
-    /// is cut that time after it came. So the server has executed what the client never hears of.
+    /// Simulates a lost reply. Each connection still forwards requests, holds its next reply, and is cut `after` that
+    /// reply arrives. The server has then executed a command whose reply the client never receives.
     pub fn hold_replies_then_cut(&self, after: Duration) {
         self.replies(Flow::Cut { after });
     }
 
-    /// How many of these connections are open. None of [`crate::Proxy::new_connections`] is.
+    /// Returns how many of these connections are open. Returns 0 for [`crate::Proxy::new_connections`].
     pub fn open_connections(&self) -> usize {
-        let open = self.board.links();
-        match &self.who {
-            Who::All => open.len(),
-            Who::New => 0,
-            Who::These(links) => links
+        let open = self.shared.links();
+        match &self.selection {
+            Selection::All => open.len(),
+            Selection::New => 0,
+            Selection::These(links) => links
                 .iter()
                 .filter(|link| open.iter().any(|open| open.id == link.id))
                 .count(),
@@ -91,10 +90,10 @@ impl Scope {
     }
 
     fn set(&self, direction: Direction, flow: Flow) {
-        match &self.who {
-            Who::All => self.board.set_for_new(direction, flow, true),
-            Who::New => self.board.set_for_new(direction, flow, false),
-            Who::These(links) => links.iter().for_each(|link| link.set(direction, flow)),
+        match &self.selection {
+            Selection::All => self.shared.set_for_new(direction, flow, true),
+            Selection::New => self.shared.set_for_new(direction, flow, false),
+            Selection::These(links) => links.iter().for_each(|link| link.set(direction, flow)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Whole commands or answers out of a stream.
+//! Splits a byte stream into complete RESP commands or replies.
 
 use std::io;
 
@@ -25,7 +25,7 @@ impl Frames {
         }
     }
 
-    /// The next value, as it came and as it reads. Nothing is lost where this is dropped before it is done.
+    /// Returns the next value, both raw and parsed. This method is cancellation safe.
     pub(super) async fn next(&mut self) -> io::Result<(Vec<u8>, Reply)> {
         loop {
             let mut rest = self.unread.as_slice();
@@ -34,7 +34,7 @@ impl Frames {
                     let length = self.unread.len() - rest.len();
                     return Ok((self.unread.drain(..length).collect(), reply));
                 }
-                // The rest is still on its way.
+                // The value is incomplete, so read more bytes.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,4 @@
-//! One connection of a client to a service, and what stands behind it.
+//! Serves one client connection of a `Service`, and manages its upstream connection.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,64 +10,64 @@ use tokio::time::sleep;
 
 use super::Shared;
 use super::frames::Frames;
-use super::rule::{Change, Judge, Ruling, is};
+use super::rule::{Change, Handler, Ruling, is};
 use crate::reply::encode_command;
 use crate::socket::ShutdownOnDrop;
 use crate::{Reply, lock};
 
-/// What a client still has to hear, in the order of its commands.
-enum Due {
-    /// Made here; it waits for its turn.
+/// An outstanding reply. Replies are sent in the order of their commands.
+enum PendingReply {
+    /// A reply that a rule produced. It waits for the earlier replies.
     Ready(Vec<u8>),
-    /// So many answers of the server, each changed by these.
+    /// Replies that the server has yet to send, and the changes to apply to the last one.
     Awaited {
         answers: usize,
         changes: Vec<Change>,
     },
-    /// So many answers to what was said to the server anew, of which the client hears nothing.
-    Unheard { answers: usize },
+    /// Replies to commands that were replayed on a new server. The client does not receive them.
+    Replayed { answers: usize },
 }
 
-/// A client's connection. It outlives that to the server where the service goes on with another one.
+/// A client's connection. It stays open when the service switches to another server.
 struct Link {
     shared: Arc<Shared>,
     id: u64,
     client: Frames,
     server: Frames,
-    /// Which orders are followed here.
-    orders: u64,
-    judges: Vec<Judge>,
-    due: VecDeque<Due>,
-    /// What the next server has to be told before it can go on: login, database, channels.
+    /// The configuration version that this connection has applied.
+    version: u64,
+    handlers: Vec<Handler>,
+    pending: VecDeque<PendingReply>,
+    /// The commands to replay on a new server: authentication, database selection and subscriptions.
     session: Vec<Vec<Vec<u8>>>,
-    /// Nothing more is heard, and the connection ends with what is due.
+    /// If true, no more commands are read, and the connection closes after the outstanding replies.
     is_ending: bool,
 }
 
-/// A server that hangs is given up after this time where the service goes on with another one.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a configuration change waits for outstanding replies before it fails them.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves a client until it leaves, or the server does.
+/// Serves a client until the client or the server disconnects.
 pub(super) async fn serve(shared: Arc<Shared>, id: u64, client: Frames) -> io::Result<()> {
-    let (orders, judges) = lock(&shared.state).begin();
-    let server = dial(&shared, id).await?;
+    let (version, handlers) = lock(&shared.state).begin();
+    let server = connect_upstream(&shared, id).await?;
     let mut link = Link {
         shared,
         id,
         client,
         server,
-        orders,
-        judges,
-        due: VecDeque::new(),
+        version,
+        handlers,
+        pending: VecDeque::new(),
         session: Vec::new(),
         is_ending: false,
     };
-    link.shared.note_orders(id, orders);
+    link.shared.note_version(id, version);
     link.run().await
 }
 
-/// Connects to the server of now.
-async fn dial(shared: &Shared, id: u64) -> io::Result<Frames> {
+/// Connects to the current upstream server.
+async fn connect_upstream(shared: &Shared, id: u64) -> io::Result<Frames> {
     loop {
         let upstream = lock(&shared.state).upstream(id);
         match TcpStream::connect(upstream).await {
@@ -83,79 +83,81 @@ async fn dial(shared: &Shared, id: u64) -> io::Result<Frames> {
 
 impl Link {
     async fn run(&mut self) -> io::Result<()> {
-        let mut news = self.shared.news.subscribe();
+        let mut versions = self.shared.versions.subscribe();
         let idle_max = self.shared.idle_max;
-        while !self.is_ending || !self.due.is_empty() {
-            let is_behind = *news.borrow_and_update() != self.orders;
-            if is_behind && self.due.is_empty() {
-                self.obey().await?;
+        while !self.is_ending || !self.pending.is_empty() {
+            let is_behind = *versions.borrow_and_update() != self.version;
+            if is_behind && self.pending.is_empty() {
+                self.apply_config().await?;
                 continue;
             }
             tokio::select! {
-                // Whether the server is still there is looked at before anything is sent to it.
+                // Detect a closed upstream connection before sending a command on it.
                 biased;
-                changed = news.changed() => if changed.is_err() {
+                changed = versions.changed() => if changed.is_err() {
                     return Ok(());
                 },
                 answer = self.server.next() => match answer {
                     Ok((raw, reply)) => self.answer(raw, reply).await?,
                     Err(_) if is_behind || self.shared.keeps_connections => {
-                        self.fail_what_is_due().await?;
+                        self.fail_pending().await?;
                         self.change_servers().await?;
                     }
                     Err(error) => return Err(error),
                 },
-                // What comes while answers of the old server are due waits for the new one.
+                // During a switch, new commands wait for the new server.
                 command = self.client.next(), if !is_behind && !self.is_ending => {
-                    self.hear(command?.1.into_command()?).await?;
+                    self.handle_command(command?.1.into_command()?).await?;
                 }
-                () = sleep(PATIENCE), if is_behind => self.fail_what_is_due().await?,
+                () = sleep(DRAIN_TIMEOUT), if is_behind => self.fail_pending().await?,
                 () = sleep(idle_max.unwrap_or_default()), if idle_max.is_some() => return Ok(()),
             }
         }
         Ok(())
     }
 
-    /// Takes over the rules and the server of now.
-    async fn obey(&mut self) -> io::Result<()> {
-        let (orders, judges) = lock(&self.shared.state).begin();
-        if lock(&self.shared.state).moved > self.orders {
+    /// Applies the current rules, and switches servers if the upstream has changed.
+    async fn apply_config(&mut self) -> io::Result<()> {
+        let (version, handlers) = lock(&self.shared.state).begin();
+        if lock(&self.shared.state).switched_at > self.version {
             self.change_servers().await?;
         }
-        (self.orders, self.judges) = (orders, judges);
-        self.shared.note_orders(self.id, orders);
+        (self.version, self.handlers) = (version, handlers);
+        self.shared.note_version(self.id, version);
         Ok(())
     }
 
-    /// Goes on with the server of now, which is told what the last one knew of this connection.
+    /// Connects to the current server, and replays this connection's session commands.
     async fn change_servers(&mut self) -> io::Result<()> {
-        self.server = dial(&self.shared, self.id).await?;
+        self.server = connect_upstream(&self.shared, self.id).await?;
         for command in self.session.clone() {
-            self.tell(&command).await?;
-            let answers = answers_to(&command);
-            self.due.push_back(Due::Unheard { answers });
+            self.send_upstream(&command).await?;
+            let answers = reply_count(&command);
+            self.pending.push_back(PendingReply::Replayed { answers });
         }
         Ok(())
     }
 
-    /// The server has gone, and the client stays.
-    async fn fail_what_is_due(&mut self) -> io::Result<()> {
-        for due in std::mem::take(&mut self.due) {
-            match due {
-                Due::Ready(answer) => self.client.send(&answer).await?,
-                // One error ends a command, however many answers it would have had.
-                Due::Awaited { .. } => self.client.send(b"-ERR upstream failure\r\n").await?,
-                Due::Unheard { .. } => {}
+    /// Fails the commands that wait for the server, and keeps the client connected.
+    async fn fail_pending(&mut self) -> io::Result<()> {
+        for pending in std::mem::take(&mut self.pending) {
+            match pending {
+                PendingReply::Ready(answer) => self.client.send(&answer).await?,
+                // A command gets one error, even if it would have had several replies.
+                PendingReply::Awaited { .. } => {
+                    self.client.send(b"-ERR upstream failure\r\n").await?
+                }
+                PendingReply::Replayed { .. } => {}
             }
         }
         Ok(())
     }
 
-    /// Does with a command what the rules say.
-    async fn hear(&mut self, mut command: Vec<Vec<u8>>) -> io::Result<()> {
+    /// Applies the rules to a command, and forwards it unless a rule replies.
+    async fn handle_command(&mut self, mut command: Vec<Vec<u8>>) -> io::Result<()> {
         let mut changes = Vec::new();
-        for judge in &mut self.judges {
-            let (reply, ends) = match judge(&command) {
+        for handler in &mut self.handlers {
+            let (reply, ends) = match handler(&command) {
                 Ruling::Pass => continue,
                 Ruling::Change(change) => {
                     changes.push(change);
@@ -169,19 +171,20 @@ impl Link {
                 Ruling::End(reply) => (reply, true),
             };
             self.is_ending = ends;
-            self.due.push_back(Due::Ready(reply.encode()));
+            self.pending.push_back(PendingReply::Ready(reply.encode()));
             self.shared.note(&reply);
-            return self.hand_out().await;
+            return self.send_ready_replies().await;
         }
-        self.tell(&command).await?;
-        let answers = answers_to(&command);
-        self.due.push_back(Due::Awaited { answers, changes });
+        self.send_upstream(&command).await?;
+        let answers = reply_count(&command);
+        self.pending
+            .push_back(PendingReply::Awaited { answers, changes });
         self.remember(command);
         Ok(())
     }
 
-    /// Sends a command to the server. That it has gone shows when its answer is read, too.
-    async fn tell(&mut self, command: &[Vec<u8>]) -> io::Result<()> {
+    /// Sends a command to the server. With `keeps_connections`, ignores errors, because the next read also fails.
+    async fn send_upstream(&mut self, command: &[Vec<u8>]) -> io::Result<()> {
         match self.server.send(&encode_command(command)).await {
             Err(_) if self.shared.keeps_connections => Ok(()),
             sent => sent,
@@ -202,14 +205,14 @@ impl Link {
         }
     }
 
-    /// Passes on what the server says.
+    /// Forwards a reply from the server to the client.
     async fn answer(&mut self, raw: Vec<u8>, reply: Reply) -> io::Result<()> {
-        if self.is_unasked(&reply) {
+        if self.is_pubsub_message(&reply) {
             return self.client.send(&raw).await;
         }
         let is_refused = reply.error().is_some();
-        let changes = match self.due.front_mut() {
-            Some(Due::Awaited { answers, changes }) => {
+        let changes = match self.pending.front_mut() {
+            Some(PendingReply::Awaited { answers, changes }) => {
                 *answers = if is_refused { 0 } else { *answers - 1 };
                 Some(if *answers == 0 {
                     std::mem::take(changes)
@@ -217,12 +220,12 @@ impl Link {
                     Vec::new()
                 })
             }
-            Some(Due::Unheard { answers }) => {
+            Some(PendingReply::Replayed { answers }) => {
                 *answers = if is_refused { 0 } else { *answers - 1 };
                 None
             }
-            // A refusal before any command: the server's last word.
-            Some(Due::Ready(_)) | None => return self.client.send(&raw).await,
+            // An unsolicited error, which the server sends before it closes the connection.
+            Some(PendingReply::Ready(_)) | None => return self.client.send(&raw).await,
         };
         if changes.is_some() {
             self.shared.note(&reply);
@@ -238,30 +241,35 @@ impl Link {
             None => {}
         }
         let is_done = matches!(
-            self.due.front(),
-            Some(Due::Awaited { answers: 0, .. } | Due::Unheard { answers: 0 })
+            self.pending.front(),
+            Some(PendingReply::Awaited { answers: 0, .. } | PendingReply::Replayed { answers: 0 })
         );
         if is_done {
-            self.due.pop_front();
+            self.pending.pop_front();
         }
-        self.hand_out().await
+        self.send_ready_replies().await
     }
 
-    /// Sends the answers made here whose turn has come.
-    async fn hand_out(&mut self) -> io::Result<()> {
-        while let Some(Due::Ready(_)) = self.due.front() {
-            if let Some(Due::Ready(answer)) = self.due.pop_front() {
+    /// Sends the replies from rules that are at the front of the queue.
+    async fn send_ready_replies(&mut self) -> io::Result<()> {
+        while let Some(PendingReply::Ready(_)) = self.pending.front() {
+            if let Some(PendingReply::Ready(answer)) = self.pending.pop_front() {
                 self.client.send(&answer).await?;
             }
         }
         Ok(())
     }
 
-    /// A message of a channel, and no answer. RESP2 has no form of its own for them.
-    fn is_unasked(&self, reply: &Reply) -> bool {
+    /// Returns whether `reply` is a Pub/Sub message. In RESP2, such messages are ordinary arrays.
+    fn is_pubsub_message(&self, reply: &Reply) -> bool {
         let items = match reply {
             Reply::Push(items) => items,
-            Reply::Array(items) if self.session.iter().any(|said| is(said, &["SUBSCRIBE"])) => {
+            Reply::Array(items)
+                if self
+                    .session
+                    .iter()
+                    .any(|command| is(command, &["SUBSCRIBE"])) =>
+            {
                 items
             }
             _ => return false,
@@ -275,8 +283,8 @@ impl Link {
     }
 }
 
-/// How many answers a command has: channels are confirmed one by one.
-fn answers_to(command: &[Vec<u8>]) -> usize {
+/// Returns the number of replies to a command. The server confirms each channel separately.
+fn reply_count(command: &[Vec<u8>]) -> usize {
     let name = command.first().map(|name| name.to_ascii_uppercase());
     match name.as_deref() {
         Some(b"SUBSCRIBE" | b"UNSUBSCRIBE" | b"PSUBSCRIBE" | b"PUNSUBSCRIBE") => {

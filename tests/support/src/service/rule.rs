@@ -1,37 +1,37 @@
-//! What a service does otherwise than the server behind it.
+//! Rules that change how a `Service` handles commands.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::Reply;
 
-/// What is done with one command.
+/// A rule's decision for one command.
 pub enum Ruling {
-    /// The server gets it, and its answer goes back.
+    /// Forward the command and its reply unchanged.
     Pass,
-    /// The server never hears of it.
+    /// Send this reply without forwarding the command.
     Answer(Reply),
-    /// The server gets it, and the client gets what this makes of its answer.
+    /// Forward the command, and apply this function to its reply.
     Change(Change),
-    /// The server gets these words in its place.
+    /// Forward these arguments instead of the command.
     Rewrite(Vec<Vec<u8>>),
-    /// The client gets this answer, and the connection ends.
+    /// Send this reply, and close the connection.
     End(Reply),
 }
 
-/// What becomes of a server's answer.
+/// A function that transforms a server's reply.
 pub type Change = Box<dyn FnOnce(Reply) -> Reply + Send>;
 
-/// What a service does otherwise than its server. Of several rules the first that answers counts; changes add up.
-/// Clones are one rule: what it counts, it counts for all of them.
+/// A difference between a managed service and a plain server. The first rule that replies to a command wins, and all
+/// changes to a reply are applied in order. Clones share their state, such as counters.
 #[derive(Clone)]
-pub struct Rule(Vec<Arc<dyn Fn() -> Judge + Send + Sync>>);
+pub struct Rule(Vec<Arc<dyn Fn() -> Handler + Send + Sync>>);
 
-/// A rule on one connection.
-pub(super) type Judge = Box<dyn FnMut(&[Vec<u8>]) -> Ruling + Send>;
+/// A rule's handler for one connection.
+pub(super) type Handler = Box<dyn FnMut(&[Vec<u8>]) -> Ruling + Send>;
 
 impl Ruling {
-    /// An error, with its code: `ERR unknown command`.
+    /// Replies with an error. `message` includes the code, as in `ERR unknown command`.
     pub fn refuse(message: impl Into<String>) -> Ruling {
         Ruling::Answer(Reply::Error(message.into()))
     }
@@ -41,7 +41,7 @@ impl Ruling {
         Ruling::Change(Box::new(change))
     }
 
-    /// Changes an answer that is a text, as that of `INFO`, and leaves errors as they are.
+    /// Changes a bulk string reply, such as that of `INFO`. Other replies stay unchanged.
     pub fn change_text(change: impl FnOnce(String) -> String + Send + 'static) -> Ruling {
         Ruling::change(|reply| match &reply {
             Reply::Bulk(Some(bytes)) => {
@@ -53,16 +53,16 @@ impl Ruling {
 }
 
 impl Rule {
-    /// A rule that looks at each command alone.
-    pub fn new(judge: impl Fn(&[Vec<u8>]) -> Ruling + Send + Sync + 'static) -> Rule {
-        let judge = Arc::new(judge);
+    /// Creates a rule without per-connection state.
+    pub fn new(handler: impl Fn(&[Vec<u8>]) -> Ruling + Send + Sync + 'static) -> Rule {
+        let handler = Arc::new(handler);
         Rule::by_connection(move || {
-            let judge = Arc::clone(&judge);
-            move |command: &[Vec<u8>]| judge(command)
+            let handler = Arc::clone(&handler);
+            move |command: &[Vec<u8>]| handler(command)
         })
     }
 
-    /// A rule that remembers: each connection has a judge of its own, which `begin` makes and which ends with it.
+    /// Creates a rule with per-connection state. `begin` creates a handler for each connection.
     pub fn by_connection<J>(begin: impl Fn() -> J + Send + Sync + 'static) -> Rule
     where
         J: FnMut(&[Vec<u8>]) -> Ruling + Send + 'static,
@@ -70,15 +70,15 @@ impl Rule {
         Rule(vec![Arc::new(move || Box::new(begin()))])
     }
 
-    /// This, and then the other.
+    /// Returns a rule that applies this rule and then `other`.
     #[must_use]
     pub fn and(mut self, other: Rule) -> Rule {
         self.0.extend(other.0);
         self
     }
 
-    /// For one more connection.
-    pub(super) fn begin(&self) -> Vec<Judge> {
+    /// Creates the handlers for a new connection.
+    pub(super) fn begin(&self) -> Vec<Handler> {
         self.0.iter().map(|begin| begin()).collect()
     }
 }
@@ -89,7 +89,7 @@ impl fmt::Debug for Rule {
     }
 }
 
-/// Whether a command begins with these words, in any case.
+/// Returns whether a command starts with these words, ignoring case.
 pub(super) fn is(command: &[Vec<u8>], words: &[impl AsRef<[u8]>]) -> bool {
     let mut both = command.iter().zip(words);
     command.len() >= words.len() && both.all(|(is, word)| is.eq_ignore_ascii_case(word.as_ref()))

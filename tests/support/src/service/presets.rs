@@ -1,4 +1,4 @@
-//! What rented services do otherwise, as their documents and sources say.
+//! Rules that reproduce the behaviour of managed services, based on their documentation and source code.
 
 use std::collections::{BTreeSet, HashMap};
 use std::slice::from_ref;
@@ -10,7 +10,7 @@ use sha1_smol::Sha1;
 use super::rule::{Rule, Ruling, is};
 use crate::{Reply, lock};
 
-/// Put before a script: its commands may touch the keys that it was given, and no others.
+/// Prepended to a script: its commands can access only the declared keys.
 const ONLY_GIVEN_KEYS: &str = include_str!("only_given_keys.lua");
 
 /// Prepended to a script: its commands accept only the options that Redis 6.0 has.
@@ -20,9 +20,9 @@ const MANY_CLIENTS: &str = "ERR max number of clients reached";
 const PLAN_LIMIT: &str = "ERR max requests limit exceeded.";
 
 impl Rule {
-    /// These commands are unknown, each by its name or by name and subcommand: `CLIENT KILL`.
+    /// Rejects these commands as unknown. Each entry is a command, or a command and a subcommand such as `CLIENT KILL`.
     pub fn without(commands: &[&str]) -> Rule {
-        Rule::refusing(commands, |gone| match gone {
+        Rule::refusing(commands, |removed| match removed {
             [name] => format!("ERR unknown command '{name}', with args beginning with: "),
             words => format!("ERR unknown subcommand '{}'", words[1..].join(" ")),
         })
@@ -30,24 +30,29 @@ impl Rule {
 
     /// The user may not run these commands, named as in [`Rule::without`] (Memorystore for Valkey).
     pub fn forbidding(commands: &[&str]) -> Rule {
-        Rule::refusing(commands, |gone| {
-            let name = gone.join("|").to_lowercase();
+        Rule::refusing(commands, |removed| {
+            let name = removed.join("|").to_lowercase();
             format!("NOPERM User default has no permissions to run the '{name}' command")
         })
     }
 
     fn refusing(commands: &[&str], refusal: fn(&[String]) -> String) -> Rule {
-        let own = |gone: &&str| gone.split(' ').map(str::to_owned).collect::<Vec<String>>();
-        let gone: Vec<Vec<String>> = commands.iter().map(own).collect();
+        let own = |removed: &&str| {
+            removed
+                .split(' ')
+                .map(str::to_owned)
+                .collect::<Vec<String>>()
+        };
+        let removed: Vec<Vec<String>> = commands.iter().map(own).collect();
         Rule::new(move |command| {
-            let Some(gone) = gone.iter().find(|gone| is(command, gone)) else {
+            let Some(removed) = removed.iter().find(|removed| is(command, removed)) else {
                 return Ruling::Pass;
             };
-            Ruling::refuse(refusal(gone))
+            Ruling::refuse(refusal(removed))
         })
     }
 
-    /// Scripts without keys are refused.
+    /// Rejects scripts that declare no keys.
     pub fn scripts_need_keys() -> Rule {
         Rule::new(|command| match script_keys(command) {
             Some([]) => Ruling::refuse("ERR Lua scripts without any input keys are not supported."),
@@ -55,8 +60,8 @@ impl Rule {
         })
     }
 
-    /// ElastiCache Serverless: [`Rule::scripts_need_keys`], and much that looks at a server is unknown. It is always a
-    /// cluster: stand before a server in cluster mode.
+    /// Emulates ElastiCache Serverless: applies [`Rule::scripts_need_keys`], and rejects many administrative commands.
+    /// That service is always a cluster, so use a server in cluster mode.
     pub fn serverless() -> Rule {
         Rule::scripts_need_keys()
             .and(Rule::without(&[
@@ -68,13 +73,13 @@ impl Rule {
             .and(Rule::without(&["DELIFEQ", "DELEX", "MSETEX"]))
     }
 
-    /// One address with shards behind it (Redis Enterprise and Cloud, Azure Managed Redis): it calls itself a single
-    /// server, and the keys of one script must be in one slot.
+    /// Emulates a sharded service behind one address (Redis Enterprise, Redis Cloud, Azure Managed Redis). The service
+    /// reports itself as a standalone server, but all keys of a script must be in one slot.
     pub fn hidden_shards() -> Rule {
         Rule::hidden_shards_saying("CROSSSLOT Keys in request don't hash to the same slot")
     }
 
-    /// The same with other words for keys of several slots.
+    /// Works like [`Rule::hidden_shards`], with a custom error for keys in different slots.
     pub fn hidden_shards_saying(refusal: &'static str) -> Rule {
         Rule::new(move |command| {
             if is(command, &["CLUSTER"]) {
@@ -95,7 +100,7 @@ impl Rule {
         })
     }
 
-    /// Scripts may touch only the keys that they were given (Dragonfly).
+    /// Lets scripts access only their declared keys (Dragonfly).
     pub fn strict_scripts() -> Rule {
         Rule::script_prelude(ONLY_GIVEN_KEYS)
     }
@@ -125,7 +130,7 @@ impl Rule {
 
     /// Runs the Lua code `prelude` at the start of every script.
     pub fn script_prelude(prelude: &'static str) -> Rule {
-        // By the digest that the client knows: the digest that the server knows.
+        // Maps the digest of each original script to the digest of that script with the prelude.
         let digests: Arc<Mutex<HashMap<Vec<u8>, String>>> = Arc::default();
         Rule::new(move |command| {
             let mut words = command.to_vec();
@@ -137,7 +142,7 @@ impl Rule {
             } else if is(command, &["EVALSHA"]) {
                 match lock(&digests).get(&command[1].to_ascii_lowercase()) {
                     Some(digest) => words[1] = digest.clone().into_bytes(),
-                    // Loaded by somebody else, and so unchecked: the client has to send it.
+                    // The script was loaded without the prelude, so make the client send it again.
                     None => return Ruling::refuse("NOSCRIPT No matching script. Please use EVAL."),
                 }
             }
@@ -145,27 +150,28 @@ impl Rule {
         })
     }
 
-    /// `INFO` has none of these fields.
+    /// Removes these fields from `INFO`.
     pub fn without_info(fields: &[&str]) -> Rule {
-        let gone: Vec<String> = fields.iter().map(|field| format!("{field}:")).collect();
+        let removed: Vec<String> = fields.iter().map(|field| format!("{field}:")).collect();
         Rule::new(move |command| match is(command, &["INFO"]) {
             false => Ruling::Pass,
             true => {
-                let gone = gone.clone();
+                let removed = removed.clone();
                 Ruling::change_text(move |text| {
-                    let stays = |line: &&str| !gone.iter().any(|field| line.starts_with(field));
+                    let stays = |line: &&str| !removed.iter().any(|field| line.starts_with(field));
                     text.split_inclusive('\n').filter(stays).collect()
                 })
             }
         })
     }
 
-    /// `INFO` does not tell one run of the server from the next by an id (Dragonfly).
+    /// Removes `run_id` from `INFO`, so that the ID cannot reveal a restart (Dragonfly).
     pub fn without_run_id() -> Rule {
         Rule::without_info(&["run_id"])
     }
 
-    /// `HELLO` and `INFO` tell of another server: KeyDB from its main branch is `redis` `255.255.255`.
+    /// Changes the server name and version in `HELLO` and `INFO`. For example, KeyDB's main branch reports `redis`
+    /// `255.255.255`.
     pub fn own_version(server: &str, version: &str) -> Rule {
         let (server, version) = (server.to_owned(), version.to_owned());
         Rule::new(move |command| {
@@ -191,7 +197,7 @@ impl Rule {
         })
     }
 
-    /// A subscribed connection takes nothing but what has to do with channels, as everywhere in RESP2.
+    /// Allows only subscription commands and `PING` on a subscribed connection, as RESP2 does.
     pub fn resp2_rules_when_subscribed() -> Rule {
         Rule::by_connection(|| {
             let mut channels = BTreeSet::new();
@@ -213,7 +219,7 @@ impl Rule {
         })
     }
 
-    /// There is no RESP3, as where a database of Redis Cloud was told so.
+    /// Rejects RESP3, like a Redis Cloud database that is configured for RESP2.
     pub fn without_resp3() -> Rule {
         Rule::new(|command| match is(command, &["HELLO", "3"]) {
             true => Ruling::refuse("NOPROTO unsupported protocol version"),
@@ -221,13 +227,15 @@ impl Rule {
         })
     }
 
-    /// So many connections at once, as small plans have them. Whoever comes too late is told so and sent away.
+    /// Limits concurrent connections, as small plans do. An excess connection receives an error and is closed.
     pub fn connection_limit(connections: usize) -> Rule {
         let open = Arc::new(AtomicUsize::new(0));
         Rule::by_connection(move || {
             let (open, mut place) = (Arc::clone(&open), None);
             move |_: &[Vec<u8>]| {
-                place = place.take().or_else(|| Place::take(&open, connections));
+                place = place
+                    .take()
+                    .or_else(|| ConnectionSlot::take(&open, connections));
                 match place {
                     Some(_) => Ruling::Pass,
                     None => Ruling::End(Reply::Error(MANY_CLIENTS.to_owned())),
@@ -236,7 +244,7 @@ impl Rule {
         })
     }
 
-    /// So many commands, and then errors (Upstash).
+    /// Allows this number of commands, and rejects all later commands (Upstash).
     pub fn plan_limit(commands: usize) -> Rule {
         let used = AtomicUsize::new(0);
         Rule::new(
@@ -248,18 +256,18 @@ impl Rule {
     }
 }
 
-/// One of the connections that a service allows.
-struct Place(Arc<AtomicUsize>);
+/// Counts one connection towards the connection limit until it is dropped.
+struct ConnectionSlot(Arc<AtomicUsize>);
 
-impl Place {
-    fn take(open: &Arc<AtomicUsize>, limit: usize) -> Option<Place> {
+impl ConnectionSlot {
+    fn take(open: &Arc<AtomicUsize>, limit: usize) -> Option<ConnectionSlot> {
         let one_more = |open| (open < limit).then_some(open + 1);
         let taken = open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
-        taken.is_ok().then(|| Place(Arc::clone(open)))
+        taken.is_ok().then(|| ConnectionSlot(Arc::clone(open)))
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -277,7 +285,7 @@ fn number(word: &[u8]) -> usize {
     text.parse().unwrap_or_default()
 }
 
-/// The slot of a key: CRC-16 (XMODEM) of its tag, or of all of it.
+/// Returns the slot of a key: the CRC-16 (XMODEM) of its hash tag, or of the whole key if it has no tag.
 fn slot(key: &[u8]) -> u16 {
     let tagged = || {
         let begin = key.iter().position(|&byte| byte == b'{')? + 1;
@@ -299,8 +307,8 @@ mod tests {
     use super::slot;
 
     #[test]
-    fn slots_are_those_of_a_cluster() {
-        // What CLUSTER KEYSLOT answers.
+    fn slot_matches_cluster_keyslot() {
+        // These values come from `CLUSTER KEYSLOT`.
         for (key, expected) in [
             ("foo", 12182),
             ("123456789", 12739),

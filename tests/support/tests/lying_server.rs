@@ -1,4 +1,4 @@
-//! The lying server, before the client that Quorlock uses.
+//! Tests the handshake and the scripted replies of the mock server, `LyingServer`.
 
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ fn name_of(command: &[Vec<u8>]) -> String {
 }
 
 #[tokio::test]
-async fn shakes_hands_with_the_redis_crate_and_answers_by_the_function() {
+async fn redis_crate_completes_the_handshake_and_receives_scripted_replies() {
     let mut count = 0;
     let server = LyingServer::start(move |command| {
         count += 1;
@@ -59,7 +59,7 @@ async fn shakes_hands_with_the_redis_crate_and_answers_by_the_function() {
 }
 
 #[tokio::test]
-async fn resp2_and_unix_style_clients_are_served_too() {
+async fn resp2_client_receives_replies_from_the_table() {
     let server = LyingServer::table(&[("ping", Action::send("+PONG\r\n"))]);
     let mut connection = connect(&format!("redis://:pass@{}/", server.addr()))
         .await
@@ -79,7 +79,7 @@ async fn resp2_and_unix_style_clients_are_served_too() {
 }
 
 #[test]
-fn tells_of_itself_what_it_is_told() {
+fn hello_reports_the_configured_fields() {
     let hello = Hello {
         server: "valkey".into(),
         version: "9.1.2".into(),
@@ -91,7 +91,7 @@ fn tells_of_itself_what_it_is_told() {
         .start();
     let mut connection = RespConnection::tcp(server.addr()).expect("accepts");
     let Reply::Map(pairs) = connection.command(&["HELLO", "3"]).expect("answers") else {
-        panic!("no map")
+        panic!("expected a map")
     };
     for (name, value) in [
         ("server", "valkey"),
@@ -113,7 +113,7 @@ fn tells_of_itself_what_it_is_told() {
 }
 
 #[test]
-fn lies_in_every_way() {
+fn actions_send_invalid_truncated_late_or_no_replies() {
     let server = LyingServer::table(&[
         ("GARBAGE", Action::send("hello\r\n")),
         ("HUGE", Action::send("$536870912\r\nfew")),
@@ -157,7 +157,7 @@ fn lies_in_every_way() {
     let began = Instant::now();
     assert!(ask("LATE").expect("late").is_ok());
     assert!(began.elapsed() >= Duration::from_millis(50));
-    assert!(ask("ok").expect("in any case").is_ok());
+    assert!(ask("ok").expect("names are case-insensitive").is_ok());
 
     let mut endless = RespConnection::tcp(server.addr()).expect("accepts");
     endless.send(&["ENDLESS"]).expect("sends");
@@ -168,7 +168,7 @@ fn lies_in_every_way() {
 }
 
 #[test]
-fn greets_or_refuses_hello_as_told() {
+fn greeting_and_hello_reply_can_be_replaced_with_errors() {
     let full = Action::send_and_close("-ERR max number of clients reached\r\n");
     let server = LyingServerOptions::answering(|_| Action::Nothing)
         .greeting(full)
@@ -196,7 +196,7 @@ fn greets_or_refuses_hello_as_told() {
 
 #[tokio::test]
 async fn tarpits_are_silent_from_their_phase_on() {
-    // Nothing to connect to: neither accepted nor refused.
+    // The connection attempt is neither accepted nor refused.
     let server = LyingServer::tarpit(Phase::Connect);
     let addr = server.addr();
     let dialled = TcpStream::connect_timeout(&addr, Duration::from_millis(150));
@@ -208,7 +208,7 @@ async fn tarpits_are_silent_from_their_phase_on() {
         ErrorKind::ConnectionRefused
     );
 
-    for (phase, connects, heard) in [
+    for (phase, connects, commands_min) in [
         (Phase::Hello, false, 0),
         (Phase::Setup, false, 0),
         (Phase::Commands, true, 4),
@@ -224,15 +224,15 @@ async fn tarpits_are_silent_from_their_phase_on() {
             assert!(answer.is_err_and(|error| error.is_timeout()));
         }
         assert!(
-            server.commands().len() >= heard,
-            "{phase:?} goes on reading"
+            server.commands().len() >= commands_min,
+            "{phase:?} still reads commands"
         );
         assert_eq!(server.connections(), 1);
     }
 }
 
 #[test]
-fn everything_ends_with_it() {
+fn drop_closes_the_listener_and_all_connections() {
     let server = LyingServer::tarpit(Phase::Hello);
     let addr = server.addr();
     let mut stream = TcpStream::connect(addr).expect("accepts");

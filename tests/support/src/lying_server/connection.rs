@@ -1,4 +1,4 @@
-//! One connection of a lying server.
+//! Serves one connection of the mock server.
 
 use std::io::{self, BufReader};
 use std::net::TcpStream;
@@ -6,22 +6,22 @@ use std::net::TcpStream;
 use super::{Action, LyingServerOptions, Phase, Shared};
 use crate::{Reply, lock};
 
-/// Talks until one of the two closes.
-pub(super) fn converse(shared: &Shared, id: usize, stream: &TcpStream) -> io::Result<()> {
+/// Answers commands until either side closes the connection.
+pub(super) fn serve(shared: &Shared, id: usize, stream: &TcpStream) -> io::Result<()> {
     let greeting = lock(&shared.options).greeting.clone();
-    let mut goes_on = greeting.perform(stream)?;
+    let mut is_open = greeting.perform(stream)?;
     let mut reader = BufReader::new(stream);
-    while goes_on {
+    while is_open {
         let command = Reply::read(&mut reader)?.into_command()?;
         lock(&shared.seen).commands.push(command.clone());
-        let action = lock(&shared.options).action_upon(&command, id);
-        goes_on = action.perform(stream)?;
+        let action = lock(&shared.options).action_for(&command, id);
+        is_open = action.perform(stream)?;
     }
     Ok(())
 }
 
 impl LyingServerOptions {
-    fn action_upon(&mut self, command: &[Vec<u8>], connection: usize) -> Action {
+    fn action_for(&mut self, command: &[Vec<u8>], connection: usize) -> Action {
         let name = command
             .first()
             .map(|name| name.to_ascii_uppercase())
@@ -41,16 +41,16 @@ impl LyingServerOptions {
                 let proper = || Action::Send(self.hello.reply(command, index));
                 self.hello_instead.clone().unwrap_or_else(proper)
             }
-            Phase::Setup if is_about(command, b"ID") => {
+            Phase::Setup if has_subcommand(command, b"ID") => {
                 Action::send(format!(":{}\r\n", connection + 1))
             }
             Phase::Setup => match self.numbers {
-                Some(of) if is_about(command, b"INFO") => {
+                Some(of) if has_subcommand(command, b"INFO") => {
                     let number = of(connection);
                     let info = format!("id={number} addr=127.0.0.1:{number}");
                     Action::send(format!("${}\r\n{info}\r\n", info.len()))
                 }
-                Some(_) if is_about(command, b"KILL") => Action::send(":0\r\n"),
+                Some(_) if has_subcommand(command, b"KILL") => Action::send(":0\r\n"),
                 _ => Action::send("+OK\r\n"),
             },
             Phase::Commands => (self.answer)(command),
@@ -58,8 +58,8 @@ impl LyingServerOptions {
     }
 }
 
-/// True for this subcommand.
-fn is_about(command: &[Vec<u8>], what: &[u8]) -> bool {
+/// Returns whether the subcommand of `command` is `what`.
+fn has_subcommand(command: &[Vec<u8>], what: &[u8]) -> bool {
     let sub = command.get(1);
     sub.is_some_and(|sub| sub.eq_ignore_ascii_case(what))
 }

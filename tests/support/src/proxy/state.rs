@@ -1,4 +1,4 @@
-//! What the user of a proxy and its connections share.
+//! The state that a `Proxy` shares with its connection tasks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -12,13 +12,13 @@ use super::{Flow, NewConnections};
 use crate::lock;
 
 const MARKS_MAX: usize = 65_536;
-/// The thread of a proxy acts on an order within a millisecond, if it gets a core.
-const OBEDIENCE_MAX: Duration = Duration::from_secs(5);
+/// The time limit for the proxy's thread to apply a change. On an idle machine, that takes about a millisecond.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A chunk of a client's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// The connection, counted from 0 as they were accepted.
+    /// The connection's index, from 0 in order of acceptance.
     pub connection: u64,
     /// When the proxy read it.
     pub at: Instant,
@@ -26,14 +26,14 @@ pub struct Mark {
     pub bytes: usize,
 }
 
-/// The two ways through a connection.
+/// The direction of traffic on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
     Requests,
     Replies,
 }
 
-/// One connection, as it is controlled from outside.
+/// The controls of one connection.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) id: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Link {
     pub(crate) cut: watch::Sender<bool>,
 }
 
-/// Bytes of one direction, over all connections.
+/// Byte counts of one direction, summed over all connections.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Bytes {
     pub(crate) read: u64,
@@ -50,13 +50,13 @@ pub(crate) struct Bytes {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct ByteCounts {
     pub(crate) requests: Bytes,
     pub(crate) replies: Bytes,
 }
 
 #[derive(Debug)]
-pub(crate) struct Switchboard {
+pub(crate) struct ProxyState {
     pub(crate) seed: u64,
     pub(crate) interceptor: OnceLock<Interceptor>,
     state: Mutex<State>,
@@ -66,30 +66,30 @@ pub(crate) struct Switchboard {
 #[derive(Debug)]
 struct State {
     upstream: SocketAddr,
-    /// What a new connection starts with.
+    /// The initial flows of a new connection.
     requests: Flow,
     replies: Flow,
-    /// What the acceptor has put in force.
-    door: NewConnections,
+    /// The setting that the acceptor has applied.
+    policy: NewConnections,
     links: BTreeMap<u64, Arc<Link>>,
     dials: Vec<Instant>,
-    tally: Tally,
+    counts: ByteCounts,
     marks: VecDeque<Mark>,
 }
 
-impl Switchboard {
-    pub(crate) fn new(upstream: SocketAddr, seed: u64) -> Switchboard {
+impl ProxyState {
+    pub(crate) fn new(upstream: SocketAddr, seed: u64) -> ProxyState {
         let state = State {
             upstream,
             requests: Flow::Pass,
             replies: Flow::Pass,
-            door: NewConnections::Accept,
+            policy: NewConnections::Accept,
             links: BTreeMap::new(),
             dials: Vec::new(),
-            tally: Tally::default(),
+            counts: ByteCounts::default(),
             marks: VecDeque::new(),
         };
-        Switchboard {
+        ProxyState {
             seed,
             interceptor: OnceLock::new(),
             state: Mutex::new(state),
@@ -109,8 +109,8 @@ impl Switchboard {
         lock(&self.state).dials.clone()
     }
 
-    pub(crate) fn tally(&self) -> Tally {
-        lock(&self.state).tally
+    pub(crate) fn counts(&self) -> ByteCounts {
+        lock(&self.state).counts
     }
 
     pub(crate) fn request_marks(&self) -> Vec<Mark> {
@@ -121,8 +121,8 @@ impl Switchboard {
         lock(&self.state).marks.clear();
     }
 
-    /// Sets the flow of new connections, and of those that exist if they are meant too: under one lock, so that none
-    /// slips through between the two.
+    /// Sets the flow of new connections, and optionally of existing ones. One lock covers both, so that a connection
+    /// that opens concurrently is not missed.
     pub(crate) fn set_for_new(&self, direction: Direction, flow: Flow, existing_too: bool) {
         let mut state = lock(&self.state);
         match direction {
@@ -137,7 +137,7 @@ impl Switchboard {
         }
     }
 
-    /// Cuts these, and waits until they are closed.
+    /// Cuts these connections, and waits until they are closed.
     pub(crate) fn cut(&self, links: &[Arc<Link>]) {
         for link in links {
             link.cut.send_replace(true);
@@ -145,30 +145,33 @@ impl Switchboard {
         self.wait(|state| links.iter().all(|link| !state.links.contains_key(&link.id)));
     }
 
-    pub(crate) fn wait_for_door(&self, door: NewConnections) {
-        self.wait(|state| state.door == door);
+    pub(crate) fn wait_for_policy(&self, policy: NewConnections) {
+        self.wait(|state| state.policy == policy);
     }
 
     fn wait(&self, done: impl Fn(&State) -> bool) {
         let state = lock(&self.state);
         let waited = self
             .changed
-            .wait_timeout_while(state, OBEDIENCE_MAX, |state| !done(state));
+            .wait_timeout_while(state, APPLY_TIMEOUT, |state| !done(state));
         let (_state, waited) = waited.unwrap_or_else(PoisonError::into_inner);
-        assert!(!waited.timed_out(), "the thread of the proxy does not act");
+        assert!(
+            !waited.timed_out(),
+            "the proxy's thread did not apply the change"
+        );
     }
 
-    pub(crate) fn note_door(&self, door: NewConnections) {
-        lock(&self.state).door = door;
+    pub(crate) fn note_policy(&self, policy: NewConnections) {
+        lock(&self.state).policy = policy;
         self.changed.notify_all();
     }
 
-    /// A client has dialled, and is sent away.
+    /// Counts a connection that is reset immediately.
     pub(crate) fn note_dial(&self) {
         lock(&self.state).dials.push(Instant::now());
     }
 
-    /// A client has dialled, and is connected to the server that is returned.
+    /// Registers a new connection. Returns its controls and the address of its server.
     pub(crate) fn open(&self) -> (Arc<Link>, SocketAddr) {
         let mut state = lock(&self.state);
         let id = state.dials.len() as u64;
@@ -191,9 +194,9 @@ impl Switchboard {
     pub(crate) fn note_read(&self, link: &Link, direction: Direction, bytes: usize) {
         let at = Instant::now();
         let mut state = lock(&self.state);
-        let tally = state.tally.of(direction);
-        tally.read += bytes as u64;
-        tally.waiting += bytes as u64;
+        let counts = state.counts.of(direction);
+        counts.read += bytes as u64;
+        counts.waiting += bytes as u64;
         if direction == Direction::Requests {
             if state.marks.len() == MARKS_MAX {
                 state.marks.pop_front();
@@ -206,13 +209,13 @@ impl Switchboard {
         }
     }
 
-    /// They were written, or are lost.
-    pub(crate) fn note_gone(&self, direction: Direction, bytes: usize) {
-        lock(&self.state).tally.of(direction).waiting -= bytes as u64;
+    /// Records that buffered bytes were forwarded or discarded.
+    pub(crate) fn note_drained(&self, direction: Direction, bytes: usize) {
+        lock(&self.state).counts.of(direction).waiting -= bytes as u64;
     }
 }
 
-impl Tally {
+impl ByteCounts {
     fn of(&mut self, direction: Direction) -> &mut Bytes {
         match direction {
             Direction::Requests => &mut self.requests,

@@ -1,4 +1,4 @@
-//! The proxy, before a real server.
+//! Tests that `Proxy` forwards traffic to a real server and injects each network fault.
 
 use std::io::ErrorKind;
 use std::net::TcpStream;
@@ -17,7 +17,7 @@ fn server_and_proxy() -> (Server, Proxy) {
     (server, proxy)
 }
 
-fn dial(proxy: &Proxy) -> RespConnection {
+fn connect(proxy: &Proxy) -> RespConnection {
     let mut connection = RespConnection::tcp(proxy.addr()).expect("the proxy accepts");
     pong(&mut connection);
     connection
@@ -34,7 +34,7 @@ fn assert_silent(connection: &mut RespConnection) {
     connection
         .set_timeout(Duration::from_millis(40))
         .expect("a timeout");
-    let error = connection.read().expect_err("nothing comes").kind();
+    let error = connection.read().expect_err("no reply").kind();
     assert!(
         matches!(error, ErrorKind::WouldBlock | ErrorKind::TimedOut),
         "{error:?}"
@@ -43,11 +43,11 @@ fn assert_silent(connection: &mut RespConnection) {
 }
 
 #[test]
-fn passes_and_counts() {
+fn proxy_forwards_traffic_and_counts_connections_and_bytes() {
     let (_server, proxy) = server_and_proxy();
     let before = Instant::now();
-    let mut one = dial(&proxy);
-    let mut two = dial(&proxy);
+    let mut one = connect(&proxy);
+    let mut two = connect(&proxy);
     let big = "x".repeat(1_000_000);
     assert!(two.command(&["SET", "big", &big]).expect("passes").is_ok());
     assert_eq!(
@@ -73,7 +73,7 @@ fn passes_and_counts() {
     assert!(proxy.request_marks().is_empty());
 
     drop(one);
-    eventually(SOON, "the end is passed on", || {
+    eventually(SOON, "the proxy closes the connection", || {
         proxy.open_connections() == 1
     });
 }
@@ -81,7 +81,7 @@ fn passes_and_counts() {
 #[test]
 fn delays_each_direction_and_keeps_the_order() {
     let (server, proxy) = server_and_proxy();
-    let mut connection = dial(&proxy);
+    let mut connection = connect(&proxy);
     proxy.requests(Flow::delay(Duration::from_millis(60)));
     let began = Instant::now();
     pong(&mut connection);
@@ -119,7 +119,7 @@ fn delays_each_direction_and_keeps_the_order() {
 #[test]
 fn held_replies_come_late_and_in_order() {
     let (server, proxy) = server_and_proxy();
-    let mut connection = dial(&proxy);
+    let mut connection = connect(&proxy);
     proxy.replies(Flow::Hold);
     for _ in 0..3 {
         connection.send(&["INCR", "n"]).expect("passes");
@@ -141,55 +141,54 @@ fn held_replies_come_late_and_in_order() {
 #[test]
 fn a_request_is_late_on_the_old_connection_while_a_new_one_passes() {
     let (server, proxy) = server_and_proxy();
-    let mut old = dial(&proxy);
+    let mut old = connect(&proxy);
     let scope = proxy.existing();
     scope.requests(Flow::Hold);
-    old.send(&["SET", "key", "orphan"])
-        .expect("the proxy takes it");
+    old.send(&["SET", "key", "orphan"]).expect("sent");
     eventually(SOON, "the request waits", || proxy.requests_waiting() > 0);
-    // The client gives up; what is under way stays under way.
+    // The client disconnects, but its request stays buffered in the proxy.
     drop(old);
 
-    let mut new = dial(&proxy);
+    let mut new = connect(&proxy);
     assert_eq!(new.command(&["DEL", "key"]).expect("passes"), Reply::Int(0));
     assert_eq!(scope.open_connections(), 1);
     scope.pass();
     eventually(SOON, "the late request arrives", || {
         server.command(&["GET", "key"]) == Reply::bulk("orphan")
     });
-    eventually(SOON, "and the old connection ends", || {
+    eventually(SOON, "the old connection closes", || {
         scope.open_connections() == 0
     });
     pong(&mut new);
 }
 
 #[test]
-fn a_fault_for_new_connections_spares_the_old() {
+fn fault_for_new_connections_does_not_affect_existing_ones() {
     let (_server, proxy) = server_and_proxy();
-    let mut old = dial(&proxy);
+    let mut old = connect(&proxy);
     proxy.new_connections().replies(Flow::Hold);
     let mut new = RespConnection::tcp(proxy.addr()).expect("accepts");
-    new.send(&["PING"]).expect("the proxy takes it");
+    new.send(&["PING"]).expect("sent");
     assert_silent(&mut new);
     pong(&mut old);
     proxy.existing().pass();
     assert_eq!(new.read().expect("late"), Reply::Simple("PONG".to_owned()));
     let mut newer = RespConnection::tcp(proxy.addr()).expect("accepts");
-    newer.send(&["PING"]).expect("the proxy takes it");
+    newer.send(&["PING"]).expect("sent");
     assert_silent(&mut newer);
 }
 
 #[test]
-fn cut_resets_at_once_and_new_ones_are_accepted_refused_or_reset() {
+fn cut_resets_connections_and_new_connections_follow_the_policy() {
     let (server, proxy) = server_and_proxy();
-    let mut connection = dial(&proxy);
+    let mut connection = connect(&proxy);
     proxy.cut();
     assert_eq!(proxy.open_connections(), 0);
     assert_eq!(
         connection.read().expect_err("cut").kind(),
         ErrorKind::ConnectionReset
     );
-    let mut connection = dial(&proxy);
+    let mut connection = connect(&proxy);
 
     proxy.on_connect(NewConnections::Refuse);
     let refused = TcpStream::connect(proxy.addr())
@@ -205,38 +204,36 @@ fn cut_resets_at_once_and_new_ones_are_accepted_refused_or_reset() {
             .and_then(|mut connection| connection.command(&["PING"]));
         assert!(reset.is_err());
     }
-    eventually(SOON, "each dial is counted", || {
+    eventually(SOON, "each connection is counted", || {
         proxy.connections() == dials + 3
     });
 
     proxy.pass();
-    dial(&proxy);
+    connect(&proxy);
     drop(server);
     let gone =
         RespConnection::tcp(proxy.addr()).and_then(|mut connection| connection.command(&["PING"]));
-    assert!(gone.is_err(), "without a server nothing is connected");
+    assert!(gone.is_err(), "the connection must fail without a server");
 }
 
 #[test]
-fn half_open_swallows_and_closes_nothing() {
+fn swallow_discards_traffic_and_keeps_the_connection_open() {
     let (server, proxy) = server_and_proxy();
-    let mut connection = dial(&proxy);
+    let mut connection = connect(&proxy);
     proxy.both(Flow::Swallow);
-    connection
-        .send(&["SET", "key", "value"])
-        .expect("the proxy takes it");
+    connection.send(&["SET", "key", "value"]).expect("sent");
     assert_silent(&mut connection);
     assert!(server.command(&["GET", "key"]).is_nil());
-    // Not even the death of the server is heard of.
+    // The client does not even see the server exit.
     server.kill();
     assert_silent(&mut connection);
     assert_eq!(proxy.open_connections(), 1);
 }
 
 #[test]
-fn the_death_of_the_server_is_passed_on() {
+fn client_is_disconnected_when_the_server_is_killed() {
     let (server, proxy) = server_and_proxy();
-    let mut connection = dial(&proxy);
+    let mut connection = connect(&proxy);
     server.kill();
     assert!(
         connection
@@ -244,15 +241,17 @@ fn the_death_of_the_server_is_passed_on() {
             .is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
     );
     drop(connection);
-    eventually(SOON, "nothing is left", || proxy.open_connections() == 0);
+    eventually(SOON, "all connections close", || {
+        proxy.open_connections() == 0
+    });
     server.start_again();
-    dial(&proxy);
+    connect(&proxy);
 }
 
 #[test]
-fn trickles_until_healed() {
+fn trickle_slows_replies_until_the_fault_is_removed() {
     let (_server, proxy) = server_and_proxy();
-    let mut connection = dial(&proxy);
+    let mut connection = connect(&proxy);
     proxy.replies(Flow::trickle(1, Duration::from_millis(10)));
     let began = Instant::now();
     // "+PONG\r\n": six pauses before its last byte.
@@ -274,7 +273,7 @@ fn trickles_until_healed() {
 #[test]
 fn a_reply_is_lost_after_the_server_has_executed() {
     let (server, proxy) = server_and_proxy();
-    let (mut one, mut idle) = (dial(&proxy), dial(&proxy));
+    let (mut one, mut idle) = (connect(&proxy), connect(&proxy));
     proxy.hold_replies_then_cut();
     let lost = one
         .command(&["SET", "key", "value"])
@@ -282,32 +281,32 @@ fn a_reply_is_lost_after_the_server_has_executed() {
         .kind();
     assert_eq!(lost, ErrorKind::ConnectionReset);
     assert_eq!(server.command(&["GET", "key"]), Reply::bulk("value"));
-    dial(&proxy);
+    connect(&proxy);
     assert!(
         idle.command(&["PING"]).is_err(),
-        "each connection has its own turn"
+        "each connection is cut at its next reply"
     );
 
-    let mut late = dial(&proxy);
+    let mut late = connect(&proxy);
     proxy
         .existing()
         .hold_replies_then_cut(Duration::from_millis(60));
     let began = Instant::now();
     late.command(&["PING"]).expect_err("cut");
     assert!(began.elapsed() >= Duration::from_millis(60));
-    assert_eq!(proxy.replies_waiting(), 0, "what was cut waits no more");
+    assert_eq!(proxy.replies_waiting(), 0, "a cut discards the held bytes");
 }
 
 #[test]
-fn goes_on_with_another_server() {
+fn redirect_applies_only_to_new_connections() {
     let servers = Servers::start(2, ServerKind::Valkey);
     let proxy = Proxy::start(servers[0].addr());
     servers[1].command(&["SET", "key", "second"]);
-    let mut old = dial(&proxy);
+    let mut old = connect(&proxy);
     proxy.redirect(servers[1].addr());
     assert!(old.command(&["GET", "key"]).expect("passes").is_nil());
     assert_eq!(
-        dial(&proxy).command(&["GET", "key"]).expect("passes"),
+        connect(&proxy).command(&["GET", "key"]).expect("passes"),
         Reply::bulk("second")
     );
 }
@@ -324,10 +323,10 @@ fn interceptor_loses_the_selected_request_or_reply() {
             Verdict::Pass
         }
     });
-    assert!(dial(&proxy).command(&["DECR", "count"]).is_err());
-    assert!(dial(&proxy).command(&["INCR", "count"]).is_err());
+    assert!(connect(&proxy).command(&["DECR", "count"]).is_err());
+    assert!(connect(&proxy).command(&["INCR", "count"]).is_err());
     assert_eq!(
-        dial(&proxy).command(&["GET", "count"]).expect("passes"),
+        connect(&proxy).command(&["GET", "count"]).expect("passes"),
         Reply::bulk("1")
     );
 }

@@ -1,4 +1,4 @@
-//! One connection through a proxy: a lane for requests and a lane for replies.
+//! Forwards one proxied connection, with a separate lane for each direction.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,26 +11,26 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Flow;
-use super::switchboard::{Direction, Link, Switchboard};
+use super::state::{Direction, Link, ProxyState};
 use crate::Rng;
 use crate::socket::{ShutdownOnDrop, reset};
 
-/// What came, and when it may go on. No bytes: the end of the stream.
-struct Piece {
+/// A chunk and the earliest time to forward it. An empty chunk marks the end of the stream.
+struct Chunk {
     due: Instant,
     bytes: Vec<u8>,
 }
 
-/// Carries one connection to its end.
-pub(crate) async fn carry(board: Arc<Switchboard>, client: ShutdownOnDrop<TcpStream>) {
-    let (link, upstream) = board.open();
-    // Noted only when the sockets are closed: who cuts waits for that.
-    carry_link(&board, &link, client, upstream).await;
-    board.note_closed(link.id);
+/// Forwards one connection until it closes.
+pub(crate) async fn forward(shared: Arc<ProxyState>, client: ShutdownOnDrop<TcpStream>) {
+    let (link, upstream) = shared.open();
+    // `Scope::cut` waits for `note_closed`, so call it only after the sockets are closed.
+    forward_link(&shared, &link, client, upstream).await;
+    shared.note_closed(link.id);
 }
 
-async fn carry_link(
-    board: &Switchboard,
+async fn forward_link(
+    shared: &ProxyState,
     link: &Link,
     mut client: ShutdownOnDrop<TcpStream>,
     addr: SocketAddr,
@@ -43,7 +43,7 @@ async fn carry_link(
         reset(&client.0);
         return;
     };
-    // The proxy shall add no delay that it was not asked for.
+    // Nagle's algorithm would add delays that the test did not request.
     let _ = client.0.set_nodelay(true);
     let _ = upstream.0.set_nodelay(true);
 
@@ -51,16 +51,16 @@ async fn carry_link(
         let (from_client, to_client) = client.0.split();
         let (from_upstream, to_upstream) = upstream.0.split();
         let requests = Lane {
-            board,
+            shared,
             link,
             direction: Direction::Requests,
         };
         let replies = Lane {
-            board,
+            shared,
             link,
             direction: Direction::Replies,
         };
-        // Each lane goes on when the other has ended: requests under way reach a server though the client is gone.
+        // Each lane continues after the other has finished, so buffered requests arrive even if the client disconnects.
         let both = async {
             tokio::join!(
                 requests.run(from_client, to_upstream),
@@ -78,19 +78,19 @@ async fn carry_link(
 }
 
 struct Lane<'a> {
-    board: &'a Switchboard,
+    shared: &'a ProxyState,
     link: &'a Link,
     direction: Direction,
 }
 
-/// Bytes that wait in a lane, so that the count is right also when the lane is cut.
+/// Counts the bytes buffered in a lane. Dropping it corrects the proxy's total if the connection is cut.
 struct Waiting<'a> {
     lane: &'a Lane<'a>,
     bytes: AtomicUsize,
 }
 
 impl Lane<'_> {
-    /// Until the end of the stream has been passed on, or writing fails.
+    /// Forwards bytes until the end of the stream or a write error.
     async fn run(
         &self,
         from: impl AsyncRead + Unpin,
@@ -111,28 +111,30 @@ impl Lane<'_> {
     async fn read(
         &self,
         mut from: impl AsyncRead + Unpin,
-        put: mpsc::UnboundedSender<Piece>,
+        put: mpsc::UnboundedSender<Chunk>,
         waiting: &Waiting<'_>,
     ) {
         let flow = self.link.watch(self.direction);
         let mut rng = Rng::new(
-            self.board.seed ^ (self.link.id << 1) ^ u64::from(self.direction == Direction::Replies),
+            self.shared.seed
+                ^ (self.link.id << 1)
+                ^ u64::from(self.direction == Direction::Replies),
         );
         let mut buffer = vec![0; 64 * 1024];
         let mut due = Instant::now();
         loop {
             let count = tokio::select! {
                 read = from.read(&mut buffer) => read.unwrap_or(0),
-                // Nobody can be written to any more.
+                // The writer has failed.
                 () = put.closed() => return,
             };
             if count > 0 {
                 waiting.add(count);
             }
             let delay = flow.borrow().delay_of_chunk(&mut rng);
-            // Never before the one ahead.
+            // A chunk must not overtake the previous chunk.
             due = due.max(Instant::now() + delay);
-            let sent = put.send(Piece {
+            let sent = put.send(Chunk {
                 due,
                 bytes: buffer[..count].to_vec(),
             });
@@ -145,18 +147,18 @@ impl Lane<'_> {
     async fn write(
         &self,
         mut to: impl AsyncWrite + Unpin,
-        mut take: mpsc::UnboundedReceiver<Piece>,
+        mut take: mpsc::UnboundedReceiver<Chunk>,
         waiting: &Waiting<'_>,
     ) -> io::Result<()> {
         let mut flow = self.link.watch(self.direction);
-        while let Some(Piece { due, bytes }) = take.recv().await {
+        while let Some(Chunk { due, bytes }) = take.recv().await {
             if due > Instant::now() {
                 sleep_until(due).await;
             }
             let mut rest = bytes.as_slice();
             let end = rest.is_empty();
             let is_request = self.direction == Direction::Requests && !end;
-            if let Some(interceptor) = self.board.interceptor.get().filter(|_| is_request) {
+            if let Some(interceptor) = self.shared.interceptor.get().filter(|_| is_request) {
                 interceptor.apply(self.link, rest);
             }
             while end || !rest.is_empty() {
@@ -177,7 +179,7 @@ impl Lane<'_> {
                         return to.shutdown().await;
                     }
                     Flow::Pass | Flow::Delay { .. } => {
-                        // Before they are written: who has read them finds them counted as gone.
+                        // Update the count before the write, so that it is correct when the peer reads the bytes.
                         waiting.take(rest.len());
                         to.write_all(rest).await?;
                         rest = &[];
@@ -199,7 +201,7 @@ impl Lane<'_> {
     }
 }
 
-/// The sender lives in the link, which the connection itself holds.
+/// Waits until the flow changes. This cannot fail, because the connection holds the link that owns the sender.
 async fn changed(flow: &mut watch::Receiver<Flow>) {
     flow.changed().await.expect("a link outlives its lanes");
 }
@@ -208,13 +210,13 @@ impl Waiting<'_> {
     fn add(&self, count: usize) {
         self.bytes.fetch_add(count, Ordering::Relaxed);
         self.lane
-            .board
+            .shared
             .note_read(self.lane.link, self.lane.direction, count);
     }
 
     fn take(&self, count: usize) {
         self.bytes.fetch_sub(count, Ordering::Relaxed);
-        self.lane.board.note_gone(self.lane.direction, count);
+        self.lane.shared.note_drained(self.lane.direction, count);
     }
 }
 
