@@ -7,20 +7,20 @@ use clap::{ArgAction, Parser};
 
 /// Runs the cross-language tests in tests/scenarios/cases on real servers.
 ///
-/// Each role in a scenario is tested with each player. A player is one API of one language, such as python-async.
+/// Each role in a scenario is tested with each variant. A variant is one API of one language, such as python-async.
 /// Scenarios marked `long` run only with QUORLOCK_LONG=1.
 #[derive(Parser)]
 #[command(name = "scenarios", args_override_self = true)]
 pub(crate) struct Arguments {
     /// Run only the scenarios whose name contains one of these strings
     names: Vec<String>,
-    /// Use only these languages or players, such as rust,python-async
+    /// Use only these languages or variants, such as rust,python-async
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub(crate) languages: Option<Vec<String>>,
     /// Run `engine_only` scenarios in the first language only. Without QUORLOCK_LONG, also run each scenario only once per language
     #[arg(long)]
     pub(crate) short: bool,
-    /// Do not mix languages: use the same player for all roles of a run
+    /// Do not mix languages: use the same variant for all roles of a run
     #[arg(long)]
     pub(crate) alone: bool,
     /// Number of concurrent runs
@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// True where a scenario of this name is to be played.
+    /// Returns whether the name filters select this scenario.
     pub(crate) fn wants(&self, name: &str) -> bool {
         self.names.is_empty()
             || self

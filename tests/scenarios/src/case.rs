@@ -1,29 +1,29 @@
-//! A scenario as it is written: `cases/<name>.toml`.
+//! Reads and parses the scenario files, `cases/<name>.toml`.
 
 use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::cast::Casts;
+use crate::assignment::Pairing;
 use crate::step::Step;
 
 /// One scenario.
 #[derive(Debug)]
 pub(crate) struct Case {
-    /// The file's name without its ending.
+    /// The file name without its extension.
     pub(crate) name: String,
     pub(crate) about: String,
     pub(crate) actors: Vec<String>,
     pub(crate) servers: ServerPlan,
-    /// Options of the client that every actor has from the beginning; none where it connects itself.
+    /// The options of each actor's initial client, or `None` if the scenario's steps create the clients.
     pub(crate) client: Option<Map<String, Value>>,
-    pub(crate) casts: Casts,
+    pub(crate) pairing: Pairing,
     /// Whether the scenario tests only the engine, so that `--short` runs it in one language.
     pub(crate) engine_only: bool,
     /// Whether the scenario runs only if `QUORLOCK_LONG` is set.
     pub(crate) long: bool,
-    /// Locks may be left on the servers when all drivers have ended.
+    /// Whether locks may remain on the servers after the run.
     pub(crate) leaves_locks: bool,
     /// Whether a failed run is repeated if a pause of the machine was measured during it.
     pub(crate) repeat_if_paused: bool,
@@ -38,7 +38,7 @@ pub(crate) struct ServerPlan {
     pub(crate) kind: String,
     #[serde(default = "ServerPlan::count")]
     pub(crate) count: usize,
-    /// Keeps its data over a restart.
+    /// Whether the servers keep their data across a restart.
     #[serde(default)]
     pub(crate) durable: bool,
     pub(crate) password: Option<String>,
@@ -67,8 +67,8 @@ struct File {
     client: Option<Map<String, Value>>,
     #[serde(default = "File::yes")]
     connect: bool,
-    #[serde(default)]
-    casts: Casts,
+    #[serde(default, rename = "casts")]
+    pairing: Pairing,
     #[serde(default)]
     engine_only: bool,
     #[serde(default)]
@@ -109,7 +109,7 @@ impl Case {
             Step::parse(fields, &file.actors)
                 .map_err(|error| format!("step {}: {error}", index + 1))
         });
-        let no_lines = || ServerPlan {
+        let default_servers = || ServerPlan {
             kind: ServerPlan::kind(),
             count: ServerPlan::count(),
             durable: false,
@@ -120,9 +120,9 @@ impl Case {
             name,
             about: file.about,
             steps: steps.collect::<Result<_, _>>()?,
-            servers: file.servers.unwrap_or_else(no_lines),
+            servers: file.servers.unwrap_or_else(default_servers),
             client: file.connect.then(|| file.client.unwrap_or_default()),
-            casts: file.casts,
+            pairing: file.pairing,
             engine_only: file.engine_only,
             long: file.long,
             leaves_locks: file.leaves_locks,
@@ -131,16 +131,16 @@ impl Case {
         })
     }
 
-    /// How long it takes at least: the long ones begin first.
-    pub(crate) fn least_ms(&self) -> u64 {
-        self.steps.iter().map(Step::least_ms).sum()
+    /// Returns a lower bound of the duration, which is used to start long scenarios first.
+    pub(crate) fn min_duration_ms(&self) -> u64 {
+        self.steps.iter().map(Step::min_duration_ms).sum()
     }
 }
 
-/// All scenarios of a folder, by name.
-pub(crate) fn read_all(folder: &Path) -> Result<Vec<Case>, String> {
-    let entries =
-        std::fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+/// Reads all scenarios in a directory, sorted by name.
+pub(crate) fn read_all(directory: &Path) -> Result<Vec<Case>, String> {
+    let entries = std::fs::read_dir(directory)
+        .map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|ending| ending == "toml"));
     paths.sort();
@@ -152,10 +152,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_are_told_with_their_step() {
+    fn parse_errors_name_the_invalid_step_or_field() {
         let wrong = |steps: &str| {
             let text = format!("about = 'x'\nactors = ['a', 'b']\nsteps = [\n{steps}\n]");
-            Case::parse("x".to_owned(), &text).expect_err("a mistake")
+            Case::parse("x".to_owned(), &text).expect_err("an invalid step")
         };
         assert!(wrong("{ a = 'acquire' },\n{ c = 'release' },").contains("step 2"));
         assert!(wrong("{ a = 'acquire', give = 1 },").contains("give"));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn every_scenario_of_the_project_reads_and_is_in_the_table() {
+    fn every_scenario_parses_and_is_listed_in_the_readme() {
         let cases =
             read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("cases")).expect("readable");
         let long = read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("long"));
@@ -173,14 +173,14 @@ mod tests {
         let readme = include_str!("../README.md");
         let table = readme.split("## All scenarios").last().unwrap_or_default();
         for case in &cases {
-            let casts = match case.casts {
+            let pairing = match case.pairing {
                 _ if case.engine_only => "engine only",
-                Casts::Rotation => "",
-                Casts::Pairs => "every pair",
-                Casts::Languages => "every language",
+                Pairing::Rotation => "",
+                Pairing::Pairs => "every pair",
+                Pairing::Languages => "every language",
             };
             let row = format!(
-                "| `{}` | {} | {} | {casts} |",
+                "| `{}` | {} | {} | {pairing} |",
                 case.name,
                 case.about,
                 case.actors.len()
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(
             table.matches("\n| `").count(),
             cases.len(),
-            "README.md has a row too many"
+            "README.md has a row without a scenario"
         );
     }
 }

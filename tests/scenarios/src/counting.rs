@@ -1,7 +1,7 @@
-//! A counter that is not atomic, under one lock, by several processes at once.
+//! The `count` step: several processes increment a non-atomic counter under one lock.
 //!
-//! The critical section is here: read, pause, write. What must hold, whatever happens to the nodes: nobody enters while
-//! another's lease is certainly still good, no update is lost, and fencing tokens grow.
+//! The supervisor runs the critical section: it reads the counter, pauses and writes. Whatever faults occur, no actor
+//! may enter while another actor's lease is valid, no update may be lost, and fencing tokens must increase.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
 
-use crate::driver::{Driver, PATIENCE};
+use crate::driver::{CALL_TIMEOUT, Driver};
 
-/// Between reading and writing: room for somebody else to come between.
+/// The pause between the read and the write, which gives a second holder time to cause a lost update.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// What an acquire may come to while nodes fail.
-const EXCUSED: [&str; 3] = [
+/// The errors that an acquire may return while nodes fail.
+const ALLOWED_ERRORS: [&str; 3] = [
     "QUORLOCK_TIMEOUT",
     "QUORLOCK_QUORUM_UNAVAILABLE",
     "QUORLOCK_LEASE_LOST",
 ];
 
-/// Processes that count.
+/// A running `count` step.
 pub(crate) struct Counting {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -38,7 +38,7 @@ struct Shared {
 #[derive(Default)]
 struct Ledger {
     counter: u64,
-    /// Who is in the critical section, and until when their lease is good at the least.
+    /// The actor in the critical section, and the time until which its lease is certainly valid.
     inside: Option<(String, Instant)>,
     token: u64,
     counted: BTreeMap<String, u64>,
@@ -47,7 +47,7 @@ struct Ledger {
 }
 
 impl Counting {
-    /// They begin, each in a thread of its own. Several resources are named in another order by each.
+    /// Starts one thread per actor. For a multi-resource lock, each actor lists the names in a different order.
     pub(crate) fn begin(drivers: Vec<Arc<Driver>>, lock: &Map<String, Value>) -> Counting {
         let shared = Arc::new(Shared::default());
         let mut request = lock.clone();
@@ -67,9 +67,9 @@ impl Counting {
         }
     }
 
-    /// They stop once each of them has counted `each` times. An error where a promise was broken, or that takes too long.
+    /// Stops after every actor has made `each` increments. Returns an error on a violation or a timeout.
     pub(crate) fn end(self, each: u64) -> Result<String, String> {
-        let limit = Instant::now() + PATIENCE;
+        let limit = Instant::now() + CALL_TIMEOUT;
         while Instant::now() < limit && !self.shared.ledger().is_over(each) {
             std::thread::sleep(PAUSE);
         }
@@ -90,18 +90,18 @@ impl Counting {
                 ledger.counter
             ));
         }
-        let told = format!("counted {:?}, failed {:?}", ledger.counted, ledger.failed);
+        let summary = format!("counted {:?}, failed {:?}", ledger.counted, ledger.failed);
         if ledger.counted.values().any(|count| *count < each) {
             return Err(format!(
-                "some actors made fewer than {each} increments: {told}"
+                "some actors made fewer than {each} increments: {summary}"
             ));
         }
-        Ok(told)
+        Ok(summary)
     }
 }
 
 impl Ledger {
-    /// True where there is nothing more to wait for.
+    /// Returns true after a violation, or when every actor has made `each` increments.
     fn is_over(&self, each: u64) -> bool {
         !self.violations.is_empty() || self.counted.values().all(|count| *count >= each)
     }
@@ -123,7 +123,7 @@ impl Shared {
     fn turn(&self, driver: &Driver, request: &Map<String, Value>) -> Result<(), String> {
         let guard = match driver.ask("acquire", request.clone())?.result {
             Ok(guard) => guard,
-            Err(error) if EXCUSED.contains(&error["code"].as_str().unwrap_or_default()) => {
+            Err(error) if ALLOWED_ERRORS.contains(&error["code"].as_str().unwrap_or_default()) => {
                 *self.ledger().failed.entry(driver.actor()).or_default() += 1;
                 return Ok(());
             }
@@ -141,14 +141,14 @@ impl Shared {
     }
 
     fn increment(&self, driver: &Driver, token: u64) -> Result<(), String> {
-        let Some(first) = good_until(driver)? else {
+        let Some(first) = valid_until(driver)? else {
             return Ok(());
         };
         let seen = {
             let mut ledger = self.ledger();
             let now = Instant::now();
             if first <= now {
-                // This process stood still since it asked, and the next one may be there.
+                // The supervisor was paused since the request, so the lease may have expired.
                 return Ok(());
             }
             if let Some((other, until)) = &ledger.inside
@@ -169,7 +169,7 @@ impl Shared {
             ledger.counter
         };
         std::thread::sleep(PAUSE);
-        let last = good_until(driver)?;
+        let last = valid_until(driver)?;
         let mut ledger = self.ledger();
         if ledger
             .inside
@@ -178,7 +178,7 @@ impl Shared {
         {
             ledger.inside = None;
         }
-        // Not written where the lease may be over: that is what a guard is asked for.
+        // Write only if the lease is still valid, as a correct application does.
         if last.is_some_and(|until| Instant::now() < until) {
             ledger.counter = seen + 1;
             *ledger.counted.entry(driver.actor()).or_default() += 1;
@@ -191,8 +191,8 @@ impl Shared {
     }
 }
 
-/// Until when the lease is good at the least; none where it is over.
-fn good_until(driver: &Driver) -> Result<Option<Instant>, String> {
+/// Returns the time until which the lease is certainly valid, or `None` if it has expired.
+fn valid_until(driver: &Driver) -> Result<Option<Instant>, String> {
     let asked = Instant::now();
     let remaining = driver.ask("remaining", guard_of_counter())?;
     let remaining = remaining

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde_json::{Map, Value};
 
+use crate::assignment::Pairing;
 use crate::case::Case;
-use crate::cast::Casts;
 use crate::step::{Answer, Expect, Step};
 
 /// Request fields that only identify an object in the driver.
@@ -16,7 +16,7 @@ pub(crate) fn check(cases: &[Case]) -> Result<(), String> {
     // With `every language`, each role runs in only one language.
     let covered: BTreeSet<String> = cases
         .iter()
-        .filter(|case| !case.engine_only && !case.long && case.casts != Casts::Languages)
+        .filter(|case| !case.engine_only && !case.long && case.pairing != Pairing::Languages)
         .flat_map(Features::of)
         .collect();
     let mut errors = Vec::new();
@@ -81,7 +81,7 @@ impl<'a> Features<'a> {
             }
             Step::Repeat { steps, .. } => steps.iter().for_each(|step| self.add_step(step)),
             Step::Count { lock, .. } => self.add_request("count", lock),
-            Step::Crowd { .. } => self.add_request("crowd", &Map::new()),
+            Step::SemaphoreLoad { .. } => self.add_request("crowd", &Map::new()),
             Step::Vectors { file, .. } => self.add_request(file, &Map::new()),
             // These steps send no request to a driver.
             Step::Waits { .. }

@@ -1,13 +1,13 @@
-//! What a scenario need not say: a request gets it here.
+//! Default values for the request fields that a scenario omits.
 
 use std::time::UNIX_EPOCH;
 
 use serde_json::{Map, Value, json};
 
-/// How long a done job is remembered where a scenario does not care.
+/// The default retention of a completed job's record.
 const RETENTION_MS: u64 = 60_000;
 
-/// How long nodes have for an answer where a scenario does not care.
+/// The default node timeout.
 const NODE_TIMEOUT_MS: u64 = 1000;
 
 /// Returns the value of `$past_ms`: a Unix time two hours ago that is not a whole second.
@@ -16,7 +16,7 @@ pub(crate) fn past_ms() -> u64 {
     now.as_secs().saturating_sub(2 * 60 * 60) * 1000 + 123
 }
 
-/// Adds to the request `call` what it lacks.
+/// Adds the missing fields to a request for the operation `call`.
 pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<String>) {
     let several = fields.get("kind").is_some_and(|kind| kind == "multi");
     let names: &[&str] = match call {
@@ -31,7 +31,7 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
         "elect" => &["client", "resource", "election"],
         "won" => &["election", "guard"],
         "is_leader" | "leader" | "resign" => &["election"],
-        // Everything else is about a guard.
+        // All other operations act on a guard.
         _ => &["guard"],
     };
     let mut default = |name: &str, value: Value| {
@@ -53,7 +53,7 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
     if call == "connect"
         && let Some(options) = fields.get_mut("options").and_then(Value::as_object_mut)
     {
-        // A busy machine is no broken node. More than the ttl is refused.
+        // A long timeout keeps a busy machine from looking like a failed node. It must not exceed the TTL.
         let ttl_ms = options.get("ttl_ms").and_then(Value::as_u64);
         let timeout_ms = ttl_ms.unwrap_or(NODE_TIMEOUT_MS).min(NODE_TIMEOUT_MS);
         options

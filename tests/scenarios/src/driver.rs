@@ -1,4 +1,4 @@
-//! One actor: the process of a driver.
+//! Starts the driver process of an actor, and exchanges requests and replies with it.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -13,24 +13,24 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use serde_json::{Map, Value, json};
 
-use crate::player::{Player, root};
 use crate::transcript::Transcript;
+use crate::variant::{Variant, root};
 
-/// Longer than any call takes unless it hangs, on a busy machine too.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// The time limit of a call. Even on a busy machine, only a hung call takes this long.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A running driver. It plays one actor after the other, and is killed with this value.
+/// A driver process. Several runs can reuse it in turn. Dropping this value kills the process.
 pub(crate) struct Driver {
-    pub(crate) player: Player,
+    pub(crate) variant: Variant,
     role: Arc<Mutex<Role>>,
     child: Mutex<Child>,
     stdin: Mutex<Option<ChildStdin>>,
-    heard: Arc<Heard>,
+    inbox: Arc<Inbox>,
     next: AtomicU64,
     readers: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Whom it plays now, and where that is written down.
+/// The driver's current actor, and the transcript of the current run.
 struct Role {
     actor: String,
     transcript: Arc<Transcript>,
@@ -43,7 +43,7 @@ impl Role {
 }
 
 #[derive(Default)]
-struct Heard {
+struct Inbox {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -51,19 +51,19 @@ struct Heard {
 #[derive(Default)]
 struct State {
     replies: HashMap<u64, (Value, Instant)>,
-    /// Lines that are no reply.
-    noise: Vec<String>,
+    /// Lines of standard output that are not valid replies.
+    invalid_lines: Vec<String>,
     ended: bool,
 }
 
-/// A request under way.
+/// A request that has been sent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call {
     pub(crate) id: u64,
     pub(crate) sent: Instant,
 }
 
-/// What came back, and how long it took.
+/// A driver's result for a request, and the request's duration.
 #[derive(Debug, Clone)]
 pub(crate) struct Reply {
     pub(crate) result: Result<Value, Value>,
@@ -71,13 +71,13 @@ pub(crate) struct Reply {
 }
 
 impl Driver {
-    /// Starts the driver that plays `actor`.
+    /// Starts a driver for `actor`.
     pub(crate) fn start(
         actor: &str,
-        player: &Player,
+        variant: &Variant,
         transcript: &Arc<Transcript>,
     ) -> Result<Driver, String> {
-        let mut words = player
+        let mut words = variant
             .command
             .iter()
             .map(|word| word.replace("{bin}", &bin()));
@@ -88,11 +88,11 @@ impl Driver {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let spawned = command.spawn();
-        let mut child =
-            spawned.map_err(|error| format!("cannot start the {} driver: {error}", player.name))?;
+        let mut child = spawned
+            .map_err(|error| format!("cannot start the {} driver: {error}", variant.name))?;
         let stdin = child.stdin.take();
-        let (heard, role) = (
-            Arc::new(Heard::default()),
+        let (inbox, role) = (
+            Arc::new(Inbox::default()),
             Arc::new(Mutex::new(Role {
                 actor: actor.to_owned(),
                 transcript: Arc::clone(transcript),
@@ -100,8 +100,8 @@ impl Driver {
         );
         let mut readers = Vec::new();
         if let Some(stdout) = child.stdout.take() {
-            let (heard, role) = (Arc::clone(&heard), Arc::clone(&role));
-            readers.push(std::thread::spawn(move || heard.listen(stdout, &role)));
+            let (inbox, role) = (Arc::clone(&inbox), Arc::clone(&role));
+            readers.push(std::thread::spawn(move || inbox.listen(stdout, &role)));
         }
         if let Some(stderr) = child.stderr.take() {
             let role = Arc::clone(&role);
@@ -110,11 +110,11 @@ impl Driver {
             }));
         }
         let driver = Driver {
-            player: player.clone(),
+            variant: variant.clone(),
             role,
             child: Mutex::new(child),
             stdin: Mutex::new(stdin),
-            heard,
+            inbox,
             next: AtomicU64::new(1),
             readers: Mutex::new(readers),
         };
@@ -122,23 +122,23 @@ impl Driver {
         Ok(driver)
     }
 
-    /// From now on it plays `actor` of another run.
-    pub(crate) fn recast(&self, actor: &str, transcript: &Arc<Transcript>) {
+    /// Assigns the driver to `actor` in another run.
+    pub(crate) fn reassign(&self, actor: &str, transcript: &Arc<Transcript>) {
         *locked(&self.role) = Role {
             actor: actor.to_owned(),
             transcript: Arc::clone(transcript),
         };
-        // Replies that nobody waited for.
-        locked(&self.heard.state).replies.clear();
+        // Discard the unread replies of the previous run.
+        locked(&self.inbox.state).replies.clear();
         self.begin();
     }
 
     fn begin(&self) {
-        let (player, pid) = (&self.player.name, self.pid());
-        locked(&self.role).note(&format!("uses the {player} driver, process {pid}"));
+        let (variant, pid) = (&self.variant.name, self.pid());
+        locked(&self.role).note(&format!("uses the {variant} driver, process {pid}"));
     }
 
-    /// Whom it plays.
+    /// Returns the name of the current actor.
     pub(crate) fn actor(&self) -> String {
         locked(&self.role).actor.clone()
     }
@@ -162,11 +162,11 @@ impl Driver {
         Ok(Call { id, sent })
     }
 
-    /// The reply to `call`, waited for until `limit` has passed.
+    /// Waits up to `limit` for the reply to `call`.
     pub(crate) fn reply(&self, call: Call, limit: Duration) -> Result<Reply, String> {
-        let state = locked(&self.heard.state);
+        let state = locked(&self.inbox.state);
         let waiting = |state: &mut State| !state.replies.contains_key(&call.id) && !state.ended;
-        let waited = self.heard.changed.wait_timeout_while(state, limit, waiting);
+        let waited = self.inbox.changed.wait_timeout_while(state, limit, waiting);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if let Some((mut line, at)) = state.replies.remove(&call.id) {
             let took = at.saturating_duration_since(call.sent);
@@ -182,18 +182,18 @@ impl Driver {
         Err(format!("{} did not reply within {limit:?}", self.actor()))
     }
 
-    /// Whether the reply is there.
+    /// Returns whether the reply to `call` has arrived.
     pub(crate) fn has_answered(&self, call: Call) -> bool {
-        locked(&self.heard.state).replies.contains_key(&call.id)
+        locked(&self.inbox.state).replies.contains_key(&call.id)
     }
 
     /// Sends a request and waits for its reply.
     pub(crate) fn ask(&self, call: &str, fields: Map<String, Value>) -> Result<Reply, String> {
         let sent = self.send(call, fields)?;
-        self.reply(sent, PATIENCE)
+        self.reply(sent, CALL_TIMEOUT)
     }
 
-    /// SIGSTOP; returns when it has stopped.
+    /// Sends SIGSTOP, and waits until the process has stopped.
     pub(crate) fn stop(&self) -> Result<(), String> {
         self.signal(Signal::SIGSTOP)?;
         match waitpid(self.pid(), Some(WaitPidFlag::WUNTRACED)) {
@@ -205,21 +205,21 @@ impl Driver {
         }
     }
 
-    /// SIGCONT.
-    pub(crate) fn go_on(&self) -> Result<(), String> {
+    /// Sends SIGCONT.
+    pub(crate) fn resume(&self) -> Result<(), String> {
         self.signal(Signal::SIGCONT)
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub(crate) fn kill(&self) {
         locked(&self.stdin).take();
         let mut child = locked(&self.child);
-        // It may have ended by itself, which is as good.
+        // An error means that the process has already exited.
         let _ = child.kill();
         let _ = child.wait();
     }
 
-    /// Waits for the end of the process, and of what it had to say.
+    /// Waits until the process has exited and all of its output has been read.
     pub(crate) fn end(&self, within: Duration) -> Result<ExitStatus, String> {
         let limit = Instant::now() + within;
         let status = loop {
@@ -232,30 +232,30 @@ impl Driver {
                 None => std::thread::sleep(Duration::from_millis(2)),
             }
         };
-        self.hear_out();
+        self.join_readers();
         locked(&self.role).note(&format!("exited: {status}"));
         Ok(status)
     }
 
     /// Closes its standard input.
-    pub(crate) fn hang_up(&self) {
+    pub(crate) fn close_stdin(&self) {
         locked(&self.stdin).take();
     }
 
     /// Waits until both pipes are read to their end.
-    pub(crate) fn hear_out(&self) {
+    pub(crate) fn join_readers(&self) {
         for reader in locked(&self.readers).drain(..) {
-            // A reader does not panic; and if it did, the rest of the run still counts.
+            // A panic in a reader thread must not discard the result of the run.
             let _ = reader.join();
         }
     }
 
-    /// Lines on standard output that were no reply.
-    pub(crate) fn noise(&self) -> Vec<String> {
-        locked(&self.heard.state).noise.clone()
+    /// Returns the lines of standard output that were not valid replies.
+    pub(crate) fn invalid_lines(&self) -> Vec<String> {
+        locked(&self.inbox.state).invalid_lines.clone()
     }
 
-    /// Its process.
+    /// Returns the process ID.
     pub(crate) fn pid(&self) -> Pid {
         Pid::from_raw(i32::try_from(locked(&self.child).id()).unwrap_or(i32::MAX))
     }
@@ -269,11 +269,11 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.kill();
-        self.hear_out();
+        self.join_readers();
     }
 }
 
-impl Heard {
+impl Inbox {
     fn listen(&self, stdout: impl Read, role: &Mutex<Role>) {
         lines(stdout, |line| {
             locked(role).note(&format!("-> {line}"));
@@ -286,7 +286,7 @@ impl Heard {
                     let id = reply["id"].as_u64().unwrap_or_default();
                     state.replies.insert(id, (reply, Instant::now()));
                 }
-                _ => state.noise.push(line.to_owned()),
+                _ => state.invalid_lines.push(line.to_owned()),
             }
             self.changed.notify_all();
         });
@@ -295,7 +295,7 @@ impl Heard {
     }
 }
 
-/// Each line; bytes that are no UTF-8 are replaced.
+/// Calls `line` for each line, with invalid UTF-8 replaced.
 fn lines(from: impl Read, mut line: impl FnMut(&str)) {
     let mut from = BufReader::new(from);
     let mut bytes = Vec::new();
@@ -308,12 +308,12 @@ fn lines(from: impl Read, mut line: impl FnMut(&str)) {
     }
 }
 
-/// Where this program lies, and the Rust driver beside it.
+/// Returns the directory of this executable, which also contains the Rust driver.
 fn bin() -> String {
     let here = std::env::current_exe().ok();
-    let folder = here.as_deref().and_then(|path| path.parent());
-    folder
-        .map(|folder| folder.display().to_string())
+    let directory = here.as_deref().and_then(|path| path.parent());
+    directory
+        .map(|directory| directory.display().to_string())
         .unwrap_or_default()
 }
 

@@ -1,25 +1,25 @@
-//! The supervisor: starts servers, proxies and drivers, plays scenarios, and judges what the drivers say.
+//! The scenario supervisor: starts servers, proxies and drivers, runs the scenarios and checks the drivers' replies.
 //!
 //! See `README.md` for how scenarios are written, and `DRIVER.md` for what drivers must do.
 
 mod arguments;
+mod assignment;
 mod case;
-mod cast;
 mod counting;
 mod coverage;
-mod crowd;
 mod defaults;
+mod deployment;
 mod driver;
+mod driver_pool;
 mod matcher;
-mod player;
 mod run;
 mod secrets;
+mod semaphore_load;
 mod step;
 mod transcript;
-mod troupe;
 mod variables;
+mod variant;
 mod vectors;
-mod world;
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,46 +27,51 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use arguments::Arguments;
-use cast::Run;
+use assignment::Run;
 use clap::Parser;
+use deployment::ServerPool;
+use driver_pool::DriverPool;
 use quorlock_test_support::is_long_run;
 use run::Outcome;
-use troupe::Troupe;
-use world::Pool;
 
 fn main() -> ExitCode {
     match supervise(&Arguments::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(complaint) => {
-            eprintln!("{complaint}");
+        Err(message) => {
+            eprintln!("{message}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Plays what is wanted; true where all of it went well.
+/// Runs the selected scenarios, and returns whether all of them passed.
 fn supervise(arguments: &Arguments) -> Result<bool, String> {
-    let folder = player::root().join("tests/scenarios");
-    let cases = case::read_all(arguments.cases.as_deref().unwrap_or(&folder.join("cases")))?;
+    let directory = variant::root().join("tests/scenarios");
+    let cases = case::read_all(
+        arguments
+            .cases
+            .as_deref()
+            .unwrap_or(&directory.join("cases")),
+    )?;
     coverage::check(&cases)?;
-    let (players, missing) = player::players(arguments.languages.as_deref());
+    let (variants, missing) = variant::variants(arguments.languages.as_deref());
     if !missing.is_empty() {
         return Err(format!(
             "some language drivers are unavailable. Build them, or select other languages with --languages:\n  {}",
             missing.join("\n  ")
         ));
     }
-    let mut runs = cast::runs(cases, &players, arguments.alone, arguments.short);
+    let mut runs = assignment::runs(cases, &variants, arguments.alone, arguments.short);
     let is_wanted = |run: &Run| arguments.wants(&run.case.name);
     let total = runs.iter().filter(|run| is_wanted(run)).count();
     if !is_long_run() {
         runs.retain(|run| !run.case.long);
         if arguments.short {
-            runs = cast::one_per_language(&runs, arguments.alone);
+            runs = assignment::one_per_language(&runs, arguments.alone);
         }
     }
-    // Names are filtered last, so that a scenario has the same players when it is selected by name.
+    // Names are filtered last, so that a scenario has the same variants when it is selected by name.
     runs.retain(is_wanted);
     if total == 0 {
         return Err("no scenario matches these names. Use --list to see all scenarios.".to_owned());
@@ -88,12 +93,12 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
             "engine_only scenarios run in one language. For all languages, run `make test-scenarios ALL_LANGUAGES=1`."
         );
     }
-    // The long ones first, so that the end is not one of them alone.
-    runs.sort_by_key(|run| std::cmp::Reverse(run.case.least_ms()));
+    // Start long scenarios first, so that none of them runs alone at the end.
+    runs.sort_by_key(|run| std::cmp::Reverse(run.case.min_duration_ms()));
     let began = Instant::now();
     let (mut passed, mut failed) = (0, Vec::new());
-    let troupe = Troupe::default();
-    let all = play_all(&runs, arguments.jobs, &troupe, |outcome| {
+    let driver_pool = DriverPool::default();
+    let all = execute_all(&runs, arguments.jobs, &driver_pool, |outcome| {
         let failure = outcome.failure;
         let word = if failure.is_some() { "FAIL" } else { "ok" };
         println!(
@@ -113,10 +118,10 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
         }
     });
     failed.extend(
-        troupe
-            .dismiss_all()
+        driver_pool
+            .shut_down()
             .into_iter()
-            .map(|complaint| ("driver shutdown".to_owned(), complaint)),
+            .map(|message| ("driver shutdown".to_owned(), message)),
     );
     for (name, failure) in &failed {
         println!("FAIL  {name}: {failure}");
@@ -129,23 +134,28 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
     Ok(all && failed.is_empty())
 }
 
-/// Plays these runs, `jobs` at a time; false where one of the threads did not come back.
-fn play_all(runs: &[Run], jobs: usize, troupe: &Troupe, mut each: impl FnMut(Outcome)) -> bool {
-    let (pool, next) = (Pool::default(), AtomicUsize::new(0));
-    let (said, heard) = mpsc::channel();
+/// Executes `runs`, `jobs` at a time, and passes each outcome to `each`. Returns false if any outcome is missing.
+fn execute_all(
+    runs: &[Run],
+    jobs: usize,
+    driver_pool: &DriverPool,
+    mut each: impl FnMut(Outcome),
+) -> bool {
+    let (pool, next) = (ServerPool::default(), AtomicUsize::new(0));
+    let (sender, receiver) = mpsc::channel();
     let mut count = 0;
     std::thread::scope(|scope| {
         for _ in 0..jobs.min(runs.len()) {
-            let (said, pool, next) = (said.clone(), &pool, &next);
+            let (sender, pool, next) = (sender.clone(), &pool, &next);
             scope.spawn(move || {
                 while let Some(run) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    // Heard until the last thread ends.
-                    let _ = said.send(run::play(run, pool, troupe));
+                    // Sending cannot fail, because the receiver outlives the threads.
+                    let _ = sender.send(run::execute(run, pool, driver_pool));
                 }
             });
         }
-        drop(said);
-        for outcome in heard {
+        drop(sender);
+        for outcome in receiver {
             count += 1;
             each(outcome);
         }

@@ -1,8 +1,8 @@
-//! Whether an answer is what a scenario expects. The language of matchers is explained in `README.md`.
+//! Compares a reply with a scenario's matcher. `README.md` describes the matcher syntax.
 
 use serde_json::Value;
 
-/// Every difference between `expected` and `actual`; none where they match.
+/// Returns all differences between `expected` and `actual`. The result is empty if they match.
 pub(crate) fn differences(expected: &Value, actual: &Value) -> Vec<String> {
     let mut found = Vec::new();
     compare("", expected, actual, &mut found);
@@ -43,7 +43,7 @@ fn compare(path: &str, expected: &Value, actual: &Value, found: &mut Vec<String>
     }
 }
 
-/// What is asked of a list: `len`, `each`, `some`, and `times` with `some`.
+/// Applies the list matchers `len`, `each`, and `some` with its optional `times`.
 fn compare_list(
     path: &str,
     fields: &serde_json::Map<String, Value>,
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_are_not_named_do_not_matter() {
+    fn object_matcher_ignores_unlisted_fields() {
         assert!(fits(json!({ "a": 1 }), json!({ "a": 1, "b": 2 })));
         assert!(!fits(json!({ "a": 1 }), json!({ "b": 1 })));
         assert!(fits(json!({ "a": "?null" }), json!({})));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_compared_and_texts_searched() {
+    fn operators_compare_numbers_and_search_strings() {
         assert!(fits(json!("> 5"), json!(6)) && !fits(json!("> 5"), json!(5)));
         assert!(fits(
             json!("<= 1795000000000001"),
@@ -145,13 +145,13 @@ mod tests {
         assert!(fits(json!("| a b"), json!("b")) && !fits(json!("| a b"), json!("a b")));
         assert!(
             fits(json!("~x"), json!("~x")),
-            "without a space it is itself"
+            "without a space, the matcher is a literal string"
         );
         assert!(!fits(json!("?number"), json!("1")) && fits(json!("?any"), Value::Null));
     }
 
     #[test]
-    fn lists_are_asked_as_a_whole() {
+    fn list_matchers_check_length_and_items() {
         let list = json!([{ "f": 1 }, { "f": 2 }, { "f": 1 }]);
         assert!(fits(
             json!({ "len": 3, "each": { "f": "> 0" } }),

@@ -1,4 +1,4 @@
-//! One scenario, played.
+//! Executes the steps of one run, and checks its results.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 use quorlock_test_support::try_repeat_if_paused;
 use serde_json::{Map, Value, json};
 
-use crate::cast::Run;
+use crate::assignment::Run;
 use crate::counting::Counting;
 use crate::defaults::{complete, past_ms};
-use crate::driver::{Call, Driver, PATIENCE, Reply};
+use crate::deployment::{Deployment, ServerPool};
+use crate::driver::{CALL_TIMEOUT, Call, Driver, Reply};
+use crate::driver_pool::DriverPool;
 use crate::matcher::differences;
 use crate::secrets::leaks;
-use crate::step::{Answer, Ask, Deed, Expect, Step};
+use crate::step::{Answer, Ask, Expect, ProcessSignal, Step};
 use crate::transcript::Transcript;
-use crate::troupe::Troupe;
 use crate::variables::Variables;
 use crate::vectors;
-use crate::world::{Pool, World};
 
-/// How long what is given back may take to go, over connections that must be made anew.
-const TIDY: Duration = Duration::from_secs(8);
+/// The time limit for released keys to disappear, including the time to reconnect.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How often something is asked again that is to come true.
-const AGAIN: Duration = Duration::from_millis(20);
+/// The polling interval of a step with `eventually = true`.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What became of a run.
+/// The result of a run.
 pub(crate) struct Outcome {
     pub(crate) name: String,
     pub(crate) failure: Option<String>,
@@ -35,13 +35,15 @@ pub(crate) struct Outcome {
     pub(crate) transcript: Arc<Transcript>,
 }
 
-/// Plays one run. A panic, such as of a server that cannot be paused, is this run's failure and nobody else's.
-pub(crate) fn play(run: &Run, pool: &Pool, troupe: &Troupe) -> Outcome {
+/// Executes one run. A panic, for example if a server cannot be paused, fails only this run.
+pub(crate) fn execute(run: &Run, pool: &ServerPool, driver_pool: &DriverPool) -> Outcome {
     let began = Instant::now();
     let transcript = Arc::new(Transcript::new());
     let once = || {
-        let played = catch_unwind(AssertUnwindSafe(|| play_on(run, pool, troupe, &transcript)));
-        played.unwrap_or_else(|_| Err("the scenario runner panicked".to_owned()))
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            execute_once(run, pool, driver_pool, &transcript)
+        }));
+        result.unwrap_or_else(|_| Err("the scenario runner panicked".to_owned()))
     };
     let failure = match run.case.repeat_if_paused {
         true => try_repeat_if_paused(&run.name, once).err(),
@@ -55,41 +57,41 @@ pub(crate) fn play(run: &Run, pool: &Pool, troupe: &Troupe) -> Outcome {
     }
 }
 
-fn play_on(
+fn execute_once(
     run: &Run,
-    pool: &Pool,
-    troupe: &Troupe,
+    pool: &ServerPool,
+    driver_pool: &DriverPool,
     transcript: &Arc<Transcript>,
 ) -> Result<(), String> {
-    let mut stage = Stage {
+    let mut execution = Execution {
         run,
-        world: World::make(&run.case.servers, pool)?,
+        deployment: Deployment::make(&run.case.servers, pool)?,
         transcript: Arc::clone(transcript),
         drivers: HashMap::new(),
         clients: Vec::new(),
-        gone: Vec::new(),
+        exited: Vec::new(),
         calls: HashMap::new(),
         variables: Variables::default(),
         counting: None,
     };
-    stage.play(troupe)?;
-    let Stage {
-        world,
+    execution.execute(driver_pool)?;
+    let Execution {
+        deployment,
         drivers,
-        gone,
+        exited,
         ..
-    } = stage;
-    no_secret(run, transcript)?;
+    } = execution;
+    check_no_secrets(run, transcript)?;
     for (actor, driver) in drivers {
-        if !gone.contains(&actor) {
-            troupe.take_back(driver)?;
+        if !exited.contains(&actor) {
+            driver_pool.put_back(driver)?;
         }
     }
-    world.give_back(pool);
+    deployment.recycle(pool);
     Ok(())
 }
 
-fn no_secret(run: &Run, transcript: &Transcript) -> Result<(), String> {
+fn check_no_secrets(run: &Run, transcript: &Transcript) -> Result<(), String> {
     let passwords: Vec<&str> = run
         .case
         .servers
@@ -108,43 +110,43 @@ fn no_secret(run: &Run, transcript: &Transcript) -> Result<(), String> {
     }
 }
 
-struct Stage<'a> {
+struct Execution<'a> {
     run: &'a Run,
-    world: World,
+    deployment: Deployment,
     transcript: Arc<Transcript>,
     drivers: HashMap<String, Arc<Driver>>,
-    /// Which actors have which clients.
+    /// The actor and name of each connected client.
     clients: Vec<(String, Value)>,
-    /// Actors whose process has ended, as the scenario wants it.
-    gone: Vec<String>,
+    /// The actors that the scenario has killed or made exit.
+    exited: Vec<String>,
     calls: HashMap<(String, String), Call>,
     variables: Variables,
     counting: Option<Counting>,
 }
 
-impl Stage<'_> {
-    fn play(&mut self, troupe: &Troupe) -> Result<(), String> {
-        self.prepare(troupe)?;
+impl Execution<'_> {
+    fn execute(&mut self, driver_pool: &DriverPool) -> Result<(), String> {
+        self.prepare(driver_pool)?;
         for (index, step) in self.run.case.steps.iter().enumerate() {
-            self.take(step)
+            self.run_step(step)
                 .map_err(|error| format!("step {}: {error}", index + 1))?;
         }
         self.finish()
             .map_err(|error| format!("during cleanup: {error}"))
     }
 
-    fn prepare(&mut self, troupe: &Troupe) -> Result<(), String> {
-        for (name, value) in self.world.addresses() {
+    fn prepare(&mut self, driver_pool: &DriverPool) -> Result<(), String> {
+        for (name, value) in self.deployment.addresses() {
             self.variables.set(name, value);
         }
         let past_ms = past_ms();
         self.variables.set("past_ms", past_ms.into());
         self.variables.set("other_past_ms", (past_ms + 1).into());
         let case = &self.run.case;
-        for (actor, player) in case.actors.iter().zip(&self.run.cast) {
-            let driver = troupe.hire(actor, player, &self.transcript)?;
+        for (actor, variant) in case.actors.iter().zip(&self.run.variants) {
+            let driver = driver_pool.checkout(actor, variant, &self.transcript)?;
             self.variables
-                .set(format!("{actor}.language"), player.language.clone().into());
+                .set(format!("{actor}.language"), variant.language.clone().into());
             self.variables
                 .set(format!("{actor}.pid"), driver.pid().as_raw().into());
             self.drivers.insert(actor.clone(), driver);
@@ -157,10 +159,10 @@ impl Stage<'_> {
                 .as_ref()
                 .ok()
                 .and_then(|hello| hello["language"].as_str());
-            if language != Some(driver.player.language.as_str()) {
+            if language != Some(driver.variant.language.as_str()) {
                 return Err(format!(
                     "the driver of {actor} did not report the language {}: {hello:?}",
-                    driver.player.language
+                    driver.variant.language
                 ));
             }
             if let Some(options) = &case.client {
@@ -187,7 +189,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    fn take(&mut self, step: &Step) -> Result<(), String> {
+    fn run_step(&mut self, step: &Step) -> Result<(), String> {
         match step {
             Step::Ask(ask) => self.ask(ask),
             Step::Await {
@@ -198,15 +200,15 @@ impl Stage<'_> {
                 let begun = self.calls.remove(&(actor.clone(), call.clone()));
                 let begun = begun
                     .ok_or_else(|| format!("{actor} has not started a call named {call:?}"))?;
-                let reply = self.driver(actor)?.reply(begun, PATIENCE)?;
-                self.judge(&format!("{actor} {call}"), expect, &reply)
+                let reply = self.driver(actor)?.reply(begun, CALL_TIMEOUT)?;
+                self.check_reply(&format!("{actor} {call}"), expect, &reply)
             }
             Step::Waits { actor, call } => {
                 let begun = self.calls.get(&(actor.clone(), call.clone()));
                 let begun = begun
                     .ok_or_else(|| format!("{actor} has not started a call named {call:?}"))?;
                 if self.driver(actor)?.has_answered(*begun) {
-                    let reply = self.driver(actor)?.reply(*begun, PATIENCE)?;
+                    let reply = self.driver(actor)?.reply(*begun, CALL_TIMEOUT)?;
                     return Err(format!(
                         "{actor} {call} should still be waiting, but returned {:?}",
                         reply.result
@@ -217,7 +219,7 @@ impl Stage<'_> {
             Step::Nodes { fault, nodes } => {
                 self.transcript
                     .note("runner:", &format!("{fault:?} {nodes:?}"));
-                self.world.strike(*fault, nodes)
+                self.deployment.apply_fault(*fault, nodes)
             }
             Step::Command {
                 words,
@@ -236,32 +238,34 @@ impl Stage<'_> {
                     .transpose()?;
                 self.transcript.note("runner:", &words.join(" "));
                 self.until(*eventually, || {
-                    let said = self.world.command(&words, nodes)?;
+                    let actual = self.deployment.command(&words, nodes)?;
                     match &expected {
-                        Some(expected) => {
-                            fits(&words.join(" "), &json!({ "each": expected }), &json!(said))
-                        }
+                        Some(expected) => fits(
+                            &words.join(" "),
+                            &json!({ "each": expected }),
+                            &json!(actual),
+                        ),
                         None => Ok(()),
                     }
                 })
             }
-            Step::Process { deed, actor } => {
+            Step::Process { signal, actor } => {
                 self.transcript
-                    .note("runner:", &format!("{deed:?} {actor}"));
+                    .note("runner:", &format!("{signal:?} {actor}"));
                 let driver = self.driver(actor)?;
-                match deed {
-                    Deed::Stop => driver.stop(),
-                    Deed::Continue => driver.go_on(),
-                    Deed::Kill => {
+                match signal {
+                    ProcessSignal::Stop => driver.stop(),
+                    ProcessSignal::Continue => driver.resume(),
+                    ProcessSignal::Kill => {
                         driver.kill();
-                        self.gone.push(actor.clone());
+                        self.exited.push(actor.clone());
                         Ok(())
                     }
                 }
             }
             Step::Ended { actor, code } => {
-                let status = self.driver(actor)?.end(PATIENCE)?;
-                self.gone.push(actor.clone());
+                let status = self.driver(actor)?.end(CALL_TIMEOUT)?;
+                self.exited.push(actor.clone());
                 fits(
                     &format!("exit code of {actor}"),
                     code,
@@ -273,7 +277,7 @@ impl Stage<'_> {
                 Ok(())
             }
             Step::NothingLeft => self.nothing_left(),
-            Step::Vectors { actor, file } => vectors::play(&*self.driver(actor)?, file),
+            Step::Vectors { actor, file } => vectors::execute(&*self.driver(actor)?, file),
             Step::Count { actors, lock } => {
                 let drivers = actors
                     .iter()
@@ -282,17 +286,17 @@ impl Stage<'_> {
                 self.counting = Some(Counting::begin(drivers, lock));
                 Ok(())
             }
-            Step::Crowd {
+            Step::SemaphoreLoad {
                 actors,
                 resource,
-                crowd,
+                load,
             } => {
                 let drivers: Vec<_> = actors
                     .iter()
                     .map(|actor| self.driver(actor))
                     .collect::<Result<_, _>>()?;
-                let told = crowd.play(&drivers, resource)?;
-                self.transcript.note("runner:", &told);
+                let summary = load.execute(&drivers, resource)?;
+                self.transcript.note("runner:", &summary);
                 Ok(())
             }
             Step::OneWins {
@@ -314,7 +318,7 @@ impl Stage<'_> {
             Step::Repeat { times, steps } => {
                 for time in 1..=*times {
                     for (index, step) in steps.iter().enumerate() {
-                        self.take(step).map_err(|error| {
+                        self.run_step(step).map_err(|error| {
                             format!("iteration {time}, step {}: {error}", index + 1)
                         })?;
                     }
@@ -326,8 +330,8 @@ impl Stage<'_> {
                     .counting
                     .take()
                     .ok_or("`counted` needs an earlier `count` step")?;
-                let told = counting.end(*each)?;
-                self.transcript.note("runner:", &told);
+                let summary = counting.end(*each)?;
+                self.transcript.note("runner:", &summary);
                 Ok(())
             }
         }
@@ -351,11 +355,11 @@ impl Stage<'_> {
         }
         self.until(ask.eventually, || {
             let reply = driver.ask(&ask.call, fields.clone())?;
-            self.judge(&what, &ask.expect, &reply)
+            self.check_reply(&what, &ask.expect, &reply)
         })
     }
 
-    /// Who of these got what they began to ask for; the others failed with the code `others`.
+    /// Returns the actors whose background call succeeded. Checks that the other calls failed with the code `others`.
     fn winners(
         &mut self,
         actors: &[String],
@@ -367,7 +371,7 @@ impl Stage<'_> {
             let begun = self.calls.remove(&(actor.clone(), call.to_owned()));
             let begun =
                 begun.ok_or_else(|| format!("{actor} has not started a call named {call:?}"))?;
-            match self.driver(actor)?.reply(begun, PATIENCE)?.result {
+            match self.driver(actor)?.reply(begun, CALL_TIMEOUT)?.result {
                 Ok(_) => winners.push(actor.clone()),
                 Err(error) => fits(
                     &format!("{actor} {call}"),
@@ -379,7 +383,7 @@ impl Stage<'_> {
         Ok(winners)
     }
 
-    /// The request with what scenarios need not say.
+    /// Returns the request's fields, with variables replaced and defaults added.
     fn complete(&self, ask: &Ask) -> Result<Map<String, Value>, String> {
         let mut fields = self.variables.fill_in_fields(&ask.fields)?;
         if ask.call == "cancel" {
@@ -392,23 +396,23 @@ impl Stage<'_> {
             let call = call.ok_or("cannot cancel a call that was not started")?;
             fields.insert("call".to_owned(), call.id.into());
         }
-        complete(&ask.call, &mut fields, self.world.urls());
+        complete(&ask.call, &mut fields, self.deployment.urls());
         Ok(fields)
     }
 
-    fn judge(&self, what: &str, expect: &Expect, reply: &Reply) -> Result<(), String> {
-        let (expected, said) = match (&expect.answer, &reply.result) {
-            (Answer::Gives(expected), Ok(said)) | (Answer::Fails(expected), Err(said)) => {
-                (expected, said)
+    fn check_reply(&self, what: &str, expect: &Expect, reply: &Reply) -> Result<(), String> {
+        let (expected, actual) = match (&expect.answer, &reply.result) {
+            (Answer::Gives(expected), Ok(actual)) | (Answer::Fails(expected), Err(actual)) => {
+                (expected, actual)
             }
             (Answer::Gives(_), Err(error)) => return Err(format!("{what} failed: {error}")),
-            (Answer::Fails(expected), Ok(said)) => {
+            (Answer::Fails(expected), Ok(actual)) => {
                 return Err(format!(
-                    "{what} should fail with {expected}, but returned {said}"
+                    "{what} should fail with {expected}, but returned {actual}"
                 ));
             }
         };
-        fits(what, &self.variables.fill_in(expected)?, said)?;
+        fits(what, &self.variables.fill_in(expected)?, actual)?;
         if let Some(takes) = &expect.takes_ms {
             let took = u64::try_from(reply.took.as_millis()).unwrap_or(u64::MAX);
             fits(
@@ -423,37 +427,37 @@ impl Stage<'_> {
                 .split_terminator('.')
                 .map(|part| format!("/{part}"))
                 .collect();
-            let part = said.pointer(&pointer).cloned();
+            let part = actual.pointer(&pointer).cloned();
             self.variables.set(name, part.unwrap_or_default());
         }
         Ok(())
     }
 
-    /// Once, or until it is true.
+    /// Runs `check` once, or polls it until it passes if `eventually` is set.
     fn until(
         &self,
         eventually: bool,
         check: impl Fn() -> Result<(), String>,
     ) -> Result<(), String> {
-        let limit = Instant::now() + PATIENCE;
+        let limit = Instant::now() + CALL_TIMEOUT;
         loop {
             match check() {
-                Err(_) if eventually && Instant::now() < limit => std::thread::sleep(AGAIN),
+                Err(_) if eventually && Instant::now() < limit => std::thread::sleep(POLL_INTERVAL),
                 done => return done,
             }
         }
     }
 
-    /// Every client is closed, as a program would before it ends, and nothing is left behind.
+    /// Closes every client, as an application would before it exits, and checks that no keys remain.
     fn finish(&mut self) -> Result<(), String> {
         if self.counting.is_some() {
             return Err("`count` needs a later `counted` step".to_owned());
         }
-        self.world.heal();
+        self.deployment.heal();
         let living = self
             .clients
             .iter()
-            .filter(|(actor, _)| !self.gone.contains(actor));
+            .filter(|(actor, _)| !self.exited.contains(actor));
         let mut closing = Vec::new();
         for (actor, client) in living {
             let fields = json!({ "client": client, "limit_ms": 1000 });
@@ -462,13 +466,13 @@ impl Stage<'_> {
             closing.push((driver, call));
         }
         for (driver, call) in closing {
-            let closed = driver.reply(call, PATIENCE)?.result;
+            let closed = driver.reply(call, CALL_TIMEOUT)?.result;
             closed.map_err(|error| {
                 format!("{} failed to close its client: {error}", driver.actor())
             })?;
         }
         for driver in self.drivers.values() {
-            if let Some(line) = driver.noise().first() {
+            if let Some(line) = driver.invalid_lines().first() {
                 return Err(format!(
                     "{} wrote an invalid reply to standard output: {line}",
                     driver.actor()
@@ -483,7 +487,7 @@ impl Stage<'_> {
     }
 
     fn nothing_left(&self) -> Result<(), String> {
-        let left = self.world.leftovers(TIDY);
+        let left = self.deployment.leftovers(CLEANUP_TIMEOUT);
         if left.is_empty() {
             Ok(())
         } else {
@@ -499,12 +503,15 @@ impl Stage<'_> {
     }
 }
 
-fn fits(what: &str, expected: &Value, said: &Value) -> Result<(), String> {
-    let found = differences(expected, said);
+fn fits(what: &str, expected: &Value, actual: &Value) -> Result<(), String> {
+    let found = differences(expected, actual);
     if found.is_empty() {
         Ok(())
     } else {
-        Err(format!("{what}: {}. Full reply: {said}", found.join("; ")))
+        Err(format!(
+            "{what}: {}. Full reply: {actual}",
+            found.join("; ")
+        ))
     }
 }
 

@@ -1,24 +1,23 @@
-//! Nothing that a driver says may hold a secret: an owner's token, or a password of the run.
+//! Checks that a driver's output contains no owner token and no password.
 
 use serde_json::Value;
 
-/// Digits in an owner token.
+/// The number of hexadecimal digits in an owner token.
 const DIGITS: usize = 40;
 
-/// Lines of a transcript that hold one of these passwords or something like an owner token, outside of where
-/// a ticket is handed out or taken.
+/// Returns the transcript lines that contain one of `passwords` or a possible owner token. Tickets are exempt.
 pub(crate) fn leaks(lines: &[String], passwords: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for line in lines {
-        // Requests come from us.
+        // Skip requests, because the supervisor wrote them.
         if line.contains(" <- ") {
             continue;
         }
-        let said = without_tickets(line);
-        if passwords.iter().any(|password| said.contains(password)) {
+        let output = without_tickets(line);
+        if passwords.iter().any(|password| output.contains(password)) {
             found.push(format!("a password: {line}"));
         }
-        if has_token(&said) {
+        if has_token(&output) {
             found.push(format!("an owner token: {line}"));
         }
     }
@@ -41,7 +40,7 @@ fn without_tickets(line: &str) -> String {
     }
 }
 
-/// Forty hexadecimal digits or more in a row.
+/// Returns whether `text` contains 40 or more consecutive hexadecimal digits.
 fn has_token(text: &str) -> bool {
     text.split(|c: char| !c.is_ascii_hexdigit())
         .any(|run| run.len() >= DIGITS)

@@ -1,40 +1,43 @@
-//! One line of a scenario.
+//! Parses the steps of a scenario.
 
 use serde_json::{Map, Value};
 
-use crate::crowd::Crowd;
+use crate::semaphore_load::SemaphoreLoad;
 
-/// What happens next.
+/// One step of a scenario.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// An actor is asked for something.
+    /// Sends a request to an actor.
     Ask(Ask),
-    /// The reply to a request that was begun before: `{ waiter = "awaits", call = "wait", gives = … }`.
+    /// Waits for the reply to a background request: `{ waiter = "awaits", call = "wait", gives = … }`.
     Await {
         actor: String,
         call: String,
         expect: Expect,
     },
-    /// That request has no reply yet: `{ waiter = "waits", call = "wait" }`.
+    /// Checks that a background request is still pending: `{ waiter = "waits", call = "wait" }`.
     Waits { actor: String, call: String },
-    /// A fault, or its end, at some nodes.
+    /// Injects or removes a fault on some nodes.
     Nodes { fault: NodeFault, nodes: Nodes },
-    /// A command on some servers, and what each says.
+    /// Runs a Redis command on some servers, and checks each reply.
     Command {
         words: Vec<Value>,
         nodes: Nodes,
         gives: Option<Value>,
         eventually: bool,
     },
-    /// Something done to an actor's process.
-    Process { deed: Deed, actor: String },
-    /// Its exit code, once the process has ended.
+    /// Sends a signal to an actor's process.
+    Process {
+        signal: ProcessSignal,
+        actor: String,
+    },
+    /// Waits for an actor's process to exit, and checks its exit code.
     Ended { actor: String, code: Value },
-    /// Time that must pass.
+    /// Waits for a fixed time.
     Sleep { ms: u64 },
-    /// No lock and no queue is left on any server.
+    /// Checks that no lock or queue remains on any server.
     NothingLeft,
-    /// A process makes every call of a file of `tests/vectors`.
+    /// Makes an actor run every row of a file in `tests/vectors`.
     Vectors { actor: String, file: String },
     /// All these actors increment a counter under one lock until the step `counted`.
     Count {
@@ -42,46 +45,46 @@ pub(crate) enum Step {
         /// The lock, as in a request.
         lock: Map<String, Value>,
     },
-    /// All these actors want permits of one semaphore, again and again, until everybody had enough.
-    Crowd {
+    /// Makes these actors repeatedly acquire permits of one semaphore.
+    SemaphoreLoad {
         actors: Vec<String>,
         resource: String,
-        crowd: Crowd,
+        load: SemaphoreLoad,
     },
-    /// Of these, who have all begun `call`, exactly one gets what it wants, or none where
-    /// that is said; the others fail so.
+    /// Checks that exactly one of these actors' background calls succeeds, or at most one with `or_none`. The other
+    /// calls must fail with the code `others`.
     OneWins {
         actors: Vec<String>,
         call: String,
         others: Value,
         or_none: bool,
     },
-    /// The same several times.
+    /// Repeats a list of steps.
     Repeat { times: u64, steps: Vec<Step> },
-    /// The counting ends; everybody has counted so often at least.
+    /// Stops the `count` step after every actor has made at least `each` increments.
     Counted { each: u64 },
 }
 
-/// A request, and what is to come of it.
+/// A request and its expected reply.
 #[derive(Debug)]
 pub(crate) struct Ask {
     pub(crate) actor: String,
     pub(crate) call: String,
     pub(crate) fields: Map<String, Value>,
     pub(crate) expect: Expect,
-    /// Begun only, under this name.
+    /// If set, the request runs in the background under this name.
     pub(crate) starts: Option<String>,
-    /// Asked again until the answer fits.
+    /// Whether to repeat the request until the reply matches.
     pub(crate) eventually: bool,
 }
 
-/// What a reply must be.
+/// The expectations for a reply.
 #[derive(Debug)]
 pub(crate) struct Expect {
     pub(crate) answer: Answer,
-    /// Names for parts of the answer.
+    /// Maps variable names to the paths of the reply fields to save.
     pub(crate) saves: Map<String, Value>,
-    /// Bounds for the time it took, as a matcher.
+    /// A matcher for the call's duration in milliseconds.
     pub(crate) takes_ms: Option<Value>,
 }
 
@@ -93,17 +96,17 @@ pub(crate) enum Answer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeFault {
-    /// Connections end, and new ones are refused.
+    /// Closes all connections, and refuses new ones.
     Cut,
-    /// Connections end once, and new ones are accepted.
+    /// Closes all connections once, and accepts new ones.
     Sever,
-    /// Nothing passes, and connections stay open.
+    /// Holds all traffic, and keeps the connections open.
     Hold,
-    /// Replies are late.
+    /// Delays replies by `ms`.
     Delay { ms: u64 },
-    /// Each request is late, by up to so much.
+    /// Delays each request by a random time of up to `ms`.
     Jitter { ms: u64 },
-    /// All of the above ends.
+    /// Removes all of the faults above.
     Heal,
     /// SIGSTOP for the server.
     Pause,
@@ -111,28 +114,28 @@ pub(crate) enum NodeFault {
     Resume,
     /// SIGKILL.
     Kill,
-    /// Started again with the data on its disk.
+    /// Restarts the server with its persisted data.
     Restart,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Deed {
+pub(crate) enum ProcessSignal {
     Stop,
     Continue,
     Kill,
 }
 
-/// Which nodes.
+/// A selection of nodes.
 #[derive(Debug, Clone)]
 pub(crate) enum Nodes {
     All,
     /// Indices.
     These(Vec<usize>),
-    /// The node that keeps the queue of this resource.
+    /// The queue node of this resource.
     Home(String),
 }
 
-/// Fields of a request that a scenario may set; what else stands in a step is a mistake.
+/// The request fields that a scenario may set. Parsing rejects unknown fields.
 const REQUEST_FIELDS: [&str; 26] = [
     "client",
     "nodes",
@@ -168,7 +171,7 @@ impl Step {
         let step = match (who.next().cloned(), who.next()) {
             (Some(_), Some(_)) => return Err("a step can have only one actor".to_owned()),
             (Some(actor), None) => Step::of_actor(actor, &mut fields)?,
-            (None, _) => Step::of_world(&mut fields, actors)?,
+            (None, _) => Step::without_actor(&mut fields, actors)?,
         };
         match fields.keys().next() {
             Some(unknown) => Err(format!("unknown field {unknown:?}")),
@@ -197,15 +200,15 @@ impl Step {
                 file: text(fields, "file")?,
             }),
             "stops" => Ok(Step::Process {
-                deed: Deed::Stop,
+                signal: ProcessSignal::Stop,
                 actor,
             }),
             "goes on" => Ok(Step::Process {
-                deed: Deed::Continue,
+                signal: ProcessSignal::Continue,
                 actor,
             }),
             "is killed" => Ok(Step::Process {
-                deed: Deed::Kill,
+                signal: ProcessSignal::Kill,
                 actor,
             }),
             _ => {
@@ -234,7 +237,7 @@ impl Step {
         }
     }
 
-    fn of_world(fields: &mut Map<String, Value>, actors: &[String]) -> Result<Step, String> {
+    fn without_actor(fields: &mut Map<String, Value>, actors: &[String]) -> Result<Step, String> {
         for name in [
             "cut", "sever", "hold", "delay", "jitter", "heal", "pause", "resume", "kill", "restart",
         ] {
@@ -294,12 +297,12 @@ impl Step {
             });
         }
         if fields.contains_key("crowd") {
-            return Ok(Step::Crowd {
+            return Ok(Step::SemaphoreLoad {
                 actors: actors.to_vec(),
                 resource: text(fields, "crowd")?,
-                crowd: Crowd {
+                load: SemaphoreLoad {
                     permits: number(fields, "permits")?,
-                    hands: number(fields, "hands")?,
+                    callers: number(fields, "hands")?,
                     rounds: number(fields, "rounds")?,
                 },
             });
@@ -346,13 +349,17 @@ impl Step {
         Err("the step names no known actor or action".to_owned())
     }
 
-    /// How long the step takes at least.
-    pub(crate) fn least_ms(&self) -> u64 {
+    /// Returns a lower bound of the step's duration.
+    pub(crate) fn min_duration_ms(&self) -> u64 {
         match self {
             Step::Sleep { ms } => *ms,
-            // Each comes in for about a millisecond per permit, and there are more hands than permits.
-            Step::Crowd { actors, crowd, .. } => actors.len() as u64 * crowd.hands * crowd.rounds,
-            Step::Repeat { times, steps } => times * steps.iter().map(Step::least_ms).sum::<u64>(),
+            // Each round takes about a millisecond per permit, and there are more callers than permits.
+            Step::SemaphoreLoad { actors, load, .. } => {
+                actors.len() as u64 * load.callers * load.rounds
+            }
+            Step::Repeat { times, steps } => {
+                times * steps.iter().map(Step::min_duration_ms).sum::<u64>()
+            }
             Step::Ask(ask) if ask.starts.is_none() => ask
                 .fields
                 .get("ms")
@@ -369,7 +376,7 @@ impl Expect {
         let answer = match (fields.remove("gives"), fields.remove("fails")) {
             (None, None) => Answer::Gives("?any".into()),
             (Some(value), None) => Answer::Gives(value),
-            // The code alone, in short.
+            // A string is shorthand for an error with this code.
             (None, Some(Value::String(code))) => Answer::Fails(serde_json::json!({ "code": code })),
             (None, Some(error)) => Answer::Fails(error),
             (Some(_), Some(_)) => {

@@ -1,9 +1,9 @@
-//! Everything that was said in one run.
+//! Records the requests, replies and log lines of one run.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// Lines with their time.
+/// The timestamped lines of a run.
 #[derive(Debug)]
 pub(crate) struct Transcript {
     began: Instant,
@@ -18,14 +18,14 @@ impl Transcript {
         }
     }
 
-    /// Notes what `who` did or said.
+    /// Appends a line about `who`.
     pub(crate) fn note(&self, who: &str, what: &str) {
         let at = self.began.elapsed().as_secs_f64();
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines.push(format!("{at:8.3}  {who} {what}"));
     }
 
-    /// All lines, the long ones cut.
+    /// Returns the transcript, with long lines truncated.
     pub(crate) fn text(&self) -> String {
         let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines

@@ -1,4 +1,4 @@
-//! What a run knows by name: `$ticket`, `$holder.language`, `$node0`.
+//! Stores and substitutes scenario variables, such as `$ticket`, `$holder.language` and `$node0`.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -25,7 +25,7 @@ impl Variables {
             .ok_or_else(|| format!("unknown variable ${name}"))
     }
 
-    /// `value` with every name in it replaced. A text that is nothing but a name becomes the value itself.
+    /// Replaces all variables in `value`. A string that is exactly one variable becomes that variable's JSON value.
     pub(crate) fn fill_in(&self, value: &Value) -> Result<Value, String> {
         Ok(match value {
             Value::String(text) => match text.strip_prefix('$') {
@@ -41,7 +41,7 @@ impl Variables {
         })
     }
 
-    /// The same for the fields of an object.
+    /// Works like [`Variables::fill_in`] for the fields of an object.
     pub(crate) fn fill_in_fields(
         &self,
         fields: &Map<String, Value>,
@@ -82,7 +82,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn names_become_values_and_parts_of_texts() {
+    fn variables_are_replaced_as_values_and_inside_strings() {
         let known = Variables::default();
         known.set("a", json!(7));
         known.set("b.language", json!("rust"));

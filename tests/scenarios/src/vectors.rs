@@ -1,17 +1,17 @@
-//! The tables of `tests/vectors`, put to a driver: the same answers in every language.
+//! Runs the rows of `tests/vectors` on a driver, to check that every language returns the same results.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
 use crate::driver::Driver;
-use crate::player::root;
+use crate::variant::root;
 
-/// The node of these clients: in the driver's own process, so that nothing but the binding is looked at.
+/// An embedded node in the driver's process, so that the vectors test only the binding.
 const NODE: &str = "memory://vectors";
 
-/// Every row of a file; an error that lists those that were answered otherwise.
-pub(crate) fn play(driver: &Driver, file: &str) -> Result<(), String> {
+/// Runs every row of a file. Returns an error that lists the rows with unexpected results.
+pub(crate) fn execute(driver: &Driver, file: &str) -> Result<(), String> {
     let path = root().join("tests/vectors").join(file);
     let text =
         std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
@@ -21,11 +21,11 @@ pub(crate) fn play(driver: &Driver, file: &str) -> Result<(), String> {
         driver,
         clients: BTreeSet::new(),
     };
-    let (mut wrong, mut excused) = (Vec::new(), BTreeSet::new());
+    let (mut wrong, mut skipped) = (Vec::new(), BTreeSet::new());
     for row in rows {
         let case = format!("{file}: {}", row["case"].as_str().unwrap_or_default());
-        if driver.player.cannot.contains(&case) {
-            excused.insert(case);
+        if driver.variant.cannot.contains(&case) {
+            skipped.insert(case);
             continue;
         }
         let done = match file {
@@ -48,10 +48,10 @@ pub(crate) fn play(driver: &Driver, file: &str) -> Result<(), String> {
         )?;
     }
     let unused = driver
-        .player
+        .variant
         .cannot
         .iter()
-        .filter(|case| case.starts_with(file) && !excused.contains(*case));
+        .filter(|case| case.starts_with(file) && !skipped.contains(*case));
     wrong.extend(unused.map(|case| format!("{case}: there is no such row")));
     if wrong.is_empty() {
         return Ok(());
@@ -94,7 +94,7 @@ impl Session<'_> {
         if held {
             self.driver.ask("release", named("guard", "guard"))?;
         }
-        refused_as(row, reply)
+        expect_error(row, reply)
     }
 
     fn ticket(&self, row: &Value) -> Result<(), String> {
@@ -103,14 +103,14 @@ impl Session<'_> {
             named("ticket", row["text"].as_str().unwrap_or_default()),
         )?;
         if row.get("code").is_some() {
-            return refused_as(row, reply.result);
+            return expect_error(row, reply.result);
         }
-        let said = reply.result.map_err(|error| format!("failed: {error}"))?;
+        let actual = reply.result.map_err(|error| format!("failed: {error}"))?;
         for field in ["id", "resource", "ttl_ms", "fencing_token"] {
-            if said[field] != row[field] {
+            if actual[field] != row[field] {
                 return Err(format!(
                     "{field} should be {}, but is {}",
-                    row[field], said[field]
+                    row[field], actual[field]
                 ));
             }
         }
@@ -122,7 +122,7 @@ impl Session<'_> {
         let name = row["name"].as_str().unwrap_or_default();
         if row.get("code").is_some() {
             let reply = self.driver.ask("try_acquire", lock(&client, name))?;
-            return refused_as(row, reply.result);
+            return expect_error(row, reply.result);
         }
         let guard = self.acquire(&client, name)?;
         self.driver.ask("release", named("guard", "guard"))?;
@@ -158,10 +158,10 @@ impl Session<'_> {
     }
 }
 
-fn refused_as(row: &Value, reply: Result<Value, Value>) -> Result<(), String> {
+fn expect_error(row: &Value, reply: Result<Value, Value>) -> Result<(), String> {
     match reply {
-        Ok(said) => Err(format!(
-            "should fail with {} at {}, but returned {said}",
+        Ok(actual) => Err(format!(
+            "should fail with {} at {}, but returned {actual}",
             row["code"], row["field"]
         )),
         Err(error) if error["code"] == row["code"] && error["field"] == row["field"] => Ok(()),

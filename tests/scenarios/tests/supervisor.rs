@@ -1,8 +1,8 @@
-//! The supervisor sees what it is there to see: each scenario in `tests/wrong` must fail, and say why.
+//! Tests that the supervisor detects errors: each scenario in `tests/wrong` must fail with the expected message.
 
 use std::process::Command;
 
-/// What is said of each.
+/// The name and the expected failure message of each scenario.
 const WRONG: [(&str, &str); 6] = [
     (
         "another_answer",
@@ -15,7 +15,7 @@ const WRONG: [(&str, &str); 6] = [
     ),
     ("over_the_limit", "acquired slot 0 while"),
     ("secret", "the output contains secrets"),
-    // In while the other had the lock, or after it with an older token.
+    // The second holder either overlaps with the first, or follows it with an older fencing token.
     ("two_holders", "mutual exclusion failed"),
 ];
 
@@ -30,35 +30,35 @@ fn scenarios(arguments: &[&str]) -> (bool, String) {
         .args(arguments)
         .output()
         .expect("the supervisor starts");
-    let said =
+    let output =
         String::from_utf8_lossy(&run.stdout).into_owned() + &String::from_utf8_lossy(&run.stderr);
-    (run.status.success(), said)
+    (run.status.success(), output)
 }
 
 #[test]
-fn whatever_is_wrong_is_seen_and_told() {
-    // Built beside the supervisor, which looks for it there.
+fn each_incorrect_scenario_fails_with_its_expected_message() {
+    // The supervisor expects the driver in the same directory as its own executable.
     assert!(std::path::Path::new(env!("CARGO_BIN_EXE_quorlock-driver-rust")).exists());
-    let (passed, said) = scenarios(&[]);
-    assert!(!passed, "{said}");
+    let (passed, output) = scenarios(&[]);
+    assert!(!passed, "{output}");
     for (name, why) in WRONG {
-        let told = said.lines().any(|line| {
+        let is_reported = output.lines().any(|line| {
             line.starts_with(&format!("FAIL  {name} × rust-async:")) && line.contains(why)
         });
-        let two_lines = name == "secret" && said.contains(why);
-        assert!(told || two_lines, "{name}: {why} not in\n{said}");
+        let two_lines = name == "secret" && output.contains(why);
+        assert!(is_reported || two_lines, "{name}: {why} not in\n{output}");
     }
     assert!(
-        said.contains(&format!("0 passed, {} failed", WRONG.len())),
-        "{said}"
+        output.contains(&format!("0 passed, {} failed", WRONG.len())),
+        "{output}"
     );
 }
 
 #[test]
-fn a_language_that_is_not_there_is_named() {
-    let (passed, said) = scenarios(&["--languages", "rust,cobol"]);
+fn unknown_language_is_named_in_the_error() {
+    let (passed, output) = scenarios(&["--languages", "rust,cobol"]);
     assert!(
-        !passed && said.contains("cobol: no such language or player"),
-        "{said}"
+        !passed && output.contains("cobol: no such language or player"),
+        "{output}"
     );
 }

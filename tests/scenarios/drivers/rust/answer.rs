@@ -1,4 +1,4 @@
-//! What the driver says.
+//! Converts the library's results and errors into the driver's JSON replies.
 
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,18 +9,18 @@ use quorlock::{
 };
 use serde_json::{Value, json};
 
-use crate::held::Held;
+use crate::guard::AnyGuard;
 
 /// Why a request failed: the library's error, or the driver's own.
 pub(crate) struct Failure(Value);
 
 impl Failure {
-    /// The request makes no sense.
+    /// Returns an error for an invalid request.
     pub(crate) fn of_driver(message: impl Into<String>) -> Failure {
         Failure(json!({ "code": "DRIVER", "message": message.into() }))
     }
 
-    /// The call was given up: Rust drops it, so nobody else can say so.
+    /// Returns the error for a cancelled call. Rust cancels by dropping the call, so the library reports no error.
     pub(crate) fn cancelled() -> Failure {
         Failure(json!({ "code": ErrorKind::Cancelled.code(), "message": "the call was dropped" }))
     }
@@ -48,17 +48,17 @@ impl From<Error> for Failure {
     }
 }
 
-/// What a request comes to.
+/// The result of a request.
 pub(crate) type Answer = Result<Value, Failure>;
 
-/// Writes one line.
-pub(crate) fn give(id: u64, answer: Answer) {
+/// Writes the reply to request `id` as one line.
+pub(crate) fn write(id: u64, answer: Answer) {
     let line = match answer {
         Ok(value) => json!({ "id": id, "ok": value }),
         Err(Failure(error)) => json!({ "id": id, "error": error }),
     };
     let mut out = std::io::stdout().lock();
-    // The supervisor is gone: standard input ends as well.
+    // A write error means that the supervisor has exited. Standard input is then closed too.
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn hello(variant: &str) -> Value {
     json!({ "language": "rust", "variant": variant, "version": env!("CARGO_PKG_VERSION") })
 }
 
-pub(crate) fn guard(guard: &dyn Held) -> Value {
+pub(crate) fn guard(guard: &dyn AnyGuard) -> Value {
     json!({
         "resource": guard.resource(),
         "resources": guard.resources(),
@@ -190,8 +190,8 @@ pub(crate) fn stats(stats: &Stats) -> Value {
     })
 }
 
-pub(crate) fn ms(span: std::time::Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+pub(crate) fn ms(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Returns the reply to `begin_firing`, which is null if `guard` is null.

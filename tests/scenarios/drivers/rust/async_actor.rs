@@ -1,4 +1,4 @@
-//! The client as async code uses it: every request a task on one thread.
+//! The `rust-async` variant: runs each request as a task on one thread, with the async API.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -18,34 +18,34 @@ struct Actor {
     clients: RefCell<HashMap<String, Client>>,
     guards: RefCell<HashMap<String, Rc<Guard>>>,
     elections: RefCell<HashMap<String, Rc<Election>>>,
-    /// How to give up what is under way.
+    /// The channels that cancel running calls, by request ID.
     calls: RefCell<HashMap<u64, oneshot::Sender<()>>>,
 }
 
-/// Serves until standard input ends.
+/// Handles requests until standard input is closed.
 pub(crate) fn run() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.expect("a runtime");
     let (sink, mut arriving) = mpsc::unbounded_channel();
-    // It ends with the process.
+    // This thread runs until the process exits.
     std::thread::spawn(move || crate::requests().try_for_each(|request| sink.send(request)));
     let actor = Rc::new(Actor::default());
     let tasks = LocalSet::new();
     runtime.block_on(tasks.run_until(async {
         while let Some(request) = arriving.recv().await {
             let actor = Rc::clone(&actor);
-            let (give_up, given_up) = oneshot::channel();
-            actor.calls.borrow_mut().insert(request.id, give_up);
+            let (cancel, cancelled) = oneshot::channel();
+            actor.calls.borrow_mut().insert(request.id, cancel);
             tokio::task::spawn_local(async move {
                 let done = tokio::select! {
                     biased;
-                    Ok(()) = given_up => Err(Failure::cancelled()),
-                    done = actor.obey(&request) => done,
+                    Ok(()) = cancelled => Err(Failure::cancelled()),
+                    done = actor.handle(&request) => done,
                 };
                 actor.calls.borrow_mut().remove(&request.id);
-                answer::give(request.id, done);
+                answer::write(request.id, done);
             });
         }
         let clients: Vec<Client> = actor
@@ -55,14 +55,14 @@ pub(crate) fn run() {
             .map(|(_, client)| client)
             .collect();
         for client in clients {
-            // Closed already is as good.
+            // The client may already be closed.
             let _ = client.close(Duration::from_secs(1)).await;
         }
     }));
 }
 
 impl Actor {
-    async fn obey(&self, request: &Request) -> Answer {
+    async fn handle(&self, request: &Request) -> Answer {
         match request.call.as_str() {
             "hello" => Ok(answer::hello("async")),
             "connect" => {
@@ -91,7 +91,7 @@ impl Actor {
             }
             "cancel" => {
                 let call = self.calls.borrow_mut().remove(&request.number("call")?);
-                // It may have ended a moment ago.
+                // The call may have just finished.
                 let _ = call.map(|call| call.send(()));
                 Ok(Value::Null)
             }
@@ -114,7 +114,7 @@ impl Actor {
             }
             "detach" => {
                 let guard = self.guard(request)?;
-                let ticket = match request.span("ttl_ms")? {
+                let ticket = match request.duration("ttl_ms")? {
                     Some(ttl) => guard.detach_for(ttl).await?,
                     None => guard.detach().await?,
                 };
@@ -246,7 +246,7 @@ impl Actor {
             request.send(&ticket)
         };
         let options = request.publish_options()?;
-        let sent = match request.span("retention_ms")? {
+        let sent = match request.duration("retention_ms")? {
             Some(retention) => client.once(name, retention).publish(options, send).await?,
             None => client.mutex(name).publish(options, send).await?,
         };

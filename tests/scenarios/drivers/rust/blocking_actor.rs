@@ -1,7 +1,7 @@
-//! The client as code with threads uses it: every request a thread that blocks.
+//! The `rust-blocking` variant: runs each request on a separate thread, with the blocking API.
 //!
-//! A blocking call can be given up by nobody but its own thread, so `acquire` waits in slices, as
-//! `Pending::wait_for` is meant to be used; everything else goes through `quorlock::blocking`.
+//! Another thread cannot cancel a blocking call, so `acquire` polls with `Pending::wait_for` and checks for
+//! cancellation between polls. All other requests use `quorlock::blocking`.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::mpsc;
@@ -12,36 +12,36 @@ use quorlock::{Pending, Ticket, blocking};
 use serde_json::{Value, json};
 
 use crate::answer::{self, Answer, Failure};
-use crate::held::Held;
+use crate::guard::AnyGuard;
 use crate::request::Request;
 
 #[derive(Default)]
 struct Actor {
     clients: Mutex<HashMap<String, quorlock::Client>>,
-    guards: Mutex<HashMap<String, Arc<dyn Held>>>,
+    guards: Mutex<HashMap<String, Arc<dyn AnyGuard>>>,
     elections: Mutex<HashMap<String, Arc<blocking::Election>>>,
-    given_up: Mutex<HashSet<u64>>,
+    cancelled: Mutex<HashSet<u64>>,
 }
 
-/// Serves until standard input ends.
+/// Handles requests until standard input is closed.
 pub(crate) fn run() {
     let actor = Arc::new(Actor::default());
     for request in crate::requests() {
         let actor = Arc::clone(&actor);
         std::thread::spawn(move || {
-            let done = actor.obey(&request);
-            answer::give(request.id, done);
+            let done = actor.handle(&request);
+            answer::write(request.id, done);
         });
     }
     let clients = std::mem::take(&mut *locked(&actor.clients));
     for client in clients.into_values() {
-        // Closed already is as good.
+        // The client may already be closed.
         let _ = blocking::Client::from(client).close(Duration::from_secs(1));
     }
 }
 
 impl Actor {
-    fn obey(&self, request: &Request) -> Answer {
+    fn handle(&self, request: &Request) -> Answer {
         match request.call.as_str() {
             "hello" => Ok(answer::hello("blocking")),
             "connect" => {
@@ -50,7 +50,7 @@ impl Actor {
                 Ok(Value::Null)
             }
             "acquire" => {
-                let (client, lock) = (self.asynchronous(request)?, request.lock()?);
+                let (client, lock) = (self.async_client(request)?, request.lock()?);
                 let pending = lock.start_acquire(&client, request.acquire_options()?);
                 let guard = self.wait(request, pending)?;
                 self.keep(request, Box::new(guard))
@@ -66,7 +66,7 @@ impl Actor {
                 self.keep(request, Box::new(guard))
             }
             "cancel" => {
-                locked(&self.given_up).insert(request.number("call")?);
+                locked(&self.cancelled).insert(request.number("call")?);
                 Ok(Value::Null)
             }
             "is_held" => Ok(json!(self.guard(request)?.is_held())),
@@ -74,14 +74,14 @@ impl Actor {
             "check" => Ok(self.guard(request)?.check().map(|()| Value::Null)?),
             "loss" => Ok(json!(self.guard(request)?.loss().map(|loss| loss.name()))),
             "wait_lost" => {
-                let (said, heard) = mpsc::channel();
-                // Nobody listens any more once the time is over.
+                let (sender, receiver) = mpsc::channel();
+                // Sending fails harmlessly if the wait has already timed out.
                 self.guard(request)?
-                    .on_lost(Box::new(move |loss| said.send(loss).unwrap_or_default()));
+                    .on_lost(Box::new(move |loss| sender.send(loss).unwrap_or_default()));
                 let within = Duration::from_millis(request.number("within_ms")?);
-                // A guard that is released drops the callback, and then nothing comes any more.
+                // Releasing the guard drops the callback, which also ends this wait.
                 Ok(json!(
-                    heard.recv_timeout(within).ok().map(|loss| loss.name())
+                    receiver.recv_timeout(within).ok().map(|loss| loss.name())
                 ))
             }
             "extend" => Ok(self.guard(request)?.extend().map(|()| Value::Null)?),
@@ -92,7 +92,7 @@ impl Actor {
                 Ok(Value::Null)
             }
             "detach" => {
-                let ticket = self.guard(request)?.detach(request.span("ttl_ms")?)?;
+                let ticket = self.guard(request)?.detach(request.duration("ttl_ms")?)?;
                 Ok(json!({ "ticket": ticket.encode() }))
             }
             "publish" => self.publish(request),
@@ -210,7 +210,7 @@ impl Actor {
             request.send(&ticket)
         };
         let options = request.publish_options()?;
-        let sent = match request.span("retention_ms")? {
+        let sent = match request.duration("retention_ms")? {
             Some(retention) => client.once(name, retention).publish(options, send)?,
             None => client.mutex(name).publish(options, send)?,
         };
@@ -222,22 +222,22 @@ impl Actor {
             if let Some(done) = pending.wait_for(Duration::from_millis(20)) {
                 return Ok(done?);
             }
-            if locked(&self.given_up).remove(&request.id) {
+            if locked(&self.cancelled).remove(&request.id) {
                 return Err(Failure::cancelled());
             }
         }
     }
 
-    fn asynchronous(&self, request: &Request) -> Result<quorlock::Client, Failure> {
+    fn async_client(&self, request: &Request) -> Result<quorlock::Client, Failure> {
         let client = locked(&self.clients).get(request.text("client")?).cloned();
         client.ok_or_else(|| Failure::of_driver("no such client"))
     }
 
     fn client(&self, request: &Request) -> Result<blocking::Client, Failure> {
-        self.asynchronous(request).map(blocking::Client::from)
+        self.async_client(request).map(blocking::Client::from)
     }
 
-    fn guard(&self, request: &Request) -> Result<Arc<dyn Held>, Failure> {
+    fn guard(&self, request: &Request) -> Result<Arc<dyn AnyGuard>, Failure> {
         let guard = locked(&self.guards).get(request.text("guard")?).cloned();
         guard.ok_or_else(|| Failure::of_driver("no such guard"))
     }
@@ -254,7 +254,7 @@ impl Actor {
         election.ok_or_else(|| Failure::of_driver("no such election"))
     }
 
-    fn keep(&self, request: &Request, guard: Box<dyn Held>) -> Answer {
+    fn keep(&self, request: &Request, guard: Box<dyn AnyGuard>) -> Answer {
         self.keep_as(request.text("guard")?, guard)
     }
 
@@ -262,14 +262,14 @@ impl Actor {
         guard.map_or(Ok(Value::Null), |guard| self.keep(request, Box::new(guard)))
     }
 
-    fn keep_as(&self, name: &str, guard: Box<dyn Held>) -> Answer {
+    fn keep_as(&self, name: &str, guard: Box<dyn AnyGuard>) -> Answer {
         let shown = answer::guard(&*guard);
         locked(&self.guards).insert(name.to_owned(), guard.into());
         Ok(shown)
     }
 }
 
-/// Also after a panic of another request's thread.
+/// Locks a mutex even if another request's thread has poisoned it.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! What an `acquire` is of.
+//! Acquires the type of lock that a request specifies.
 
 use quorlock::{AcquireOptions, Client, Guard, Mode, Pending, Result, blocking};
 
@@ -11,7 +11,7 @@ pub(crate) enum Lock {
 }
 
 impl Lock {
-    /// For the actor that awaits, and for the one that waits in slices.
+    /// Starts an acquire. The async variant awaits the result, and the blocking variant polls it.
     pub(crate) fn start_acquire(&self, client: &Client, options: AcquireOptions) -> Pending<Guard> {
         match self {
             Lock::Mutex(name) => client.mutex(name).start_acquire(options),

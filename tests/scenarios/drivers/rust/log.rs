@@ -1,4 +1,4 @@
-//! All that the library logs, on standard error: the supervisor looks there for secrets.
+//! Writes all of the library's logs to standard error, where the supervisor checks them for secrets.
 
 use std::fmt::{self, Write as _};
 
@@ -6,9 +6,9 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
-/// From now on everything is logged.
+/// Installs a subscriber that logs every level.
 pub(crate) fn to_stderr() {
-    // Nobody else sets one in this program.
+    // This cannot fail, because the program installs no other subscriber.
     let _ = tracing::subscriber::set_global_default(ToStderr);
 }
 

@@ -1,9 +1,9 @@
-//! The driver of Rust: `quorlock-driver-rust async` or `blocking`. See `tests/scenarios/DRIVER.md`.
+//! The Rust scenario driver: `quorlock-driver-rust async` or `blocking`. See `tests/scenarios/DRIVER.md`.
 
 mod answer;
 mod async_actor;
 mod blocking_actor;
-mod held;
+mod guard;
 mod lock;
 mod log;
 mod request;
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The requests on standard input, one after the other, to its end.
+/// Returns the requests from standard input until it is closed.
 fn requests() -> impl Iterator<Item = Request> {
     let lines = std::io::stdin().lock().lines().map_while(Result::ok);
     lines.map(|line| Request::parse(&line))

@@ -1,4 +1,4 @@
-//! What the supervisor asks for.
+//! Parses the supervisor's requests.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -26,7 +26,7 @@ pub(crate) struct FiringRequest {
 }
 
 impl Request {
-    /// Reads a line; one that makes no sense becomes a request nobody knows.
+    /// Parses a line. An invalid line becomes a request with an empty operation, which the driver rejects.
     pub(crate) fn parse(line: &str) -> Request {
         let fields = match serde_json::from_str(line) {
             Ok(Value::Object(fields)) => fields,
@@ -41,44 +41,47 @@ impl Request {
         Request { id, call, fields }
     }
 
-    /// A text that must be there.
+    /// Returns a required string field.
     pub(crate) fn text(&self, field: &str) -> Result<&str, Failure> {
         let text = self.fields.get(field).and_then(Value::as_str);
         text.ok_or_else(|| Failure::of_driver(format!("{field} is missing")))
     }
 
-    /// A list of texts that must be there.
-    fn texts(&self, field: &str) -> Result<impl Iterator<Item = &str>, Failure> {
+    /// Returns a required list of strings.
+    fn strings(&self, field: &str) -> Result<impl Iterator<Item = &str>, Failure> {
         let items = self.fields.get(field).and_then(Value::as_array);
-        let texts: Option<Vec<&str>> =
+        let strings: Option<Vec<&str>> =
             items.and_then(|items| items.iter().map(Value::as_str).collect());
-        let texts = texts.ok_or_else(|| Failure::of_driver(format!("{field} are no texts")))?;
-        Ok(texts.into_iter())
+        let strings = strings
+            .ok_or_else(|| Failure::of_driver(format!("{field} must be a list of strings")))?;
+        Ok(strings.into_iter())
     }
 
-    /// A number that must be there.
+    /// Returns a required number field.
     pub(crate) fn number(&self, field: &str) -> Result<u64, Failure> {
         let number = self.fields.get(field).and_then(Value::as_u64);
         number.ok_or_else(|| Failure::of_driver(format!("{field} is missing")))
     }
 
-    /// A time in milliseconds, where one is given.
-    pub(crate) fn span(&self, field: &str) -> Result<Option<Duration>, Failure> {
+    /// Returns an optional duration field, given in milliseconds.
+    pub(crate) fn duration(&self, field: &str) -> Result<Option<Duration>, Failure> {
         match self.fields.get(field) {
             None | Some(Value::Null) => Ok(None),
             Some(_) => self.number(field).map(Duration::from_millis).map(Some),
         }
     }
 
-    /// The limit of a semaphore, where one is given.
+    /// Returns the semaphore's limit, if the request has one.
     pub(crate) fn permits(&self) -> Result<Option<u32>, Failure> {
         let permits = self.fields.get("permits");
-        permits.map(|permits| whole("permits", permits)).transpose()
+        permits
+            .map(|permits| integer("permits", permits))
+            .transpose()
     }
 
-    /// What is to be acquired.
+    /// Returns the lock that the request specifies.
     pub(crate) fn lock(&self) -> Result<Lock, Failure> {
-        let kind = self.fields.get("kind").map(|kind| word("kind", kind));
+        let kind = self.fields.get("kind").map(|kind| string("kind", kind));
         let name = || self.text("resource").map(str::to_owned);
         Ok(match kind.transpose()?.unwrap_or("mutex") {
             "mutex" => Lock::Mutex(name()?),
@@ -87,7 +90,7 @@ impl Request {
                 let permits = permits.ok_or_else(|| Failure::of_driver("permits is missing"))?;
                 Lock::Semaphore(name()?, permits)
             }
-            "multi" => Lock::Multi(self.texts("resources")?.map(str::to_owned).collect()),
+            "multi" => Lock::Multi(self.strings("resources")?.map(str::to_owned).collect()),
             "read" => Lock::Shared(name()?, Mode::Read),
             "write" => Lock::Shared(name()?, Mode::Write),
             "upgradeable" => Lock::Shared(name()?, Mode::Upgradeable),
@@ -99,15 +102,15 @@ impl Request {
     pub(crate) fn firing(&self) -> Result<FiringRequest, Failure> {
         let takeover = self.fields.get("takeover");
         Ok(FiringRequest {
-            window: self.span("window_ms")?,
+            window: self.duration("window_ms")?,
             takeover: takeover.map(|value| flag("takeover", value)).transpose()?,
-            due: self.span("due_ms")?.map(|due| UNIX_EPOCH + due),
+            due: self.duration("due_ms")?.map(|due| UNIX_EPOCH + due),
         })
     }
 
     /// Returns the options of `locks`.
     pub(crate) fn list_options(&self) -> Result<ListOptions, Failure> {
-        Ok(match self.span("held_over_ms")? {
+        Ok(match self.duration("held_over_ms")? {
             Some(held_over) => ListOptions::new().held_over(held_over),
             None => ListOptions::new(),
         })
@@ -116,7 +119,7 @@ impl Request {
     /// Returns the options of `break_lock`.
     pub(crate) fn break_options(&self) -> Result<BreakOptions, Failure> {
         let options = BreakOptions::new(self.text("reason")?);
-        Ok(match self.span("wait_ms")? {
+        Ok(match self.duration("wait_ms")? {
             Some(wait) => options.wait(wait),
             None => options,
         })
@@ -124,7 +127,7 @@ impl Request {
 
     /// Returns the options of `publish` and `publish_guard`.
     pub(crate) fn publish_options(&self) -> Result<PublishOptions, Failure> {
-        Ok(match self.span("ticket_ttl_ms")? {
+        Ok(match self.duration("ticket_ttl_ms")? {
             Some(ttl) => PublishOptions::new().ticket_ttl(ttl),
             None => PublishOptions::new(),
         })
@@ -143,18 +146,18 @@ impl Request {
         }
     }
 
-    /// The ticket.
+    /// Decodes the `ticket` field.
     pub(crate) fn ticket(&self) -> Result<Ticket, Failure> {
         Ok(Ticket::decode(self.text("ticket")?)?)
     }
 
-    /// The client that `connect` describes.
+    /// Creates the client that a `connect` request describes.
     pub(crate) fn connect(&self) -> Result<Client, Failure> {
         let mut builder = Client::builder();
         for (name, value) in self.options()? {
             builder = client_option(builder, name, value)?;
         }
-        Ok(builder.connect(self.texts("nodes")?)?)
+        Ok(builder.connect(self.strings("nodes")?)?)
     }
 
     /// The options of an acquire or adopt.
@@ -166,7 +169,7 @@ impl Request {
                 "wait_ms" => options.wait(ms(name, value)?),
                 "renew" => options.renew(flag(name, value)?),
                 "hold_ms_max" => options.hold_max(ms(name, value)?),
-                "permits" => options.permits(whole(name, value)?),
+                "permits" => options.permits(integer(name, value)?),
                 "relock" => options.relock(flag(name, value)?),
                 _ => return Err(unknown(name)),
             };
@@ -178,7 +181,7 @@ impl Request {
         let options = match self.fields.get("options") {
             None | Some(Value::Null) => None,
             Some(Value::Object(options)) => Some(options),
-            Some(_) => return Err(Failure::of_driver("options is no object")),
+            Some(_) => return Err(Failure::of_driver("options must be an object")),
         };
         let all = options.into_iter().flatten();
         Ok(all.map(|(name, value)| (name.as_str(), value)))
@@ -195,37 +198,37 @@ fn client_option(
         "wait_ms" => builder.wait(ms(name, value)?),
         "renew" => builder.renew(flag(name, value)?),
         "hold_ms_max" => builder.hold_max(ms(name, value)?),
-        "renewals_max" => builder.renewals_max(whole(name, value)?),
+        "renewals_max" => builder.renewals_max(integer(name, value)?),
         "node_timeout_ms" => builder.node_timeout(ms(name, value)?),
         "connect_timeout_ms" => builder.connect_timeout(ms(name, value)?),
-        "key_prefix" => builder.key_prefix(word(name, value)?),
+        "key_prefix" => builder.key_prefix(string(name, value)?),
         "restart_guard" => {
-            builder.restart_guard(word(name, value)?.parse().map_err(|error: Error| error)?)
+            builder.restart_guard(string(name, value)?.parse().map_err(|error: Error| error)?)
         }
         "assume_fresh" => builder.assume_fresh(flag(name, value)?),
         "cohort" => builder.cohort(flag(name, value)?),
-        "fencing" => builder.fencing(word(name, value)?.parse().map_err(|error: Error| error)?),
+        "fencing" => builder.fencing(string(name, value)?.parse().map_err(|error: Error| error)?),
         "ticket_retention_ms" => builder.ticket_retention(ms(name, value)?),
-        "waiters_max" => builder.waiters_max(whole(name, value)?),
-        "owner" => builder.owner(word(name, value)?),
-        "tls_ca_pem" => builder.tls_ca_pem(word(name, value)?),
-        "tls_cert_pem" => builder.tls_cert_pem(word(name, value)?),
-        "tls_key_pem" => builder.tls_key_pem(word(name, value)?),
+        "waiters_max" => builder.waiters_max(integer(name, value)?),
+        "owner" => builder.owner(string(name, value)?),
+        "tls_ca_pem" => builder.tls_ca_pem(string(name, value)?),
+        "tls_cert_pem" => builder.tls_cert_pem(string(name, value)?),
+        "tls_key_pem" => builder.tls_key_pem(string(name, value)?),
         "tls_verify" => builder.tls_verify(flag(name, value)?),
         _ => return Err(unknown(name)),
     })
 }
 
 fn ms(name: &str, value: &Value) -> Result<Duration, Failure> {
-    whole(name, value).map(Duration::from_millis)
+    integer(name, value).map(Duration::from_millis)
 }
 
-fn whole<T: TryFrom<u64>>(name: &str, value: &Value) -> Result<T, Failure> {
+fn integer<T: TryFrom<u64>>(name: &str, value: &Value) -> Result<T, Failure> {
     let number = value.as_u64().and_then(|number| T::try_from(number).ok());
     number.ok_or_else(|| Failure::of_driver(format!("{name}: Rust cannot express {value}")))
 }
 
-fn word<'a>(name: &str, value: &'a Value) -> Result<&'a str, Failure> {
+fn string<'a>(name: &str, value: &'a Value) -> Result<&'a str, Failure> {
     value
         .as_str()
         .ok_or_else(|| Failure::of_driver(format!("{name}: Rust cannot express {value}")))

@@ -1,4 +1,4 @@
-//! What the guards have in common that an async, a blocking and a sliced acquire give.
+//! A common blocking interface for the guards of the async API and the blocking API.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorlock::{
 use crate::answer::{Answer, Failure};
 
 /// A guard whose calls block.
-pub(crate) trait Held: Send + Sync {
+pub(crate) trait AnyGuard: Send + Sync {
     fn resource(&self) -> &str;
     fn resources(&self) -> Vec<&str>;
     fn slots(&self) -> &[u32];
@@ -21,7 +21,7 @@ pub(crate) trait Held: Send + Sync {
     fn check(&self) -> Result<()>;
     fn loss(&self) -> Option<Loss>;
     fn on_lost(&self, callback: Box<dyn FnOnce(Loss) + Send>);
-    fn reenter(&self) -> Result<Box<dyn Held>>;
+    fn reenter(&self) -> Result<Box<dyn AnyGuard>>;
     fn abandon(&self);
     fn extend(&self) -> Result<()>;
     fn upgrade(&self, options: AcquireOptions) -> Result<()>;
@@ -32,7 +32,7 @@ pub(crate) trait Held: Send + Sync {
     fn publish(&self, options: PublishOptions, send: &dyn Fn(Ticket) -> Answer) -> Answer;
 }
 
-/// The calls that are the same in all.
+/// Implements the methods that need no I/O, which are identical for both guard types.
 macro_rules! local_calls {
     () => {
         fn resource(&self) -> &str {
@@ -68,7 +68,7 @@ macro_rules! local_calls {
         fn on_lost(&self, callback: Box<dyn FnOnce(Loss) + Send>) {
             self.on_lost(callback);
         }
-        fn reenter(&self) -> Result<Box<dyn Held>> {
+        fn reenter(&self) -> Result<Box<dyn AnyGuard>> {
             Ok(Box::new(self.reenter()?))
         }
         fn abandon(&self) {
@@ -77,7 +77,7 @@ macro_rules! local_calls {
     };
 }
 
-impl Held for blocking::Guard {
+impl AnyGuard for blocking::Guard {
     local_calls!();
 
     fn extend(&self) -> Result<()> {
@@ -109,7 +109,7 @@ impl Held for blocking::Guard {
     }
 }
 
-impl Held for quorlock::Guard {
+impl AnyGuard for quorlock::Guard {
     local_calls!();
 
     fn extend(&self) -> Result<()> {

@@ -1,4 +1,4 @@
-//! The servers of one run, each behind a fault proxy, and what happens to them.
+//! Starts the servers of one run, each behind a fault proxy, and injects faults.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,23 +13,23 @@ use crate::case::ServerPlan;
 use crate::step::{NodeFault, Nodes};
 
 /// Servers and their proxies.
-pub(crate) struct World {
+pub(crate) struct Deployment {
     plan: ServerPlan,
     servers: Servers,
     proxies: Vec<Proxy>,
 }
 
-/// Servers that were used and are as new: starting one costs more than emptying it.
+/// Emptied servers from earlier runs. Starting a server takes longer than emptying it.
 #[derive(Default)]
-pub(crate) struct Pool(Mutex<HashMap<ServerPlan, Vec<Servers>>>);
+pub(crate) struct ServerPool(Mutex<HashMap<ServerPlan, Vec<Servers>>>);
 
-impl Pool {
+impl ServerPool {
     fn take(&self, plan: &ServerPlan) -> Option<Servers> {
         let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         free.get_mut(plan).and_then(Vec::pop)
     }
 
-    fn give(&self, plan: ServerPlan, servers: Servers) {
+    fn put(&self, plan: ServerPlan, servers: Servers) {
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -39,9 +39,9 @@ impl Pool {
     }
 }
 
-impl World {
-    /// Servers as planned, without any key.
-    pub(crate) fn make(plan: &ServerPlan, pool: &Pool) -> Result<World, String> {
+impl Deployment {
+    /// Returns empty servers that match `plan`, from the pool if possible.
+    pub(crate) fn make(plan: &ServerPlan, pool: &ServerPool) -> Result<Deployment, String> {
         let servers = match pool.take(plan) {
             Some(servers) => servers,
             None => start(plan)?,
@@ -50,15 +50,15 @@ impl World {
             .iter()
             .map(|server| Proxy::start(server.addr()))
             .collect();
-        Ok(World {
+        Ok(Deployment {
             plan: plan.clone(),
             servers,
             proxies,
         })
     }
 
-    /// Gives the servers back where nothing of the run is left in them. No client may be connected any more.
-    pub(crate) fn give_back(self, pool: &Pool) {
+    /// Empties the servers, and returns them to the pool if that succeeds. All clients must be disconnected.
+    pub(crate) fn recycle(self, pool: &ServerPool) {
         drop(self.proxies);
         let clean = |server: &Server| {
             server.is_running()
@@ -70,11 +70,11 @@ impl World {
                     .is_ok_and(|reply| reply.is_ok())
         };
         if self.servers.iter().all(clean) {
-            pool.give(self.plan, self.servers);
+            pool.put(self.plan, self.servers);
         }
     }
 
-    /// Ends every fault, as far as servers still live.
+    /// Removes all faults, but does not restart killed servers.
     pub(crate) fn heal(&self) {
         for (server, proxy) in self.servers.iter().zip(&self.proxies) {
             if server.is_running() {
@@ -84,7 +84,7 @@ impl World {
         }
     }
 
-    /// Where each node is, by the names that scenarios use.
+    /// Returns the variables that hold the nodes' addresses, such as `node0`.
     pub(crate) fn addresses(&self) -> Vec<(String, Value)> {
         let mut known = vec![("nodes".to_owned(), self.urls().into())];
         for (index, (server, proxy)) in self.servers.iter().zip(&self.proxies).enumerate() {
@@ -109,8 +109,8 @@ impl World {
         }
     }
 
-    /// Brings a fault to some nodes, or takes it from them.
-    pub(crate) fn strike(&self, fault: NodeFault, nodes: &Nodes) -> Result<(), String> {
+    /// Injects or removes a fault on the selected nodes.
+    pub(crate) fn apply_fault(&self, fault: NodeFault, nodes: &Nodes) -> Result<(), String> {
         for index in self.indices(nodes)? {
             let (server, proxy) = (&self.servers[index], &self.proxies[index]);
             match fault {
@@ -135,7 +135,7 @@ impl World {
         Ok(())
     }
 
-    /// What each of these servers says to a command.
+    /// Runs a command on the selected servers, and returns their replies.
     pub(crate) fn command(&self, words: &[String], nodes: &Nodes) -> Result<Vec<Value>, String> {
         let ask = |index: usize| {
             let reply = self.servers[index]
@@ -146,7 +146,8 @@ impl World {
         self.indices(nodes)?.into_iter().map(ask).collect()
     }
 
-    /// Every lock, queue and heartbeat on living servers, once there is none; or what there still is.
+    /// Waits until the running servers have no lock, queue or heartbeat keys. Returns the keys that remain at the
+    /// limit.
     pub(crate) fn leftovers(&self, within: Duration) -> Vec<String> {
         let mut found = Vec::new();
         holds_within(within, || {
@@ -165,7 +166,7 @@ impl World {
         let count = self.servers.len();
         match nodes {
             Nodes::All => Ok((0..count).collect()),
-            Nodes::Home(resource) => Ok(vec![home_of(resource, &self.servers)]),
+            Nodes::Home(resource) => Ok(vec![queue_node_of(resource, &self.servers)]),
             Nodes::These(indices) => match indices.iter().find(|index| **index >= count) {
                 Some(index) => Err(format!("node {index} does not exist")),
                 None => Ok(indices.clone()),
@@ -199,7 +200,7 @@ fn start(plan: &ServerPlan) -> Result<Servers, String> {
         .map_err(|error| format!("cannot start the servers: {error}"))
 }
 
-/// Keys of locks and queues; counters, and marks and numbers that go with their ttl, are no leftovers.
+/// Returns the keys of locks and queues. Ignores permanent metadata, and records that expire with their TTL.
 fn locks(server: &Server) -> Vec<String> {
     let Ok(keys) = server.try_command(&["KEYS", "*"]) else {
         return Vec::new();
@@ -219,8 +220,8 @@ fn locks(server: &Server) -> Vec<String> {
     found
 }
 
-/// The node with the highest score for the key, as `docs/internals/wire-format.md` says.
-fn home_of(key: &str, servers: &[Server]) -> usize {
+/// Returns the index of the key's queue node, which has the highest score. See `docs/internals/wire-format.md`.
+fn queue_node_of(key: &str, servers: &[Server]) -> usize {
     let fnv_1a = |text: &str| {
         text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)

@@ -1,7 +1,6 @@
-//! Several processes that want permits of one semaphore, again and again, and who is inside by the supervisor's count.
+//! The `crowd` step: several processes repeatedly acquire permits of one semaphore while the supervisor tracks them.
 //!
-//! What must hold, whatever the network does: those whose leases are certainly still good never have more permits together
-//! than there are, and no slot is in two hands.
+//! Whatever faults occur, the valid leases may never exceed the limit, and no slot may have two holders.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,38 +10,38 @@ use serde_json::{Value, json};
 
 use crate::driver::Driver;
 
-/// Every so many hands one wants two permits.
-const WANTS_TWO: u64 = 4;
+/// One in this many callers requests two permits.
+const TWO_PERMITS_EVERY: u64 = 4;
 
-/// How long a hand keeps its permits at most: so much for each permit there is, so that many are out at a time.
-const STAY: Duration = Duration::from_millis(4);
+/// The maximum hold time is this duration times the limit, so that many permits are in use concurrently.
+const HOLD_PER_PERMIT: Duration = Duration::from_millis(4);
 
-/// How long it may take until all permits are out.
-const FILLING: Duration = Duration::from_secs(5);
+/// The time limit for all permits to be in use.
+const FILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How a crowd comes.
+/// The parameters of a `crowd` step.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Crowd {
+pub(crate) struct SemaphoreLoad {
     /// The semaphore's limit.
     pub(crate) permits: u64,
-    /// So many want some at a time, in each process.
-    pub(crate) hands: u64,
-    /// So often each of them comes in.
+    /// The number of concurrent callers in each process. Scenario files call it `hands`.
+    pub(crate) callers: u64,
+    /// The number of times that each caller acquires.
     pub(crate) rounds: u64,
 }
 
 #[derive(Default)]
 struct Ledger {
-    /// Who has which slot, and until when at the least.
+    /// The holder of each slot, and the time until which its lease is certainly valid.
     slots: Vec<Option<(String, Instant)>>,
     most: usize,
     violations: Vec<String>,
 }
 
-impl Crowd {
-    /// Plays it to its end, and tells how many permits were out at a time. An error where a promise was broken, and where
-    /// the limit was never reached: then nothing was shown.
-    pub(crate) fn play(self, drivers: &[Arc<Driver>], resource: &str) -> Result<String, String> {
+impl SemaphoreLoad {
+    /// Runs the step, and returns a summary of the peak usage. Returns an error on a violation. Also returns an error
+    /// if the limit was never reached, because such a run proves nothing.
+    pub(crate) fn execute(self, drivers: &[Arc<Driver>], resource: &str) -> Result<String, String> {
         let ledger = Mutex::new(Ledger {
             slots: vec![None; usize::try_from(self.permits).unwrap_or_default()],
             ..Ledger::default()
@@ -50,11 +49,11 @@ impl Crowd {
         let over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for driver in drivers {
-                for hand in 0..self.hands {
+                for caller in 0..self.callers {
                     let (ledger, over) = (&ledger, &over);
                     scope.spawn(move || {
                         for round in 0..self.rounds {
-                            let turn = || self.turn(driver, resource, hand, round, ledger);
+                            let turn = || self.turn(driver, resource, caller, round, ledger);
                             if over.load(Ordering::Relaxed) {
                                 return;
                             }
@@ -74,31 +73,31 @@ impl Crowd {
         if !ledger.violations.is_empty() {
             return Err(ledger.violations.join("; "));
         }
-        let told = format!(
+        let summary = format!(
             "at most {} of {} permits were in use",
             ledger.most, self.permits
         );
         if !ledger.was_full() {
-            return Err(format!("{told}: the limit was never reached"));
+            return Err(format!("{summary}: the limit was never reached"));
         }
-        Ok(told)
+        Ok(summary)
     }
 
-    /// In and out once.
+    /// Acquires, holds and releases permits once.
     fn turn(
         self,
         driver: &Driver,
         resource: &str,
-        hand: u64,
+        caller: u64,
         round: u64,
         ledger: &Mutex<Ledger>,
     ) -> Result<(), String> {
-        let wanted = if self.permits > 1 && hand % WANTS_TWO == 1 {
+        let wanted = if self.permits > 1 && caller % TWO_PERMITS_EVERY == 1 {
             2
         } else {
             1
         };
-        let guard = format!("hand {hand}");
+        let guard = format!("hand {caller}");
         let who = format!("{guard} of {}", driver.actor());
         let request = json!({
             "client": "client", "kind": "semaphore", "resource": resource, "permits": self.permits, "guard": guard,
@@ -115,20 +114,20 @@ impl Crowd {
                 "requested {wanted} permits, but received the slots {slots:?}"
             ));
         }
-        // What remained when the reply was made cannot have been counted from before the request.
+        // The driver measured `remaining` after the request was sent, so `sent + remaining` is a safe lower bound.
         let remaining = held["remaining_ms"].as_u64().unwrap_or_default();
         locked(ledger).enter(&who, &slots, call.sent + Duration::from_millis(remaining))?;
         if round == 0 {
-            // The first to come stay until all permits are out.
-            let limit = Instant::now() + FILLING;
+            // In the first round, hold the permits until all permits are in use.
+            let limit = Instant::now() + FILL_TIMEOUT;
             while Instant::now() < limit && !locked(ledger).was_full() {
-                std::thread::sleep(STAY);
+                std::thread::sleep(HOLD_PER_PERMIT);
             }
         } else {
-            // Others for each hand and round, and the same in every run.
-            let part = u32::try_from((hand * 7 + round * 5) % 8).unwrap_or_default();
+            // The hold time varies by caller and round, but is the same in every run.
+            let part = u32::try_from((caller * 7 + round * 5) % 8).unwrap_or_default();
             let permits = u32::try_from(self.permits).unwrap_or_default();
-            std::thread::sleep(STAY * permits * part / 8);
+            std::thread::sleep(HOLD_PER_PERMIT * permits * part / 8);
         }
         locked(ledger).leave(&who, &slots);
         let request = json!({ "guard": guard });
@@ -144,30 +143,34 @@ impl Ledger {
     fn enter(&mut self, who: &str, slots: &[usize], until: Instant) -> Result<(), String> {
         let now = Instant::now();
         if until <= now {
-            // This process stood still since it was answered, and the next one may be there.
+            // The supervisor was paused since the reply, so the lease may have expired.
             return Ok(());
         }
         for slot in slots {
             let place = self.slots.get_mut(*slot);
             let place = place.ok_or_else(|| format!("slot {slot} exceeds the limit"))?;
-            if let Some((other, good)) = place
-                && now < *good
+            if let Some((other, valid_until)) = place
+                && now < *valid_until
             {
                 return Err(format!("acquired slot {slot} while {other} held it"));
             }
             *place = Some((who.to_owned(), until));
         }
-        let out = self.slots.iter().flatten().filter(|(_, good)| now < *good);
-        self.most = self.most.max(out.count());
+        let in_use = self
+            .slots
+            .iter()
+            .flatten()
+            .filter(|(_, valid_until)| now < *valid_until);
+        self.most = self.most.max(in_use.count());
         Ok(())
     }
 
-    /// True once all permits were out at a time.
+    /// Returns whether all permits were ever in use concurrently.
     fn was_full(&self) -> bool {
         self.most >= self.slots.len()
     }
 
-    /// Whoever lost a slot meanwhile does not take it from the next one.
+    /// Frees only the slots that `who` still holds. Another caller may have acquired an expired slot.
     fn leave(&mut self, who: &str, slots: &[usize]) {
         for slot in slots {
             self.slots[*slot].take_if(|(holder, _)| holder == who);

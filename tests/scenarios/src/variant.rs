@@ -1,4 +1,4 @@
-//! Who can play: the drivers of the languages.
+//! Finds the language variants, such as `python-async`, that the `driver.toml` files define.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -6,16 +6,16 @@ use std::sync::OnceLock;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The languages of the project; one without a driver fails the run.
+/// The supported languages. The suite fails if a selected language has no driver.
 pub(crate) const LANGUAGES: [&str; 4] = ["rust", "python", "node", "c"];
 
-/// One way to use Quorlock from one language.
+/// One API of one language, and the command that starts its driver.
 #[derive(Debug, Clone)]
-pub(crate) struct Player {
+pub(crate) struct Variant {
     /// Such as `python-async`.
     pub(crate) name: String,
     pub(crate) language: String,
-    /// The program and its arguments, from the root of the project.
+    /// The program and its arguments, relative to the repository root.
     pub(crate) command: Vec<String>,
     /// Rows of the vectors that the language cannot express.
     pub(crate) cannot: Vec<String>,
@@ -25,16 +25,17 @@ pub(crate) struct Player {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Manifest {
-    /// What makes the driver and the binding it stands on.
+    /// The command that builds the driver and its binding.
     build: String,
-    /// Files that are there once that is done.
+    /// The files that the build produces.
     needs: Vec<String>,
     #[serde(default)]
     cannot: Vec<String>,
-    players: BTreeMap<String, Vec<String>>,
+    #[serde(rename = "players")]
+    variants: BTreeMap<String, Vec<String>>,
 }
 
-/// The folder of the whole project.
+/// Returns the repository root.
 pub(crate) fn root() -> &'static Path {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
     ROOT.get_or_init(|| {
@@ -43,9 +44,9 @@ pub(crate) fn root() -> &'static Path {
     })
 }
 
-/// Every player that is wanted, in a fixed order; a complaint per driver that is not there.
-pub(crate) fn players(wanted: Option<&[String]>) -> (Vec<Player>, Vec<String>) {
-    let (mut players, mut missing) = (Vec::new(), Vec::new());
+/// Returns the selected variants in a fixed order, and an error message for each unavailable driver.
+pub(crate) fn variants(wanted: Option<&[String]>) -> (Vec<Variant>, Vec<String>) {
+    let (mut variants, mut missing) = (Vec::new(), Vec::new());
     let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted.iter().any(|want| want == name));
     for language in LANGUAGES {
         let of_language = |name: &str| name.split('-').next() == Some(language);
@@ -53,28 +54,28 @@ pub(crate) fn players(wanted: Option<&[String]>) -> (Vec<Player>, Vec<String>) {
         if !asked {
             continue;
         }
-        match players_of(language) {
+        match variants_of(language) {
             Ok(found) => {
-                players.extend(
+                variants.extend(
                     found
                         .into_iter()
-                        .filter(|player| is_wanted(language) || is_wanted(&player.name)),
+                        .filter(|variant| is_wanted(language) || is_wanted(&variant.name)),
                 );
             }
-            Err(complaint) => missing.push(format!("{language}: {complaint}")),
+            Err(message) => missing.push(format!("{language}: {message}")),
         }
     }
     for name in wanted.unwrap_or_default() {
-        let known =
-            LANGUAGES.contains(&name.as_str()) || players.iter().any(|player| player.name == *name);
+        let known = LANGUAGES.contains(&name.as_str())
+            || variants.iter().any(|variant| variant.name == *name);
         if !known && missing.is_empty() {
             missing.push(format!("{name}: no such language or player"));
         }
     }
-    (players, missing)
+    (variants, missing)
 }
 
-fn players_of(language: &str) -> Result<Vec<Player>, String> {
+fn variants_of(language: &str) -> Result<Vec<Variant>, String> {
     let path = root()
         .join("tests/scenarios/drivers")
         .join(language)
@@ -88,11 +89,11 @@ fn players_of(language: &str) -> Result<Vec<Player>, String> {
             return Err(format!("{need} is missing. Run `{}`", manifest.build));
         }
     }
-    let player = |(name, command): (&String, &Vec<String>)| Player {
+    let variant = |(name, command): (&String, &Vec<String>)| Variant {
         name: name.clone(),
         language: language.to_owned(),
         command: command.clone(),
         cannot: manifest.cannot.clone(),
     };
-    Ok(manifest.players.iter().map(player).collect())
+    Ok(manifest.variants.iter().map(variant).collect())
 }
