@@ -1,5 +1,5 @@
-//! What is frozen: the exported symbols, the sizes of structs, the name in the library; and that the
-//! header is fresh and clean in every dialect.
+//! Tests the frozen ABI: exported symbols, struct sizes and the library's name. Also checks the header in each
+//! supported C and C++ standard.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,8 +8,8 @@ use std::process::Command;
 use crate::header::{fields, functions, text};
 use crate::program::{binding, compile, compiler, folder, library, succeed};
 
-/// The structs of the interface and their sizes on 64-bit targets: they may grow, and then
-/// `QUORLOCK_ABI_VERSION` grows, and `SIZE_MIN` keeps the size that is here.
+/// The public structs and their sizes on 64-bit targets. If a struct grows, `QUORLOCK_ABI_VERSION` increases and
+/// `SIZE_MIN` keeps the size listed here.
 const SIZES: [(&str, usize); 23] = [
     ("client_options", 272),
     ("acquire_options", 64),
@@ -44,7 +44,7 @@ const GROWING: [(&str, &str); 3] = [
     ("inspection_info", "state"),
 ];
 
-/// What `name_out` lists: one word per symbol that others can link with.
+/// Returns the names of the symbols that `library` exports.
 fn exported(library: &Path) -> BTreeSet<String> {
     let listed = succeed(
         Command::new("nm")
@@ -68,7 +68,7 @@ fn the_library_exports_what_the_header_declares_and_nothing_else() {
 }
 
 #[test]
-fn the_library_has_its_name_and_stays_in_memory() {
+fn the_library_has_its_soname_and_cannot_be_unloaded() {
     let said = succeed(Command::new("readelf").arg("-d").arg(library()));
     assert!(
         said.contains("Library soname: [libquorlock.so.0]"),
@@ -101,9 +101,9 @@ fn structs_have_the_sizes_that_programs_were_built_with() {
     assert_eq!(declared.len(), SIZES.len());
 }
 
-/// So that options which begin with the macro mean what NULL does.
+/// Options that are initialized with the macro must behave like NULL options.
 #[test]
-fn options_begin_with_everything_unset() {
+fn init_macros_leave_every_option_unset() {
     let mut source = String::from("#include <quorlock.h>\n#include <assert.h>\n\n");
     source.push_str("int main(void) {\n");
     for name in [
@@ -130,9 +130,9 @@ fn options_begin_with_everything_unset() {
     succeed(&mut Command::new(compile("unset", &path)));
 }
 
-/// The header as C99, C11 and C++17 see it, alone and with every `_INIT` macro used.
+/// Compiles the header as C99, C11 and C++17, both alone and with every `_INIT` macro in use.
 #[test]
-fn the_header_is_clean_in_every_dialect() {
+fn the_header_compiles_without_warnings_in_every_standard() {
     let folder = folder("dialects");
     let mut source = String::from("#include <quorlock.h>\n\nint main(void) {\n");
     for (name, _) in SIZES.iter().filter(|(name, _)| *name != "event") {

@@ -1,10 +1,10 @@
-//! The behaviour that every client sees, with good handles and bad ones, over threads and forks.
+//! Runs the C test programs in `tests/c`, which cover locks, invalid handles, threads and forks.
 
 use quorlock_test_support::{ServerKind, Servers};
 
 use crate::program::run;
 
-/// What every client sees: the mutex, the other locks, and what stands on them.
+/// Runs the programs that test the mutex, the other lock types, and the features built on them.
 fn run_all(nodes: Option<&str>) {
     for program in [
         "behaviour",
@@ -22,19 +22,19 @@ fn run_all(nodes: Option<&str>) {
 
 #[test]
 #[ignore = "long: slow"]
-fn over_the_embedded_node() {
+fn over_the_embedded_node_the_c_programs_pass() {
     run_all(None);
 }
 
 #[test]
-fn over_five_servers() {
+fn over_five_servers_the_c_programs_pass() {
     let servers = Servers::start(5, ServerKind::Valkey);
     run_all(Some(&servers.urls().join(",")));
 }
 
 #[test]
 #[ignore = "long: needs another server version"]
-fn over_three_older_servers() {
+fn over_three_older_servers_the_c_programs_pass() {
     let servers = Servers::start(3, ServerKind::Redis62);
     run_all(Some(&servers.urls().join(",")));
 }
@@ -50,7 +50,7 @@ fn metrics_are_exact_across_threads_and_forks() {
 }
 
 #[test]
-fn handles_that_are_not_live_are_found_out() {
+fn invalid_handles_are_detected() {
     run("handles", None);
 }
 

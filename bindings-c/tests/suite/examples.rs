@@ -1,5 +1,5 @@
-//! The examples in C run, over the embedded node and over real servers; and the worker settles every
-//! order once, whatever happens to the workers.
+//! Runs the C examples on the embedded node and on real servers. Also tests that the example worker settles every order
+//! once, even if a worker is killed.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -11,7 +11,7 @@ use quorlock_test_support::{Example, Reply, Server, ServerKind, Servers};
 
 use crate::program::{binding, compile, compile_with, succeed};
 
-/// The examples, and what each says when it went as it should.
+/// The examples, each with the output that shows its success.
 const EXAMPLES: [(&str, &str); 12] = [
     ("01-mutex", "balance 100 of 100"),
     (
@@ -52,7 +52,7 @@ fn folder() -> PathBuf {
     binding().join("../examples/c")
 }
 
-/// Compiles each example into a folder named for `over`, and has `run` run it.
+/// Compiles each example into a directory named after `over`, and calls `run` with it.
 fn run_examples(over: &str, run: impl Fn(Example<'_>)) {
     for (name, says) in EXAMPLES {
         let source = folder().join(format!("{name}.c"));
@@ -62,17 +62,17 @@ fn run_examples(over: &str, run: impl Fn(Example<'_>)) {
 }
 
 #[test]
-fn over_the_embedded_node() {
+fn examples_run_on_the_embedded_node() {
     run_examples("memory", |example| example.run_embedded());
 }
 
 #[test]
 #[ignore = "long: slow"]
-fn over_five_servers() {
+fn examples_run_on_five_servers() {
     run_examples("servers", |example| example.run_over_servers());
 }
 
-/// The queue, the lock nodes, and the program that works.
+/// The queue server, the lock nodes and the worker program.
 struct Shop {
     program: PathBuf,
     nodes: Servers,
@@ -131,7 +131,7 @@ impl Shop {
         self.queue.command(command)
     }
 
-    /// A publisher whose tickets are good for `ttl` unless told otherwise.
+    /// Returns a publishing client whose tickets last for `ttl` by default.
     fn publisher(&self, ttl: Duration) -> Client {
         let client = engine::Client::builder()
             .ttl(ttl)
@@ -140,7 +140,7 @@ impl Shop {
         Client::from(client.expect("valid"))
     }
 
-    /// Locks an order and puts its job into the queue, as often as a careless queue delivers it.
+    /// Locks an order and enqueues its job `times` times, to simulate duplicate deliveries.
     fn publish(&self, client: &Client, order: &str, ttl: Duration, times: usize) {
         let wait = AcquireOptions::new().wait(Duration::from_secs(10));
         let guard = client
@@ -177,10 +177,10 @@ impl Shop {
     }
 }
 
-/// Asks a worker to stop, and gives what it said.
+/// Asks a worker to stop, and returns its output.
 fn stop(child: Child) -> String {
     succeed(Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())]));
-    let output = child.wait_with_output().expect("it ends");
+    let output = child.wait_with_output().expect("the process exits");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
         output.status.success(),
@@ -197,7 +197,7 @@ fn workers_settle_every_order_once() {
     let client = shop.publisher(Duration::from_millis(1500));
     let orders: Vec<String> = (0..30).map(|number| format!("order-{number}")).collect();
     for (index, order) in orders.iter().enumerate() {
-        // Every third is delivered twice, and the ticket of every fifth has run out by then.
+        // Every third order is delivered twice. The ticket of every fifth order expires before its delivery.
         let ttl = Duration::from_millis(if index % 5 == 4 { 10 } else { 60_000 });
         shop.publish(&client, order, ttl, 1 + usize::from(index % 3 == 0));
     }
@@ -216,7 +216,7 @@ fn workers_settle_every_order_once() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_worker_killed_in_the_middle_settles_when_it_comes_back() {
+fn a_killed_worker_settles_its_order_after_a_restart() {
     let shop = Shop::open("worker-killed");
     let client = shop.publisher(Duration::from_millis(1500));
     shop.publish(&client, "killed", Duration::from_millis(1500), 1);
@@ -226,8 +226,8 @@ fn a_worker_killed_in_the_middle_settles_when_it_comes_back() {
         assert!(Instant::now() < limit, "the worker takes no job");
         std::thread::sleep(Duration::from_millis(20));
     }
-    first.kill().expect("it runs");
-    first.wait().expect("it ends");
+    first.kill().expect("the process runs");
+    first.wait().expect("the process exits");
     assert_eq!(shop.times("killed"), None);
     let orders = ["killed".to_owned()];
     let again = shop.worker("one", 0);

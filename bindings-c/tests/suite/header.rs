@@ -1,4 +1,4 @@
-//! `quorlock.h` as data: its functions and their parameters, so that a test misses none.
+//! Parses the functions and structs of `quorlock.h`, so that generated tests cover all of them.
 
 use std::collections::BTreeSet;
 
@@ -6,22 +6,22 @@ use crate::program::binding;
 
 /// One exported function.
 pub struct Function {
-    /// What it returns, such as `quorlock_status` or `const char *`.
+    /// The return type, such as `quorlock_status` or `const char *`.
     pub returns: String,
     pub name: String,
     pub parameters: Vec<Parameter>,
 }
 
-/// One of its parameters, or a field of a struct.
+/// A function parameter or a struct field.
 pub struct Parameter {
-    /// As in the header, such as `const quorlock_client *`.
+    /// The type as written in the header, such as `const quorlock_client *`.
     pub kind: String,
     pub name: String,
 }
 
 /// The header's text.
 pub fn text() -> String {
-    std::fs::read_to_string(binding().join("include/quorlock.h")).expect("the header is there")
+    std::fs::read_to_string(binding().join("include/quorlock.h")).expect("the header exists")
 }
 
 /// Every function of the header.

@@ -1,5 +1,6 @@
-//! An installed copy, used with the compiler alone, with pkg-config and with CMake, shared and static, under valgrind,
-//! and beside another library written in Rust. `make package-c` does the same with the library that is shipped.
+//! Tests an installed copy of the library, both shared and static. Programs use it with the compiler alone, with
+//! pkg-config, with CMake, under valgrind, and together with another Rust library. `make package-c` runs the same
+//! checks on the released library.
 
 use std::process::Command;
 
@@ -29,7 +30,7 @@ fn programs_are_built_against_an_installed_copy() {
     for way in ["compiler", "with another Rust library"] {
         assert!(said.contains(way), "{said}");
     }
-    // Nobody else's linker shall meet Rust's standard library in it.
+    // The library must not expose the symbols of Rust's standard library to the user's linker.
     let listed = succeed(
         Command::new("nm")
             .args(["-g", "--defined-only"])

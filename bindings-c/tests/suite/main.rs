@@ -1,5 +1,5 @@
-//! The binding as C programs see it: compiled with the C compiler against the header and the shared
-//! library, run over the embedded node and over real servers.
+//! Tests the C binding with C programs. They are compiled against the header and the shared library, and run on the
+//! embedded node and on real servers.
 
 mod abi;
 mod behaviour;

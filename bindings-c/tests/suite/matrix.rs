@@ -1,14 +1,14 @@
-//! Every bad value in every parameter of every function of the header, as one generated C program;
-//! and a panic in each of them.
+//! Generates C programs that pass every invalid value to every parameter of every function in the header, and that
+//! trigger a panic in each function.
 
 use std::fmt::Write as _;
 
 use crate::header::{Function, Parameter, functions};
 use crate::program::{command, compile, folder, succeed};
 
-/// Calls that fail also with good arguments, since nothing went wrong before.
-const FAILS_ANYHOW: [&str; 4] = [
-    // Nobody has asked.
+/// Functions that fail even with valid arguments, because no earlier error or request exists.
+const ALWAYS_FAILS: [&str; 4] = [
+    // No credentials request is pending.
     "quorlock_credentials_give",
     "quorlock_last_error_outcome",
     "quorlock_guard_release_outcome",
@@ -16,14 +16,14 @@ const FAILS_ANYHOW: [&str; 4] = [
 ];
 /// Out-parameters that may be NULL.
 const OPTIONAL: [&str; 4] = ["finished_out", "lost_out", "ran_out", "result_out"];
-/// Structs that are read.
+/// Structs that the library reads.
 const OPTIONS: [&str; 4] = [
     "client_options",
     "acquire_options",
     "schedule_options",
     "break_options",
 ];
-/// The handles, and the member of the world that is one.
+/// The handle types. The C test fixture (`world`) has a member for each type.
 const HANDLES: [&str; 12] = [
     "client",
     "guard",
@@ -42,12 +42,12 @@ const HANDLES: [&str; 12] = [
 const INVALID: &str = "QUORLOCK_INVALID_ARGUMENT";
 const OK: &str = "QUORLOCK_OK";
 
-/// What a parameter is, as far as bad values go.
+/// The category of a parameter, which determines its invalid values.
 enum Class<'a> {
     Handle(&'a str),
     HandleOut,
     Text,
-    Texts,
+    Strings,
     Number,
     Options(&'a str),
     /// An options struct that the function fills with defaults.
@@ -58,8 +58,8 @@ enum Class<'a> {
     ScalarOut(&'a str),
     Callback,
     OptionalCallback,
-    /// What a callback is given for as long as it runs.
-    Asked,
+    /// A value that is valid only while a callback runs.
+    CallbackArgument,
     UserData,
 }
 
@@ -71,10 +71,10 @@ fn class(parameter: &Parameter) -> Class<'_> {
         .trim_start_matches("quorlock_");
     match kind {
         "const char *" => Class::Text,
-        "const char *const *" => Class::Texts,
+        "const char *const *" => Class::Strings,
         "char *" => Class::Buffer,
         "void *" => Class::UserData,
-        "quorlock_credentials_asked *" => Class::Asked,
+        "quorlock_credentials_asked *" => Class::CallbackArgument,
         "quorlock_ready_callback" => Class::OptionalCallback,
         "quorlock_loss_callback"
         | "quorlock_sql_callback"
@@ -96,7 +96,7 @@ fn class(parameter: &Parameter) -> Class<'_> {
     }
 }
 
-/// A value that a call goes well with.
+/// Returns a valid value for the parameter.
 fn good(function: &Function, parameter: &Parameter) -> String {
     let name = &parameter.name;
     match class(parameter) {
@@ -111,7 +111,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Text if name == "text" || name == "ticket" => "made.text".to_owned(),
         Class::Text if function.name.ends_with("_simulate_loss") => "\"held\"".to_owned(),
         Class::Text => "\"free\"".to_owned(),
-        Class::Texts => "made.nodes".to_owned(),
+        Class::Strings => "made.nodes".to_owned(),
         Class::OptionsOut(options) => format!("&(quorlock_{options}){{ 0 }}"),
         Class::Buffer => "(char[4096]){ 0 }".to_owned(),
         Class::Number if name == "capacity" => "4096".to_owned(),
@@ -134,7 +134,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
             "10000".to_owned()
         }
         Class::Number => "0".to_owned(),
-        Class::Options(_) | Class::Asked | Class::OptionalCallback | Class::UserData => {
+        Class::Options(_) | Class::CallbackArgument | Class::OptionalCallback | Class::UserData => {
             "NULL".to_owned()
         }
         Class::Callback if name == "execute" => "execute_sql".to_owned(),
@@ -148,7 +148,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
     }
 }
 
-/// Bad or odd values: what they are called, the expression, and the status, where it is certain.
+/// Returns invalid or unusual values. Each has a label, a C expression, and the expected status if that is certain.
 fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Option<&'static str>)> {
     let (name, kind) = (&parameter.name, &parameter.kind);
     let case = |what: &str, value: String, status| (what.to_owned(), value, status);
@@ -222,7 +222,7 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
             ),
             case("too long", "long_text()".to_owned(), Some(bad_name)),
         ],
-        Class::Texts => vec![
+        Class::Strings => vec![
             case("NULL", "NULL".to_owned(), Some(INVALID)),
             case(
                 "of NULL",
@@ -308,14 +308,16 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
             cases
         }
         Class::Callback => vec![case("NULL", "NULL".to_owned(), Some(INVALID))],
-        Class::Asked | Class::OptionsOut(_) => vec![case("NULL", "NULL".to_owned(), Some(INVALID))],
+        Class::CallbackArgument | Class::OptionsOut(_) => {
+            vec![case("NULL", "NULL".to_owned(), Some(INVALID))]
+        }
         Class::OptionalCallback => Vec::new(),
         Class::Buffer => vec![case("NULL", "NULL".to_owned(), None)],
         Class::UserData => vec![case("odd", "(void *)1".to_owned(), Some(OK))],
     }
 }
 
-/// What the engine says to a list with something wrong in it.
+/// Returns the status that the engine reports for a list with an invalid element.
 fn wrong_list(name: &str) -> &'static str {
     if name.starts_with("node") {
         "QUORLOCK_INVALID_CONFIG"
@@ -324,7 +326,7 @@ fn wrong_list(name: &str) -> &'static str {
     }
 }
 
-/// The places that out-parameters of a function point to, full of poison.
+/// Declares the variables for a function's out-parameters, filled with a poison pattern.
 fn places(function: &Function, out: &mut String) {
     for parameter in &function.parameters {
         let kind = match class(parameter) {
@@ -345,7 +347,7 @@ fn places(function: &Function, out: &mut String) {
     }
 }
 
-/// One call, with one argument replaced, and what is left of the poison after it.
+/// Generates one call with one argument replaced, and the checks of the poisoned out-parameters after it.
 fn call(
     function: &Function,
     replaced: Option<(usize, &str)>,
@@ -398,7 +400,7 @@ fn call(
         );
     }
     for parameter in &function.parameters {
-        // A second handle to the same world would keep it alive.
+        // A second handle to the same fixture would keep the fixture alive.
         let given = match (class(parameter), parameter.kind.strip_suffix(" **")) {
             (Class::HandleOut, Some(kind)) if kind.starts_with("quorlock_") => kind,
             _ => continue,
@@ -415,7 +417,7 @@ fn call(
     out
 }
 
-/// The size of an out-struct as it first was: programs made for that are still served.
+/// Returns the original size of an out-struct. Programs that were compiled with that size must still work.
 fn first_size(kind: &str) -> String {
     match kind {
         "node_health" | "node_view" => format!("offsetof(quorlock_{kind}, guarded_ms)"),
@@ -428,7 +430,7 @@ fn first_size(kind: &str) -> String {
     }
 }
 
-/// Out-structs of a wrong size are refused and left alone.
+/// Generates checks that an out-struct with an invalid size is rejected and not modified.
 fn wrong_sizes(function: &Function, index: usize, kind: &str) -> String {
     let mut out = String::new();
     for size in [
@@ -534,7 +536,7 @@ fn program(name: &str, body: impl Fn(&Function) -> String) -> String {
 fn every_bad_value_in_every_parameter_has_a_defined_result() {
     let cases = std::cell::Cell::new(0);
     program("matrix", |function| {
-        let fails = FAILS_ANYHOW.contains(&function.name.as_str());
+        let fails = ALWAYS_FAILS.contains(&function.name.as_str());
         let mut body = call(
             function,
             None,
@@ -561,7 +563,7 @@ fn every_bad_value_in_every_parameter_has_a_defined_result() {
     assert!(cases.get() > 300, "only {} bad values", cases.get());
 }
 
-/// Needs the door that makes the next call panic; `make test` opens it.
+/// Needs the test hook that makes the next call panic. `make test` enables the hook.
 #[cfg(feature = "panic-injection")]
 #[test]
 fn a_panic_in_any_function_is_an_error_and_leaves_the_library_usable() {
@@ -575,7 +577,7 @@ fn a_panic_in_any_function_is_an_error_and_leaves_the_library_usable() {
                 .expect("a world");
             format!("{before}world made = make_world();\n        {declared}{after}")
         };
-        let fails = FAILS_ANYHOW.contains(&function.name.as_str());
+        let fails = ALWAYS_FAILS.contains(&function.name.as_str());
         let usable = call(
             function,
             None,

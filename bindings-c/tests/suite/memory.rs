@@ -1,5 +1,5 @@
-//! Memory, the short way: the C side under AddressSanitizer, which also watches what the library
-//! allocates and whether all of it is given back. `make sanitize-c` is the long way.
+//! Checks for leaks and use after free by running C programs under AddressSanitizer, which also tracks the library's
+//! allocations. `make sanitize-c` runs the full check.
 
 use std::path::PathBuf;
 

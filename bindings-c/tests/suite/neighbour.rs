@@ -1,5 +1,5 @@
-//! The library as a guest in a process: it leaves the program's descriptors, streams and signals alone. `cargo test
-//! --workspace` builds it together with the command, as packages are built.
+//! Tests that the library does not change the host program's descriptors, streams or signals. `cargo test --workspace`
+//! builds the library together with the command, as the packages do.
 
 use quorlock_test_support::{ServerKind, Servers};
 
@@ -7,12 +7,12 @@ use crate::program::run;
 
 #[test]
 #[ignore = "long: slow"]
-fn over_the_embedded_node() {
+fn host_process_is_unaffected_on_the_embedded_node() {
     run("neighbour", None);
 }
 
 #[test]
-fn over_three_servers() {
+fn host_process_is_unaffected_on_three_servers() {
     let servers = Servers::start(3, ServerKind::Valkey);
     run("neighbour", Some(&servers.urls().join(",")));
 }

@@ -1,21 +1,20 @@
-//! Compiling C programs against the header and the library of this build, and running them.
+//! Compiles C programs against this build's header and library, and runs them.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// The folder of the binding.
+/// Returns the binding's directory.
 pub fn binding() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Words from an environment variable that `make sanitize-c` sets.
+/// Returns the words of an environment variable that `make sanitize-c` sets.
 fn words(variable: &str) -> Vec<String> {
     let given = std::env::var(variable).unwrap_or_default();
     given.split_whitespace().map(str::to_owned).collect()
 }
 
-/// The shared library that cargo built for this test, the example of the package; or the one in
-/// `QUORLOCK_C_LIBRARY`.
+/// Returns the shared library in `QUORLOCK_C_LIBRARY`, or else the one that Cargo built as this package's example.
 pub fn library() -> PathBuf {
     if let Some(given) = std::env::var_os("QUORLOCK_C_LIBRARY") {
         return given.into();
@@ -31,10 +30,10 @@ pub fn library() -> PathBuf {
     library
 }
 
-/// A folder of this test run for `name`, made empty.
+/// Returns an empty directory for `name` in this test run.
 pub fn folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("c").join(name);
-    // It may not be there yet.
+    // The directory may not exist yet.
     let _ = std::fs::remove_dir_all(&folder);
     std::fs::create_dir_all(&folder).expect("the target folder can be written");
     folder
@@ -46,14 +45,14 @@ pub fn compiler(cpp: bool) -> Command {
     Command::new(std::env::var_os(variable).unwrap_or_else(|| usual.into()))
 }
 
-/// Runs a command to its end and wants it to succeed.
+/// Runs a command and returns its output. Panics if the command fails.
 pub fn succeed(command: &mut Command) -> String {
     let Output {
         status,
         stdout,
         stderr,
     } = command
-        // Cargo's own folders, which may hold the library of another build.
+        // Cargo's directories may contain the library of another build.
         .env_remove("LD_LIBRARY_PATH")
         .output()
         .unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -68,12 +67,12 @@ pub fn succeed(command: &mut Command) -> String {
     said
 }
 
-/// Compiles one C source against the header and the library; gives the program's path.
+/// Compiles one C source against the header and the library. Returns the program's path.
 pub fn compile(name: &str, source: &Path) -> PathBuf {
     compile_with(name, source, &[])
 }
 
-/// Like [`compile`], with further arguments for the compiler, beside those in `QUORLOCK_C_FLAGS`.
+/// Like [`compile`], with compiler arguments in addition to `QUORLOCK_C_FLAGS`.
 pub fn compile_with(name: &str, source: &Path, more: &[PathBuf]) -> PathBuf {
     let folder = folder(name);
     for link in ["libquorlock.so", "libquorlock.so.0"] {
@@ -107,7 +106,7 @@ pub fn compile_with(name: &str, source: &Path, more: &[PathBuf]) -> PathBuf {
     program
 }
 
-/// The command that runs a program, inside the one that `QUORLOCK_C_RUNNER` names if it does.
+/// Returns the command that runs `program`, wrapped in `QUORLOCK_C_RUNNER` if that is set.
 pub fn command(program: &Path) -> Command {
     let runner = words("QUORLOCK_C_RUNNER");
     let Some((first, rest)) = runner.split_first() else {
@@ -118,15 +117,15 @@ pub fn command(program: &Path) -> Command {
     command
 }
 
-/// Compiles a program of `tests/c` and runs it, over these nodes or the embedded one.
+/// Compiles a program from `tests/c` and runs it on `nodes`, or on the embedded node if `nodes` is `None`.
 pub fn run(name: &str, nodes: Option<&str>) {
-    // Tests run beside each other: each needs a folder of its own.
+    // Tests run concurrently, so each needs a separate directory.
     let servers = nodes.map_or(0, |nodes| nodes.split(',').count());
     let label = format!("{name}-over-{servers}");
     run_with(&label, name, nodes, &[]);
 }
 
-/// The same under a label of its own and with further arguments for the compiler.
+/// Like [`run`], with a custom label and additional compiler arguments.
 pub fn run_with(label: &str, name: &str, nodes: Option<&str>, more: &[PathBuf]) {
     let source = binding().join(format!("tests/c/{name}.c"));
     let program = compile_with(label, &source, more);

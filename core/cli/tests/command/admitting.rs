@@ -1,4 +1,4 @@
-//! `health` shows a node that restarted without its data, and `admit` lets it vote.
+//! Tests that `health` reports a node that restarted without its data, and that `admit` lets the node vote.
 
 use quorlock_test_support::{ServerKind, Servers, eventually};
 
@@ -11,7 +11,7 @@ fn a_node_that_lost_its_data_is_shown_and_can_be_admitted() {
     let of = |args: &[&str]| -> Ran {
         let mut command = quorlock();
         command.args(args).env("QUORLOCK_NODES", &nodes);
-        ran(command.output().expect("it starts"))
+        ran(command.output().expect("the process starts"))
     };
     let long = ["run", "admitting", "--ttl", "1h", "--", "true"];
     assert_eq!(of(&long).code, Some(0));

@@ -1,4 +1,5 @@
-//! Commands that only read must not let empty servers vote. A library client does that even if it never locks.
+//! Tests that read-only commands do not let empty servers vote. A library client does let them vote, even if it never
+//! acquires a lock.
 
 use std::thread::sleep;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `--nodes-file` with a `.env` file, and the size limits of all files.
+//! Tests `--nodes-file` with a `.env` file, and the size limits of all files.
 
 use std::io::Write;
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! The real `quorlock` binary against real servers.
+//! Tests the real `quorlock` binary against real servers.
 
 mod admitting;
 mod breaking;
@@ -6,14 +6,14 @@ mod docs;
 mod docs_installation;
 mod empty_servers;
 mod env_file;
+mod exclusion;
 mod hints;
-mod holding;
+mod inspecting;
 mod limits;
 mod listing;
 mod listing_terminal;
 mod lock_kinds;
-mod looking;
-mod losing;
+mod lock_loss;
 mod publishing;
 mod repairing;
 mod rig;

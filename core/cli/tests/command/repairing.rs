@@ -362,7 +362,7 @@ fn interrupted_run_shows_progress_leaves_no_lock_and_can_be_repeated() {
     assert_eq!(count("*:spent:once"), 0);
 }
 
-/// Repairs 10 queued and 10 completed jobs under a key prefix, beside the same names under no key prefix.
+/// Repairs 10 queued and 10 completed jobs under a key prefix, while the same names also exist without a prefix.
 fn repair_through(url: &str) {
     let (own, other) = (connect(url, "a*p:"), connect(url, ""));
     let names = |state| (0..10).map(move |number| format!("job:{state}:{number}"));

@@ -1,4 +1,4 @@
-//! What the subjects share: servers, and the command as a process.
+//! Shared test helpers: the servers, and functions that run `quorlock` as a process.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
@@ -10,10 +10,10 @@ use std::time::Duration;
 use nix::sys::signal::{SigHandler, Signal};
 use quorlock_test_support::{ServerKind, Servers, eventually, holds_within};
 
-/// Longer than anything takes unless it hangs, on a busy machine too.
+/// A timeout that only a hang can exceed, even on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
-/// Three servers for all tests, which use keys of their own. They end with the test process.
+/// Three servers that all tests share. Each test uses separate keys. The servers exit with the test process.
 static SERVERS: LazyLock<Servers> = LazyLock::new(|| Servers::start(3, ServerKind::Valkey));
 
 pub(crate) fn servers() -> &'static Servers {
@@ -24,7 +24,7 @@ pub(crate) fn nodes() -> String {
     servers().urls().join(",")
 }
 
-/// The command without arguments, with nothing set in its environment but the nodes and patience.
+/// Returns a `quorlock` command without arguments. Its environment sets only the nodes and long timeouts.
 pub(crate) fn quorlock() -> Command {
     let mut command = bare();
     command
@@ -33,9 +33,9 @@ pub(crate) fn quorlock() -> Command {
     command
 }
 
-/// The command with nothing of Quorlock in its environment.
+/// Returns a `quorlock` command with no Quorlock variables in its environment.
 pub(crate) fn bare() -> Command {
-    hear_every_signal();
+    reset_signal_actions();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorlock"));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("QUORLOCK_") {
@@ -46,22 +46,22 @@ pub(crate) fn bare() -> Command {
     command
 }
 
-/// What a shell in the background or `nohup` has ignored would stay ignored in everything started here,
-/// as it should be, and would not be passed on.
-fn hear_every_signal() {
+/// Restores the default signal actions. Child processes inherit the signals that `nohup` or a background shell ignores,
+/// and quorlock does not forward ignored signals.
+fn reset_signal_actions() {
     for heard in [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT] {
         // SAFETY: the default action runs no code of this process.
         unsafe { nix::sys::signal::signal(heard, SigHandler::SigDfl) }
-            .expect("a signal to be heard");
+            .expect("the signal action is reset");
     }
 }
 
-/// Runs it to its end.
+/// Runs `quorlock` with `args` and waits for it to exit.
 pub(crate) fn run(args: &[&str]) -> Ran {
-    ran(quorlock().args(args).output().expect("it starts"))
+    ran(quorlock().args(args).output().expect("the process starts"))
 }
 
-/// What a finished command said, and its exit code.
+/// The output and exit code of a finished command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: Option<i32>,
@@ -69,7 +69,7 @@ pub(crate) struct Ran {
     pub(crate) err: String,
 }
 
-/// The exit code as a shell has it in `$?`: at a terminal, a key ends quorlock by its signal.
+/// Returns the exit code as a shell reports it in `$?`. On a terminal, Ctrl-C terminates quorlock by a signal.
 fn code(status: ExitStatus) -> Option<i32> {
     let signalled = || status.signal().map(|signal| 128 + signal);
     status.code().or_else(signalled)
@@ -83,7 +83,7 @@ pub(crate) fn ran(output: Output) -> Ran {
     }
 }
 
-/// A running command whose lines can be waited for. Killed with this value.
+/// A running command whose output can be read line by line. The command is killed when this value is dropped.
 pub(crate) struct Running {
     pub(crate) child: Child,
     lines: Receiver<String>,
@@ -98,7 +98,7 @@ impl Running {
 
     pub(crate) fn spawn(mut command: Command) -> Running {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("it starts");
+        let mut child = command.spawn().expect("the process starts");
         let (sink, lines) = channel();
         let stdout = child.stdout.take().expect("piped");
         std::thread::spawn(move || {
@@ -111,20 +111,20 @@ impl Running {
         Running { child, lines }
     }
 
-    /// The next line it writes.
+    /// Waits for the next line of output and returns it.
     #[track_caller]
     pub(crate) fn line(&self) -> String {
         let line = self.lines.recv_timeout(LONG);
-        line.expect("it says something")
+        line.expect("the process prints output")
     }
 
-    /// The exit code and what it wrote to standard error.
+    /// Waits for the command to exit. Returns its exit code and standard error.
     #[track_caller]
     pub(crate) fn end(mut self) -> Ran {
         let ended = holds_within(LONG, || {
             self.child.try_wait().is_ok_and(|status| status.is_some())
         });
-        assert!(ended, "it goes on");
+        assert!(ended, "the process is still running");
         let code = code(self.child.wait().expect("ended"));
         let mut err = String::new();
         let stderr = self.child.stderr.take().expect("piped");
@@ -156,32 +156,32 @@ pub(crate) fn kill_command() -> Command {
     shell
 }
 
-/// Sends a signal by its name; to a group where the id is negative.
+/// Sends the signal `name` to a process.
 pub(crate) fn signal(pid: u32, name: &str) {
     let sent = kill_command().args(["-s", name, &pid.to_string()]).status();
-    assert!(sent.expect("kill is there").success());
+    assert!(sent.expect("kill runs").success());
 }
 
-/// Whether a process is there and no zombie.
+/// Returns true if the process exists and is not a zombie.
 pub(crate) fn is_alive(pid: u32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/stat"));
     status.is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-/// Whether a process was stopped and has not gone on.
+/// Returns true if the process is stopped.
 pub(crate) fn is_stopped(pid: u32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/stat"));
     status.is_ok_and(|stat| stat.contains(") T "))
 }
 
-/// Takes a lock away from whoever has it, on all servers.
+/// Removes a lock from its holder on all servers.
 pub(crate) fn steal(key: &str) {
     for server in servers() {
         server.command(&["DEL", key]);
     }
 }
 
-/// Whether any server has the key.
+/// Returns true if any server has the key.
 pub(crate) fn is_locked(key: &str) -> bool {
     let mut servers = servers().iter();
     servers.any(|server| server.command(&["EXISTS", key]).int() == Some(1))

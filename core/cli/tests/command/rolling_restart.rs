@@ -1,4 +1,4 @@
-//! `health --all --wait`, and the rolling restart of `docs/operations/changing-servers.md`.
+//! Tests `health --all --wait`, and the rolling restart of `docs/operations/changing-servers.md`.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;

@@ -1,11 +1,11 @@
-//! A command under the lock: what it sees, what its end becomes, what is left.
+//! Tests `quorlock run`: the command's environment, streams and exit code, and `--once`.
 
 use quorlock_test_support::eventually;
 
 use crate::rig::{LONG, Ran, Running, bare, is_locked, nodes, quorlock, ran, run, servers};
 
 #[test]
-fn the_command_sees_its_resource_and_a_token_that_grows() {
+fn the_command_receives_its_resource_and_an_increasing_token() {
     let seen = |value: &str| {
         let script = format!("echo \"{value}\"");
         run(&["run", "running:env", "--", "sh", "-c", &script])
@@ -39,14 +39,16 @@ fn exit_codes_are_passed_on() {
 }
 
 #[test]
-fn what_cannot_be_executed_is_told_as_a_shell_does_and_nothing_stays_locked() {
+fn an_unexecutable_command_exits_like_a_shell_and_releases_the_lock() {
     let missing = run(&["run", "running:missing", "--", "no-such-command-here"]);
     assert_eq!(missing.code, Some(127), "{missing:?}");
     assert!(missing.err.contains("no-such-command-here"), "{missing:?}");
     let folder = run(&["run", "running:missing", "--", "/"]);
     assert_eq!(folder.code, Some(126), "{folder:?}");
     assert!(folder.err.contains("/: "), "{folder:?}");
-    eventually(LONG, "given back", || !is_locked("running:missing"));
+    eventually(LONG, "the lock is released", || {
+        !is_locked("running:missing")
+    });
 }
 
 #[test]
@@ -58,11 +60,11 @@ fn arguments_and_streams_reach_the_command_unchanged() {
     command.stdin(std::process::Stdio::piped());
     command.stdout(std::process::Stdio::piped());
     command.stderr(std::process::Stdio::piped());
-    let mut child = command.spawn().expect("it starts");
+    let mut child = command.spawn().expect("the process starts");
     let mut stdin = child.stdin.take().expect("piped");
-    stdin.write_all(b"through\n").expect("it reads");
+    stdin.write_all(b"through\n").expect("the input is written");
     drop(stdin);
-    let Ran { code, out, err } = ran(child.wait_with_output().expect("it ends"));
+    let Ran { code, out, err } = ran(child.wait_with_output().expect("the process exits"));
     assert_eq!(
         (code, &out[..], &err[..]),
         (Some(0), "through\n", "<--ttl><a b><-->")
@@ -89,7 +91,7 @@ fn a_variable_that_is_empty_counts_as_not_set() {
         command.env(format!("QUORLOCK_{name}"), "");
     }
     command.args(["run", "running:empty", "--", "true"]);
-    let ran = ran(command.output().expect("it starts"));
+    let ran = ran(command.output().expect("the process starts"));
     assert_eq!(ran.code, Some(0), "{ran:?}");
 }
 
@@ -107,7 +109,7 @@ fn options_come_from_the_environment_too() {
         "running:prefix",
         "--json",
     ]);
-    let ran = ran(command.output().expect("it starts"));
+    let ran = ran(command.output().expect("the process starts"));
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let left = ran
         .out
@@ -120,7 +122,7 @@ fn options_come_from_the_environment_too() {
     assert!(!is_locked("running:prefix"));
 }
 
-/// As `docker run --env-file` passes a file on that was written for a shell.
+/// `docker run --env-file` keeps the quotation marks of a file that was written for a shell.
 #[test]
 fn variables_that_kept_their_quotation_marks_are_understood() {
     let mut command = bare();
@@ -128,20 +130,20 @@ fn variables_that_kept_their_quotation_marks_are_understood() {
     command.env("QUORLOCK_TTL", "'7s'");
     command.env("QUORLOCK_NODE_TIMEOUT", "\"2s\"\r");
     command.args(["run", "running:quoted", "--", "true"]);
-    let good = ran(command.output().expect("it starts"));
+    let good = ran(command.output().expect("the process starts"));
     assert_eq!((good.code, &good.err[..]), (Some(0), ""), "{good:?}");
-    // Others may have the same marks in their keys.
+    // Other clients may have the same quotation marks in their keys.
     command.env("QUORLOCK_KEY_PREFIX", "\"team:\"");
-    let odd = ran(command.output().expect("it starts"));
+    let odd = ran(command.output().expect("the process starts"));
     assert_eq!(odd.code, Some(0), "{odd:?}");
     assert!(odd.err.contains("warning: --key-prefix"), "{odd:?}");
     command.env("QUORLOCK_KEY_PREFIX", "team: # a comment");
-    let odd = ran(command.output().expect("it starts"));
+    let odd = ran(command.output().expect("the process starts"));
     assert_eq!(odd.err.matches("contains whitespace").count(), 1, "{odd:?}");
 }
 
 #[test]
-fn what_runs_once_is_skipped_until_its_time_is_over() {
+fn a_run_once_job_is_skipped_until_its_retention_ends() {
     let once = |span: &str, command: &str| {
         run(&[
             "run",
@@ -172,9 +174,9 @@ fn what_runs_once_is_skipped_until_its_time_is_over() {
     assert!(wrong.err.contains("--once"), "{wrong:?}");
 }
 
-/// Else a job that took longer than usual would leave the next night out.
+/// Otherwise a nightly job that took longer than usual would skip the next night.
 #[test]
-fn what_runs_once_is_due_again_so_long_after_its_start() {
+fn retention_is_measured_from_the_start_of_the_job() {
     let once = ["run", "running:due", "--once", "1h", "--", "sleep", "1.2"];
     assert_eq!(run(&once).code, Some(0));
     let mark = "quorlock:{running:due}:spent:once";
@@ -188,7 +190,7 @@ fn what_runs_once_is_due_again_so_long_after_its_start() {
     );
 }
 
-/// Many programs end with 0 when they are asked to end, and have broken off.
+/// Many programs exit with 0 after SIGTERM, although their work is incomplete.
 #[test]
 fn a_job_that_was_interrupted_is_not_done() {
     let once = |script: &str, more: &[&str]| {
@@ -212,7 +214,7 @@ fn a_job_that_was_interrupted_is_not_done() {
         assert_eq!(ran.err.contains(&says), is_told, "{ran:?}");
         assert_eq!(ran.err.contains("quorlock:"), is_told, "{ran:?}");
     }
-    // Signals that steer a program say nothing of its work.
+    // Control signals do not interrupt the work, so the job still counts as completed.
     let steered = once(
         "trap 'exit 0' USR1; echo in; while :; do sleep 0.05; done",
         &[],
@@ -229,7 +231,7 @@ fn a_job_that_was_interrupted_is_not_done() {
 }
 
 #[test]
-fn a_job_that_runs_once_is_waited_for_and_taken_over_where_it_was_left() {
+fn a_waiter_takes_over_an_unfinished_run_once_job() {
     let once = [
         "run",
         "running:works",
@@ -245,7 +247,7 @@ fn a_job_that_runs_once_is_waited_for_and_taken_over_where_it_was_left() {
     assert_eq!(dies.line(), "in");
     let next = Running::start(&[&once[..], &["echo mine; sleep 1"]].concat());
     let third = Running::start(&[&once[..], &["echo mine; sleep 1"]].concat());
-    dies.child.kill().expect("it runs");
+    dies.child.kill().expect("the process runs");
     let ends = [next.end(), third.end()];
     assert!(
         ends.iter()
@@ -257,7 +259,7 @@ fn a_job_that_runs_once_is_waited_for_and_taken_over_where_it_was_left() {
         outs == ["mine\n", ""] || outs == ["", "mine\n"],
         "one of them: {outs:?}"
     );
-    // Who says how long to wait does not wait for longer.
+    // An explicit `--wait` limits the wait.
     let busy = Running::start(&[
         "run",
         "running:patience",

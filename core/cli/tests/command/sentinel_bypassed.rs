@@ -1,4 +1,4 @@
-//! The warning about a server that Sentinel manages, but that the client reaches without its sentinels.
+//! Tests the warning about a server that Sentinel manages, but that the client connects to directly.
 
 use std::sync::mpsc::{Receiver, channel};
 

@@ -1,4 +1,4 @@
-//! Signals reach the whole group of the command, and it does not outlive quorlock.
+//! Tests that signals reach the command's whole process group, and that the command does not outlive quorlock.
 
 use std::process::Command;
 use std::time::Duration;
@@ -55,7 +55,7 @@ fn a_command_that_ignores_a_signal_keeps_its_lock() {
 }
 
 #[test]
-fn an_interrupted_wait_leaves_nothing() {
+fn an_interrupted_wait_leaves_no_keys() {
     let holder = Running::start(&["run", "signals:wait", "--", "sh", "-c", "echo in; sleep 60"]);
     assert_eq!(holder.line(), "in");
     let waiter = Running::start(&["run", "signals:wait", "--", "echo", "no"]);
@@ -102,7 +102,7 @@ fn for_each_child(parent: &str, action: &str) -> String {
     )
 }
 
-/// Signals quorlock, first or last, what it has started, and another process.
+/// Signals quorlock, its children and the process `other`. quorlock is signalled first if `is_first`, otherwise last.
 fn signal_all(running: &Running, name: &str, is_first: bool, other: &str) {
     let own = running.child.id().to_string();
     let script = for_each_child(&own, "echo $pid") + " | sort -n";
@@ -112,10 +112,10 @@ fn signal_all(running: &Running, name: &str, is_first: bool, other: &str) {
     let mut kill = kill_command();
     kill.args(["-s", name]).args(all.split_whitespace());
     let sent = kill.args(other.split_whitespace()).status();
-    assert!(sent.expect("kill is there").success());
+    assert!(sent.expect("kill runs").success());
 }
 
-/// As a service is ended: quorlock and all that it has started get the signal, in one order or the other.
+/// A service manager signals quorlock and all its descendants, in any order.
 #[test]
 fn a_signal_to_all_processes_reaches_the_command_once() {
     let counts = |name: &str| {
@@ -132,9 +132,9 @@ fn a_signal_to_all_processes_reaches_the_command_once() {
     }
 }
 
-/// The command may have ended before quorlock hears of the signal that ended both.
+/// The command may exit before quorlock handles the signal that both received.
 #[test]
-fn a_job_is_not_done_where_all_processes_were_signalled() {
+fn a_job_is_not_done_if_all_processes_were_signalled() {
     for is_first in [true, false] {
         let script = "trap 'exit 0' TERM; echo in; while :; do sleep 0.05; done";
         let mut command = quorlock();
@@ -156,9 +156,9 @@ fn a_job_is_not_done_where_all_processes_were_signalled() {
     }
 }
 
-/// The shell around a program is gone at once, and the program is still at work.
+/// The wrapping shell exits immediately, while its program is still running.
 #[test]
-fn a_signal_to_all_processes_reaches_what_the_command_has_started_once() {
+fn a_signal_to_all_processes_reaches_grandchildren_once() {
     for shell in ["echo never", "trap 'exit 0' TERM"] {
         let program = "n=0; trap 'n=$((n+1))' TERM; echo $$; while [ $n = 0 ]; do sleep 0.05; done; sleep 0.4; echo $n; sleep 0.2";
         let script = format!(
@@ -181,12 +181,12 @@ fn a_signal_to_all_processes_reaches_what_the_command_has_started_once() {
 }
 
 #[test]
-fn a_stopped_command_can_be_ended() {
+fn a_stopped_command_can_be_terminated() {
     for (name, number) in [("HUP", 1), ("INT", 2), ("QUIT", 3), ("TERM", 15)] {
         let script = "echo $$; kill -STOP $$; echo on";
         let running = Running::start(&["run", "signals:still", "--", "sh", "-c", script]);
         let child: u32 = running.line().parse().expect("a pid");
-        eventually(LONG, "it stands still", || is_stopped(child));
+        eventually(LONG, "the command is stopped", || is_stopped(child));
         running.signal(name);
         let ran = running.end();
         assert_eq!(
@@ -201,7 +201,7 @@ fn a_stopped_command_can_be_ended() {
 /// Returns a `quorlock` command whose signals all fail with `EPERM`.
 fn quorlock_without_signals(folder: &TempDir) -> Command {
     let refuses = folder.path().join("refuses.so");
-    // Any user can run this test, and nobody but root can start another user's process.
+    // Only root can start another user's process, so the test makes `kill` fail instead.
     let source = "#include <errno.h>\nint kill(int p, int s) { errno = EPERM; return -1; }\n\
                   int killpg(int p, int s) { return kill(p, s); }\n";
     let file = folder.path().join("refuses.c");
@@ -210,7 +210,7 @@ fn quorlock_without_signals(folder: &TempDir) -> Command {
         .args(["-shared", "-fPIC", "-o"])
         .args([&refuses, &file])
         .status();
-    assert!(cc.expect("a C compiler is there").success());
+    assert!(cc.expect("a C compiler is installed").success());
     let mut command = quorlock();
     command.env("LD_PRELOAD", &refuses);
     command
@@ -237,9 +237,9 @@ fn processes_that_cannot_be_terminated_keep_a_lost_lock_until_its_deadline() {
     assert!(started.elapsed() > Duration::from_millis(4800), "{ended:?}");
 }
 
-/// As a user who cannot signal the command knows it: it is another user's, by `sudo` for instance.
+/// Simulates a command that quorlock cannot signal, such as one that `sudo` runs as another user.
 #[test]
-fn a_command_out_of_reach_is_said_to_go_on_without_its_lock() {
+fn a_command_that_cannot_be_signalled_is_reported_as_running_without_its_lock() {
     let folder = TempDir::new().expect("a folder");
     let mut command = quorlock_without_signals(&folder);
     let script = "echo ready; read line; echo done";
@@ -274,7 +274,7 @@ fn a_command_out_of_reach_is_said_to_go_on_without_its_lock() {
     assert!(!ran.err.contains("terminating the command"), "{ran:?}");
 }
 
-/// Those whose parents have ended are ours to wait for, as for the first process of a container.
+/// quorlock must reap orphaned descendants, as the first process of a container does.
 #[test]
 #[cfg(target_os = "linux")]
 fn orphans_do_not_stay_as_zombies() {
@@ -299,7 +299,7 @@ fn nothing_of_the_command_outlives_a_killed_quorlock() {
     let mut running = Running::start(&["run", "signals:killed", "--", "sh", "-c", script]);
     let grandchild: u32 = running.line().parse().expect("a pid");
     assert!(is_alive(grandchild));
-    running.child.kill().expect("it runs");
+    running.child.kill().expect("the process runs");
     eventually(LONG, "the grandchild is gone", || !is_alive(grandchild));
 }
 
@@ -316,9 +316,9 @@ fn nothing_outlives_a_quorlock_that_is_killed_while_it_starts_the_command() {
     }
 }
 
-/// A shell is gone at once; the program that it was waiting for writes its data first.
+/// The shell exits immediately, but its child writes its data before it exits.
 #[test]
-fn the_lock_is_kept_until_all_that_was_asked_to_end_has_ended() {
+fn the_lock_is_held_until_the_signalled_process_group_has_exited() {
     let program = "(trap 'sleep 0.3; echo saving; sleep 0.3; exit' TERM INT; echo in; while :; do sleep 0.05; done)";
     let script = format!("{program}; echo never");
     for (name, number) in [("TERM", 15), ("INT", 2)] {
@@ -333,7 +333,7 @@ fn the_lock_is_kept_until_all_that_was_asked_to_end_has_ended() {
 }
 
 #[test]
-fn what_is_left_in_the_background_goes_on() {
+fn background_processes_keep_running_after_a_normal_exit() {
     let running = Running::start(&[
         "run",
         "signals:left",
@@ -362,12 +362,12 @@ fn the_command_does_not_outlive_a_killed_quorlock() {
     ]);
     let child: u32 = running.line().parse().expect("a pid");
     assert!(is_alive(child));
-    running.child.kill().expect("it runs");
+    running.child.kill().expect("the process runs");
     eventually(LONG, "the command is gone", || !is_alive(child));
 }
 
 #[test]
-fn a_command_that_is_stopped_alone_keeps_its_lock_and_goes_on() {
+fn a_stopped_command_keeps_its_lock_and_can_resume() {
     let script = "echo $$; read line; echo on";
     let mut command = quorlock();
     command.args([

@@ -1,4 +1,4 @@
-//! At a terminal the command may read from it, and its keys reach the command.
+//! Tests `run` on a terminal: the command can read input, and Ctrl-C and Ctrl-Z reach it.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use quorlock_test_support::{Server, ServerKind};
 
 use crate::rig::{Ran, Running, is_locked, quorlock, ran, run, servers};
 
-/// Runs a command on a terminal of its own; writes each answer when its prompt has been seen.
+/// A script that runs a command on a new pseudo-terminal, and types each answer after its prompt appears.
 const ON_A_TERMINAL: &str = r#"
 import os, pty, signal, sys, time
 signal.alarm(30)
@@ -73,7 +73,7 @@ fn talking(command: &[&str], talk: &[&str]) -> Ran {
         };
     }
     python.args(["-c", ON_A_TERMINAL]).args(command).arg("::");
-    ran(python.args(talk).output().expect("python3 is there"))
+    ran(python.args(talk).output().expect("python3 is installed"))
 }
 
 #[test]
@@ -92,9 +92,9 @@ fn the_command_reads_what_is_typed() {
     assert!(!is_locked("terminal:read"));
 }
 
-/// A job of cron would else send a mail each time.
+/// Otherwise cron would send an email after every run.
 #[test]
-fn what_weakens_the_lock_is_told_at_a_terminal_alone() {
+fn safety_warnings_are_printed_only_on_a_terminal() {
     let user = ["deaf", "on", ">pw", "~*", "resetchannels", "+@all"];
     for server in servers() {
         assert!(
@@ -122,7 +122,7 @@ fn what_weakens_the_lock_is_told_at_a_terminal_alone() {
         &[],
     );
     assert_eq!(seen.out.matches("warning: ").count(), 1, "{seen:?}");
-    let (command_s, ours) = seen.out.split_once("done").expect("it ran");
+    let (command_s, ours) = seen.out.split_once("done").expect("the process ran");
     assert!(
         !command_s.contains("warning") && ours.contains("&quorlock:wake:*"),
         "{seen:?}"
@@ -132,7 +132,7 @@ fn what_weakens_the_lock_is_told_at_a_terminal_alone() {
 }
 
 #[test]
-fn a_server_that_is_away_at_the_end_is_named_at_a_terminal() {
+fn a_server_that_is_unreachable_at_exit_is_reported_on_a_terminal() {
     let gone = Server::start(ServerKind::Valkey);
     gone.kill();
     let there = servers()[..2].iter().map(Server::url);
@@ -156,7 +156,7 @@ fn a_server_that_is_away_at_the_end_is_named_at_a_terminal() {
 }
 
 #[test]
-fn the_interrupt_key_reaches_the_command_whoever_has_the_terminal() {
+fn ctrl_c_reaches_the_command_with_either_foreground_group() {
     let waits = "trap 'echo interrupted; exit 7' INT; echo ready; while :; do sleep 0.05; done";
     let reads = "trap 'echo interrupted; exit 7' INT; echo begin; read line; echo ready; read line";
     for (script, talk) in [
@@ -170,8 +170,8 @@ fn the_interrupt_key_reaches_the_command_whoever_has_the_terminal() {
 }
 
 #[test]
-fn the_stop_key_stops_both_and_both_go_on() {
-    // No loop with programs: a shell that is about to start one cannot be stopped, wherever it runs.
+fn ctrl_z_stops_quorlock_and_the_command_and_both_resume() {
+    // The script uses only built-ins, because a shell cannot be stopped while it is starting a program.
     let script = "echo ready; read line; echo done";
     let ran = on_a_terminal(
         "terminal:stop",
@@ -185,8 +185,8 @@ fn the_stop_key_stops_both_and_both_go_on() {
     );
 }
 
-/// What `top` and editors do: they set the terminal, and where the system or the user stops them, they set it
-/// back and then stop themselves for good.
+/// A program that behaves like `top` or an editor. It changes the terminal's mode. On a stop signal, it restores the
+/// mode and then stops itself.
 const FULL_SCREEN: &str = r#"
 import os, signal, sys, termios
 def stop(*_):
@@ -206,7 +206,7 @@ print("read", sys.stdin.readline(), flush=True)
 "#;
 
 #[test]
-fn a_program_that_fills_the_screen_has_the_terminal() {
+fn a_full_screen_program_runs_in_the_foreground() {
     let quorlock = env!("CARGO_BIN_EXE_quorlock");
     let alone = ["terminal:top", "--", "python3", "-c", FULL_SCREEN];
     let inside = "python3 -c \"$0\"; echo after";
@@ -218,7 +218,7 @@ fn a_program_that_fills_the_screen_has_the_terminal() {
         assert_eq!(ran.code, Some(0), "{ran:?}");
         assert!(ran.out.contains("stopped"), "{ran:?}");
         assert!(ran.out.contains("read a"), "{ran:?}");
-        // Programs such as `top` give up where they have to ask for it.
+        // Programs such as `top` exit if they do not start in the foreground.
         assert_eq!(ran.out.matches("goes on").count(), 1, "{ran:?}");
         let closed = talking(&command, &["shown True", "close"]);
         assert!(closed.out.contains("closed"), "it ends: {closed:?}");
@@ -232,12 +232,15 @@ fn a_program_in_a_pipeline_gets_the_terminal_when_it_asks_for_it() {
     let pipeline = "\"$0\" run terminal:pipeline -- python3 -c \"$1\" | cat";
     let command = ["sh", "-c", pipeline, quorlock, FULL_SCREEN];
     let ran = talking(&command, &["shown True", "a\\n"]);
-    assert!(ran.out.contains("goes on"), "it had to ask: {ran:?}");
+    assert!(
+        ran.out.contains("goes on"),
+        "the program did not start in the foreground: {ran:?}"
+    );
     assert!(ran.out.contains("read a"), "{ran:?}");
 }
 
 #[test]
-fn the_interrupt_key_ends_the_script_that_called_us_too() {
+fn ctrl_c_also_terminates_the_calling_script() {
     let quorlock = env!("CARGO_BIN_EXE_quorlock");
     let script = "\"$0\" run terminal:script -- sh -c 'echo begin; read line; echo ready; read line'; echo next";
     let command = ["sh", "-c", script, quorlock];
@@ -246,10 +249,10 @@ fn the_interrupt_key_ends_the_script_that_called_us_too() {
     assert!(!ran.out.contains("next"), "{ran:?}");
 }
 
-/// Unlike `sh`, bash goes on after any exit code of a program, also after that of an interrupted one.
+/// Unlike `sh`, Bash continues a script after any exit code, even that of an interrupted program.
 #[test]
 #[ignore = "long: slow"]
-fn the_interrupt_key_ends_a_script_of_bash_too() {
+fn ctrl_c_also_terminates_a_calling_bash_script() {
     let holder = Running::start(&[
         "run",
         "terminal:busy",
@@ -272,7 +275,7 @@ fn the_interrupt_key_ends_a_script_of_bash_too() {
         };
         let out = interrupted(&format!("{run}; echo next"), "\\x03");
         assert!(!out.contains("next"), "{run}: {out}");
-        // A script that goes on by its own wish sees the exit code.
+        // A script that traps the signal continues and sees the exit code.
         let heeds = format!("ulimit -c 0; trap : INT QUIT; {run}; echo code $?");
         for (key, code) in [("\\x03", "code 130"), ("\\x1c", "code 131")] {
             let out = interrupted(&heeds, key);

@@ -1,4 +1,4 @@
-//! A lock goes from one command to the next by a ticket.
+//! Tests passing a lock from one command to the next with a ticket.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ fn detach(key: &str, more: &[&str]) -> String {
     ran.out.trim().to_owned()
 }
 
-/// As a consumer would be started: the ticket in the environment.
+/// Runs a command with the ticket in its environment, as a queue consumer would.
 pub(crate) fn adopt(ticket: &str, args: &[&str]) -> Ran {
     let mut command = quorlock();
     command.env("QUORLOCK_TICKET", ticket).args(args);
-    ran(command.output().expect("it starts"))
+    ran(command.output().expect("the process starts"))
 }
 
 #[test]
-fn the_next_command_goes_on_with_the_lock_and_duplicates_are_refused() {
+fn the_next_command_adopts_the_lock_and_duplicates_are_rejected() {
     let ticket = detach("tickets:once", &[]);
     assert!(is_locked("tickets:once"), "held between the two");
     let show = "echo $QUORLOCK_RESOURCE ${QUORLOCK_TICKET-none} ${QUORLOCK_FENCING_TOKEN:+token}";
@@ -32,7 +32,7 @@ fn the_next_command_goes_on_with_the_lock_and_duplicates_are_refused() {
         (Some(0), "tickets:once none token\n"),
         "{first:?}"
     );
-    eventually(LONG, "given back", || !is_locked("tickets:once"));
+    eventually(LONG, "the lock is released", || !is_locked("tickets:once"));
     let again = adopt(&ticket, &["run", "--", "echo", "no"]);
     assert_eq!((again.code, &again.out[..]), (Some(77), ""), "{again:?}");
     assert!(again.err.contains("its work is done"), "{again:?}");
@@ -41,7 +41,7 @@ fn the_next_command_goes_on_with_the_lock_and_duplicates_are_refused() {
 }
 
 #[test]
-fn a_redelivery_while_the_first_works_must_be_retried() {
+fn a_redelivery_during_the_first_run_must_be_retried() {
     let ticket = detach("tickets:busy", &[]);
     let first = Running::start(&[
         "run",
@@ -71,7 +71,7 @@ fn a_scheduled_resource_is_not_scheduled_twice() {
 }
 
 #[test]
-fn a_ticket_lives_as_long_as_it_was_made_for() {
+fn a_ticket_expires_after_its_ttl() {
     let dead = detach("tickets:dead", &["--ttl", "1500ms"]);
     let long = detach("tickets:long", &["--ttl", "1500ms", "--ticket-ttl", "60s"]);
     std::thread::sleep(Duration::from_millis(1_900));
@@ -95,7 +95,7 @@ fn a_ticket_lives_as_long_as_it_was_made_for() {
 }
 
 #[test]
-fn an_adopted_lock_can_be_handed_on() {
+fn an_adopted_lock_can_be_passed_on_with_a_new_ticket() {
     let first = detach("tickets:chain", &[]);
     let second = adopt(&first, &["run", "--detach"]);
     assert_eq!(second.code, Some(0), "{second:?}");
@@ -103,7 +103,7 @@ fn an_adopted_lock_can_be_handed_on() {
     assert_eq!((end.code, &end.out[..]), (Some(0), "end\n"), "{end:?}");
 }
 
-/// Only a command that ended well has done the ticket's work.
+/// A ticket's work counts as completed only if the command succeeds.
 #[test]
 fn the_work_of_a_command_that_failed_is_not_done() {
     let commands: [&[&str]; 3] = [&["false"], &["/nonexistent"], &["sleep", "60"]];
@@ -124,8 +124,8 @@ fn the_work_of_a_command_that_failed_is_not_done() {
         ];
         let first = adopt(&ticket, &[&options, command].concat());
         assert_ne!(first.code, Some(0), "{first:?}");
-        // Slow servers may take the lock back a moment after the end.
-        eventually(LONG, "it may be locked afresh", || {
+        // Slow servers may process the release shortly after the command exits.
+        eventually(LONG, "the lock can be reacquired", || {
             adopt(&ticket, &["run", "--", "echo", "no"]).code == Some(78)
         });
     }
@@ -145,29 +145,31 @@ fn the_work_of_a_command_that_was_interrupted_is_not_done() {
             ran.err.contains("the ticket is not marked as used"),
             "{ran:?}"
         );
-        eventually(LONG, "it may be locked afresh", || {
+        eventually(LONG, "the lock can be reacquired", || {
             adopt(&ticket, &["run", "--", "echo", "no"]).code == Some(78)
         });
     }
 }
 
 #[test]
-fn a_ticket_that_nobody_gets_blocks_nothing() {
-    let full = std::fs::File::create("/dev/full").expect("every Linux has it");
+fn a_ticket_that_cannot_be_printed_releases_its_lock() {
+    let full = std::fs::File::create("/dev/full").expect("/dev/full exists");
     let mut command = quorlock();
     command.args(["run", "tickets:nobody", "--detach", "--ticket-ttl", "1h"]);
-    let ran = ran(command.stdout(full).output().expect("it starts"));
+    let ran = ran(command.stdout(full).output().expect("the process starts"));
     assert_eq!(ran.code, Some(70), "{ran:?}");
-    eventually(LONG, "given back", || !is_locked("tickets:nobody"));
+    eventually(LONG, "the lock is released", || {
+        !is_locked("tickets:nobody")
+    });
 }
 
 #[test]
-fn exit_codes_do_not_hang_on_who_reads_the_messages() {
+fn exit_codes_are_unchanged_if_messages_cannot_be_written() {
     let _ticket = detach("tickets:unheard", &["--ttl", "30s"]);
-    let full = std::fs::File::create("/dev/full").expect("every Linux has it");
+    let full = std::fs::File::create("/dev/full").expect("/dev/full exists");
     let mut command = quorlock();
     command.args(["run", "tickets:unheard", "--wait", "0", "--", "true"]);
-    let ran = ran(command.stderr(full).output().expect("it starts"));
+    let ran = ran(command.stderr(full).output().expect("the process starts"));
     assert_eq!(ran.code, Some(75), "{ran:?}");
 }
 

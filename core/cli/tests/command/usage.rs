@@ -1,10 +1,11 @@
-//! Bad arguments: exit code 2, a message that names the flag, no secret, and nothing locked.
+//! Tests invalid arguments: the exit code is 2, the message names the flag and contains no secret, and no lock is
+//! acquired.
 
 use quorlock_test_support::TempDir;
 
 use crate::rig::{bare, nodes, quorlock, ran};
 
-/// Arguments, and what the message has to say.
+/// Invalid arguments, each with a string that the error message must contain.
 const WRONG: &[(&[&str], &str)] = &[
     (&[], "Usage: quorlock <COMMAND>"),
     (&["rum"], "run"),
@@ -174,9 +175,9 @@ const WRONG: &[(&[&str], &str)] = &[
 ];
 
 #[test]
-fn wrong_arguments_are_named() {
+fn invalid_arguments_are_named_in_the_error() {
     for (args, said) in WRONG {
-        let ran = ran(quorlock().args(*args).output().expect("it starts"));
+        let ran = ran(quorlock().args(*args).output().expect("the process starts"));
         assert_eq!((ran.code, &ran.out[..]), (Some(2), ""), "{args:?}: {ran:?}");
         assert!(
             ran.err.contains(said),
@@ -199,7 +200,10 @@ fn flags_of_flock_get_a_tip_with_their_equivalent() {
         ("run k --conflict-exit-code 1 -- true", "always 75"),
         ("run k --command true", "sh -c"),
     ] {
-        let ran = ran(bare().args(args.split(' ')).output().expect("it starts"));
+        let ran = ran(bare()
+            .args(args.split(' '))
+            .output()
+            .expect("the process starts"));
         assert_eq!(ran.code, Some(2), "{args}: {ran:?}");
         assert!(ran.err.contains(tip), "{args}: {ran:?}");
         assert_eq!(ran.err.matches("tip:").count(), 1, "{args}: {ran:?}");
@@ -208,7 +212,7 @@ fn flags_of_flock_get_a_tip_with_their_equivalent() {
 }
 
 #[test]
-fn a_wrong_environment_is_named_too() {
+fn invalid_environment_variables_are_named_in_the_error() {
     for (name, value, said) in [
         (
             "QUORLOCK_NODES",
@@ -235,7 +239,7 @@ fn a_wrong_environment_is_named_too() {
         let mut command = bare();
         command.env("QUORLOCK_NODES", nodes()).env(name, value);
         command.args(["run", "k", "--", "true"]);
-        let ran = ran(command.output().expect("it starts"));
+        let ran = ran(command.output().expect("the process starts"));
         assert_eq!(
             (ran.code, &ran.out[..]),
             (Some(2), ""),
@@ -244,7 +248,10 @@ fn a_wrong_environment_is_named_too() {
         assert!(ran.err.contains(said), "{name}={value}: {}", ran.err);
         assert!(!ran.err.contains("hunter2"), "{name}: {}", ran.err);
     }
-    let none = ran(bare().args(["health"]).output().expect("it starts"));
+    let none = ran(bare()
+        .args(["health"])
+        .output()
+        .expect("the process starts"));
     assert_eq!(none.code, Some(2), "{none:?}");
     assert!(
         none.err.contains("--nodes") && none.err.contains("QUORLOCK_NODES"),
@@ -253,8 +260,8 @@ fn a_wrong_environment_is_named_too() {
 }
 
 #[test]
-fn a_ticket_for_something_else_is_not_used_up() {
-    let of = |args: &[&str]| ran(quorlock().args(args).output().expect("it starts"));
+fn a_ticket_for_another_lock_is_not_consumed() {
+    let of = |args: &[&str]| ran(quorlock().args(args).output().expect("the process starts"));
     let ticket = of(&["run", "usage:ticket", "--detach"]).out;
     let ticket = ticket.trim();
     let other = of(&["run", "usage:other", "--ticket", ticket, "--", "true"]);
@@ -272,7 +279,7 @@ fn a_ticket_for_something_else_is_not_used_up() {
 }
 
 #[test]
-fn help_is_for_every_subcommand_and_shows_no_value_of_the_environment() {
+fn every_subcommand_has_help_that_hides_environment_values() {
     for (args, said) in [
         (&["--help"][..], "Exit codes:"),
         (&["run", "--help"], "Examples:"),
@@ -291,7 +298,7 @@ fn help_is_for_every_subcommand_and_shows_no_value_of_the_environment() {
         command
             .env("QUORLOCK_NODES", "redis://:hunter2@a")
             .env("QUORLOCK_TICKET", "hunter2");
-        let ran = ran(command.args(args).output().expect("it starts"));
+        let ran = ran(command.args(args).output().expect("the process starts"));
         assert_eq!((ran.code, &ran.err[..]), (Some(0), ""), "{args:?}");
         assert!(ran.out.contains(said), "{args:?}: {}", ran.out);
         assert!(!ran.out.contains("hunter2"), "{args:?}: {}", ran.out);
@@ -299,7 +306,7 @@ fn help_is_for_every_subcommand_and_shows_no_value_of_the_environment() {
 }
 
 #[test]
-fn nodes_can_stand_in_a_file() {
+fn nodes_can_be_read_from_a_file() {
     let folder = TempDir::new().expect("a folder");
     let path = folder.path().join("nodes");
     let file = path.to_str().expect("text");
@@ -307,7 +314,7 @@ fn nodes_can_stand_in_a_file() {
         std::fs::write(&path, text).expect("written");
         let mut command = bare();
         command.env(variable.0, variable.1).arg("health");
-        ran(command.args(args).output().expect("it starts"))
+        ran(command.args(args).output().expect("the process starts"))
     };
     let good = format!(
         "\u{feff}# The lock nodes\r\n\r\n{}\r\n",
@@ -322,7 +329,7 @@ fn nodes_can_stand_in_a_file() {
     for (variable, args) in [
         (("QUORLOCK_NODES_FILE", file), &patient[..]),
         (("QUORLOCK_NODES_FILE", &quoted), &patient),
-        // What is typed counts.
+        // A flag overrides the environment.
         (("QUORLOCK_NODES", dead), &typed),
         (("QUORLOCK_NODES_FILE", "/no/such"), &elsewhere),
     ] {

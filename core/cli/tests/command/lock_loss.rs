@@ -1,4 +1,4 @@
-//! The lock is lost while the command runs: it has to end.
+//! Tests that `run` terminates its command if the lock is lost.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use quorlock_test_support::{ServerKind, Servers, eventually};
 use crate::rig::{LONG, Running, is_alive, is_locked, quorlock, steal};
 
 #[test]
-fn the_command_is_asked_to_end_and_the_code_tells_why() {
+fn a_lost_lock_terminates_the_command_and_sets_the_exit_code() {
     let script = "trap 'echo asked; exit 0' TERM; echo ready; while :; do sleep 0.05; done";
     let running = Running::start(&[
         "run",
@@ -28,7 +28,7 @@ fn the_command_is_asked_to_end_and_the_code_tells_why() {
 }
 
 #[test]
-fn a_command_that_does_not_listen_is_killed() {
+fn a_command_that_ignores_sigterm_is_killed() {
     let script = "trap '' TERM; echo $$; while :; do sleep 0.05; done";
     let running = Running::start(&[
         "run",
@@ -51,7 +51,7 @@ fn a_command_that_does_not_listen_is_killed() {
 }
 
 #[test]
-fn what_the_command_left_in_its_group_is_killed_as_well() {
+fn remaining_processes_in_the_commands_group_are_killed() {
     let script = "(trap '' TERM; while :; do sleep 0.05; done) & echo $!; wait";
     let running = Running::start(&[
         "run",
@@ -72,7 +72,7 @@ fn what_the_command_left_in_its_group_is_killed_as_well() {
 }
 
 #[test]
-fn servers_that_hang_cost_the_lock_by_its_deadline() {
+fn the_lock_is_lost_by_its_deadline_if_servers_hang() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let mut command = quorlock();
     command.env("QUORLOCK_NODES", servers.urls().join(","));
@@ -99,7 +99,7 @@ fn servers_that_hang_cost_the_lock_by_its_deadline() {
 }
 
 #[test]
-fn the_time_it_may_be_held_ends() {
+fn hold_max_terminates_the_command() {
     let running = Running::start(&[
         "run",
         "losing:limit",
@@ -117,8 +117,8 @@ fn the_time_it_may_be_held_ends() {
 }
 
 #[test]
-fn a_loss_that_shows_only_at_the_end_is_told_too() {
-    // Both stand still for longer than the ttl; the command then ends well, but without the lock.
+fn a_loss_detected_after_the_command_exits_is_reported() {
+    // quorlock is stopped for longer than the TTL. The command succeeds, but the lock has expired by then.
     let running = Running::start(&[
         "run",
         "losing:late",
@@ -138,10 +138,10 @@ fn a_loss_that_shows_only_at_the_end_is_told_too() {
     assert!(ran.err.contains("losing:late"), "{ran:?}");
 }
 
-/// The servers hang, and the command does not listen: it is killed before anybody else can have the lock.
+/// The servers hang and the command ignores SIGTERM. It is killed before another client can acquire the lock.
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_command_can_be_ended_while_it_still_has_the_lock() {
+fn end_before_kills_the_command_while_the_lock_is_still_held() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let mut command = quorlock();
     command.env("QUORLOCK_NODES", servers.urls().join(","));
@@ -155,9 +155,9 @@ fn a_command_can_be_ended_while_it_still_has_the_lock() {
     servers.iter().for_each(|server| server.pause());
     assert_eq!(running.line(), "asked", "and not before the servers hang");
     let asked = paused.elapsed();
-    eventually(LONG, "it is killed", || !is_alive(child));
+    eventually(LONG, "the command is killed", || !is_alive(child));
     let ended = paused.elapsed();
-    // It was renewed before that, for a ttl.
+    // The last renewal was before the servers hung, and lasts for one TTL.
     assert!(ended < Duration::from_secs(3), "{ended:?}");
     assert!(
         ended - asked > Duration::from_secs(1),
@@ -170,7 +170,7 @@ fn a_command_can_be_ended_while_it_still_has_the_lock() {
 }
 
 #[test]
-fn the_longest_time_can_be_announced_too() {
+fn end_before_also_applies_to_hold_max() {
     let script = "trap 'echo asked; sleep 0.3; echo end; exit' TERM; while :; do sleep 0.05; done";
     let running = Running::start(&[
         "run",

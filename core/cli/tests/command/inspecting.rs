@@ -1,4 +1,4 @@
-//! What `inspect`, `health`, `watch` and `bench` show.
+//! Tests the output of `inspect`, `health`, `watch` and `bench`.
 
 use crate::rig::{Ran, Running, quorlock, ran, run, servers, steal};
 
@@ -17,7 +17,7 @@ fn holder(key: &str) -> Running {
     holder
 }
 
-/// Every server is there: a majority won without the last one, which may be late.
+/// Waits until every server has `key`. An acquire needs only a majority, so the last server may be late.
 fn settled(key: &str) {
     quorlock_test_support::eventually(crate::rig::LONG, "on every server", || {
         servers()
@@ -52,7 +52,7 @@ fn inspect_shows_the_holder_on_every_node() {
 }
 
 #[test]
-fn inspect_shows_who_writes_and_who_reads() {
+fn inspect_shows_writers_and_readers() {
     let client = quorlock::blocking::Client::connect(servers().urls()).expect("valid");
     let lock = client.rwlock("looking:shared");
     let writer = lock.write().acquire(()).expect("free");
@@ -67,7 +67,7 @@ fn inspect_shows_who_writes_and_who_reads() {
 }
 
 #[test]
-fn inspect_tells_free_and_foreign_from_held() {
+fn inspect_distinguishes_free_foreign_and_held_locks() {
     let free = run(&["inspect", "looking:free"]);
     assert!(
         free.out.starts_with("looking:free: free, 0 waiting"),
@@ -96,7 +96,7 @@ fn inspect_tells_free_and_foreign_from_held() {
 }
 
 #[test]
-fn without_a_majority_nothing_is_claimed() {
+fn no_state_is_reported_without_a_majority() {
     let closed = [(); 2].map(|()| quorlock_test_support::PortReservation::new().expect("a port"));
     let nodes = format!(
         "{},redis://{},redis://u:hunter2@{}",
@@ -109,7 +109,7 @@ fn without_a_majority_nothing_is_claimed() {
             .args(args)
             .args(["--nodes", &nodes])
             .output()
-            .expect("it starts"))
+            .expect("the process starts"))
     };
     for (args, said) in [
         (
@@ -138,7 +138,7 @@ fn without_a_majority_nothing_is_claimed() {
 }
 
 #[test]
-fn health_tells_what_is_wrong() {
+fn health_reports_problems() {
     let ran = run(&["health"]);
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert!(
@@ -206,13 +206,13 @@ fn watch_shows_holder_and_waiters_as_plain_lines() {
         }
     }
     running.signal("TERM");
-    // The waiter holds it, and gives it back.
+    // The waiter acquires the lock and then releases it.
     while !watch.line().contains("looking:watched: free") {}
     assert_eq!(waiter.end().code, Some(0));
 }
 
 #[test]
-fn watch_ends_by_its_count_and_speaks_json() {
+fn watch_prints_json_and_exits_after_count() {
     let Ran { code, out, .. } = run(&[
         "watch",
         "looking:json",
@@ -232,15 +232,15 @@ fn watch_ends_by_its_count_and_speaks_json() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_failure() {
+fn a_closed_output_pipe_is_not_an_error() {
     let mut watch = quorlock();
     watch.args(["watch", "looking:pipe", "--interval", "10ms"]);
     watch
         .stdout(std::process::Stdio::piped())
         .stderr(std::process::Stdio::piped());
-    let mut watch = watch.spawn().expect("it starts");
+    let mut watch = watch.spawn().expect("the process starts");
     drop(watch.stdout.take());
-    let ran = ran(watch.wait_with_output().expect("it ends"));
+    let ran = ran(watch.wait_with_output().expect("the process exits"));
     assert_eq!((ran.code, &ran.err[..]), (Some(0), ""), "{ran:?}");
 }
 

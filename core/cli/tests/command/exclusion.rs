@@ -1,4 +1,4 @@
-//! One holder at a time, and what the others are told.
+//! Tests that `run` allows one holder at a time, and what it reports if it cannot acquire the lock.
 
 use std::fs;
 use std::process::Stdio;
@@ -12,7 +12,7 @@ use crate::rig::{LONG, Running, is_locked, quorlock, run};
 fn two_runs_exclude_each_other() {
     let dir = TempDir::new().expect("a folder");
     let inside = dir.path().join("inside");
-    // Fails if somebody is inside, which a folder can tell in one step.
+    // `mkdir` is atomic, and fails if another holder has created the directory.
     let script = format!(
         "mkdir {0} || exit 9; sleep 0.05; rmdir {0}",
         inside.display()
@@ -40,8 +40,8 @@ fn two_runs_exclude_each_other() {
             .collect()
     });
     assert_eq!(codes, vec![Some(0); 16]);
-    // Without the lock the same script does collide: the test can tell.
-    fs::create_dir(&inside).expect("nobody is inside");
+    // Control: the script fails if the directory exists, so the test can detect an overlap.
+    fs::create_dir(&inside).expect("the directory does not exist yet");
     assert_eq!(
         run(&["run", "holding:other", "--", "sh", "-c", &script]).code,
         Some(9)
@@ -69,7 +69,7 @@ fn the_lock_is_renewed_for_as_long_as_the_command_runs() {
 }
 
 #[test]
-fn who_does_not_get_it_hears_who_has_it() {
+fn a_held_lock_is_reported_with_its_holder() {
     let holder = Running::start(&["run", "holding:busy", "--", "sh", "-c", "echo in; sleep 60"]);
     assert_eq!(holder.line(), "in");
     for wait in ["0", "200ms"] {
@@ -87,11 +87,11 @@ fn who_does_not_get_it_hears_who_has_it() {
     assert_eq!((quiet.code, &quiet.err[..]), (Some(75), ""));
     holder.signal("TERM");
     assert_eq!(holder.end().code, Some(143));
-    eventually(LONG, "given back", || !is_locked("holding:busy"));
+    eventually(LONG, "the lock is released", || !is_locked("holding:busy"));
 }
 
 #[test]
-fn a_waiter_gets_the_lock_when_it_is_given_back() {
+fn a_waiter_acquires_the_lock_after_its_release() {
     let holder = Running::start(&[
         "run",
         "holding:next",
@@ -109,7 +109,7 @@ fn a_waiter_gets_the_lock_when_it_is_given_back() {
 }
 
 #[test]
-fn too_few_nodes_is_another_code_than_somebody_else_has_it() {
+fn no_quorum_and_a_held_lock_have_different_exit_codes() {
     let dead = "redis://127.0.0.1:1,redis://127.0.0.1:2,redis://user:hunter2@127.0.0.1:3";
     let ran = run(&[
         "run",
