@@ -189,8 +189,8 @@ impl Stage {
     fn check_jobs(&self) {
         let (keys, last_fault) = (self.stored_keys(), self.last_fault());
         let now = self.world.now();
-        self.world.judge().look_at_jobs(now, &keys, last_fault);
-        self.world.judge().look_at_records(now, &self.world.net());
+        self.world.judge().check_jobs(now, &keys, last_fault);
+        self.world.judge().check_records(now, &self.world.net());
         self.world.stop_if_violated();
     }
 
@@ -279,10 +279,10 @@ impl Actor {
         }));
     }
 
-    fn object(&self, oracle: Oracle, what: &str) {
+    fn report_violation(&self, oracle: Oracle, what: &str) {
         let world = &self.user.stage.world;
         let what = format!("client {} {what}", self.user.client);
-        world.judge().object(world.now(), oracle, what);
+        world.judge().report_violation(world.now(), oracle, what);
     }
 
     async fn publish_until_accepted(mut self, starts_at: u64) {
@@ -391,7 +391,7 @@ impl Actor {
             && world.plan.calm
             && !(may_expire && error.kind() == ErrorKind::LeaseLost)
         {
-            self.object(Oracle::Honesty, &format!("has no fault, but {error}"));
+            self.report_violation(Oracle::Honesty, &format!("has no fault, but {error}"));
         }
         sent.map(Some)
     }
@@ -413,7 +413,7 @@ impl Actor {
     /// Checks that a guard whose ticket a worker may have adopted is neither held nor lost.
     fn check_offered(&self, guard: &Guard) {
         if guard.is_held() || guard.loss().is_some() {
-            self.object(
+            self.report_violation(
                 Oracle::Loss,
                 &format!("offered its ticket, but has {guard:?}"),
             );
@@ -656,7 +656,7 @@ impl Actor {
         stage.check_jobs();
         sleep(self.user.some_ms(world.plan.scenario.hold_ms)).await;
         self.maybe_crash();
-        world.judge().giving_up(number, true);
+        world.judge().set_releasing(number, true);
         if self.attempt_fails(self.scenario.retry) {
             return self.retry(message, &guard).await;
         }

@@ -1,4 +1,4 @@
-//! Every injected bug with the scenario that shows it.
+//! Maps every injected bug to the scenario and seed that detect it.
 
 use quorlock::testing::types::InjectedBug;
 
@@ -104,7 +104,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
     }
 }
 
-/// The scenario in which a bug shows soonest.
+/// Returns the scenario that detects `bug` soonest.
 pub fn scenario_of(bug: InjectedBug) -> Scenario {
     use InjectedBug::*;
     match bug {
@@ -132,13 +132,13 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         WaitingFlagIgnored | PositionLeftEarly => Scenario::queueing_alone(),
         WaitersOfHeldLockHidden | OtherQueuesIgnored => Scenario::queueing_multi(),
         QueueNodeTrustedAlone => Scenario::left_behind(),
-        // Without tokens, whose order would show it before two holders do.
+        // Fencing is off, because the token order would reveal the bug before two holders overlap.
         NodesChangedTogether | ChangedBeforeMigration => Scenario {
             unfenced: 1000,
             ..Scenario::relisting()
         },
         CountBeforeSet => Scenario::halting(),
-        // Without tokens, whose absence would show it before two holders do.
+        // Fencing is off, because a missing token would reveal the bug before two holders overlap.
         FaultCountsAsGrant => Scenario {
             unfenced: 1000,
             ..Scenario::crowd()
@@ -153,7 +153,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             Scenario::frozen()
         }
         RenewalIgnoresOwner => Scenario::frozen(),
-        // Whoever comes late has the shorter lease.
+        // The later holder has the shorter lease.
         RenewalShortens => Scenario {
             short_ttl: 500,
             ttl_ms: (400, 1500),
@@ -206,7 +206,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         OnceAsksOneNode => Scenario::halved_jobs(),
         TicketAdoptedTwice => Scenario::late_hand_over(),
         AdoptWithOneToken => Scenario::hostile_hand_over(),
-        // Without tokens, whose order would show it before one holder more does.
+        // Fencing is off, because the token order would reveal the bug before the permit limit is exceeded.
         SlotsPickedPerNode => Scenario {
             unfenced: 1000,
             ..Scenario::permits()
@@ -221,7 +221,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         RaiseFirstOfMulti => Scenario::disagreeing_multi(),
         AdoptFirstOfMulti => Scenario::multi_hand_over(),
         NotVotingAnswersCount | MarkerOfAnyRun => Scenario::restarting(),
-        // Without tokens, whose order would show it before two holders do.
+        // Fencing is off, because the token order would reveal the bug before two holders overlap.
         VoteOfAnyRun => Scenario {
             unfenced: 1000,
             ..Scenario::failing_over()
@@ -255,7 +255,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             ..Scenario::remembering()
         },
         TtlNotRecorded | MarkerNeverForgets => Scenario::remembering(),
-        // Whoever has long leases is away when somebody with short ones finds the node.
+        // The client with long leases is unreachable when a client with short leases finds the restarted node.
         NotVotingForOwnTtl => Scenario {
             nodes: (3, 3),
             clients: (3, 5),

@@ -1,4 +1,4 @@
-//! Many seeds over several threads, each in a runtime of its own.
+//! Runs many seeds on several threads. Each seed gets a separate runtime.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,13 +11,13 @@ use crate::plan::Order;
 use crate::run::{Outcome, run};
 use crate::scenario::Scenario;
 
-/// Which runs.
+/// The runs to execute.
 pub struct Campaign {
     /// The first seed.
     pub from: u64,
-    /// How many.
+    /// The number of seeds.
     pub seeds: u64,
-    /// On how many threads.
+    /// The number of threads.
     pub jobs: usize,
     /// The scenario of each seed.
     pub scenarios: Scenarios,
@@ -41,19 +41,19 @@ impl From<Scenario> for Scenarios {
     }
 }
 
-/// What came of a campaign.
+/// The result of a campaign.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// Runs that ended.
+    /// The number of finished runs.
     pub runs: u64,
-    /// How often things happened in them.
+    /// The event counts of all runs.
     pub counts: Counts,
-    /// The run with the smallest seed to which an oracle objected.
+    /// The run with the smallest seed that had a violation.
     pub caught: Option<Outcome>,
 }
 
 impl Campaign {
-    /// The order of one seed.
+    /// Returns the run configuration for `seed`.
     pub fn order(&self, seed: u64) -> Order {
         Order {
             seed,
@@ -67,7 +67,7 @@ impl Campaign {
         }
     }
 
-    /// Runs until all is done or an oracle objects; `progress` hears of every run that ended.
+    /// Runs until all seeds have finished or an oracle reports a violation. Calls `progress` after each run.
     pub fn run(&self, progress: &(dyn Fn(u64) + Sync)) -> Summary {
         self.run_while(progress, &|_| false)
     }
@@ -79,7 +79,7 @@ impl Campaign {
         keeps_going: &(dyn Fn(&Outcome) -> bool + Sync),
     ) -> Summary {
         let next = AtomicU64::new(0);
-        // No seed behind the smallest that was caught needs to be run.
+        // Seeds above the smallest failing seed can be skipped.
         let end = AtomicU64::new(self.seeds);
         let summary = Mutex::new(Summary::default());
         let work = || {
@@ -113,7 +113,7 @@ impl Campaign {
     }
 }
 
-/// The machine's cores.
+/// Returns the number of CPU cores.
 pub fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }

@@ -1,4 +1,4 @@
-//! Clocks that run apart: one per client and per server, all functions of the run's virtual time.
+//! Drifting clocks for each client and server. Each clock is a function of the run's virtual time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -10,16 +10,16 @@ use tokio::time::Instant;
 /// Unix time at the beginning of every run, in microseconds.
 pub(crate) const BEGAN_MICROS: u64 = 1_790_000_000_000_000;
 
-/// How one machine's clocks go.
+/// The offset and drift of one machine's clocks.
 #[derive(Debug)]
 pub struct Pace {
-    /// What its elapsed time shows at the beginning, in microseconds.
+    /// The initial value of the monotonic clock, in microseconds.
     offset_micros: u64,
-    /// How much faster than true time it runs, in millionths.
+    /// The drift from true time, in parts per million.
     ppm: i64,
-    /// How far its wall clock is off.
+    /// The offset of the wall clock from true time.
     wall_micros: AtomicI64,
-    /// How far its elapsed time has jumped; only a broken assumption makes it jump.
+    /// The total jump of the monotonic clock. It jumps only in runs with a broken assumption.
     jumped_micros: AtomicI64,
 }
 
@@ -39,7 +39,7 @@ impl Pace {
         self.wall_micros.fetch_add(by_micros, Ordering::Relaxed);
     }
 
-    /// Steps elapsed time, which no sane clock does.
+    /// Steps the monotonic clock, which a correct clock never does.
     pub fn jump(&self, by_micros: i64) {
         self.jumped_micros.fetch_add(by_micros, Ordering::Relaxed);
     }
@@ -51,7 +51,7 @@ impl Pace {
         u64::try_from(start + i128::from(true_nanos) + drift + jumped).unwrap_or(0)
     }
 
-    /// What its wall clock shows at `true_micros`.
+    /// Returns the wall clock's value at `true_micros`.
     pub fn wall_micros(&self, true_micros: u64) -> u64 {
         self.wall(true_micros)
     }
@@ -60,8 +60,8 @@ impl Pace {
         (BEGAN_MICROS + true_micros).saturating_add_signed(self.wall_micros.load(Ordering::Relaxed))
     }
 
-    /// What a server's clock shows at `true_micros`, in microseconds of Unix time: the one clock that its keys expire
-    /// by and that it tells. It is off, and runs at a pace of its own.
+    /// Returns a server's clock at `true_micros`, in microseconds of Unix time. The server reports this clock and
+    /// expires keys by it. The clock has both an offset and a drift.
     pub fn server_micros(&self, true_micros: u64) -> u64 {
         let elapsed_micros = self.elapsed_nanos(true_micros * 1000) / 1000;
         (self.wall(0) + elapsed_micros).saturating_sub(self.offset_micros)
@@ -75,7 +75,7 @@ pub struct ClientClock {
 }
 
 impl ClientClock {
-    /// A clock that began with the run and goes at `pace`.
+    /// Creates a clock that starts with the run and advances at `pace`.
     pub fn new(began: Instant, pace: Arc<Pace>) -> Self {
         ClientClock { began, pace }
     }

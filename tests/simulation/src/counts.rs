@@ -1,4 +1,4 @@
-//! How often things happened, so that one sees that the runs do something.
+//! Event counters, which show that the runs exercise each feature.
 
 macro_rules! counts {
     ($( $name:ident = $shown:literal, )*) => {
@@ -130,17 +130,17 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Counts one more.
+    /// Increments a counter.
     pub fn add(&mut self, count: Count) {
         self.0[count as usize] += 1;
     }
 
-    /// How often it happened.
+    /// Returns a counter's value.
     pub fn of(&self, count: Count) -> u64 {
         self.0[count as usize]
     }
 
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Counts) {
         for (sum, more) in self.0.iter_mut().zip(&other.0) {
             *sum += more;

@@ -1,5 +1,5 @@
-//! The real engine in a simulated world: virtual time, faulty network, clocks that drift, frozen
-//! processes, all drawn from a seed; and oracles that see whether a promise is broken.
+//! Runs the real engine in a deterministic simulation. A seed determines the network faults, clock drift and process
+//! freezes, which all happen in virtual time. Checks called oracles report any violated guarantee.
 
 mod breaker;
 mod broker;

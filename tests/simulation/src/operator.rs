@@ -1,4 +1,4 @@
-//! An operator who changes the list of servers while the clients are at work.
+//! An operator who changes the node list while the clients are running.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::rng::Rng;
 use crate::sockets::url;
 use crate::user::{Stage, User};
 
-/// Fewer servers than this are left by nobody.
+/// The minimum length of the node list.
 const LEAST: usize = 2;
 
 pub(crate) struct Operator {
     stage: Arc<Stage>,
     rng: Rng,
     seed: u64,
-    /// The servers on the list.
+    /// The servers in the node list.
     listed: Vec<usize>,
-    /// The next one that was never on it.
+    /// The next server that has never been in the list.
     spare: usize,
 }
 
@@ -39,11 +39,11 @@ impl Operator {
         }
     }
 
-    /// Takes each step once the one before is done in every client.
+    /// Makes each change after every client has completed the previous one.
     pub(crate) async fn work(mut self) {
         let ttl_ms = self.stage.world.plan.ttl.as_millis() as u64;
         for _ in 0..self.stage.world.plan.relists {
-            // The next step may follow at once.
+            // The next change may follow immediately.
             let pause = [0, 0, self.rng.below(ttl_ms)][self.rng.index(3)];
             sleep(Duration::from_millis(pause)).await;
             let removes = self.listed.len() > LEAST && self.rng.chance(600);
@@ -54,13 +54,13 @@ impl Operator {
             } else {
                 wanted.push(self.spare);
             }
-            // Somebody in a hurry tries both at once, and is refused.
+            // Try both changes in one step, which the engine must reject.
             let mut both = self.listed.clone();
             both[gone] = self.spare;
             let hurries = self.rng.chance(300);
             let mut done = None;
             for list in [both, wanted].into_iter().skip(usize::from(!hurries)) {
-                match self.tell_all(&list).await {
+                match self.update_clients(&list).await {
                     Change::Done => done = Some(list),
                     Change::Rejected => continue,
                     // The next step is safe only after every client has completed this one.
@@ -79,14 +79,14 @@ impl Operator {
         }
     }
 
-    /// Tells every client of the list, each at its own time; returns the worst result of the running clients.
-    async fn tell_all(&mut self, wanted: &[usize]) -> Change {
+    /// Sends the new list to every client, each at a different time. Returns the worst result of the running clients.
+    async fn update_clients(&mut self, wanted: &[usize]) -> Change {
         let plan = Arc::clone(&self.stage.world.plan);
-        let (said, mut heard) = mpsc::unbounded_channel();
+        let (sender, mut results) = mpsc::unbounded_channel();
         let nodes: Vec<String> = wanted.iter().map(|node| url(&plan, *node, 0)).collect();
         let ttl_ms = plan.ttl.as_millis() as u64;
         for client in 0..=plan.clients {
-            let (said, nodes) = (said.clone(), nodes.clone());
+            let (sender, nodes) = (sender.clone(), nodes.clone());
             let late = Duration::from_millis(self.rng.below(ttl_ms));
             let user = User {
                 stage: Arc::clone(&self.stage),
@@ -97,14 +97,14 @@ impl Operator {
             user.start(move |user| {
                 Box::pin(async move {
                     sleep(late).await;
-                    // Nobody is left to hear it where the run has ended.
-                    let _ = said.send((client, change(&user, &nodes).await));
+                    // The receiver no longer exists if the run has ended.
+                    let _ = sender.send((client, change(&user, &nodes).await));
                 })
             });
         }
         let (mut pending, mut worst) = (Vec::from_iter(0..=plan.clients), Change::Done);
         while !pending.is_empty() {
-            match timeout(plan.longest_life(), heard.recv()).await {
+            match timeout(plan.longest_life(), results.recv()).await {
                 Ok(Some((client, change))) => {
                     pending.retain(|other| *other != client);
                     worst = worst.max(change);

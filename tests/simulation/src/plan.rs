@@ -1,4 +1,4 @@
-//! One run, drawn from a scenario by a seed.
+//! The parameters of one run, which a seed draws from a scenario.
 
 use std::time::Duration;
 
@@ -11,25 +11,25 @@ use crate::judge::Oracle;
 use crate::rng::Rng;
 use crate::scenario::{Scenario, Workload};
 
-/// An assumption broken on purpose, which must cost what rests on it: mutual exclusion, mostly.
+/// An assumption that is broken on purpose. The guarantee that depends on it, usually mutual exclusion, must then fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Breakage {
-    /// Servers lose their data when they restart, and nothing guards against it.
+    /// Servers lose their data when they restart, and the restart guard is off.
     DataLoss,
     /// Servers' elapsed time jumps ahead.
     ClockStep,
-    /// Clocks run apart by far more than the bound.
+    /// Clocks drift by far more than the assumed bound.
     Drift,
-    /// Servers come back with an older state, and do not tell that it is another run.
+    /// Servers restart with older data, and do not report a new run id.
     NamelessRuns,
-    /// Servers that keep nothing on disk restart one after the other, and jobs were done before.
+    /// Servers without persistence restart one after another, and lose the records of completed jobs.
     ForgottenJobs,
-    /// The same with tickets that were used up.
+    /// Like `ForgottenJobs`, but the servers lose the records of consumed tickets.
     ForgottenTickets,
 }
 
 impl Breakage {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Breakage; 6] = [
         Breakage::DataLoss,
         Breakage::ClockStep,
@@ -39,7 +39,7 @@ impl Breakage {
         Breakage::ForgottenTickets,
     ];
 
-    /// As the command line calls it.
+    /// Returns the name that the command line uses.
     pub const fn name(self) -> &'static str {
         match self {
             Breakage::DataLoss => "data-loss",
@@ -51,7 +51,7 @@ impl Breakage {
         }
     }
 
-    /// Which oracle objects.
+    /// Returns the oracle that must report a violation.
     pub const fn oracle(self) -> Oracle {
         match self {
             Breakage::ForgottenJobs => Oracle::Once,
@@ -60,7 +60,7 @@ impl Breakage {
         }
     }
 
-    /// A scenario in which it shows.
+    /// Returns a scenario in which the violation occurs.
     pub fn scenario(self) -> Scenario {
         match self {
             Breakage::DataLoss => Scenario {
@@ -103,12 +103,12 @@ impl Breakage {
     }
 }
 
-/// Which release a client is of, as far as markers go.
+/// The release that a client simulates. It affects only the handling of markers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// The first one, whose markers know one ttl and never forget it.
+    /// The first release, whose markers record one TTL permanently.
     First,
-    /// The one that is simulated.
+    /// The current release.
     This,
 }
 
@@ -121,26 +121,26 @@ pub struct Order {
     pub scenario: Scenario,
     /// The bug injected in every client.
     pub bug: Option<InjectedBug>,
-    /// True where every event is written out.
+    /// True if every event is recorded as text.
     pub verbose: bool,
 }
 
-/// The drawn facts of a run.
+/// The parameters that were drawn for one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Servers on the list, at first.
+    /// The initial number of servers in the node list.
     pub nodes: usize,
-    /// Steps by which the list changes.
+    /// The number of changes to the node list.
     pub relists: usize,
-    /// Clients, the one that looks after the run at the end not counted.
+    /// The number of clients, without the client that runs the final checks.
     pub clients: usize,
-    /// Locks.
+    /// The number of locks.
     pub resources: usize,
     /// Permits of the semaphore.
     pub permits: u32,
-    /// How many each client believes there are: the same, mostly.
+    /// The permit limit that each client uses. The limits are usually equal.
     pub limits: Vec<u32>,
-    /// Calls of each user, and the user's client.
+    /// Each user's client and number of calls.
     pub users: Vec<(usize, u64)>,
     /// The ttl of every lease.
     pub ttl: Duration,
@@ -154,7 +154,7 @@ pub struct Plan {
     pub node_timeout: Duration,
     /// The clients set no node timeout, so `node_timeout` is the longest default.
     pub has_default_timeouts: bool,
-    /// No fault at all.
+    /// True if the run has no faults.
     pub calm: bool,
     /// Messages may be applied at any time, once, twice or never.
     pub hostile: bool,
@@ -164,23 +164,23 @@ pub struct Plan {
     pub drop_per_myriad: u64,
     /// Commands in ten thousand before which the process freezes.
     pub freeze_at_send_per_myriad: u64,
-    /// Whether leases carry fencing tokens.
+    /// The fencing mode of the leases.
     pub fencing: Fencing,
     /// When the faults stop.
     pub quiet_micros: u64,
-    /// A client that closes in the middle, and when.
+    /// A client that closes during the run, and the time at which it closes.
     pub closing: Option<(usize, u64)>,
-    /// Servers keep all that they acknowledged.
+    /// True if servers persist every acknowledged write.
     pub keeps: bool,
-    /// Servers do not tell one of their runs from the next.
+    /// True if servers report no run id.
     pub nameless: bool,
     /// Whether nodes that lost data are kept from voting.
     pub restart_guard: RestartGuard,
-    /// The ttl of each client's leases, the one that looks after the run at its end included.
+    /// The TTL of each client's leases, including the client that runs the final checks.
     pub ttls: Vec<Duration>,
-    /// The version of each of them.
+    /// The version of each client.
     pub versions: Vec<Version>,
-    /// The rest is drawn as the run goes.
+    /// The scenario from which the remaining choices are drawn during the run.
     pub scenario: Scenario,
 }
 
@@ -273,7 +273,7 @@ impl Plan {
             has_default_timeouts,
             calm,
             hostile: !calm && rng.chance(scenario.hostile),
-            // A stream of its own: other runs stay what they are.
+            // A separate random stream keeps the runs of existing seeds unchanged.
             shared: Rng::stream(seed, 9).chance(scenario.shared),
             drop_per_myriad: if calm {
                 0
@@ -307,17 +307,17 @@ impl Plan {
         }
     }
 
-    /// Servers in all: each step may add one.
+    /// Returns the total number of servers. Each change to the node list may add one.
     pub fn servers(&self) -> usize {
         self.nodes + self.relists
     }
 
-    /// True where servers may lose data, so that their markers matter.
+    /// Returns true if servers may lose data, so that their markers matter.
     pub fn forgets(&self) -> bool {
         self.scenario.forgets()
     }
 
-    /// What a client's connections begin with, where nodes are guarded.
+    /// Returns a client's marker configuration, if the restart guard is on.
     pub fn guard(&self, client: usize) -> Option<MarkerConfig> {
         let is_on = self.restart_guard.is_on(self.nodes);
         // Without long tickets, clients record the TTL of their tickets, as older versions do.
@@ -388,12 +388,12 @@ impl Plan {
         }
     }
 
-    /// True where processes from before the run left keys on one server.
+    /// Returns true if processes from before the run left keys on one server.
     pub fn has_leftovers(&self) -> bool {
         self.scenario.leftovers.1 > 0
     }
 
-    /// How long a call may take beyond the time it was told to wait.
+    /// Returns how long a call may take in addition to its requested wait.
     pub fn call_slack(&self) -> Duration {
         // The clock's tick rounds every timer up.
         self.connect_timeout() + self.node_timeout * 2 + Duration::from_millis(5)
@@ -407,8 +407,8 @@ impl Plan {
         }
     }
 
-    /// The longest anything may stay on a server after its last renewal: a ticket's TTL or twice the
-    /// ordinary TTL, and clocks drift.
+    /// Returns how long a key may remain after its last renewal: a ticket's TTL or twice the ordinary TTL, plus clock
+    /// drift.
     pub fn longest_life(&self) -> Duration {
         let longest = self
             .ticket_ttl_max

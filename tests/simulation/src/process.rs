@@ -1,4 +1,4 @@
-//! A client's process: all its tasks stop at once when it is frozen, and its clock goes on.
+//! A client's simulated process. Freezing it stops all its tasks, while its clock keeps running.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,8 +8,8 @@ use std::task::{Context, Poll, Waker};
 use quorlock::testing::quorum::{Spawn, Task};
 use tokio::time::Instant;
 
-/// One client's process. Frozen like by SIGSTOP: timers run out and answers arrive meanwhile, but
-/// nothing looks at them before the thaw.
+/// One client's process. A freeze works like SIGSTOP: timers expire and replies arrive, but no task handles them until
+/// the process resumes.
 pub struct Process {
     began: Instant,
     inner: Mutex<Inner>,
@@ -28,11 +28,11 @@ struct Inner {
     spins: bool,
 }
 
-/// More polls than this at one moment and a process works without end.
+/// A process with more polls than this at one instant is in a busy loop.
 const POLLS_MAX: u64 = 100_000;
 
 impl Process {
-    /// A process that runs.
+    /// Creates a running process.
     pub fn new(began: Instant) -> Arc<Self> {
         Arc::new(Process {
             began,
@@ -40,8 +40,8 @@ impl Process {
         })
     }
 
-    /// Stops it until `until_micros`; a longer stop under way stays. What is due at this very moment
-    /// still runs, but nothing of it is sent any more.
+    /// Freezes the process until `until_micros`, unless it is already frozen for longer. Tasks that are due at this
+    /// instant still run, but their commands are not sent.
     pub fn freeze(&self, until_micros: u64) {
         let now = self.now();
         let mut inner = self.lock();
@@ -52,13 +52,13 @@ impl Process {
         inner.until_micros = inner.until_micros.max(until_micros);
     }
 
-    /// Stops it for good.
+    /// Stops the process permanently.
     pub fn kill(&self) {
         self.freeze(u64::MAX);
         self.lock().dead = true;
     }
 
-    /// Lets it go on if its time has come; true where it does.
+    /// Resumes the process if its freeze has ended. Returns true if it resumed.
     pub fn thaw(&self, now_micros: u64) -> bool {
         let now = self.now();
         let parked = {
@@ -74,13 +74,13 @@ impl Process {
         true
     }
 
-    /// Ends every stop that is not for good.
+    /// Resumes the process immediately, unless it was killed.
     pub fn thaw_now(&self) -> bool {
         self.lock().until_micros = 0;
         self.thaw(u64::MAX)
     }
 
-    /// True while nothing of it runs.
+    /// Returns true while the process is frozen.
     pub fn is_frozen(&self) -> bool {
         self.lock().frozen
     }
@@ -94,17 +94,17 @@ impl Process {
         inner.frozen
     }
 
-    /// True once it was stopped for good.
+    /// Returns true if the process was killed.
     pub fn is_dead(&self) -> bool {
         self.lock().dead
     }
 
-    /// True once it worked without end at one moment, which would stop virtual time.
+    /// Returns true if the process entered a busy loop, which would stop virtual time.
     pub fn spins(&self) -> bool {
         self.lock().spins
     }
 
-    /// Counts a poll; false where the task must not be polled now.
+    /// Counts a poll. Returns false if the task must not be polled now.
     fn may_poll(&self, waker: &Waker) -> bool {
         let now = self.now();
         let mut inner = self.lock();
@@ -125,7 +125,7 @@ impl Process {
         !stopped
     }
 
-    /// How long it has run in all, stops not counted.
+    /// Returns the total running time, excluding freezes.
     pub fn run_micros(&self) -> u64 {
         let now = self.now();
         let inner = self.lock();

@@ -140,7 +140,7 @@ impl User {
         }
         let number = self.watch(&places_of(&self.stage.names, &guard), &guard);
         sleep(self.some_ms(world.plan.scenario.hold_ms)).await;
-        world.judge().giving_up(number, true);
+        world.judge().set_releasing(number, true);
         if !self.rng.chance(world.plan.scenario.forget) {
             let _ = self
                 .call("release", Duration::ZERO, None, guard.release())

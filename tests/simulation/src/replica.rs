@@ -173,7 +173,9 @@ impl User {
             Some(Ok(None)) if !timer.skips => self.check_skipped(timer, &firing).await,
             Some(Err(error)) if world.plan.calm => {
                 let what = format!("nothing failed, but {error}");
-                world.judge().object(world.now(), Oracle::Schedule, what);
+                world
+                    .judge()
+                    .report_violation(world.now(), Oracle::Schedule, what);
             }
             _ => {}
         }
@@ -226,7 +228,7 @@ impl User {
             world.with_net(|net, now| net.kill_process(now, client));
             return std::future::pending().await;
         }
-        world.judge().giving_up(number, true);
+        world.judge().set_releasing(number, true);
         if client != SURVIVOR && self.rng.chance(timer.scenario.abandon) {
             return guard.abandon();
         }
@@ -281,7 +283,7 @@ impl User {
         if guard.lost().await == Loss::HoldLimit {
             world.judge().firing_timed_out(due);
         }
-        world.judge().giving_up(number, true);
+        world.judge().set_releasing(number, true);
         if self.rng.chance(500) {
             sleep(2 * world.plan.ttl).await;
         }

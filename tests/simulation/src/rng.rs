@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use quorlock::testing::types::Entropy;
 
-/// A range with both ends in it.
+/// An inclusive range.
 pub type Span = (u64, u64);
 
 /// SplitMix64: small, fast, and the same on every machine.
@@ -12,7 +12,7 @@ pub type Span = (u64, u64);
 pub struct Rng(u64);
 
 impl Rng {
-    /// The stream numbered `stream` of `seed`; streams do not disturb each other.
+    /// Creates the stream numbered `stream` for `seed`. Streams are independent of each other.
     pub fn stream(seed: u64, stream: u64) -> Self {
         let mut rng = Rng(seed ^ stream.wrapping_mul(0xd134_2543_de82_ef95));
         // Neighbouring seeds differ in few bits; two steps spread them.
@@ -30,7 +30,7 @@ impl Rng {
         bits ^ (bits >> 31)
     }
 
-    /// A number below `limit`; 0 where that is 0.
+    /// Returns a number below `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: u64) -> u64 {
         if limit == 0 { 0 } else { self.draw() % limit }
     }
@@ -40,7 +40,7 @@ impl Rng {
         usize::try_from(self.below(limit as u64)).unwrap_or(0)
     }
 
-    /// A number of the span.
+    /// Returns a number in the inclusive range.
     pub fn within(&mut self, (low, high): Span) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
@@ -60,7 +60,7 @@ impl Rng {
 pub struct SeededEntropy(Mutex<Rng>);
 
 impl SeededEntropy {
-    /// Randomness from a stream.
+    /// Creates an entropy source that draws from `rng`.
     pub fn new(rng: Rng) -> Self {
         SeededEntropy(Mutex::new(rng))
     }

@@ -1,4 +1,4 @@
-//! One run from its beginning to the last look of the oracles.
+//! Executes one simulation run, from its setup to the final checks of the oracles.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,29 +36,29 @@ use crate::user::{Stage, User};
 use crate::wanted::{POOL, Wanted, places};
 use crate::world::World;
 
-/// The longest any run may take: far more than all its calls together.
+/// The time limit of a run, which is far longer than all its calls together.
 const RUN_MAX: Duration = Duration::from_secs(600);
 
-/// Clean-up tries again after one second at most, and reconnecting takes a moment.
+/// The time for cleanup to finish. Cleanup retries within one second, and may need to reconnect.
 const SETTLE: Duration = Duration::from_millis(1400);
 
-/// What a retry may sleep, a beat, and a first connection, beyond rounds.
+/// Extra time for a retry delay, a heartbeat and a first connection, in addition to the rounds.
 const RETRY_SLACK: Duration = Duration::from_millis(600);
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// Its seed.
     pub seed: u64,
-    /// The first thing an oracle objected to.
+    /// The first violation that an oracle reported.
     pub violation: Option<Violation>,
-    /// How often things happened.
+    /// The event counts.
     pub counts: Counts,
     /// A hash over every event.
     pub hash: u64,
-    /// How many events went into it.
+    /// The number of events in the hash.
     pub events: u64,
-    /// Every event in words, where asked for.
+    /// Every event as text, if the run is verbose.
     pub lines: Vec<String>,
 }
 
@@ -68,7 +68,7 @@ pub fn run(order: &Order) -> Outcome {
         .enable_time()
         .start_paused(true)
         .build();
-    let runtime = runtime.expect("a runtime without I/O needs nothing that can be missing");
+    let runtime = runtime.expect("a runtime without I/O always builds");
     runtime.block_on(play(order))
 }
 
@@ -79,7 +79,7 @@ async fn play(order: &Order) -> Outcome {
     let world = World::new(order, plan, &places);
     world.trace.note(0, "plan", &[], || {
         let mut plan = (*world.plan).clone();
-        // Ranges and chances only; what was drawn from them is said.
+        // Omit the scenario's ranges and chances from the trace, which shows only the drawn values.
         plan.scenario = crate::scenario::Scenario::peaceful();
         format!("{plan:?}")
     });
@@ -116,14 +116,14 @@ async fn play(order: &Order) -> Outcome {
     tokio::select! {
         biased;
         () = world.stopped.notified() => {}
-        done = timeout(RUN_MAX, to_the_end(&stage, operating)) => {
+        done = timeout(RUN_MAX, finish_run(&stage, operating)) => {
             if done.is_err() {
                 let what = "the run does not end".to_owned();
-                world.judge().object(world.now(), Oracle::CallEnds, what);
+                world.judge().report_violation(world.now(), Oracle::CallEnds, what);
             }
         }
     }
-    // Answers on their way refer to the engines, and they to the world: nothing would be freed.
+    // Pending replies refer to the engines, which refer to the world. Break this cycle to free the memory.
     let unanswered = world.net().end();
     drop(unanswered);
     let mut counts = world.net().counts.clone();
@@ -152,7 +152,7 @@ fn start_users(stage: &Arc<Stage>, seed: u64) {
     }
 }
 
-/// One client of the real engine over simulated parts.
+/// Creates one client that runs the real engine on simulated components.
 fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn Spawn>) {
     let bugs = order
         .bug
@@ -175,9 +175,9 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn
             let nodes = world.plan.nodes;
             let mut made: Vec<Arc<dyn Node>> = Vec::with_capacity(nodes);
             for node in 0..world.plan.servers() {
-                // Some servers' users may not keep a queue, or not listen. A read/write lock is nothing without one.
+                // Some servers' ACLs deny queues or Pub/Sub. Read/write locks always need a queue.
                 let queue = world.plan.calm || !net.rng.chance(15) || world.plan.shared;
-                // Others may not end what an earlier connection holds, and use scripts alone.
+                // Other ACLs deny killing an earlier connection, so the client uses only scripts.
                 let (plain, together) = (net.rng.chance(700), net.rng.chance(700));
                 let abilities = Capabilities {
                     scripts: true,
@@ -188,7 +188,7 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn
                     plain,
                     pexpire_gt: plain,
                     mget_in_scripts: plain || together,
-                    // Newer servers can do both.
+                    // Newer servers support `SET` with both `NX` and `GET`.
                     set_nx_get: together,
                     msetex: together,
                     wake: queue && (world.plan.calm || !net.rng.chance(15)),
@@ -203,7 +203,7 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn
                 net.wires
                     .push(Wire::new((client, node), wake.clone(), abilities, delay));
                 if node >= nodes {
-                    // It may be added to the list later.
+                    // This server may be added to the node list later.
                     continue;
                 }
                 let dialled = net.rng.below(3000);
@@ -220,7 +220,7 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn
             let number = address
                 .strip_prefix("memory://node-")
                 .and_then(|node| node.parse().ok());
-            let node: usize = number.expect("as the operator calls it");
+            let node: usize = number.expect("the address contains the node's number");
             let wire = client * more_world.plan.servers() + node;
             more_world.dial(wire);
             Arc::new(SimulatedNode {
@@ -240,13 +240,13 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn
     (client, spawner)
 }
 
-/// Closes one client in the middle, if the plan says so.
+/// Closes one client during the run, if the plan includes that.
 fn close_one(stage: &Arc<Stage>) {
     let Some((client, at)) = stage.world.plan.closing else {
         return;
     };
     let stage = Arc::clone(stage);
-    // Outside the process: whoever closes waits for a process that is frozen.
+    // Run outside the client's process, because the close may have to wait while that process is frozen.
     drop(tokio::spawn(async move {
         sleep(Duration::from_micros(at)).await;
         stage.world.judge().closing(client);
@@ -260,14 +260,14 @@ fn close_one(stage: &Arc<Stage>) {
     }));
 }
 
-/// Waits for every user, then judges what is left behind.
-async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
+/// Waits for every user, and then checks the keys that remain on the servers.
+async fn finish_run(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     let world = &stage.world;
     if world.plan.scenario.long_tickets.is_some() {
         resumes_despite_tickets(stage).await;
     }
     if let Some(operating) = operating {
-        // Where it panicked, that was reported.
+        // A panic in this task has already been reported.
         let _ = operating.await;
     }
     // A client without a majority would wait for a firing for a day. It keeps trying while the other clients finish.
@@ -278,9 +278,9 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     {
         sleep(world.plan.tick()).await;
     }
-    world.judge().look_at_tickets(world.now());
-    world.judge().look_at_firings(world.now());
-    world.judge().look_at_split_votes(world.now());
+    world.judge().check_tickets(world.now());
+    world.judge().check_firings(world.now());
+    world.judge().check_split_votes(world.now());
     world.stop_if_violated();
     if world.plan.hostile || stage.is_stranded(world.plan.clients) {
         return;
@@ -301,7 +301,7 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
         }
     };
     let clean_up = async {
-        // Long enough for any clean-up, too short for what was forgotten to run out.
+        // Wait long enough for any cleanup, but not so long that leaked keys expire.
         let settle = SETTLE + world.plan.reconnect_slack();
         if world.plan.ttl > settle * 3 / 2 {
             sleep(settle).await;
@@ -312,7 +312,7 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     for client in (0..world.plan.clients).filter(|client| stage.is_stranded(*client)) {
         world.with_net(|net, now| net.kill_process(now, client));
     }
-    // What dead connections still deliver may bring keys back, for the last time.
+    // Late commands from dead connections may still recreate keys.
     while world.with_net(|net, _| net.calendar.has_arrivals(&net.sockets)) {
         sleep(Duration::from_millis(20)).await;
     }
@@ -334,13 +334,16 @@ async fn resumes_despite_tickets(stage: &Arc<Stage>) {
         Ok(guard) => drop(guard.release().await),
         Err(error) => {
             let what = format!("locking has not resumed {bound:?} after the last fault: {error}");
-            world.judge().object(world.now(), Oracle::Wait, what);
+            world
+                .judge()
+                .report_violation(world.now(), Oracle::Wait, what);
         }
     }
     world.stop_if_violated();
 }
 
-/// What nobody uses any more is forgotten after three times its length, so that no server has to wait for it.
+/// Checks that markers drop an unused TTL after three times its length, so that restarted servers no longer wait that
+/// long.
 async fn forgotten(stage: &Arc<Stage>) {
     let (world, plan) = (&stage.world, &stage.world.plan);
     let is_mixed = plan.versions.contains(&Version::First);
@@ -351,7 +354,7 @@ async fn forgotten(stage: &Arc<Stage>) {
         return;
     };
     for _ in 0..30 {
-        // Whoever locks looks at the markers.
+        // An acquire updates the markers.
         let _ = stage.clients[plan.clients]
             .mutex("any")
             .try_acquire(())
@@ -366,7 +369,7 @@ async fn forgotten(stage: &Arc<Stage>) {
         let what = format!(
             "a server would have to wait for {longest} ms, and leases live for {in_use} ms"
         );
-        world.judge().object(now, Oracle::Wait, what);
+        world.judge().report_violation(now, Oracle::Wait, what);
     }
 }
 
@@ -400,14 +403,16 @@ async fn probe(stage: &Arc<Stage>, name: &str, wanted: &Wanted) {
             let _ = guard.release().await;
         }
         Err(error) => {
-            let what = format!("{name} cannot be had after all faults: {error}");
-            world.judge().object(world.now(), Oracle::Acquirable, what);
+            let what = format!("{name} cannot be acquired after all faults: {error}");
+            world
+                .judge()
+                .report_violation(world.now(), Oracle::Acquirable, what);
         }
     }
     world.stop_if_violated();
 }
 
-/// Objects to keys that nobody who lives should have left.
+/// Reports keys that a running client should have removed.
 fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
     let world = &stage.world;
     let now = world.now();
@@ -456,7 +461,7 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
         let is_excused = judge
             .resources
             .iter()
-            // The places of a read/write lock have keys of their own.
+            // A read/write lock stores its holders in separate keys.
             .any(|resource| lock.key.contains(&resource.name) && resource.had_ticket);
         let text = String::from_utf8_lossy(&lock.value);
         // A server that has failed or was removed from the list may have missed the last releases.
@@ -472,7 +477,7 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
                 "{} is left on node {node} {when}, by client {owner}, for {:?} ms",
                 lock.key, lock.ttl_ms
             );
-            judge.object(now, Oracle::Leftover, what);
+            judge.report_violation(now, Oracle::Leftover, what);
         }
     }
     drop(judge);

@@ -1,4 +1,4 @@
-//! What callers do with read/write locks: read, write, upgrade and downgrade.
+//! User actions on read/write locks: read, write, upgrade and downgrade.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::judge::order::Subject;
 use crate::user::User;
 use quorlock::testing::owner_of;
 
-/// A wait that nobody's turn takes, where nothing fails.
+/// A wait that is long enough for any caller to get its turn in a run without faults.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
 impl User {
-    /// Takes a read/write lock in one mode or another, and works under it.
+    /// Acquires a read/write lock in a random mode, and works under it.
     pub(crate) async fn share(&mut self) {
         let world = Arc::clone(&self.stage.world);
         let resource = self.rng.index(self.stage.names.len());
@@ -29,7 +29,7 @@ impl User {
         let lock = self.stage.clients[self.client].rwlock(&self.stage.names[resource]);
         let lock = lock.in_mode(mode);
         let wait = self.some_ms(scenario.wait_ms);
-        // Leases of unlike ttl: each reader has a time of its own.
+        // Vary the TTL, because each reader expires separately.
         let share = 1 + u32::try_from(self.rng.below(4)).unwrap_or(0);
         let options = AcquireOptions::new()
             .ttl((world.plan.ttl * share / 4).max(Duration::from_millis(20)))
@@ -69,10 +69,10 @@ impl User {
         cancels.then(|| Duration::from_millis(self.rng.below(100)))
     }
 
-    /// A call that waited for a turn has ended.
+    /// Reports the end of a waiting call to the Turns oracle.
     fn had_turn<T>(&self, resource: usize, want: u64, wait: Duration, done: Option<&Result<T>>) {
         let world = &self.stage.world;
-        // What was left behind keeps some out for a moment, and others not.
+        // Leftover keys briefly block some callers but not others.
         let calm = world.plan.calm && !world.plan.has_leftovers();
         // The Turns check assumes round trips of a few milliseconds.
         let calm = calm && !world.plan.scenario.ordered;
@@ -82,11 +82,11 @@ impl User {
         let starved = matches!(done, Some(Err(error)) if error.kind() == ErrorKind::Timeout);
         if starved && calm && wait >= LONG_WAIT {
             let what = format!("client {} had no turn in {wait:?}", self.client);
-            judge.object(now, Oracle::Turns, what);
+            judge.report_violation(now, Oracle::Turns, what);
         }
     }
 
-    /// Upgrades or downgrades, or does not.
+    /// Randomly upgrades or downgrades the lock, or leaves it unchanged.
     pub(crate) async fn change_mode(&mut self, resource: usize, number: u64, guard: &Arc<Guard>) {
         let world = Arc::clone(&self.stage.world);
         match guard.mode() {
@@ -101,7 +101,7 @@ impl User {
                 world.judge().count(Count::Downgraded);
                 world.judge().written(world.now(), resource);
                 let downgrading = guard.downgrade();
-                // Whatever it says, the guard tells the truth.
+                // Ignore the result, because the oracles check the guard's state.
                 let _ = self
                     .call("downgrade", Duration::ZERO, None, downgrading)
                     .await;

@@ -1,8 +1,8 @@
-//! The record of a run: a hash over every event always, and every event in words where asked for.
+//! The trace of a run. It hashes every event, and also stores each event as text in verbose mode.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Everything that happened, in order.
+/// The events of a run, in order.
 pub struct Trace {
     inner: Mutex<Inner>,
 }
@@ -14,7 +14,7 @@ struct Inner {
 }
 
 impl Trace {
-    /// Nothing yet; `verbose` keeps every event in words.
+    /// Creates an empty trace. If `verbose` is true, it stores every event as text.
     pub fn new(verbose: bool) -> Self {
         Trace {
             inner: Mutex::new(Inner {
@@ -25,7 +25,7 @@ impl Trace {
         }
     }
 
-    /// Notes an event at `at` microseconds: its kind, its numbers, and the rest in words.
+    /// Records an event at `at` microseconds, with its kind, numbers and description.
     pub fn note(&self, at: u64, kind: &str, numbers: &[u64], words: impl FnOnce() -> String) {
         let mut inner = self.lock();
         inner.events += 1;
@@ -47,13 +47,13 @@ impl Trace {
         inner.hash = hash;
     }
 
-    /// The hash so far, and how many events went into it.
+    /// Returns the current hash and the number of events.
     pub fn digest(&self) -> (u64, u64) {
         let inner = self.lock();
         (inner.hash, inner.events)
     }
 
-    /// Takes the events in words, where they were kept.
+    /// Takes the stored event descriptions. There are none unless the trace is verbose.
     pub fn take_lines(&self) -> Vec<String> {
         self.lock().lines.take().unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! What callers do: they take locks, work under them, give up, hand over, forget and overstay.
+//! Simulated callers. They acquire locks, work under them, cancel calls, pass on tickets, drop guards, and hold locks
+//! until they are lost.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,10 +19,10 @@ use crate::rng::Rng;
 use crate::wanted::{Wanted, places_of};
 use crate::world::World;
 
-/// How often one lock may be handed on.
+/// The maximum number of times that one lock is passed on with a ticket.
 const HAND_OVERS_MAX: u32 = 2;
 
-/// Longer than any run, so that no job is ever begun twice.
+/// Longer than any run, so that no completion record expires.
 pub(crate) const RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// How often a user checks that the process which works for it is alive.
@@ -41,7 +42,7 @@ pub(crate) struct User {
     pub(crate) stage: Arc<Stage>,
     pub(crate) client: usize,
     pub(crate) rng: Rng,
-    /// The ticket whose work it does.
+    /// The ticket whose work this user is doing.
     pub(crate) ticket: Option<String>,
 }
 
@@ -62,10 +63,10 @@ impl User {
     pub(crate) fn start(self, work: impl FnOnce(User) -> Work + Send + 'static) {
         let world = Arc::clone(&self.stage.world);
         let (client, process) = (self.client, Arc::clone(&self.stage.spawners[self.client]));
-        world.user_comes(client);
+        world.user_started(client);
         process.spawn(Box::pin(async move {
             work(self).await;
-            world.user_goes(client);
+            world.user_finished(client);
         }));
     }
 
@@ -94,7 +95,7 @@ impl User {
         None
     }
 
-    /// Starts a user that makes so many calls.
+    /// Starts a user that makes `steps` calls.
     pub(crate) fn start_calls(self, steps: u64) {
         self.start(move |mut user| {
             Box::pin(async move {
@@ -134,7 +135,7 @@ impl User {
         let options = AcquireOptions::new()
             .wait(wait)
             .renew(self.rng.chance(scenario.renew));
-        // Drawn only where it matters: the seeds of other scenarios stay what they are.
+        // Draw only if the feature is on, so that the seeds of other scenarios keep their runs.
         let is_long = scenario.long_ttl > 0 && self.rng.chance(scenario.long_ttl);
         let options = match is_long {
             true => options.ttl(plan.ttl),
@@ -144,7 +145,7 @@ impl User {
             .rng
             .chance(scenario.cancel)
             .then(|| Duration::from_millis(self.rng.below(100)));
-        // Drawn only where it matters: the seeds of other scenarios stay what they are.
+        // Draw only if the feature is on, so that the seeds of other scenarios keep their runs.
         if scenario.once > 0 && self.rng.chance(scenario.once) {
             let resource = self.rng.index(self.stage.names.len());
             return self.job(resource, (wait, patience), options).await;
@@ -175,7 +176,9 @@ impl User {
         if let Some(guard) = guard {
             if let Some(what) = wanted.objection(&guard) {
                 let world = &self.stage.world;
-                world.judge().object(world.now(), Oracle::Honesty, what);
+                world
+                    .judge()
+                    .report_violation(world.now(), Oracle::Honesty, what);
             }
             let kind = match &wanted {
                 Wanted::One(_) => None,
@@ -204,7 +207,7 @@ impl User {
         }
     }
 
-    /// Campaigns, leads for a while, and hands over.
+    /// Joins an election, leads for a while, and resigns.
     async fn lead(&mut self, resource: usize, wait: Duration) {
         let world = Arc::clone(&self.stage.world);
         let client = &self.stage.clients[self.client];
@@ -231,19 +234,19 @@ impl User {
         self.write(number);
         sleep(self.some_ms(world.plan.scenario.hold_ms)).await;
         self.write(number);
-        world.judge().giving_up(number, true);
+        world.judge().set_releasing(number, true);
         if self.rng.chance(500) {
             let _ = self
                 .call("resign", Duration::ZERO, None, election.resign())
                 .await;
         }
         drop(election);
-        // Whoever still looks at the guard sees that it is over.
+        // Keep the guard for a while, so that the oracles can check that it is no longer held.
         sleep(self.some_ms(world.plan.scenario.linger_ms)).await;
         drop(guard);
     }
 
-    /// Does a job unless it is done.
+    /// Runs a job unless the job is already completed.
     async fn job(
         &mut self,
         resource: usize,
@@ -252,7 +255,7 @@ impl User {
     ) {
         let world = Arc::clone(&self.stage.world);
         let job = self.stage.clients[self.client].once(&self.stage.names[resource], RETENTION);
-        // The nodes are asked before and under the lock, in two steps each.
+        // The engine queries the nodes before and after it acquires the lock, with two rounds each time.
         let limit = wait + world.plan.node_timeout * 4 + world.plan.call_slack();
         let begun = self.call("begin", limit, patience, job.begin(options));
         match self
@@ -260,7 +263,7 @@ impl User {
             .await
         {
             Some(Ok(Some(guard))) => {
-                // A guard whose client is closing may have ended, and then says nothing.
+                // The guard of a closing client may have ended already, and must then not be reported as a run.
                 if guard.is_held() {
                     world.judge().job_begun(world.now(), self.client, resource);
                 }
@@ -270,13 +273,13 @@ impl User {
                 world.judge().count(Count::AlreadyDone);
                 world
                     .judge()
-                    .job_told_done(world.now(), self.client, resource);
+                    .job_reported_done(world.now(), self.client, resource);
             }
             _ => {}
         }
     }
 
-    /// Makes a call that must end in time; `None` where it was given up.
+    /// Makes a call that must finish within a time limit. Returns `None` if the call was cancelled.
     pub(crate) async fn call<T>(
         &self,
         what: &'static str,
@@ -317,12 +320,16 @@ impl User {
                 && !world.plan.has_default_timeouts
                 && error.outcomes().iter().any(is_guarded);
             if unavailable && world.plan.calm && !is_hurried && !is_before_admission {
-                judge.object(now, Oracle::Honesty, format!("nothing failed, but {error}"));
+                judge.report_violation(
+                    now,
+                    Oracle::Honesty,
+                    format!("error in a run without faults: {error}"),
+                );
             }
             let waits = what == "acquire" && error.kind() == quorlock::ErrorKind::Timeout;
             if waits && world.plan.has_leftovers() && world.plan.calm {
                 let what = format!("one node has a dead process's key, and {error}");
-                judge.object(now, Oracle::Acquirable, what);
+                judge.report_violation(now, Oracle::Acquirable, what);
             }
         }
         drop(judge);
@@ -330,7 +337,7 @@ impl User {
         done
     }
 
-    /// Works under a lock, and ends it one way or another.
+    /// Works under a lock, and then ends the lease in a randomly chosen way.
     pub(crate) fn work(
         &mut self,
         guard: Guard,
@@ -357,7 +364,7 @@ impl User {
                     world.judge().count(Count::Extended);
                     let ttl_ms = world.plan.ttl.as_millis() as u64;
                     let retimed = scenario.retime > 0 && self.rng.chance(scenario.retime);
-                    // Whatever it says, the guard tells the truth.
+                    // Ignore the result, because the oracles check the guard's state.
                     let _ = if retimed {
                         let ttl = self.some_ms((20.max(ttl_ms / 8), 2 * ttl_ms));
                         let extending = guard.extend_for(ttl);
@@ -374,7 +381,7 @@ impl User {
                 sleep(hold / 3).await;
             }
             if overstays {
-                // Until it is lost, or as long as renewals may reasonably be watched.
+                // Hold the lock until it is lost, but limit the time, because a renewed lease may never be lost.
                 let patience = world.plan.ttl + hold;
                 let _ = timeout(patience, guard.lost()).await;
                 self.write(number);
@@ -384,15 +391,15 @@ impl User {
             }
             let wrote = guard.mode() == Some(Mode::Write);
             let resource = places.first().copied().unwrap_or(0);
-            // Readers may come in from the moment it is sent, and until it has arrived.
+            // Readers may acquire the lock at any time between the start and the end of the release.
             if wrote {
                 world.judge().written(world.now(), resource);
             }
-            self.give_back(&places, number, guard).await;
+            self.release_guard(&places, number, guard).await;
             if wrote {
                 world.judge().written(world.now(), resource);
             }
-            // A process that was stopped, or an order sent long ago: a write that comes too late.
+            // Simulate a late write, such as one from a paused process or a delayed request.
             if self.rng.chance(300) {
                 let late = Duration::from_millis(self.rng.below(60));
                 sleep(late).await;
@@ -419,10 +426,10 @@ impl User {
         world.judge().write(world.now(), number);
     }
 
-    async fn give_back(&mut self, places: &[usize], number: u64, guard: Arc<Guard>) {
+    async fn release_guard(&mut self, places: &[usize], number: u64, guard: Arc<Guard>) {
         let world = Arc::clone(&self.stage.world);
         let resource = places.first().copied().unwrap_or(0);
-        world.judge().giving_up(number, true);
+        world.judge().set_releasing(number, true);
         if self.rng.chance(world.plan.scenario.forget) {
             world.judge().count(Count::Dropped);
         } else {
@@ -443,7 +450,9 @@ impl User {
                     "the release of client {} reported a false loss",
                     self.client
                 );
-                world.judge().object(world.now(), Oracle::Loss, what);
+                world
+                    .judge()
+                    .report_violation(world.now(), Oracle::Loss, what);
             }
             if world.plan.calm && matches!(&released, Some(Ok(Released::Released))) {
                 world.returned(self.client, owner_of(&guard));
@@ -464,10 +473,12 @@ impl User {
                     .await;
             }
             if guard.is_held() {
-                let what = format!("client {} holds what it released", self.client);
-                world.judge().object(world.now(), Oracle::Loss, what);
+                let what = format!("client {} still holds a released lock", self.client);
+                world
+                    .judge()
+                    .report_violation(world.now(), Oracle::Loss, what);
             }
-            // The variable may live on for a while.
+            // An application may keep the guard for a while after the release.
             if self.rng.chance(scenario.linger) {
                 sleep(self.some_ms(scenario.linger_ms)).await;
             }
@@ -475,11 +486,11 @@ impl User {
         drop(guard);
     }
 
-    /// Makes a ticket of a lock and sends it to several clients.
+    /// Creates a ticket for a lock and delivers the ticket to several clients.
     async fn hand_over(&mut self, places: &[usize], number: u64, guard: &Arc<Guard>, depth: u32) {
         let world = Arc::clone(&self.stage.world);
         let plan = &world.plan;
-        world.judge().giving_up(number, true);
+        world.judge().set_releasing(number, true);
         let detaching = async {
             if plan.scenario.long_tickets.is_some() {
                 guard.detach_for(plan.ticket_ttl).await
@@ -491,7 +502,7 @@ impl User {
         };
         let detached = self.call("detach", Duration::ZERO, None, detaching).await;
         let Some(Ok(ticket)) = detached else {
-            world.judge().giving_up(number, false);
+            world.judge().set_releasing(number, false);
             return;
         };
         let must = plan.calm && plan.ttl >= Duration::from_millis(1000);
@@ -521,15 +532,18 @@ impl User {
     async fn adopt(&mut self, text: &str, mut places: Vec<usize>, depth: u32) {
         let world = Arc::clone(&self.stage.world);
         let Ok(ticket) = Ticket::decode(text) else {
-            let what = "a ticket's own text is refused".to_owned();
-            return world.judge().object(world.now(), Oracle::Honesty, what);
+            let what = "an encoded ticket cannot be parsed".to_owned();
+            return world
+                .judge()
+                .report_violation(world.now(), Oracle::Honesty, what);
         };
         let wait = Duration::from_millis(2000);
-        // Drawn only where it matters: the seeds of other scenarios stay what they are.
+        // Draw only if the feature is on, so that the seeds of other scenarios keep their runs.
         let relock = world.plan.scenario.relock;
         let relock = relock > 0 && self.rng.chance(relock);
         let options = AcquireOptions::new().wait(wait).relock(relock);
-        // Several adopters sleep up to 160 ms between tries; who relocks waits anew and asks the nodes again.
+        // Competing adopters sleep for up to 160 ms between attempts. A relock also waits for the lock and queries the
+        // nodes again.
         let (what, limit) = match relock {
             true => ("relock", 2 * wait + Duration::from_millis(400)),
             false => ("adopt", wait + Duration::from_millis(200)),

@@ -1,4 +1,4 @@
-//! What a user wants: one lock, several at once, or permits; and where each of them is judged.
+//! The lock that a user requests (a mutex, a multi-lock or permits), and the resources by which the oracles track it.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(crate) enum Wanted {
 }
 
 impl Wanted {
-    /// Draws what a user of `client`, whose number is given, wants next.
+    /// Draws the next lock that a user of `client` requests.
     pub(crate) fn draw(
         rng: &mut Rng,
         plan: &Plan,
@@ -100,7 +100,8 @@ impl Wanted {
         }
     }
 
-    /// The time of one more round: where the slots first asked for are taken, the home is asked for any.
+    /// Returns the time for one additional round. If the requested slots are taken, the client asks the queue node for
+    /// any free slots.
     pub(crate) fn second_round(&self, plan: &Plan) -> Duration {
         match self {
             Wanted::One(_) | Wanted::Multi(_) => Duration::ZERO,
@@ -108,7 +109,7 @@ impl Wanted {
         }
     }
 
-    /// What is wrong with a guard of it, at first sight.
+    /// Returns a description of the problem if `guard` does not match the request.
     pub(crate) fn objection(&self, guard: &Guard) -> Option<String> {
         let fits = match self {
             Wanted::One(mutex) => guard.resources() == [mutex.name()],
@@ -127,13 +128,13 @@ impl Wanted {
         };
         (!fits).then(|| {
             let (resources, slots) = (guard.resources(), guard.slots());
-            format!("asked for something else than {resources:?}, slots {slots:?}")
+            format!("the guard has unexpected resources {resources:?}, slots {slots:?}")
         })
     }
 }
 
-/// What is held by one at a time, as the oracles see it: every name, and behind them every slot, under
-/// the keys that servers have.
+/// Returns the keys of all exclusive resources that the oracles track: every lock name, followed by every semaphore
+/// slot.
 pub(crate) fn places(names: &[String], permits: u32) -> Vec<String> {
     let slots: Vec<u32> = (0..permits).collect();
     let pool = Keys::semaphore("", POOL, permits, 1).map(|pool| pool.with_slots(&slots));
@@ -145,7 +146,7 @@ pub(crate) fn places(names: &[String], permits: u32) -> Vec<String> {
     names.iter().cloned().chain(keys).collect()
 }
 
-/// Which of these places a guard holds.
+/// Returns the indexes of the resources that `guard` holds.
 pub(crate) fn places_of(names: &[String], guard: &Guard) -> Vec<usize> {
     if guard.slots().is_empty() {
         let held = guard.resources();

@@ -1,4 +1,4 @@
-//! The world of one run: network, servers, processes and judges around one virtual time.
+//! The shared state of one run: the network, servers, processes, oracles and virtual time.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -24,23 +24,23 @@ pub(crate) struct World {
     pub(crate) trace: Arc<Trace>,
     net: Mutex<Net>,
     judge: Mutex<Judge>,
-    /// Something earlier than expected was entered in the calendar.
+    /// Notified if an event is scheduled before the pump's next check.
     changed: Notify,
-    /// An oracle objected.
+    /// Notified if an oracle reports a violation.
     pub(crate) stopped: Notify,
-    /// Users at work, per client.
+    /// The number of running users of each client.
     users: Mutex<Vec<usize>>,
 }
 
 impl World {
-    /// A world in which nothing has happened yet.
+    /// Creates the initial state of a run.
     pub(crate) fn new(order: &Order, plan: Plan, names: &[String]) -> Arc<Self> {
         let began = Instant::now();
         let plan = Arc::new(plan);
         let trace = Arc::new(Trace::new(order.verbose));
         let mut net = Net::new(&plan, order.seed, order.bug, &trace);
         net.processes = (0..=plan.clients).map(|_| Process::new(began)).collect();
-        faults::enter_all(&mut net, &plan, order.seed);
+        faults::schedule_all(&mut net, &plan, order.seed);
         net.calendar.enter(0, Event::Look);
         let mut judge = Judge::new(net.processes.clone(), names, &trace, &plan);
         judge.observe_fencing(0, &net);
@@ -69,12 +69,12 @@ impl World {
         self.judge.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client hands a command to one of its nodes.
+    /// Submits a client's command to one of its nodes.
     pub(crate) fn submit(&self, wire: usize, submission: Submission) {
         let now = self.now();
         let mut net = self.net();
         net.submit(now, wire, submission);
-        self.tell(net);
+        self.deliver_replies(net);
     }
 
     /// Calls `change` with the network and the current time, and then wakes the pump for any new events.
@@ -82,7 +82,7 @@ impl World {
         let now = self.now();
         let mut net = self.net();
         let result = change(&mut net, now);
-        self.tell(net);
+        self.deliver_replies(net);
         result
     }
 
@@ -92,7 +92,7 @@ impl World {
         let mut net = self.net();
         net.wires[wire].reopen();
         net.calendar.enter(now, Event::Dial { wire });
-        self.tell(net);
+        self.deliver_replies(net);
     }
 
     /// A client closes one of its nodes.
@@ -100,22 +100,26 @@ impl World {
         let now = self.now();
         let mut net = self.net();
         net.close_wire(now, wire);
-        self.tell(net);
+        self.deliver_replies(net);
     }
 
-    /// Wakes the pump where something is to happen before it looks, and gives the answers there are.
-    fn tell(&self, mut net: MutexGuard<'_, Net>) {
-        if net.calendar.next().is_some_and(|next| next < net.looks_at) {
+    /// Wakes the pump if an event is due before its next check, and delivers the pending replies.
+    fn deliver_replies(&self, mut net: MutexGuard<'_, Net>) {
+        if net
+            .calendar
+            .next()
+            .is_some_and(|next| next < net.next_check_at)
+        {
             self.changed.notify_one();
         }
-        let told = std::mem::take(&mut net.told);
+        let replies = std::mem::take(&mut net.pending_replies);
         drop(net);
-        for (answer, result) in told {
+        for (answer, result) in replies {
             answer.respond(result);
         }
     }
 
-    /// Lets things happen when their time comes, until the run ends.
+    /// Runs each event at its scheduled time, until the run ends.
     pub(crate) async fn pump(self: Arc<Self>) {
         loop {
             let now = self.now();
@@ -125,7 +129,7 @@ impl World {
                     return;
                 }
                 let next = net.run_due(now).unwrap_or(now + 1000);
-                net.looks_at = next;
+                net.next_check_at = next;
                 let objection = net
                     .old_owners
                     .objection
@@ -146,12 +150,12 @@ impl World {
                 let has_lost_data = losses.iter().any(|loss| net.counts.of(*loss) > 0);
                 let has_old_data =
                     net.counts.of(Count::Tailed) + net.counts.of(Count::Replaced) > 0;
-                self.tell(net);
+                self.deliver_replies(net);
                 let mut judge = self.judge();
                 judge.has_restored_keys = has_old_data;
                 judge.has_lost_records = has_lost_data && self.plan.scenario.may_lose_records;
                 if let Some((oracle, what)) = objection {
-                    judge.object(now, oracle, what);
+                    judge.report_violation(now, oracle, what);
                 }
                 judge.look(now);
                 next
@@ -166,7 +170,7 @@ impl World {
         }
     }
 
-    /// A client was told that the lock of `owner` is released.
+    /// Checks a lock of `owner` that was reported to `client` as released.
     pub(crate) fn returned(&self, client: usize, owner: OwnerToken) {
         let now = self.now();
         let has_it = |server: &Server| {
@@ -179,20 +183,20 @@ impl World {
         }
     }
 
-    /// Ends the run where an oracle objected.
+    /// Stops the run if an oracle has reported a violation.
     pub(crate) fn stop_if_violated(&self) {
         if self.judge().violation.is_some() {
             self.stopped.notify_one();
         }
     }
 
-    /// Counts a user in.
-    pub(crate) fn user_comes(&self, client: usize) {
+    /// Records that a user has started.
+    pub(crate) fn user_started(&self, client: usize) {
         self.users()[client] += 1;
     }
 
-    /// Counts a user out.
-    pub(crate) fn user_goes(&self, client: usize) {
+    /// Records that a user has finished.
+    pub(crate) fn user_finished(&self, client: usize) {
         self.users()[client] -= 1;
     }
 

@@ -40,7 +40,7 @@ fn every_injected_bug_is_caught() {
             missed.push(name);
             continue;
         };
-        let violation = caught.violation.expect("it was caught");
+        let violation = caught.violation.expect("a caught run has a violation");
         println!("{name:<26} seed {:>4}  {violation}", caught.seed);
         if caught.seed != injected.from {
             println!(

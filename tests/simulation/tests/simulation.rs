@@ -1,5 +1,5 @@
-//! The engine keeps its promises over many seeds, runs replay bit for bit, and broken assumptions
-//! are seen.
+//! Tests that the engine keeps its guarantees over many seeds, that runs are reproducible, and that the oracles detect
+//! broken assumptions.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use quorlock_simulation::plan::{Breakage, Order, Plan};
 use quorlock_simulation::run;
 use quorlock_simulation::scenario::Scenario;
 
-/// How many seeds the clean engine must pass here; `make simulate` runs many more.
+/// Returns the number of seeds that the engine must pass without an injected bug. `make simulate` runs many more.
 fn seeds() -> u64 {
     let asked = std::env::var("QUORLOCK_SEEDS").ok();
     asked.and_then(|asked| asked.parse().ok()).unwrap_or(2000)
@@ -30,7 +30,10 @@ fn run_clean(scenarios: Scenarios, mode: &str, seeds: u64) -> Counts {
             "seed {}: {}\nreplay: cargo run --release -p quorlock-simulation --bin simulate -- \
              --mode {mode} --seed {} --trace",
             caught.seed,
-            caught.violation.as_ref().expect("it was caught"),
+            caught
+                .violation
+                .as_ref()
+                .expect("a caught run has a violation"),
             caught.seed
         );
     }
@@ -39,7 +42,7 @@ fn run_clean(scenarios: Scenarios, mode: &str, seeds: u64) -> Counts {
 }
 
 #[test]
-fn no_oracle_objects_to_the_engine() {
+fn no_oracle_reports_a_violation_in_the_engine() {
     let mut counts = run_clean(Scenarios::Messages, "messages", seeds());
     // One seed of each preset is too few to reach a takeover, or a broken or restored ticket, reliably.
     for (name, scenario) in Scenario::all() {
@@ -105,7 +108,7 @@ fn a_few_seeds_pass_over_simulated_sockets() {
 /// each fault occurred. Every preset runs at least once.
 #[test]
 #[ignore = "long: slow"]
-fn no_oracle_objects_to_the_connection_layer() {
+fn no_oracle_reports_a_violation_in_the_connection_layer() {
     let presets = Scenario::all_over_sockets().len() as u64;
     let counts = run_clean(
         Scenarios::Sockets,
@@ -128,7 +131,7 @@ fn no_oracle_objects_to_the_connection_layer() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_seed_gives_the_same_run_bit_for_bit() {
+fn a_seed_reproduces_the_same_run() {
     let messages = (0..60).map(|seed| (seed, Scenario::of_seed(seed)));
     let sockets = Scenario::all_over_sockets()
         .into_iter()
@@ -153,7 +156,7 @@ fn a_seed_gives_the_same_run_bit_for_bit() {
 
 #[test]
 #[ignore = "long: slow"]
-fn broken_assumptions_cost_what_rests_on_them() {
+fn each_broken_assumption_causes_its_expected_violation() {
     for breakage in Breakage::ALL {
         let campaign = Campaign {
             from: 0,
@@ -165,17 +168,17 @@ fn broken_assumptions_cost_what_rests_on_them() {
         let name = breakage.name();
         let summary = campaign.run(&|_| {});
         let caught = summary.caught.expect(name);
-        let violation = caught.violation.expect("it was caught");
+        let violation = caught.violation.expect("a caught run has a violation");
         println!("{name:<12} seed {:>4}  {violation}", caught.seed);
         assert_eq!(violation.oracle, breakage.oracle(), "{name}: {violation}");
     }
 }
 
-/// A writer that was called could win on the other nodes while the home gave readers their turn. Unless a majority waits
-/// for the home's answer, four writers go before a reader here.
+/// A notified writer could win on the other nodes while the queue node gave readers their turn. Unless a majority waits
+/// for the queue node's reply, four writers go before a reader in this run.
 #[test]
 #[ignore = "long: slow"]
-fn readers_have_their_turn_before_a_writer_that_was_called() {
+fn waiting_readers_go_before_a_notified_writer() {
     let campaign = Campaign {
         from: 2198,
         seeds: 1,
@@ -208,7 +211,7 @@ fn moved_slots_cause_no_permanent_error() {
 /// These seeds reach rare states in which free permits were refused, or an adopter without a majority blocked a lock.
 #[test]
 #[ignore = "long: slow"]
-fn seeds_that_longer_campaigns_found_pass() {
+fn regression_seeds_from_longer_campaigns_pass() {
     let random = [14_991, 20_723, 24_061, 38_453, 70_919, 7_001_012]
         .map(|seed| (seed, Scenario::random(seed)));
     // These name their presets, because a new preset changes which preset a seed selects.

@@ -1,4 +1,4 @@
-//! The simulation by hand: many seeds, one seed with its trace, or a world with something broken.
+//! The simulation's command line. It runs many seeds, traces one seed, or injects a bug or a broken assumption.
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -56,7 +56,7 @@ struct Request {
     one: Option<u64>,
     trace: bool,
     keeps_going: bool,
-    /// What a replay needs besides the seed.
+    /// The flags that a replay needs in addition to the seed.
     extra: String,
 }
 
@@ -145,7 +145,7 @@ fn one(request: &Request, seed: u64) -> ExitCode {
     let outcome = run(&order);
     let mut out = std::io::stdout().lock();
     for line in &outcome.lines {
-        // A reader that has seen enough closes the pipe.
+        // A reader such as `head` may close the pipe early.
         if writeln!(out, "{line}").is_err() {
             break;
         }

@@ -53,7 +53,7 @@ impl Holder {
 
 impl Judge {
     /// Checks that no guard is held while a lost guard of the same lock still has time left.
-    pub(crate) fn look_at_deadlines(&mut self, now: u64) {
+    pub(crate) fn check_deadlines(&mut self, now: u64) {
         if !self.checks_deadlines {
             return;
         }
@@ -79,7 +79,7 @@ impl Judge {
             ))
         });
         if let Some(what) = objection {
-            self.object(now, Oracle::Deadline, what);
+            self.report_violation(now, Oracle::Deadline, what);
         }
     }
 
@@ -96,7 +96,7 @@ impl Judge {
         let survivor = holders.find(|holder| before.contains(&holder.number) && holder.is_held());
         if let Some(client) = survivor.map(|holder| holder.client) {
             let what = format!("{name}: client {client} still holds the lock after it was broken");
-            self.object(now, Oracle::Break, what);
+            self.report_violation(now, Oracle::Break, what);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Every call ends in time, and for a reason that the world gave it.
+//! Checks that every call finishes in time, and fails only with an error that the simulated conditions explain.
 
 use std::time::Duration;
 
@@ -7,16 +7,16 @@ use quorlock::{Error, ErrorKind};
 use crate::judge::{Judge, Oracle};
 use crate::net::micros;
 
-/// A call under way.
+/// A call in progress.
 pub(crate) struct Call {
     pub(crate) client: usize,
     pub(crate) what: &'static str,
-    /// How long its process may have run when it ends.
+    /// The running time of the call's process by which the call must finish.
     run_limit: u64,
 }
 
 impl Judge {
-    /// A call began that must end after `limit`, stops of its process not counted.
+    /// Records the start of a call that must finish within `limit`, excluding freezes of its process.
     pub(crate) fn begin(&mut self, client: usize, what: &'static str, limit: Duration) -> u64 {
         let number = self.number();
         let run_limit = self.processes[client].run_micros() + micros(limit);
@@ -31,7 +31,7 @@ impl Judge {
         number
     }
 
-    /// The call ended, with an error or without.
+    /// Records the end of a call, and checks its error.
     pub(crate) fn end(&mut self, now: u64, number: u64, error: Option<&Error>) {
         let Some(call) = self.calls.remove(&number) else {
             return;
@@ -80,30 +80,30 @@ impl Judge {
             ),
         };
         if let (false, Some(error)) = (is_honest, error) {
-            let what = format!("{} of client {} gave {error:?}", call.what, call.client);
-            self.object(now, Oracle::Honesty, what);
+            let what = format!("{} of client {} returned {error:?}", call.what, call.client);
+            self.report_violation(now, Oracle::Honesty, what);
         }
     }
 
-    /// A call was dropped.
+    /// Records that a call was cancelled.
     pub(crate) fn cancelled(&mut self, now: u64, number: u64) {
         if let Some(call) = self.calls.remove(&number) {
             self.trace
                 .note(now, "cancel", &[call.client as u64, number], || {
                     call.what.to_owned()
                 });
-            self.gave_up(now, call.client);
+            self.caller_cancelled(now, call.client);
         }
     }
 
-    pub(crate) fn look_at_calls(&mut self, now: u64) {
+    pub(crate) fn check_calls(&mut self, now: u64) {
         for (number, call) in std::mem::take(&mut self.calls) {
             self.check(now, &call);
             self.calls.insert(number, call);
         }
         if let Some(client) = self.processes.iter().position(|process| process.spins()) {
-            let what = format!("client {client} works without end");
-            self.object(now, Oracle::CallEnds, what);
+            let what = format!("client {client} is in a busy loop");
+            self.report_violation(now, Oracle::CallEnds, what);
         }
     }
 
@@ -116,7 +116,7 @@ impl Judge {
                 "{} of client {} is {over} µs over its time",
                 call.what, call.client
             );
-            self.object(now, Oracle::CallEnds, what);
+            self.report_violation(now, Oracle::CallEnds, what);
         }
     }
 }

@@ -333,7 +333,7 @@ impl Judge {
     }
 
     /// Checks at the end of a run that competing calls were not all refused.
-    pub(crate) fn look_at_split_votes(&mut self, now: u64) {
+    pub(crate) fn check_split_votes(&mut self, now: u64) {
         let requests = &self.causes.requests;
         let is_refused = |request: &Request| {
             request.is_refused_without_holder() && request.demand.wait.is_zero()
@@ -382,7 +382,7 @@ impl Judge {
                 let what = format!(
                     "client {client} lost its lease ({loss:?}) although it could use a majority"
                 );
-                self.object(at, Oracle::Progress, what);
+                self.report_violation(at, Oracle::Progress, what);
             }
         }
         let mut renewing = std::mem::take(&mut self.causes.renewing);
@@ -554,6 +554,6 @@ impl Judge {
             "{name}: client {client} {what} (call {number} at {began} µs, wait {:?})",
             demand.wait
         );
-        self.object(now, oracle, what);
+        self.report_violation(now, oracle, what);
     }
 }

@@ -1,4 +1,4 @@
-//! The conditions of the Fencing oracle, as in "Fencing tokens after data loss" in `docs/guarantees.md`.
+//! The conditions of the Fencing oracle, as in "Fencing tokens after data loss" in `docs/concepts/server-failures.md`.
 //!
 //! * Each token is at least a *floor* that follows from the clocks. No fault excuses a smaller token.
 //! * Each token exceeds the tokens of earlier holders, except a token that the nodes may have lost.
@@ -154,6 +154,6 @@ impl Judge {
             "{}: client {client} got token {token} ({mode:?}), but {problem}",
             log.name
         );
-        self.object(now, Oracle::Fencing, what);
+        self.report_violation(now, Oracle::Fencing, what);
     }
 }

@@ -174,7 +174,7 @@ impl Judge {
         });
         let again = again.map(|what| Repeat { what, since: 0 });
         if let Some(repeat) = again.or(log.job.begin(now, client)) {
-            self.object_to_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
+            self.report_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
         }
     }
 
@@ -212,20 +212,20 @@ impl Judge {
         let log = self.firing(due);
         log.is_completed = true;
         if let Some(repeat) = log.job.finish(by) {
-            self.object_to_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
+            self.report_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
         }
     }
 
     /// Reports a takeover that is overdue.
-    pub(crate) fn look_at_takeover(&mut self, now: u64) {
+    pub(crate) fn check_takeover(&mut self, now: u64) {
         if self.firings.takeover_by.take_if(|by| now > *by).is_some() {
             let what = "no replica took over within the TTL plus one second".to_owned();
-            self.object(now, Oracle::Schedule, what);
+            self.report_violation(now, Oracle::Schedule, what);
         }
     }
 
     /// Reports missed firings and hidden failures, after all replicas have finished.
-    pub(crate) fn look_at_firings(&mut self, now: u64) {
+    pub(crate) fn check_firings(&mut self, now: u64) {
         // After an unconfirmed completion or a second start, another outcome can be true.
         let logs = self.firings.by_due.iter();
         let mut completed = logs.filter(|(_, log)| log.is_completed && log.starts == 1);
@@ -253,6 +253,6 @@ impl Judge {
     }
 
     fn object_to_firing(&mut self, now: u64, due: u64, what: &str) {
-        self.object(now, Oracle::Schedule, format!("firing {due}: {what}"));
+        self.report_violation(now, Oracle::Schedule, format!("firing {due}: {what}"));
     }
 }

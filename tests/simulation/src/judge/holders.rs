@@ -1,4 +1,4 @@
-//! Who holds what: exclusion, the order of fencing tokens, and what becomes of a lease.
+//! Checks lock holders: mutual exclusion, the order of fencing tokens, and the reporting of lost leases.
 
 use std::sync::{Arc, Weak};
 
@@ -11,28 +11,28 @@ use crate::judge::fencing::Issued;
 use crate::judge::sharing::together;
 use crate::judge::{Judge, Oracle};
 
-/// A loss is signalled this soon after the deadline or the thaw: 50 ms, and the ticks of timers.
+/// The time limit for signalling a loss after the deadline or the end of a freeze: 50 ms plus timer granularity.
 const SIGNAL_MICROS: u64 = 55_000;
 
-/// One guard under watch.
+/// One guard that the oracles track.
 pub(crate) struct Holder {
     pub(crate) number: u64,
     pub(crate) client: usize,
-    /// What it holds, and its place among the holders of each; `None` where its validity was over
-    /// before it was received.
+    /// The held resources, each with this holder's position among its holders. The position is `None` if the lease
+    /// expired before the caller received the guard.
     pub(crate) resources: Vec<(usize, Option<u64>)>,
     pub(crate) guard: Weak<Guard>,
     pub(crate) token: Option<Issued>,
-    /// Seen not held: when, and how long its process had run by then.
+    /// The time at which the guard was first seen as not held, and its process's running time at that moment.
     ended: Option<(u64, u64)>,
-    /// The holder gave it back, or is about to.
+    /// True if the holder has released the lock or is about to.
     pub(crate) is_given_up: bool,
     pub(crate) promise: Option<Promise>,
     signals: u32,
 }
 
 impl Judge {
-    /// A guard was received. Gives its number.
+    /// Records a new guard. Returns the holder's number.
     pub(crate) fn acquired(
         &mut self,
         now: u64,
@@ -76,31 +76,31 @@ impl Judge {
             }
         }
         if let Some(what) = objection {
-            self.object(now, Oracle::Fencing, what);
+            self.report_violation(now, Oracle::Fencing, what);
         }
         // A break can end the lease between the grant and the moment at which the caller's task runs.
         let is_broken = guard.loss() == Some(Loss::Broken);
         if !is_held && !is_broken && !self.closing.contains(&client) {
-            let what = format!("client {client} was given a lock whose validity was over");
-            self.object(now, Oracle::Honesty, what);
+            let what = format!("client {client} received a lock that had already expired");
+            self.report_violation(now, Oracle::Honesty, what);
         }
         self.holders.push(Holder {
             number,
             client,
             resources: in_order,
             guard: Arc::downgrade(guard),
-            // Of a read/write lock only writers write.
+            // With a read/write lock, only writers write to the store.
             token: token.filter(|_| mode.is_none_or(|mode| mode == Mode::Write)),
             ended: None,
             is_given_up: self.closing.contains(&client),
             promise: None,
             signals: 0,
         });
-        self.look_at_holders(now);
+        self.check_holders(now);
         number
     }
 
-    /// A holder became a writer.
+    /// Records that a holder has upgraded to a writer.
     pub(crate) fn upgraded(&mut self, now: u64, number: u64) {
         let Some(holder) = self.holder(number) else {
             return;
@@ -124,8 +124,8 @@ impl Judge {
         }
     }
 
-    /// The holder is about to give its guard back, or could not after all.
-    pub(crate) fn giving_up(&mut self, number: u64, is_given_up: bool) {
+    /// Records that a holder is about to release its guard, or that the attempt failed.
+    pub(crate) fn set_releasing(&mut self, number: u64, is_given_up: bool) {
         let closing = self.closing.clone();
         if let Some(holder) = self.holder(number) {
             holder.is_given_up = is_given_up || closing.contains(&holder.client);
@@ -134,7 +134,7 @@ impl Judge {
         }
     }
 
-    /// Every guard of a client is about to end.
+    /// Records that a client is closing, which ends all its guards.
     pub(crate) fn closing(&mut self, client: usize) {
         self.closing.insert(client);
         for holder in &mut self.holders {
@@ -142,7 +142,7 @@ impl Judge {
         }
     }
 
-    /// The loss of a lease was signalled.
+    /// Records that a lease's loss was signalled.
     pub(crate) fn lost(&mut self, now: u64, number: u64, loss: Loss) {
         self.count(Count::Lost);
         self.trace
@@ -155,17 +155,17 @@ impl Judge {
         let is_held = holder.guard.upgrade().is_some_and(|guard| guard.is_held());
         self.causes.lost(now, (number, client), loss);
         if signals > 1 {
-            let what = format!("client {client} was told {signals} times of one loss");
-            self.object(now, Oracle::Loss, what);
+            let what = format!("client {client} received {signals} signals for one loss");
+            self.report_violation(now, Oracle::Loss, what);
         }
         if is_held {
-            let what = format!("client {client} holds what it was told to have lost");
-            self.object(now, Oracle::Loss, what);
+            let what = format!("client {client} still holds a lock after its loss was signalled");
+            self.report_violation(now, Oracle::Loss, what);
         }
     }
 
-    /// Exclusion and losses, at this moment.
-    pub(crate) fn look_at_holders(&mut self, now: u64) {
+    /// Checks mutual exclusion and loss signals at the current time.
+    pub(crate) fn check_holders(&mut self, now: u64) {
         let mut objections = Vec::new();
         let mut holding: Vec<Vec<(usize, Option<Mode>)>> = vec![Vec::new(); self.resources.len()];
         let processes = &self.processes;
@@ -179,10 +179,7 @@ impl Judge {
             let first = holder.resources.first().map_or(0, |(first, _)| *first);
             if guard.is_held() {
                 if holder.ended.is_some() {
-                    let what = format!(
-                        "{}: client {client} holds again what it had lost",
-                        name(first)
-                    );
+                    let what = format!("{}: client {client} holds a lost lock again", name(first));
                     objections.push((Oracle::Loss, what));
                 }
                 let mode = guard.mode();
@@ -207,7 +204,7 @@ impl Judge {
             let (ended, ended_run) = *holder.ended.get_or_insert((now, run));
             if !holder.is_given_up && holder.signals == 0 && run > ended_run + SIGNAL_MICROS {
                 let what = format!(
-                    "{}: client {client} was not told of a loss at {ended} µs, {} µs later",
+                    "{}: client {client} received no signal for a loss at {ended} µs, {} µs later",
                     name(first),
                     now - ended
                 );
@@ -223,7 +220,7 @@ impl Judge {
             };
             if election.is_leader() {
                 let other = leading[*resource].replace(*client);
-                // Its own guard is one of the holders.
+                // The holders include this guard itself.
                 let other = other.or(holding[*resource]
                     .first()
                     .map(|(holder, _)| *holder)
@@ -237,9 +234,9 @@ impl Judge {
             true
         });
         for (oracle, what) in objections {
-            self.object(now, oracle, what);
+            self.report_violation(now, oracle, what);
         }
-        self.look_at_deadlines(now);
+        self.check_deadlines(now);
     }
 
     pub(crate) fn holder(&mut self, number: u64) -> Option<&mut Holder> {

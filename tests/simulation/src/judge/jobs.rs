@@ -1,5 +1,5 @@
-//! Jobs that are done once: what was confirmed as done is never begun again, and nothing is said to be
-//! done that nobody did.
+//! Checks run-once jobs. A job must not start again after its completion was confirmed, and must not be reported as
+//! done unless a client ran it.
 
 use crate::judge::marks::Mark;
 use crate::judge::{Judge, Oracle};
@@ -7,9 +7,9 @@ use crate::judge::{Judge, Oracle};
 /// The job of one resource, or of one ticket.
 #[derive(Debug, Default)]
 pub(crate) struct Job {
-    /// Somebody came to the end of it, and said so or died over it.
+    /// True if a client finished the work, even if the client died while recording the completion.
     was_ended: bool,
-    /// Who began it last, and when.
+    /// The client that started the job last, and the start time.
     begun: Option<(usize, u64)>,
     /// The client whose completion a majority confirmed last, and when that client began to complete the job.
     done: Option<(usize, u64)>,
@@ -23,11 +23,11 @@ pub(crate) struct Repeat {
 }
 
 impl Job {
-    /// `client` begins it: an objection where it was done before.
+    /// Records that `client` starts the job. Returns a repeat if the job was already completed.
     pub(crate) fn begin(&mut self, now: u64, client: usize) -> Option<Repeat> {
         self.begun = Some((client, now));
         let (by, since) = self.done?;
-        let what = format!("client {client} begins what client {by} had done at {since} µs");
+        let what = format!("client {client} starts a job that client {by} completed at {since} µs");
         Some(Repeat { what, since })
     }
 
@@ -36,52 +36,56 @@ impl Job {
         self.done.take_if(|(_, at)| *at <= completed_at);
     }
 
-    /// `client`, which said at `ended` that it has done it, hears that a majority knows: an objection where another
-    /// has begun it since or had done it.
+    /// Records that a majority confirmed the completion that `client` began at `ended`. Returns a repeat if another
+    /// client has started the job since then, or had already completed it.
     pub(crate) fn finish(&mut self, (client, ended): (usize, u64)) -> Option<Repeat> {
         if let Some((other, at)) = self.begun.filter(|(_, at)| *at > ended) {
             let what = format!(
-                "client {other} began at {at} µs what client {client} had done at {ended} µs"
+                "client {other} started at {at} µs a job that client {client} completed at {ended} µs"
             );
             return Some(Repeat { what, since: ended });
         }
         let (by, at) = self.done.replace((client, ended))?;
-        let what = format!("client {client} has done what client {by} had done at {at} µs");
+        let what = format!("client {client} repeated a job that client {by} completed at {at} µs");
         let since = at.min(ended);
         Some(Repeat { what, since })
     }
 }
 
 impl Judge {
-    /// `client` begins the job, under a lock that it was just given.
+    /// Records that `client` starts the job under a lock that it has just acquired.
     pub(crate) fn job_begun(&mut self, now: u64, client: usize, resource: usize) {
         let log = &mut self.resources[resource];
         if let Some(repeat) = log.job.begin(now, client) {
             let name = log.name.clone();
-            self.object_to_repeat(now, Oracle::Once, Mark::Once(&name), &repeat);
+            self.report_repeat(now, Oracle::Once, Mark::Once(&name), &repeat);
         }
     }
 
-    /// `client` is told that the job is done.
-    pub(crate) fn job_told_done(&mut self, now: u64, client: usize, resource: usize) {
+    /// Checks an "already done" result that `client` received.
+    pub(crate) fn job_reported_done(&mut self, now: u64, client: usize, resource: usize) {
         let log = &self.resources[resource];
         if !log.job.was_ended {
-            let what = format!("{}: client {client} hears it is done, by nobody", log.name);
-            self.object(now, Oracle::Once, what);
+            let what = format!(
+                "{}: client {client} got 'done' for a job that never ran",
+                log.name
+            );
+            self.report_violation(now, Oracle::Once, what);
         }
     }
 
-    /// Somebody is about to say that the job is done.
+    /// Records that a client is about to complete the job.
     pub(crate) fn job_ending(&mut self, resource: usize) {
         self.resources[resource].job.was_ended = true;
     }
 
-    /// `client`, which said at `ended` that it has done the job, hears that a majority knows.
+    /// Records that a majority confirmed a completion. `by` has the client and the time at which it began the
+    /// completion.
     pub(crate) fn job_done(&mut self, now: u64, by: (usize, u64), resource: usize) {
         let log = &mut self.resources[resource];
         if let Some(repeat) = log.job.finish(by) {
             let name = log.name.clone();
-            self.object_to_repeat(now, Oracle::Once, Mark::Once(&name), &repeat);
+            self.report_repeat(now, Oracle::Once, Mark::Once(&name), &repeat);
         }
     }
 }

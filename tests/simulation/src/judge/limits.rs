@@ -43,7 +43,7 @@ impl Judge {
         log.deliveries += 1;
         if log.deliveries > DELIVERIES_MAX {
             let what = format!("job {job} has not run after {DELIVERIES_MAX} deliveries");
-            self.object(now, Oracle::Limit, what);
+            self.report_violation(now, Oracle::Limit, what);
         }
     }
 
@@ -95,7 +95,7 @@ impl Judge {
             }
         }
         if let Some(what) = objection {
-            self.object(now, Oracle::Limit, what);
+            self.report_violation(now, Oracle::Limit, what);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The oracles: they see every guard of every client, and the truth about time.
+//! The oracles, which check the guarantees. They can read every client's guards and the true time.
 
 pub(crate) mod breaks;
 pub(crate) mod calls;
@@ -41,32 +41,32 @@ use crate::plan::Plan;
 use crate::process::Process;
 use crate::trace::Trace;
 
-/// What is judged.
+/// The guarantee that an oracle checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Oracle {
-    /// Never two holders inside validity.
+    /// Two holders never have valid leases at the same time.
     Exclusion,
     /// Fencing tokens increase, and a store that checks them is safe.
     Fencing,
-    /// Nothing is left on the servers.
+    /// No keys remain on the servers.
     Leftover,
     /// Every call ends in time.
     CallEnds,
-    /// After the faults the lock can be had.
+    /// The lock can be acquired after the faults have ended.
     Acquirable,
     /// A loss is final and is signalled once, in time.
     Loss,
-    /// At most one adopter per ticket, exactly one where nothing fails.
+    /// Each ticket has at most one adopter, and exactly one in a run without faults.
     Adoption,
-    /// A job that is done once is not begun again.
+    /// A completed run-once job does not start again.
     Once,
-    /// No call fails for a reason that the world did not give it.
+    /// A call fails only with an error that the simulated conditions explain.
     Honesty,
     /// No call overtakes a queued waiter.
     Order,
     /// Readers and writers wait for their turn, and no longer.
     Turns,
-    /// What was released is free, or the next caller of the same client has it.
+    /// A released lock is free, or is held by the next caller of the same client.
     Return,
     /// A server that lost its data waits no longer than leases in use can live.
     Wait,
@@ -96,14 +96,14 @@ pub enum Oracle {
     Forget,
 }
 
-/// What an oracle saw.
+/// A violation that an oracle found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Who saw it.
+    /// The oracle that found it.
     pub oracle: Oracle,
     /// When, in microseconds since the run began.
     pub at: u64,
-    /// What.
+    /// The description.
     pub what: String,
 }
 
@@ -114,29 +114,29 @@ impl fmt::Display for Violation {
     }
 }
 
-/// One lock, as the oracles know it.
+/// The oracles' state for one lock.
 #[derive(Default)]
 pub(crate) struct Resource {
     pub(crate) name: String,
-    /// Holders so far, in order.
+    /// The number of holders so far.
     pub(crate) holders: u64,
     pub(crate) tokens: Vec<Issued>,
     pub(crate) last_client: Option<usize>,
-    /// True once a ticket for it was made: what such a ticket leaves lives for its ttl.
+    /// True once the lock has had a ticket. A ticket's keys may remain for the ticket's TTL.
     pub(crate) had_ticket: bool,
     pub(crate) store: FencedStore,
-    /// Where it is a read/write lock.
+    /// The additional state of a read/write lock.
     pub(crate) shared: Shared,
     pub(crate) job: Job,
 }
 
-/// All oracles of a run and what they remember.
+/// The state of all oracles in a run.
 pub(crate) struct Judge {
     pub(crate) violation: Option<Violation>,
     pub(crate) processes: Vec<Arc<Process>>,
     pub(crate) resources: Vec<Resource>,
     pub(crate) holders: Vec<Holder>,
-    /// Candidates: the client, the resource, and what says whether it leads.
+    /// The election candidates, each with its client, resource and election.
     pub(crate) elections: Vec<(usize, usize, Weak<Election>)>,
     pub(crate) calls: BTreeMap<u64, Call>,
     pub(crate) causes: Causes,
@@ -153,9 +153,9 @@ pub(crate) struct Judge {
     pub(crate) publishing: Publishing,
     /// When each client last cancelled a call.
     pub(crate) cancelled_at: BTreeMap<usize, u64>,
-    /// Clients that close: their guards end whenever the engine comes to it.
+    /// The clients that are closing. Their guards may end at any time.
     pub(crate) closing: BTreeSet<usize>,
-    /// Clients whose closing came to its end within its limit: they left nothing.
+    /// The clients that finished closing within their time limit. They must leave no keys.
     pub(crate) drained: BTreeSet<usize>,
     pub(crate) counts: Counts,
     pub(crate) trace: Arc<Trace>,
@@ -208,15 +208,15 @@ impl Judge {
         }
     }
 
-    /// Notes a violation; the first one counts.
-    pub(crate) fn object(&mut self, at: u64, oracle: Oracle, what: String) {
+    /// Records a violation. Only the first violation of a run is kept.
+    pub(crate) fn report_violation(&mut self, at: u64, oracle: Oracle, what: String) {
         self.trace
             .note(at, "VIOLATION", &[oracle as u64], || what.clone());
         self.violation.get_or_insert(Violation { oracle, at, what });
     }
 
     /// Reports that a job has run twice, unless a data loss has removed its `mark` and the scenario allows that.
-    pub(crate) fn object_to_repeat(
+    pub(crate) fn report_repeat(
         &mut self,
         at: u64,
         oracle: Oracle,
@@ -230,7 +230,7 @@ impl Judge {
             Mark::Firing(_) | Mark::Job(_) => 0,
         };
         if !(self.has_lost_records && self.lost_marks.contains(mark, since)) {
-            self.object(at, oracle, format!("{mark}: {}", repeat.what));
+            self.report_violation(at, oracle, format!("{mark}: {}", repeat.what));
         }
     }
 
@@ -243,14 +243,14 @@ impl Judge {
         self.counts.add(count);
     }
 
-    /// Looks at everything that goes by time.
+    /// Runs all time-based checks.
     pub(crate) fn look(&mut self, now: u64) {
-        self.look_at_holders(now);
-        self.look_at_returns(now);
-        self.look_at_takeover(now);
+        self.check_holders(now);
+        self.check_returns(now);
+        self.check_takeover(now);
         if now >= self.calls_looked_at + 20_000 {
             self.calls_looked_at = now;
-            self.look_at_calls(now);
+            self.check_calls(now);
         }
     }
 }

@@ -61,7 +61,7 @@ impl Judge {
         number
     }
 
-    /// Records the end of a call, and objects if it acquired the lock out of order.
+    /// Records the end of a call, and reports a violation if it acquired the lock out of order.
     pub(crate) fn departs(&mut self, now: u64, number: u64, acquired: bool) {
         let Some(call) = self.arrivals.0.remove(&number) else {
             return;
@@ -95,7 +95,7 @@ impl Judge {
             self.count(Count::ServedInOrder);
         }
         if let Some(what) = objection {
-            self.object(now, Oracle::Order, what);
+            self.report_violation(now, Oracle::Order, what);
         }
     }
 }

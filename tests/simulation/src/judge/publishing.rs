@@ -286,7 +286,7 @@ impl Judge {
     }
 
     /// Checks the stored keys, and that every payment with a message or a publisher makes progress.
-    pub(crate) fn look_at_jobs(&mut self, now: u64, keys: &[StoredKey], last_fault: u64) {
+    pub(crate) fn check_jobs(&mut self, now: u64, keys: &[StoredKey], last_fault: u64) {
         for payment in 0..self.publishing.payments.len() {
             self.note_dead_holder(now, payment, keys);
             let objection = self.check_keys(now, payment, keys, last_fault);
@@ -421,7 +421,7 @@ impl Judge {
 
     fn object_to_payment(&mut self, now: u64, oracle: Oracle, payment: usize, what: &str) {
         let what = format!("{}: {what}", self.name_of_payment(payment));
-        self.object(now, oracle, what);
+        self.report_violation(now, oracle, what);
     }
 
     fn object_to_repeated_job(&mut self, now: u64, message: &Message, objection: Option<Repeat>) {
@@ -436,7 +436,7 @@ impl Judge {
                 true => Mark::Once(&name),
                 false => Mark::Job(ticket.id()),
             };
-            self.object_to_repeat(now, Oracle::Once, mark, &repeat);
+            self.report_repeat(now, Oracle::Once, mark, &repeat);
         }
     }
 }

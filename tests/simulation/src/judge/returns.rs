@@ -1,13 +1,14 @@
-//! What was released is free, unless another caller of the same client has it.
+//! Checks that a released lock is free, unless it was passed to another caller of the same client.
 
 use quorlock::testing::types::OwnerToken;
 
 use crate::judge::{Judge, Oracle};
 
-/// Where nothing fails, whom a lock is passed on to has it so soon: it may need another fencing token first.
+/// In a run without faults, the next caller receives a passed lock within this time. It may need a new fencing token
+/// first.
 const HAND_OVER_MICROS: u64 = 100_000;
 
-/// A lock that was said to be released while a majority still had its key.
+/// A lock that was reported as released while a majority still had its key.
 pub(crate) struct Return {
     client: usize,
     owner: OwnerToken,
@@ -15,7 +16,7 @@ pub(crate) struct Return {
 }
 
 impl Judge {
-    /// A client was told that the lock of `owner` is released, and it is still there: somebody must have it.
+    /// Records that `owner`'s key still exists after its release, so another caller must receive the lock.
     pub(crate) fn still_there(&mut self, now: u64, client: usize, owner: OwnerToken) {
         // The engine has not seen a cancellation from this same instant yet, and may hand the lock to that caller.
         if self.cancelled_at.get(&client) == Some(&now) {
@@ -28,25 +29,25 @@ impl Judge {
         });
     }
 
-    /// Somebody has the lock of `owner`.
+    /// Records that a caller received the lock of `owner`.
     pub(crate) fn handed_over(&mut self, owner: &OwnerToken) {
         self.returns.retain(|one| one.owner != *owner);
     }
 
-    /// A caller of `client` gave up: the lock may have been passed on to it.
-    pub(crate) fn gave_up(&mut self, now: u64, client: usize) {
+    /// Records that a caller of `client` cancelled its call. The lock may have been passed to that caller.
+    pub(crate) fn caller_cancelled(&mut self, now: u64, client: usize) {
         self.cancelled_at.insert(client, now);
         self.returns.retain(|one| one.client != client);
     }
 
-    pub(crate) fn look_at_returns(&mut self, now: u64) {
+    pub(crate) fn check_returns(&mut self, now: u64) {
         let mut returns = self.returns.iter();
         let early = returns.find(|one| now > one.since + HAND_OVER_MICROS);
         if let Some(Return { client, since, .. }) = early {
             let what = format!(
-                "client {client} heard at {since} µs that it had released a lock, and nobody had it"
+                "client {client} released a lock at {since} µs, but its key remained with no holder"
             );
-            self.object(now, Oracle::Return, what);
+            self.report_violation(now, Oracle::Return, what);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Read/write locks: who may be inside together, and whose turn it is.
+//! Checks read/write locks: which modes may overlap, and the order in which readers and writers are served.
 
 use std::collections::BTreeMap;
 
@@ -6,44 +6,44 @@ use quorlock::Mode;
 
 use crate::judge::{Judge, Oracle};
 
-/// Where nothing fails, whoever has asked for the lock for so long is known wherever that matters: a few
-/// messages one way, and the ticks between them.
+/// In a run without faults, all servers know a waiter after this time. It covers a few one-way messages and timer
+/// ticks.
 const KNOWN_MICROS: u64 = 20_000;
 
-/// Writers that may come in before a reader that waits: the one that keeps it out, and one whose messages
-/// met those that began the readers' turn.
+/// The maximum number of writers that may go before a waiting reader. One writer blocks the reader, and another can
+/// race with the start of the readers' turn.
 const WRITERS_MAX: u32 = 2;
 
-/// One read/write lock, as the oracles know it.
+/// The oracles' state for one read/write lock.
 #[derive(Default)]
 pub(crate) struct Shared {
-    /// Calls that wait for it.
+    /// The calls that wait for the lock.
     wants: BTreeMap<u64, Want>,
-    /// When a writer was last seen to be done.
+    /// The last time at which a writer finished.
     written: u64,
 }
 
 struct Want {
     client: usize,
     mode: Mode,
-    /// It has the lock already, and wants to write.
+    /// True if the caller already holds the lock and wants to upgrade.
     upgrades: bool,
     since: u64,
-    /// Since when it asks the servers: of a client's writers and upgradeables one does, the others stand
-    /// behind it.
+    /// The time at which the call began to query the servers. Only one writer or upgradeable reader per client does so.
+    /// The others wait in the client's local queue.
     asks_since: Option<u64>,
-    /// Writers that came in meanwhile.
+    /// The number of writers that acquired the lock during this wait.
     writers: u32,
 }
 
 impl Want {
-    /// True where it stands in its client's line until it is the first there.
-    fn stands(&self) -> bool {
+    /// Returns true if the call goes through its client's local queue.
+    fn queues_locally(&self) -> bool {
         self.mode != Mode::Read && !self.upgrades
     }
 }
 
-/// True where two may hold the lock in these modes at the same time.
+/// Returns true if two holders may have the lock in these modes at the same time.
 pub(crate) fn together(one: Mode, other: Mode) -> bool {
     matches!(
         (one, other),
@@ -52,7 +52,7 @@ pub(crate) fn together(one: Mode, other: Mode) -> bool {
 }
 
 impl Judge {
-    /// A call of a client waits for a lock in `mode`; `upgrades` where it has it already.
+    /// Records that a call waits for a lock in `mode`. `upgrades` is true if the caller already holds the lock.
     pub(crate) fn wants(
         &mut self,
         now: u64,
@@ -70,15 +70,16 @@ impl Judge {
             writers: 0,
         };
         let wants = &mut self.resources[resource].shared.wants;
-        let mut line = wants.values().filter(|other| other.stands());
-        if want.stands() && line.any(|other| other.client == client) {
+        let mut line = wants.values().filter(|other| other.queues_locally());
+        if want.queues_locally() && line.any(|other| other.client == client) {
             want.asks_since = None;
         }
         wants.insert(number, want);
         number
     }
 
-    /// The call has ended; `got` where it has the lock. `calm`: nothing fails, so that turns are kept.
+    /// Records the end of a call. `got` is true if it acquired the lock. `calm` is true if the run has no faults, so
+    /// the order must hold.
     pub(crate) fn wanted(
         &mut self,
         now: u64,
@@ -91,9 +92,12 @@ impl Judge {
         let Some(want) = shared.wants.remove(&number) else {
             return;
         };
-        let mut line = shared.wants.values_mut().filter(|other| other.stands());
+        let mut line = shared
+            .wants
+            .values_mut()
+            .filter(|other| other.queues_locally());
         let next = line.find(|other| other.client == want.client);
-        if let Some(next) = next.filter(|_| want.stands()) {
+        if let Some(next) = next.filter(|_| want.queues_locally()) {
             next.asks_since = Some(now);
         }
         if !got {
@@ -107,7 +111,7 @@ impl Judge {
                 other.writers += u32::from(waits);
             }
         } else if want.mode == Mode::Read {
-            // Whom a writer kept out, goes before the next.
+            // A reader that one writer blocked goes before the next writer.
             let is_new = shared.written + KNOWN_MICROS <= came;
             let mut writers = shared.wants.values().filter(|other| {
                 let asks = other.asks_since;
@@ -115,23 +119,23 @@ impl Judge {
             });
             if let Some(writer) = writers.next().filter(|_| is_new) {
                 objection = Some(format!(
-                    "{}: a reader of {came} µs went before a writer of {} µs",
+                    "{}: a reader queued at {came} µs went before a writer queued at {} µs",
                     log.name, writer.since
                 ));
             }
             if want.writers > WRITERS_MAX {
                 objection = Some(format!(
-                    "{}: {} writers went before a reader of {came} µs",
+                    "{}: {} writers went before a reader queued at {came} µs",
                     log.name, want.writers
                 ));
             }
         }
         if let Some(what) = objection.filter(|_| calm) {
-            self.object(now, Oracle::Turns, what);
+            self.report_violation(now, Oracle::Turns, what);
         }
     }
 
-    /// A writer is done, or no writer any more.
+    /// Records that a writer has released or downgraded the lock.
     pub(crate) fn written(&mut self, now: u64, resource: usize) {
         self.resources[resource].shared.written = now;
     }

@@ -1,14 +1,14 @@
-//! A store that checks fencing tokens, as the documentation tells users to build one.
+//! A store that checks fencing tokens in the way that the documentation recommends.
 
 use crate::counts::Count;
 use crate::judge::fencing::Issued;
 use crate::judge::{Judge, Oracle};
 
-/// What the store has seen.
+/// The state of the store.
 #[derive(Default)]
 pub(crate) struct FencedStore {
     largest: Issued,
-    /// The lease that came with it.
+    /// The lease that wrote the highest token.
     lease: u64,
     /// The latest holder in order whose write was accepted.
     newest: u64,
@@ -57,7 +57,7 @@ impl Judge {
             match order {
                 Some(order) if order < newest && !self.fencing.may_be_lost(issued) => {
                     objection = Some(format!(
-                        "{name}: the store took a write of holder {order} after one of {newest}"
+                        "{name}: the store accepted a write of holder {order} after holder {newest}"
                     ));
                 }
                 Some(order) => store.newest = newest.max(order),
@@ -74,7 +74,7 @@ impl Judge {
             Count::Rejected
         });
         if let Some(what) = objection {
-            self.object(now, Oracle::Fencing, what);
+            self.report_violation(now, Oracle::Fencing, what);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Hand-overs: how often each ticket was adopted, and what its old owner can still do.
+//! Checks tickets: the number of adoptions, and that the previous owner can no longer use the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -17,18 +17,18 @@ use crate::judge::{Judge, Oracle};
 pub(crate) struct TicketLog {
     resource: usize,
     adopters: Vec<usize>,
-    /// True where one of its deliveries must be taken: nothing fails and all come soon.
+    /// True if one delivery must be adopted, because the run has no faults and all deliveries are prompt.
     must_be_taken: bool,
     /// True if its workers may use `relock`.
     is_relocked: bool,
-    /// Its work.
+    /// The ticket's job.
     job: Job,
     /// The clients that received a guard for it, by adoption or by relock.
     workers: Vec<(usize, Weak<Guard>)>,
 }
 
 impl Judge {
-    /// A ticket was made.
+    /// Records a new ticket.
     pub(crate) fn detached(&mut self, now: u64, ticket: &str, places: &[usize], must: bool) {
         self.count(Count::Detached);
         let resource = places.first().copied().unwrap_or(0);
@@ -50,7 +50,7 @@ impl Judge {
         );
     }
 
-    /// A ticket was adopted, or its lock taken afresh by somebody who `relocks`.
+    /// Records that `client` adopted a ticket, or reacquired its lock if `relocks` is true.
     pub(crate) fn adopted(&mut self, now: u64, ticket: &str, client: usize, relocks: bool) {
         self.count(Count::Adopted);
         let Some(log) = self.tickets.get_mut(ticket) else {
@@ -59,7 +59,7 @@ impl Judge {
         log.adopters.push(client);
         log.is_relocked |= relocks;
         if relocks && let Some(repeat) = log.job.begin(now, client) {
-            return self.object_to_repeat(now, Oracle::Adoption, Mark::Ticket(ticket), &repeat);
+            return self.report_repeat(now, Oracle::Adoption, Mark::Ticket(ticket), &repeat);
         }
         // A ticket whose mark was lost can be adopted again. `ticket_work_begins` checks that its workers never overlap.
         if !relocks && log.adopters.len() > 1 && !self.lost_marks.contains(Mark::Ticket(ticket), 0)
@@ -68,7 +68,7 @@ impl Judge {
                 "{}: one ticket was adopted by clients {:?}",
                 self.resources[log.resource].name, log.adopters
             );
-            self.object(now, Oracle::Adoption, what);
+            self.report_violation(now, Oracle::Adoption, what);
         }
     }
 
@@ -93,11 +93,12 @@ impl Judge {
             let what = format!(
                 "{name}: clients {other} and {client} run the work of one ticket concurrently"
             );
-            self.object(now, Oracle::Adoption, what);
+            self.report_violation(now, Oracle::Adoption, what);
         }
     }
 
-    /// `by`, which said so at a time, hears that a majority knows that the ticket's work is done.
+    /// Records that a majority confirmed the completion of a ticket's work. `by` has the client and the time at which
+    /// it began the completion.
     pub(crate) fn ticket_done(&mut self, now: u64, by: (usize, u64), ticket: &str) {
         let Some(log) = self.tickets.get_mut(ticket) else {
             return;
@@ -106,7 +107,7 @@ impl Judge {
         if log.is_relocked
             && let Some(repeat) = log.job.finish(by)
         {
-            self.object_to_repeat(now, Oracle::Adoption, Mark::Ticket(ticket), &repeat);
+            self.report_repeat(now, Oracle::Adoption, Mark::Ticket(ticket), &repeat);
         }
     }
 
@@ -117,15 +118,15 @@ impl Judge {
             .is_some_and(|log| !log.adopters.is_empty())
     }
 
-    /// At the end: tickets that should have been taken were.
-    pub(crate) fn look_at_tickets(&mut self, now: u64) {
+    /// Checks at the end of the run that every ticket that had to be adopted was adopted.
+    pub(crate) fn check_tickets(&mut self, now: u64) {
         let stuck = self
             .tickets
             .iter()
             .find(|(_, log)| log.must_be_taken && log.adopters.is_empty());
         if let Some((ticket, _)) = stuck {
-            let what = format!("nobody came through with ticket {ticket}, and nothing failed");
-            self.object(now, Oracle::Adoption, what);
+            let what = format!("ticket {ticket} was not adopted in a run without faults");
+            self.report_violation(now, Oracle::Adoption, what);
         }
     }
 }
@@ -136,16 +137,16 @@ fn is_worker_lock(keys: &Keys) -> bool {
     keys.lock().ends_with(":worker")
 }
 
-/// Owners that handed over: what servers still do for them.
+/// Tracks which commands the servers still accept from owners that passed on their lock.
 pub(crate) struct OldOwners {
     nodes: usize,
-    /// Who handed over with which ticket, learnt from the adoptions.
+    /// The previous owner of each ticket, taken from the adopt commands.
     givers: BTreeMap<String, OwnerToken>,
-    /// Who was replaced for good, and the servers that obeyed it since.
+    /// The permanently replaced owners, each with the servers that have accepted its commands since.
     replaced: BTreeMap<OwnerToken, BTreeSet<usize>>,
     /// The replaced owners whose key a late acquire has recreated, each with the server.
     recreated: BTreeSet<(OwnerToken, usize)>,
-    /// Set once a majority obeyed one of them.
+    /// The violation, if a majority accepted a command from a replaced owner.
     pub(crate) objection: Option<String>,
 }
 
@@ -160,14 +161,14 @@ impl OldOwners {
         }
     }
 
-    /// The ticket was adopted: from now on its old owner must find no majority.
+    /// Records an adoption. From now on, no majority may accept commands from the ticket's previous owner.
     pub(crate) fn replace(&mut self, ticket: &str) {
         if let Some(giver) = self.givers.get(ticket) {
             self.replaced.entry(giver.clone()).or_default();
         }
     }
 
-    /// A server ran a command.
+    /// Records a command that a server ran.
     pub(crate) fn see(&mut self, node: usize, command: &Command, result: &Result<Reply, Fault>) {
         match (command, result) {
             // A worker that only registers itself names its own token as the old owner.
@@ -225,8 +226,9 @@ impl OldOwners {
         };
         nodes.insert(node);
         if nodes.len() >= quorum(self.nodes) {
-            self.objection
-                .get_or_insert_with(|| format!("nodes {nodes:?} obeyed an owner that handed over"));
+            self.objection.get_or_insert_with(|| {
+                format!("nodes {nodes:?} accepted a replaced owner's command")
+            });
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is going to happen, in order of time; what comes at the same time, in order of entry.
+//! The queue of future events, ordered by time. Events with the same time run in insertion order.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -15,13 +15,13 @@ use crate::sockets::{SocketEvent, Sockets};
 pub(crate) enum Event {
     /// A command reaches its server.
     Arrive(Arrival),
-    /// An answer reaches its client.
+    /// A reply reaches its client.
     Reply {
         wire: usize,
         connection: u64,
         request: u64,
         result: Result<Reply, Fault>,
-        /// Another run than the connection's was behind it.
+        /// True if the reply comes from a different server run than the one that accepted the connection.
         is_outdated: bool,
     },
     /// A wake-up reaches its client.
@@ -34,36 +34,36 @@ pub(crate) enum Event {
     },
     /// A client tries to connect.
     Dial { wire: usize },
-    /// Commands that waited too long for a connection are refused.
+    /// Commands that waited too long for a connection fail.
     Refuse { wire: usize },
-    /// A client looks whether a server has fallen silent.
+    /// A client checks whether a server has stopped responding.
     Silence { wire: usize, connection: u64 },
-    /// Something fails, or is repaired.
+    /// A fault starts or ends.
     Trouble(Trouble),
-    /// The judge looks at everything that goes by time.
+    /// The oracles run their time-based checks.
     Look,
     /// An event of the socket mode.
     Socket(SocketEvent),
 }
 
-/// A command on its way.
+/// A command in flight.
 #[derive(Debug, Clone)]
 pub(crate) struct Arrival {
     pub(crate) wire: usize,
     pub(crate) connection: u64,
-    /// The run of the server that the connection was made to.
+    /// The run of the server that accepted the connection.
     pub(crate) run: u64,
     pub(crate) request: u64,
     pub(crate) sent: u64,
     pub(crate) command: Arc<Request>,
-    /// Which copy of it; one alone gives the answer.
+    /// The number of this copy of the command. Only one copy produces a reply.
     pub(crate) copy: u8,
-    /// The command in the words that the server gets, and what they expect it to be able to do.
-    pub(crate) speech: Arc<Encoded>,
+    /// The encoded command that the server receives.
+    pub(crate) encoded: Arc<Encoded>,
     pub(crate) can: Capabilities,
-    /// A claim may have several lines, each of which is a command of its own for the server: which of them this is.
+    /// The index of this line, if an acquire is sent as several Redis commands (lines).
     pub(crate) line: Option<usize>,
-    /// True where its connection is gone and it was held up long enough.
+    /// True if the command was delayed until after its connection closed.
     pub(crate) late: bool,
 }
 
@@ -87,14 +87,14 @@ impl PartialOrd for Entry {
     }
 }
 
-/// The earliest is the greatest, as the heap wants it.
+/// Reverses the order, so that the max-heap returns the earliest entry first.
 impl Ord for Entry {
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.number).cmp(&(self.at, self.number))
     }
 }
 
-/// Everything to come. Times are true time in microseconds since the run began.
+/// All future events. Times are true time in microseconds since the run began.
 #[derive(Default)]
 pub(crate) struct Calendar {
     entries: BinaryHeap<Entry>,
@@ -111,7 +111,7 @@ impl Calendar {
         });
     }
 
-    /// The next event that is due, with its time.
+    /// Removes and returns the next due event, with its time.
     pub(crate) fn due(&mut self, now: u64) -> Option<(u64, Event)> {
         if self.entries.peek()?.at > now {
             return None;
@@ -119,7 +119,7 @@ impl Calendar {
         self.entries.pop().map(|entry| (entry.at, entry.event))
     }
 
-    /// True while a command is on its way.
+    /// Returns true while a command is in flight.
     pub(crate) fn has_arrivals(&self, sockets: &Sockets) -> bool {
         let mut events = self.entries.iter().map(|entry| &entry.event);
         events.any(|event| match event {

@@ -1,4 +1,4 @@
-//! How connections break and are made again.
+//! Simulates connection failures and reconnects.
 
 use quorlock::testing::node::{ConnectionState, LastMarkerCheck, VoteStatus};
 use quorlock::testing::protocol::MarkerOp;
@@ -15,8 +15,8 @@ use crate::rng::{Rng, SeededEntropy};
 impl Net {
     /// Ends a connection. Some of its first undelivered commands may still be run, late.
     pub(crate) fn break_wire(&mut self, at: u64, index: usize, class: FaultClass) {
-        // Late, but within half a ttl: longer than the mark that a release leaves, and a command
-        // could only be harmless, not without a trace.
+        // The delay is at most half a TTL. A command that outlasts the tombstone of a release would be harmless, but
+        // could leave a key behind.
         let most = micros(self.plan.ttl) / 2;
         let delay = match self.rng.below(3) {
             0 => 0,
@@ -35,7 +35,7 @@ impl Net {
         self.end_connection(at, index, class, Remains { last, delay });
     }
 
-    /// Ends a connection whose server is gone, and with it everything on its way.
+    /// Closes a connection to a crashed server, and discards all its messages in flight.
     pub(crate) fn break_by_crash(&mut self, at: u64, index: usize) {
         let nothing = Remains { last: 0, delay: 0 };
         self.end_connection(at, index, FaultClass::Disconnected, nothing);
@@ -59,19 +59,19 @@ impl Net {
                     .enter(at + remains.delay, Event::Arrive(arrival));
             }
         }
-        wire.fail_unanswered(class, &mut self.told);
+        wire.fail_unanswered(class, &mut self.pending_replies);
         if wire.is_closed {
             wire.set_link(closed());
             return;
         }
         let fault = Fault::refused(class, "the connection broke");
         wire.set_link(ConnectionState::Down(fault.clone()));
-        // As the real node: short pauses let commands wait, long ones refuse them at once.
+        // As in the real node, commands wait during a short backoff and fail immediately during a long one.
         let pause = match self.rng.below(10) {
             0..7 => self.rng.within((100, 4000)),
             _ => {
                 wire.resting = Some(fault.clone());
-                wire.refuse_waiting(&fault, &mut self.told);
+                wire.refuse_waiting(&fault, &mut self.pending_replies);
                 self.rng.within((5000, 80_000))
             }
         };
@@ -92,14 +92,14 @@ impl Net {
         if health == Health::Up && !blocked && !frozen {
             self.connections += 1;
             if wire.abilities.plain && wire.run == self.servers[wire.node].run_number() {
-                // The server was told to end the connection before.
+                // The client has asked the server to kill the previous connection.
                 self.ended.insert(wire.connection);
             }
             let clock = self.servers[wire.node].clock_micros(at);
             let (client, node) = (wire.client, wire.node);
-            let stands = self.stands(at, client, node);
+            let status = self.handshake_status(at, client, node);
             let wire = &mut self.wires[index];
-            wire.connect(at, self.connections, clock, stands);
+            wire.connect(at, self.connections, clock, status);
             let terms = self.terms[client].as_ref().filter(|_| self.plan.forgets());
             wire.watch = terms.map(|terms| LastMarkerCheck::new(terms, Instant::now()));
             let numbers = [wire.client as u64, wire.node as u64, wire.epoch];
@@ -110,7 +110,7 @@ impl Net {
         if health == Health::Down && !frozen {
             let fault = Fault::refused(FaultClass::Unreachable, "connection refused");
             wire.resting = Some(fault.clone());
-            wire.refuse_waiting(&fault, &mut self.told);
+            wire.refuse_waiting(&fault, &mut self.pending_replies);
             wire.set_link(ConnectionState::Down(fault));
         }
         // Like the real driver, report a first attempt that times out. The restart guard waits for that result.
@@ -125,8 +125,8 @@ impl Net {
             .enter(at + micros(self.plan.tick()), Event::Dial { wire: index });
     }
 
-    /// What a new connection's greeting tells: which run of the server it is, and where it stands.
-    fn stands(&mut self, at: u64, client: usize, node: usize) -> (u64, VoteStatus) {
+    /// Returns the result of a new connection's handshake: the server's run and its vote status.
+    fn handshake_status(&mut self, at: u64, client: usize, node: usize) -> (u64, VoteStatus) {
         let run = self.servers[node].run_number();
         let Some(terms) = &self.terms[client] else {
             return (run, VoteStatus::Unguarded);
@@ -140,7 +140,7 @@ impl Net {
         (run, self.servers[node].mark(at, &mark, wall, version))
     }
 
-    /// Refuses those who waited for a connection until their time was up.
+    /// Fails the commands whose wait for a connection has timed out.
     pub(crate) fn refuse_late(&mut self, index: usize) {
         let wire = &mut self.wires[index];
         if self.processes[wire.client].is_frozen() {
@@ -153,14 +153,15 @@ impl Net {
             };
             if submission.connect_by <= now {
                 let fault = Fault::refused(FaultClass::Timeout, "no connection in time");
-                self.told.push((submission.responder, Err(fault)));
+                self.pending_replies
+                    .push((submission.responder, Err(fault)));
             } else {
                 wire.waiting.push_back(submission);
             }
         }
     }
 
-    /// Sees to it that those who wait are refused when their time is up.
+    /// Schedules the timeout of the commands that wait for a connection.
     pub(crate) fn refuse_in_time(&mut self, at: u64, index: usize) {
         let now = Instant::now();
         for submission in &self.wires[index].waiting {
@@ -170,8 +171,8 @@ impl Net {
         }
     }
 
-    /// Gives a connection up whose server has not answered for long.
-    pub(crate) fn look_for_silence(&mut self, at: u64, index: usize, connection: u64) {
+    /// Closes a connection if its server has been silent for too long.
+    pub(crate) fn check_for_silence(&mut self, at: u64, index: usize, connection: u64) {
         let wire = &mut self.wires[index];
         if wire.connection != connection || !wire.is_up() {
             return;
@@ -193,14 +194,14 @@ impl Net {
         }
     }
 
-    /// Closes a client's way: what was sent is still answered, nothing new is taken.
+    /// Closes a client's wire. Sent commands still get replies, but new commands are rejected.
     pub(crate) fn close_wire(&mut self, now: u64, index: usize) {
         let wire = &mut self.wires[index];
         if std::mem::replace(&mut wire.is_closed, true) {
             return;
         }
         let fault = Fault::refused(FaultClass::Closed, "the client was closed");
-        wire.refuse_waiting(&fault, &mut self.told);
+        wire.refuse_waiting(&fault, &mut self.pending_replies);
         if !wire.is_up() {
             wire.set_link(closed());
         } else if wire.unanswered.is_empty() {

@@ -1,4 +1,4 @@
-//! Troubles: when they come, and what they do.
+//! Schedules the faults of a run and applies them.
 
 use std::sync::Arc;
 
@@ -10,34 +10,34 @@ use crate::counts::Count;
 use crate::net::calendar::Event;
 use crate::net::disturbances::NEVER;
 use crate::net::server::{Health, Kept};
-use crate::net::words::owner_of;
+use crate::net::summaries::owner_of;
 use crate::net::{Net, micros};
 use crate::plan::Plan;
 use crate::rng::{Rng, SeededEntropy, Span};
 use crate::wanted::POOL;
 
-/// Something that fails, or is repaired.
+/// The start or the end of a fault.
 #[derive(Debug, Clone)]
 pub(crate) enum Trouble {
     /// A connection breaks.
     Break { wire: usize },
-    /// A server hangs until then.
+    /// A server hangs until `until`.
     Hang { node: usize, until: u64 },
-    /// It serves again.
+    /// A hung or crashed server resumes.
     Resume { node: usize },
-    /// A server crashes until then, keeping its data or not.
+    /// A server is down until `until`, and then restarts with the data that `kept` specifies.
     Crash { node: usize, until: u64, kept: Kept },
-    /// A replica that knows what was saved takes a server's place, and the connections stay.
+    /// A replica with the last snapshot replaces a server, and the connections stay open.
     Replace { node: usize },
     /// A server saves its data.
     Save { node: usize },
-    /// A process is frozen until then.
+    /// A process is frozen until `until`.
     Freeze { client: usize, until: u64 },
-    /// Its time may have come.
+    /// A frozen process resumes, unless its freeze was extended.
     Thaw { client: usize },
     /// A process ends.
     Kill { client: usize },
-    /// Nothing gets through between a client and some servers until then.
+    /// A client is partitioned from some servers for a limited time.
     Cut {
         client: usize,
         nodes: u64,
@@ -57,14 +57,14 @@ pub(crate) enum Trouble {
     Jump { node: usize, micros: i64 },
     /// One server loses its counters at the next idle moment.
     WipeWhenIdle { node: usize },
-    /// One server runs a claim of a process that is gone, as soon as it can grant it.
+    /// One server runs an acquire from a dead process, as soon as it can grant the lock.
     Leave { node: usize, claim: Box<Command> },
     /// All faults stop.
     Quiet,
 }
 
-/// Enters all troubles of a run.
-pub(crate) fn enter_all(net: &mut Net, plan: &Plan, seed: u64) {
+/// Schedules all faults of a run.
+pub(crate) fn schedule_all(net: &mut Net, plan: &Plan, seed: u64) {
     net.calendar
         .enter(plan.quiet_micros, Event::Trouble(Trouble::Quiet));
     leave_behind(net, plan, seed);
@@ -122,8 +122,8 @@ pub(crate) fn enter_all(net: &mut Net, plan: &Plan, seed: u64) {
     some(scenario.cuts, &mut |rng, at| Trouble::Cut {
         client: rng.index(clients),
         nodes: rng.draw(),
-        // What is held up arrives when all faults stop, and before servers move again: two ends at
-        // one moment would run what came later first.
+        // Delayed messages must arrive before the servers resume. If both faults ended at the same moment, later
+        // commands would run first.
         until: until(rng, at).min(plan.quiet_micros.saturating_sub(1)),
     });
     some(scenario.wall_steps, &mut |rng, _| Trouble::StepWall {
@@ -145,7 +145,7 @@ pub(crate) fn enter_all(net: &mut Net, plan: &Plan, seed: u64) {
     some(scenario.replacements, &mut |rng, _| Trouble::Replace {
         node: rng.index(nodes),
     });
-    // Always the same one: the counters on the others make a majority.
+    // Always wipe the same server, so that a majority keeps its counters.
     let forgetful = Rng::stream(seed, 3).index(nodes);
     some(scenario.idle_wipes, &mut |_, _| Trouble::WipeWhenIdle {
         node: forgetful,
@@ -172,7 +172,7 @@ pub(crate) fn enter_all(net: &mut Net, plan: &Plan, seed: u64) {
     }
 }
 
-/// Enters what processes from before the run left on one server.
+/// Schedules the keys that processes from before the run left on one server.
 fn leave_behind(net: &mut Net, plan: &Plan, seed: u64) {
     if !plan.has_leftovers() {
         return;
@@ -260,7 +260,7 @@ impl Net {
             Trouble::Save { node } => self.servers[node].save(),
             Trouble::Replace { node } => {
                 let is_up = self.servers[node].health == Health::Up;
-                if is_up && self.is_survived(at, node, Kept::Saved) {
+                if is_up && self.marker_survives(at, node, Kept::Saved) {
                     self.counts.add(Count::Replaced);
                     self.disturbances.server(node, at);
                     self.restart(at, node, Kept::Saved);
@@ -268,7 +268,7 @@ impl Net {
                 }
             }
             Trouble::Crash { node, until, kept } => {
-                if self.servers[node].health == Health::Up && self.is_survived(at, node, kept) {
+                if self.servers[node].health == Health::Up && self.marker_survives(at, node, kept) {
                     self.crash(at, node, kept);
                     self.calendar
                         .enter(until, Event::Trouble(Trouble::Resume { node }));
@@ -277,7 +277,7 @@ impl Net {
             Trouble::Freeze { client, until } => self.freeze(client, until),
             Trouble::Thaw { client } => self.thaw(at, client),
             Trouble::Kill { client } => {
-                // The last one lives, so that the run goes on.
+                // One client always survives, so that the run can continue.
                 if client != 0 {
                     self.kill_process(at, client);
                 }
@@ -310,7 +310,7 @@ impl Net {
         self.processes[client].kill();
     }
 
-    /// Stops a client's process; it goes on by itself.
+    /// Freezes a client's process until `until`.
     pub(crate) fn freeze(&mut self, client: usize, until: u64) {
         self.counts.add(Count::Frozen);
         self.disturbances
@@ -326,7 +326,7 @@ impl Net {
         }
     }
 
-    /// Sends what a process had submitted when it was stopped.
+    /// Sends the commands that a process had submitted when it was frozen.
     fn flush(&mut self, at: u64, client: usize) {
         let nodes = self.servers.len();
         for wire in client * nodes..(client + 1) * nodes {
@@ -344,16 +344,16 @@ impl Net {
         }
         let server = &mut self.servers[node];
         server.health = Health::Up;
-        // At once: what arrives at this very moment must not go before.
+        // Run the queued commands immediately, so that a command that arrives at this moment cannot overtake them.
         for arrival in std::mem::take(&mut server.inbox) {
             self.arrive(at, arrival);
         }
         self.resume_host(at, node);
     }
 
-    /// True where another server remembers what this one is about to forget: where the last one forgets, only
-    /// `assume_fresh = false` helps.
-    fn is_survived(&self, at: u64, node: usize, kept: Kept) -> bool {
+    /// Returns true if another server keeps the marker that this server is about to lose. If the last marker is lost,
+    /// only `assume_fresh = false` is safe.
+    fn marker_survives(&self, at: u64, node: usize, kept: Kept) -> bool {
         let Some(terms) = self.plan.guard(0).filter(|_| kept != Kept::All) else {
             return true;
         };
@@ -394,8 +394,7 @@ impl Net {
         self.crash_host(at, node);
     }
 
-    /// Wipes a server once no lock is held anywhere and nothing is on its way, which costs mutual
-    /// exclusion nothing.
+    /// Wipes a server once no lock is held and no message is in flight. Such a wipe cannot violate mutual exclusion.
     fn wipe_when_idle(&mut self, at: u64, node: usize) {
         let idle = self.wires.iter().all(|wire| wire.unanswered.is_empty())
             && self

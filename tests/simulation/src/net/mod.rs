@@ -1,8 +1,9 @@
-//! The network and the servers: what is sent, when it arrives, and what is lost.
+//! The simulated network and servers, which decide when each message arrives and which messages are lost.
 //!
-//! *Orderly*: a connection keeps order; when it breaks, some of its first undelivered commands may
-//! still be run late, behind those of the next connection, and the rest never. *Hostile*: a command
-//! may be run at any time, once, twice or never, and answers come in any order.
+//! An *orderly* network keeps the order within a connection. If a connection breaks, a prefix of its undelivered
+//! commands may still run, even after the commands of the next connection. The rest never run.
+//!
+//! A *hostile* network may run a command at any time, once, twice or never. Replies arrive in any order.
 
 pub(crate) mod calendar;
 mod connecting;
@@ -11,8 +12,8 @@ pub(crate) mod faults;
 pub(crate) mod node;
 mod sending;
 pub(crate) mod server;
+mod summaries;
 pub(crate) mod wire;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,29 +33,29 @@ use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
 use crate::net::disturbances::Disturbances;
 use crate::net::server::{Health, Server};
-use crate::net::wire::{Remains, Told, Wire};
-use crate::net::words::{filled_in, owner_of, sum_of, word_of};
+use crate::net::summaries::{command_name, owner_of, reply_summary, restored_owners};
+use crate::net::wire::{PendingReplies, Remains, Wire};
 use crate::plan::Plan;
 use crate::process::Process;
 use crate::rng::{Rng, Span};
 use crate::sockets::Sockets;
 use crate::trace::Trace;
 
-/// However short the node timeout, a silent server is given this long, as the real node does.
+/// The minimum time before a client closes a silent connection, whatever the node timeout. The real node does the same.
 const GIVE_UP_MIN_MICROS: u64 = 1_000_000;
 
 pub(crate) struct Net {
     pub(crate) rng: Rng,
     pub(crate) calendar: Calendar,
     pub(crate) servers: Vec<Server>,
-    /// One per client and server: client times servers plus server.
+    /// One wire per client and server, at the index `client * servers + server`.
     pub(crate) wires: Vec<Wire>,
     /// The connections of the socket mode, which uses only the latency and the partitions of `wires`.
     pub(crate) sockets: Sockets,
     pub(crate) processes: Vec<Arc<Process>>,
     pub(crate) paces: Vec<Arc<Pace>>,
     pub(crate) clients: BTreeMap<ClientId, usize>,
-    /// How each client keeps markers, where it does.
+    /// Each client's marker configuration, if the client uses the restart guard.
     pub(crate) terms: Vec<Option<MarkerConfig>>,
     pub(crate) counts: Counts,
     pub(crate) old_owners: OldOwners,
@@ -64,26 +65,26 @@ pub(crate) struct Net {
     pub(crate) lost_marks: LostMarks,
     /// The writes of completion records that the judge has not received yet.
     pub(crate) record_writes: Vec<RecordWrite>,
-    /// Owners of whom something may be left for one ttl: their claim was run after their clean-up
-    /// had ended with the ttl, because the server hung for longer; or the renewal of a detach was
-    /// run after its connection and set the key again, which no tombstone stops.
+    /// Owners whose keys may remain for one TTL. This has two causes. A server can hang for longer than the TTL, and
+    /// run an acquire after the cleanup has stopped. The renewal of a detach can also run after its connection has
+    /// closed, and recreate the key despite a tombstone.
     pub(crate) stale: BTreeSet<OwnerToken>,
     pub(crate) trace: Arc<Trace>,
-    /// What clients are to be told.
-    pub(crate) told: Told,
-    /// Servers that were taken off the list.
+    /// Replies that are ready for delivery to clients.
+    pub(crate) pending_replies: PendingReplies,
+    /// Servers that were removed from the node list.
     pub(crate) retired: BTreeSet<usize>,
     /// Servers that never come back.
     pub(crate) failed: BTreeSet<usize>,
     pub(crate) disturbances: Disturbances,
     /// The faults have stopped, except those that never heal.
     pub(crate) is_quiet: bool,
-    /// The run has ended: nothing is sent any more.
+    /// True after the run has ended. No more messages are sent then.
     pub(crate) is_over: bool,
-    /// When the pump will look at the calendar again.
-    pub(crate) looks_at: u64,
+    /// The next time at which the pump checks the calendar.
+    pub(crate) next_check_at: u64,
     remains: BTreeMap<u64, Remains>,
-    /// Connections that their servers were told to end: nothing of them arrives any more.
+    /// Connections that a client has killed on the server. Their remaining commands are discarded.
     ended: BTreeSet<u64>,
     bug: Option<InjectedBug>,
     pub(crate) plan: Arc<Plan>,
@@ -107,7 +108,7 @@ impl Net {
         Net {
             sockets: Sockets::new(plan, seed, &mut calendar),
             servers: servers.collect(),
-            // One more client looks after the run at its end.
+            // One additional client runs the checks at the end of the run.
             paces: (0..=plan.clients).map(|_| pace(&mut paces, plan)).collect(),
             rng,
             calendar,
@@ -124,13 +125,13 @@ impl Net {
             stale: BTreeSet::new(),
             stale_after: micros(plan.ttl) * 9 / 10,
             trace: Arc::clone(trace),
-            told: Told::new(),
+            pending_replies: PendingReplies::new(),
             retired: BTreeSet::new(),
             failed: BTreeSet::new(),
             disturbances: Disturbances::new(plan.clients + 1, plan.servers()),
             is_quiet: false,
             is_over: false,
-            looks_at: 0,
+            next_check_at: 0,
             remains: BTreeMap::new(),
             ended: BTreeSet::new(),
             bug,
@@ -141,7 +142,7 @@ impl Net {
         }
     }
 
-    /// How long one way takes on a new wire: some are long.
+    /// Draws the one-way latency of a new wire. Some wires are slow.
     pub(crate) fn wire_delay(&mut self) -> Span {
         let (low, high) = self.plan.scenario.delay_micros;
         let high = if self.plan.calm {
@@ -153,7 +154,7 @@ impl Net {
         (low.min(most), most)
     }
 
-    /// Ends the run: nothing is sent any more. Gives the answers that do not come, to be dropped.
+    /// Ends the run and stops all sending. Returns the responders of unanswered commands, which the caller must drop.
     pub(crate) fn end(&mut self) -> Vec<Responder> {
         self.is_over = true;
         self.calendar = Calendar::default();
@@ -166,16 +167,16 @@ impl Net {
         ways.collect()
     }
 
-    /// The longest one way through a network on which every round is in time.
+    /// Returns the highest one-way latency at which every round still finishes in time.
     pub(crate) fn healthy_delay(&self) -> u64 {
         match self.plan.scenario.delay_micros {
-            // If every way is slow, no node is slower than the others.
+            // If every wire is slow, no node is slower than the others.
             (low, high) if low > self.stall_after && self.plan.scenario.shipped_defaults => high,
             _ => self.stall_after / 4,
         }
     }
 
-    /// Lets everything happen that is due; gives the time of the next thing to come.
+    /// Runs all events that are due. Returns the time of the next event.
     pub(crate) fn run_due(&mut self, now: u64) -> Option<u64> {
         while let Some((at, event)) = self.calendar.due(now) {
             match event {
@@ -190,7 +191,7 @@ impl Net {
                 Event::Wake { wire, number } => {
                     let wire = &self.wires[wire];
                     if wire.is_up() {
-                        // A client that is gone listens no more.
+                        // The send fails if the client has been dropped.
                         let _ = wire.wake.send(number);
                     }
                 }
@@ -205,7 +206,7 @@ impl Net {
                 }
                 Event::Dial { wire } => self.dial(at, wire),
                 Event::Refuse { wire } => self.refuse_late(wire),
-                Event::Silence { wire, connection } => self.look_for_silence(at, wire, connection),
+                Event::Silence { wire, connection } => self.check_for_silence(at, wire, connection),
                 Event::Trouble(trouble) => self.trouble(at, &trouble),
                 Event::Socket(event) => self.socket_event(at, event),
                 Event::Look => self
@@ -226,7 +227,7 @@ impl Net {
             let Some(remains) = self.remains.get(&arrival.connection).copied() else {
                 return;
             };
-            // The cut may go through a command that is several for the server.
+            // A connection can be cut between the lines of one command.
             let is_cut_off = arrival.request == remains.last
                 && arrival.line.is_some_and(|line| line > 0)
                 && self.rng.chance(500);
@@ -258,8 +259,8 @@ impl Net {
             there.is_some()
         };
         let line = arrival.line.map(|line| {
-            let said = self.servers[node].run_line(at, &arrival.speech, line, &mut listeners);
-            (line, said)
+            let reply = self.servers[node].run_line(at, &arrival.encoded, line, &mut listeners);
+            (line, reply)
         });
         let result = match &line {
             // The reply comes with the last line.
@@ -278,11 +279,14 @@ impl Net {
             .add(if is_stale { Count::Late } else { Count::Ran });
         self.record_writes
             .extend(RecordWrite::of((at, is_stale), arrival, result.as_ref()));
-        let sum = result.as_ref().map_or(0, sum_of);
+        let sum = result.as_ref().map_or(0, reply_summary);
         let numbers = [client as u64, node as u64, request, sum];
         self.trace.note(at, "run", &numbers, || {
             let late = if is_stale { "late " } else { "" };
-            format!("{late}{} {line:?} {result:?}", word_of(&arrival.command))
+            format!(
+                "{late}{} {line:?} {result:?}",
+                command_name(&arrival.command)
+            )
         });
         // A tombstone lives as long as the lease's own TTL, which can be shorter than the run's.
         let key_ttl = match &**arrival.command {
@@ -296,15 +300,15 @@ impl Net {
         }
         let is_elsewhere = self.servers[node].run_number() != arrival.run;
         if is_stale && is_elsewhere {
-            // Nobody could end its connection: the proxy has another to this server.
+            // The client could not kill the old connection, because the proxy uses another connection to this server.
             self.stale.extend(owner_of(&arrival.command).cloned());
         }
         if let Some(result) = &result {
             if is_stale {
                 self.stale
-                    .extend(filled_in(&arrival.command, result).cloned());
+                    .extend(restored_owners(&arrival.command, result).cloned());
             }
-            // What comes so late speaks for nobody any more.
+            // Such a late command no longer represents a current call.
             if !is_old {
                 self.old_owners.see(node, &arrival.command, result);
             }
@@ -336,7 +340,7 @@ impl Net {
         }
         let result = match (line, result) {
             (None, Some(result)) => result,
-            (Some(line), _) => match unanswered.hear(arrival, line) {
+            (Some(line), _) => match unanswered.record_line_reply(arrival, line) {
                 // The other copy has set the key. A client receives only the reply to the first execution.
                 Some(Ok(Reply::Granted(grant)))
                     if grant.already_owned && unanswered.has_other_copy_run =>
@@ -348,7 +352,7 @@ impl Net {
             },
             (None, None) => return,
         };
-        // Who is there is asked behind it, in the same write.
+        // The identity check follows the command in the same write.
         let votes = arrival.command.votes();
         let is_outdated = votes && self.servers[node].is_other_than(arrival.run);
         let result = match result {
@@ -405,7 +409,7 @@ impl Net {
         if wire.connection != connection || !wire.is_up() {
             return;
         }
-        // An answer can be lost as a command can.
+        // Replies can be lost, like commands.
         let is_lost = !self.is_quiet && !self.plan.hostile;
         if is_lost && self.rng.rarely(self.plan.drop_per_myriad) {
             self.counts.add(Count::Cut);
@@ -419,10 +423,10 @@ impl Net {
                 .as_ref()
                 .is_some_and(|run| *run != wire.run.to_string());
             wire.is_outdated |= is_other && marker.state == MarkerState::Open;
-            wire.stand(VoteStatus::Marked(Arc::new(Marker::clone(marker))));
+            wire.set_vote_status(VoteStatus::Marked(Arc::new(Marker::clone(marker))));
         }
         let result = wire.counted(request, result, self.bug);
-        wire.answer(at, request, result, &mut self.told);
+        wire.answer(at, request, result, &mut self.pending_replies);
         wire.is_outdated |= is_outdated;
         if wire.unanswered.is_empty() && wire.is_closed {
             self.break_wire(at, index, FaultClass::Closed);
@@ -434,7 +438,7 @@ impl Net {
 
 fn pace(rng: &mut Rng, plan: &Plan) -> Arc<Pace> {
     let ppm = i64::try_from(plan.scenario.drift_ppm).unwrap_or(0);
-    // The ends of the bound show most.
+    // Drift at the limits of the bound reveals the most bugs.
     let ppm = match rng.below(4) {
         0 => -ppm,
         1 => ppm,
@@ -449,12 +453,12 @@ fn pace(rng: &mut Rng, plan: &Plan) -> Arc<Pace> {
     )
 }
 
-/// A span in whole microseconds.
+/// Converts a duration to whole microseconds.
 pub(crate) fn micros(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The link of a client that closed.
+/// Returns the connection state of a closed client.
 fn closed() -> ConnectionState {
     ConnectionState::Down(Fault::refused(FaultClass::Closed, "the client was closed"))
 }

@@ -1,4 +1,4 @@
-//! The simulated server as the engine's node.
+//! Implements the engine's node interface for a simulated server.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::world::World;
 
-/// One client's way to one server of the simulated world.
+/// One client's handle to one simulated server.
 pub(crate) struct SimulatedNode {
     pub(crate) world: Arc<World>,
     pub(crate) wire: usize,

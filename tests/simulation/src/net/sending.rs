@@ -1,4 +1,4 @@
-//! How commands leave a client: at once, late, twice or never.
+//! Sends a client's commands. A command may be delivered immediately, late, twice or never.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,14 @@ use crate::net::{GIVE_UP_MIN_MICROS, Net, micros};
 use crate::rng::{Rng, SeededEntropy};
 
 impl Net {
-    /// Submits a command: sends it, or lets it wait.
+    /// Sends a command, or queues it until it can be sent.
     pub(crate) fn submit(&mut self, now: u64, index: usize, mut submission: Submission) {
         let wire = &mut self.wires[index];
         if self.is_over || wire.is_closed {
             let fault = Fault::refused(FaultClass::Closed, "the client was closed");
-            return self.told.push((submission.responder, Err(fault)));
+            return self
+                .pending_replies
+                .push((submission.responder, Err(fault)));
         }
         let client = wire.client;
         self.maybe_freeze_at_send(now, client);
@@ -32,7 +34,8 @@ impl Net {
         } else if wire.is_up() {
             self.send(now, index, submission);
         } else if let Some(fault) = &wire.resting {
-            self.told.push((submission.responder, Err(fault.clone())));
+            self.pending_replies
+                .push((submission.responder, Err(fault.clone())));
         } else {
             // A real node fails its queued commands when an attempt to connect times out.
             let by = submission
@@ -50,7 +53,7 @@ impl Net {
     pub(crate) fn maybe_freeze_at_send(&mut self, now: u64, client: usize) {
         let risk = self.plan.freeze_at_send_per_myriad;
         if !self.is_quiet && self.rng.rarely(risk) && client < self.plan.clients {
-            // Between reading the clock and sending.
+            // The process freezes between reading the clock and sending.
             let span = self.rng.within(self.plan.scenario.trouble_percent);
             let until = now + 1000 + micros(self.plan.ttl) * span / 100;
             self.freeze(client, until);
@@ -71,12 +74,16 @@ impl Net {
         }
         if is_given_up(&submission) {
             let fault = Fault::refused(FaultClass::Timeout, "given up before it was sent");
-            return self.told.push((submission.responder, Err(fault)));
+            return self
+                .pending_replies
+                .push((submission.responder, Err(fault)));
         }
         let stalled = !self.plan.hostile && wire.is_stalled(now, self.stall_after);
         if stalled && submission.command.leaves_state() {
             let fault = Fault::refused(FaultClass::Stalled, "an older command is unanswered");
-            return self.told.push((submission.responder, Err(fault)));
+            return self
+                .pending_replies
+                .push((submission.responder, Err(fault)));
         }
         let counts = self.bug == Some(InjectedBug::NotVotingAnswersCount);
         if let Some(fault) = wire
@@ -85,14 +92,20 @@ impl Net {
             .filter(|_| !counts)
         {
             self.counts.add(Count::NotVoting);
-            return self.told.push((submission.responder, Err(fault)));
+            return self
+                .pending_replies
+                .push((submission.responder, Err(fault)));
         }
-        self.look_ahead(now, index, &submission.command);
+        self.check_marker_first(now, index, &submission.command);
         let wire = &mut self.wires[index];
-        let can = wire.abilities_for(&submission.command);
-        let speech = match submission.command.encode(&can, Encoded::clone) {
-            Ok(speech) => Arc::new(speech),
-            Err(fault) => return self.told.push((submission.responder, Err(fault))),
+        let can = wire.capabilities_for(&submission.command);
+        let encoded = match submission.command.encode(&can, Encoded::clone) {
+            Ok(encoded) => Arc::new(encoded),
+            Err(fault) => {
+                return self
+                    .pending_replies
+                    .push((submission.responder, Err(fault)));
+            }
         };
         self.requests += 1;
         let (request, command) = (self.requests, submission.command);
@@ -106,7 +119,7 @@ impl Net {
             sent: now,
             ran: None,
             has_other_copy_run: false,
-            said: BTreeMap::new(),
+            line_replies: BTreeMap::new(),
         };
         let arrival = Arrival {
             wire: index,
@@ -115,7 +128,7 @@ impl Net {
             request,
             sent: now,
             command,
-            speech,
+            encoded,
             can,
             copy: 0,
             line: None,
@@ -130,8 +143,8 @@ impl Net {
         }
     }
 
-    /// Looks at the marker ahead of a command that needs it, as the real node does.
-    fn look_ahead(&mut self, now: u64, index: usize, command: &Command) {
+    /// Checks the marker before a command that needs the check, as the real node does.
+    fn check_marker_first(&mut self, now: u64, index: usize, command: &Command) {
         let wire = &mut self.wires[index];
         let Some((terms, watch)) = self.terms[wire.client].as_ref().zip(wire.watch.as_mut()) else {
             return;
@@ -154,17 +167,17 @@ impl Net {
         self.send(now, index, look);
     }
 
-    /// The lines of a claim in the order in which they are sent; nothing where it is one command for the server, too.
+    /// Returns the lines of an acquire in sending order. The result is empty if the acquire is a single Redis command.
     fn lines_of(&self, arrival: &Arrival) -> Vec<usize> {
-        let speech = &arrival.speech;
-        if !matches!(**arrival.command, Command::Acquire(_)) || speech.frames().len() == 1 {
+        let encoded = &arrival.encoded;
+        if !matches!(**arrival.command, Command::Acquire(_)) || encoded.frames().len() == 1 {
             return Vec::new();
         }
-        let mut lines: Vec<usize> = (0..speech.frames().len()).collect();
+        let mut lines: Vec<usize> = (0..encoded.frames().len()).collect();
         if self.bug == Some(InjectedBug::CountBeforeSet) {
-            let verbs: Vec<_> = speech
+            let verbs: Vec<_> = encoded
                 .frames()
-                .map(|line| speech.args_of(line)[0])
+                .map(|line| encoded.args_of(line)[0])
                 .collect();
             lines.sort_by_key(|line| verbs[*line] != b"ZADD");
         }
@@ -197,12 +210,12 @@ impl Net {
                 late: true,
                 ..arrival.clone()
             };
-            self.enter_lines(at, &arrival, lines, &mut held_up);
+            self.schedule_lines(at, &arrival, lines, &mut held_up);
         }
     }
 
-    /// Enters a command, or each of its lines behind the one before. Gives when the last arrives.
-    fn enter_lines(
+    /// Schedules the arrival of a command, or of each of its lines in order. Returns the time of the last arrival.
+    fn schedule_lines(
         &mut self,
         mut at: u64,
         arrival: &Arrival,
@@ -213,7 +226,7 @@ impl Net {
             self.calendar.enter(at, Event::Arrive(arrival.clone()));
         }
         for (index, &line) in lines.iter().enumerate() {
-            // Most often they travel together.
+            // The lines usually arrive together.
             if index > 0 && self.rng.chance(150) {
                 at += held_up(&mut self.rng);
             }
@@ -274,7 +287,7 @@ impl Net {
         let delay = wire.delay;
         let at = now + self.rng.within(delay);
         let at = at.max(wire.arrives).max(wire.blocked_until);
-        let end = self.enter_lines(at, arrival, lines, &mut |rng| rng.within(delay));
+        let end = self.schedule_lines(at, arrival, lines, &mut |rng| rng.within(delay));
         self.wires[index].arrives = end;
     }
 }

@@ -1,4 +1,4 @@
-//! One simulated server: the embedded server's data, and the scripts that run on it, behind a clock that drifts.
+//! One simulated server, which consists of the embedded node's store, its scripts and a drifting clock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -15,26 +15,26 @@ use crate::clock::Pace;
 use crate::net::calendar::Arrival;
 use crate::plan::{Plan, Version};
 
-/// Tells a client's waiter that it is called; false where the client is gone.
+/// Wakes a client's waiter. Returns false if the client is disconnected.
 type Publish<'a> = &'a mut dyn FnMut(&ClientId, u64) -> bool;
 
-/// Whether a server serves.
+/// The availability of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// It serves.
+    /// The server processes commands.
     Up,
-    /// It is stopped: what arrives waits.
+    /// The server is paused, and queues the commands that arrive.
     Hung,
-    /// It is not there: what arrives is lost.
+    /// The server is down, and the commands that arrive are lost.
     Down,
 }
 
-/// What a server has left when it comes back.
+/// The data that a server has after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kept {
-    /// All of it.
+    /// All data.
     All,
-    /// What it had when it last saved.
+    /// The data of its last snapshot.
     Saved,
     /// Nothing.
     Nothing,
@@ -44,16 +44,16 @@ pub(crate) enum Kept {
 pub(crate) struct Server {
     pub(crate) pace: Arc<Pace>,
     pub(crate) health: Health,
-    /// What arrived while it hung.
+    /// The commands that arrived while the server hung.
     pub(crate) inbox: Vec<Arrival>,
     store: MemoryStore,
-    /// What was on its disk when it last saved.
+    /// The last snapshot.
     saved: MemoryStore,
-    /// Counts its runs.
+    /// The number of the current run. A restart begins a new run.
     run: u64,
-    /// True where it keeps all that it acknowledged.
+    /// True if the server persists every acknowledged write.
     keeps: bool,
-    /// It does not tell one run from the next.
+    /// True if the server reports no run id, so clients cannot distinguish its runs.
     nameless: bool,
     bug: Option<InjectedBug>,
 }
@@ -74,30 +74,30 @@ impl Server {
         }
     }
 
-    /// Runs a command that arrives at `at`, all its lines at once; wake-ups go to `publish`.
+    /// Runs all lines of a command that arrives at `at`. Passes wake-ups to `publish`.
     pub(crate) fn run(
         &mut self,
         at: u64,
         arrival: &Arrival,
         publish: Publish<'_>,
     ) -> Result<Reply, Fault> {
-        let lines = 0..arrival.speech.frames().len();
-        let said = lines.map(|line| self.run_line(at, &arrival.speech, line, publish));
-        let said: Vec<_> = said.collect();
-        parse(&arrival.command, &arrival.can, said)
+        let lines = 0..arrival.encoded.frames().len();
+        let output = lines.map(|line| self.run_line(at, &arrival.encoded, line, publish));
+        let output: Vec<_> = output.collect();
+        parse(&arrival.command, &arrival.can, output)
     }
 
     /// Runs one line of a command.
     pub(crate) fn run_line(
         &mut self,
         at: u64,
-        speech: &Encoded,
+        encoded: &Encoded,
         line: usize,
         publish: Publish<'_>,
     ) -> RespValue {
         let now = self.pace.server_micros(at);
-        let line = speech.frames().nth(line).expect("it was sent");
-        self.store.run_frame(now, speech, line, publish)
+        let line = encoded.frames().nth(line).expect("it was sent");
+        self.store.run_frame(now, encoded, line, publish)
     }
 
     /// Runs a command of a process that is not simulated.
@@ -106,7 +106,7 @@ impl Server {
         run_on(&mut self.store, now, command.clone())
     }
 
-    /// What its clock says.
+    /// Returns the server's clock at the true time `at`.
     pub(crate) fn clock_micros(&self, at: u64) -> u64 {
         self.pace.server_micros(at)
     }
@@ -122,12 +122,12 @@ impl Server {
         self.store.wipe();
     }
 
-    /// Writes its data to its disk.
+    /// Saves a snapshot.
     pub(crate) fn save(&mut self) {
         self.saved = self.store.clone();
     }
 
-    /// Goes on as another run of the server, with what it kept.
+    /// Restarts the server with the data that `kept` specifies.
     pub(crate) fn restart(&mut self, kept: Kept) {
         self.run += 1;
         match kept {
@@ -140,7 +140,7 @@ impl Server {
         }
     }
 
-    /// Keeps the marker for a client whose wall clock shows `wall_micros`. Gives where the node stands.
+    /// Updates the marker for a client whose wall clock shows `wall_micros`. Returns the node's vote status.
     pub(crate) fn mark(
         &mut self,
         at: u64,
@@ -148,14 +148,15 @@ impl Server {
         wall_micros: u64,
         version: Version,
     ) -> VoteStatus {
-        let told = self.run_mark(at, mark, (self.run, true), wall_micros, version);
-        match told {
+        let reply = self.run_mark(at, mark, (self.run, true), wall_micros, version);
+        match reply {
             Ok(Reply::Marker(marker)) => VoteStatus::Marked(Arc::from(marker)),
             _ => VoteStatus::Unguarded,
         }
     }
 
-    /// Runs a mark of a connection that was made to the run numbered `run`, and perhaps goes to another by now.
+    /// Runs a marker command from a connection that was opened to the run `run`. The server may have been replaced
+    /// since then.
     pub(crate) fn run_mark(
         &mut self,
         at: u64,
@@ -177,32 +178,34 @@ impl Server {
         };
         match version {
             Version::This => run_on(&mut self.store, now, Command::Marker(mark)),
-            Version::First => run_first(&mut self.store, now, &Command::Marker(mark)),
+            Version::First => {
+                run_first_release_marker(&mut self.store, now, &Command::Marker(mark))
+            }
         }
     }
 
-    /// The longest ttl that its marker knows of.
+    /// Returns the maximum TTL that the marker records.
     pub(crate) fn longest_ttl_ms(&self, at: u64, key: &str) -> u64 {
         self.look(at, key).map_or(0, |marker| marker.ttl_max_ms)
     }
 
-    /// True where it tells that it is not the run numbered `run`.
+    /// Returns true if the server reports a run other than `run`.
     pub(crate) fn is_other_than(&self, run: u64) -> bool {
         self.run != run && !self.nameless && self.bug != Some(InjectedBug::VoteOfAnyRun)
     }
 
-    /// Which run of the server this is.
+    /// Returns the number of the current run.
     pub(crate) fn run_number(&self) -> u64 {
         self.run
     }
 
-    /// True where it remembers that the cluster was in use.
+    /// Returns true if the server's marker shows that the cluster was in use.
     pub(crate) fn remembers(&self, at: u64, key: &str) -> bool {
         let marker = self.look(at, key);
         marker.is_some_and(|marker| !marker.state.is_blank())
     }
 
-    /// Its marker, of which nothing is changed.
+    /// Reads the marker without changing it.
     fn look(&self, at: u64, key: &str) -> Option<Marker> {
         let mut look = self.store.clone();
         let mark = MarkerUpdate {
@@ -217,12 +220,12 @@ impl Server {
             promotion: None,
             reader: None,
         };
-        let told = run_on(
+        let reply = run_on(
             &mut look,
             self.pace.server_micros(at),
             Command::Marker(mark),
         );
-        match told {
+        match reply {
             Ok(Reply::Marker(marker)) => Some(*marker),
             _ => None,
         }
@@ -233,14 +236,14 @@ impl Server {
         self.store.contents(self.pace.server_micros(at))
     }
 
-    /// The lock keys that live.
+    /// Returns the lock keys that have not expired.
     pub(crate) fn locks(&self, at: u64) -> Vec<LiveLock> {
         self.store.dump(self.pace.server_micros(at))
     }
 }
 
-/// What whoever may use scripts can do.
-const ABLE: Capabilities = Capabilities {
+/// The capabilities of a user who may run scripts.
+const FULL_CAPABILITIES: Capabilities = Capabilities {
     scripts: true,
     time: true,
     fencing: true,
@@ -259,24 +262,33 @@ const ABLE: Capabilities = Capabilities {
     guarded_for_sentinel_acl: false,
 };
 
-/// Runs a command by script, with everybody on their channels.
+/// Runs a command as a script, and treats every waiter as subscribed.
 fn run_on(store: &mut MemoryStore, now_micros: u64, command: Command) -> Result<Reply, Fault> {
-    store.run(now_micros, &Request::from(command), &ABLE, &mut |_, _| true)
+    store.run(
+        now_micros,
+        &Request::from(command),
+        &FULL_CAPABILITIES,
+        &mut |_, _| true,
+    )
 }
 
-/// The script by which clients of the first release keep the marker.
+/// The script with which clients of the first release update the marker.
 static FIRST_MARKER: LazyLock<Script> =
     LazyLock::new(|| Script::new("first_marker.lua", include_str!("first_marker.lua")));
 
-/// Keeps the marker as the first release does: with the same words, of which it reads the first seven.
-fn run_first(store: &mut MemoryStore, now_micros: u64, mark: &Command) -> Result<Reply, Fault> {
-    let speech = Request::from(mark.clone()).encode(&ABLE, Encoded::clone)?;
-    let mut line = speech.frames().next().expect("it is one call");
+/// Updates the marker as the first release does. Its script gets the same arguments, but reads only the first seven.
+fn run_first_release_marker(
+    store: &mut MemoryStore,
+    now_micros: u64,
+    mark: &Command,
+) -> Result<Reply, Fault> {
+    let encoded = Request::from(mark.clone()).encode(&FULL_CAPABILITIES, Encoded::clone)?;
+    let mut line = encoded.frames().next().expect("it is one call");
     line.script = Some(&FIRST_MARKER);
-    let mut said = store.run_frame(now_micros, &speech, line, &mut |_, _| true);
-    if let RespValue::List(list) = &mut said {
+    let mut output = store.run_frame(now_micros, &encoded, line, &mut |_, _| true);
+    if let RespValue::List(list) = &mut output {
         let ttl = list[3].clone();
         list.extend([RespValue::Bytes(b"-".to_vec()), RespValue::Int(0), ttl]);
     }
-    parse(mark, &ABLE, [said])
+    parse(mark, &FULL_CAPABILITIES, [output])
 }

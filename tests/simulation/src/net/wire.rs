@@ -1,4 +1,4 @@
-//! One client's connection to one server, as that client knows it.
+//! The client-side state of one connection to one server.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,44 +19,44 @@ use tokio::time::Instant;
 use crate::net::calendar::Arrival;
 use crate::rng::Span;
 
-/// Answers to be given once the network is not locked any more: whoever is told may send at once.
-pub(crate) type Told = Vec<(Responder, Result<Reply, Fault>)>;
+/// Replies to deliver after the network's mutex is unlocked, because a receiver may send again immediately.
+pub(crate) type PendingReplies = Vec<(Responder, Result<Reply, Fault>)>;
 
-/// A command that was sent.
+/// A command that was sent and has no reply yet.
 pub(crate) struct Unanswered {
     pub(crate) answer: Responder,
     pub(crate) command: Arc<Request>,
     pub(crate) sent: u64,
-    /// The copy of it that ran first: others give no answer.
+    /// The copy of the command that ran first. Other copies produce no reply.
     pub(crate) ran: Option<u8>,
     /// True if a second copy has run, possibly between the commands of the first.
     pub(crate) has_other_copy_run: bool,
-    /// The answers to the lines of a claim, by the place of each line.
-    pub(crate) said: BTreeMap<usize, RespValue>,
+    /// The replies to the lines of an acquire, by line index.
+    pub(crate) line_replies: BTreeMap<usize, RespValue>,
 }
 
 impl Unanswered {
-    /// Takes the answer to one line of a claim; gives the reply once all are there.
-    pub(crate) fn hear(
+    /// Stores the reply to one line of an acquire. Returns the combined reply once all lines have one.
+    pub(crate) fn record_line_reply(
         &mut self,
         arrival: &Arrival,
-        (line, said): (usize, RespValue),
+        (line, reply): (usize, RespValue),
     ) -> Option<Result<Reply, Fault>> {
-        self.said.insert(line, said);
-        if self.said.len() < arrival.speech.frames().len() {
+        self.line_replies.insert(line, reply);
+        if self.line_replies.len() < arrival.encoded.frames().len() {
             return None;
         }
-        let said = std::mem::take(&mut self.said).into_values();
-        Some(parse(&arrival.command, &arrival.can, said))
+        let line_replies = std::mem::take(&mut self.line_replies).into_values();
+        Some(parse(&arrival.command, &arrival.can, line_replies))
     }
 }
 
-/// What a dead connection's commands that did not arrive come to.
+/// Describes which in-flight commands of a dead connection are still delivered.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Remains {
     /// The last request that is still delivered.
     pub(crate) last: u64,
-    /// How much later than it would have been.
+    /// The additional delay of the delivered commands.
     pub(crate) delay: u64,
 }
 
@@ -65,47 +65,47 @@ pub(crate) struct Wire {
     pub(crate) node: usize,
     pub(crate) wake: UnboundedSender<u64>,
     pub(crate) abilities: Capabilities,
-    /// How long one way takes.
+    /// The one-way latency.
     pub(crate) delay: Span,
     pub(crate) link: ConnectionState,
-    /// Counts this client's connections; the engine sees it.
+    /// Counts this client's connections. The engine can read this number.
     pub(crate) epoch: u64,
-    /// Unique over the run.
+    /// The connection's id, which is unique within the run.
     pub(crate) connection: u64,
-    /// Submitted, not sent: there is no connection, or the process is frozen.
+    /// Commands that are not sent yet, because there is no connection or the process is frozen.
     pub(crate) waiting: VecDeque<Submission>,
     pub(crate) unanswered: BTreeMap<u64, Unanswered>,
-    /// When the last command will have arrived, and the last answer.
+    /// The arrival times of the last command and of the last reply.
     pub(crate) arrives: u64,
     pub(crate) replies: u64,
     pub(crate) last_reply: u64,
-    /// Nothing gets through before.
+    /// No message is delivered before this time.
     pub(crate) blocked_until: u64,
     /// The server rejects this client's connections until this time.
     pub(crate) rejected_until: u64,
     /// The last time at which the restart guard had a cause to exclude the server.
     pub(crate) guarded_at: u64,
-    /// Sent into a connection that is already cut.
+    /// Commands that were sent on a connection that was already cut.
     pub(crate) swallowed: Vec<Arrival>,
     pub(crate) is_cut: bool,
-    /// It goes to another server than it did, and ends once all that was sent is answered.
+    /// True if the connection now leads to a different server. It closes once all sent commands have a reply.
     pub(crate) is_outdated: bool,
     pub(crate) is_watched: bool,
     pub(crate) is_closed: bool,
-    /// What the server's clock said when the connection was made, and when that was.
+    /// The server's clock at the time of connecting, and the client's time at that moment.
     pub(crate) server_clock: (u64, Instant),
-    /// Set while the client rests between dials: whoever comes is refused with it.
+    /// Set during the backoff between connection attempts. New commands fail with this fault.
     pub(crate) resting: Option<Fault>,
     /// When the first connection attempt started, while it is in progress.
     pub(crate) connecting_since: Option<u64>,
-    /// Whether the node's answers count.
+    /// Whether the node may vote.
     pub(crate) standing: VoteStatus,
-    /// When the marker was looked at, where that is done ahead of claims.
+    /// The last check of the marker, if the client checks the marker before acquires.
     pub(crate) watch: Option<LastMarkerCheck>,
-    /// The run of the server that the connection was made to.
+    /// The run of the server that accepted the connection.
     pub(crate) run: u64,
-    /// A channel of its own for everyone who watches: one channel for all would wake them in an
-    /// order that tokio draws from the operating system's randomness.
+    /// One channel per watcher. With a shared channel, Tokio would wake the watchers in an order that depends on the
+    /// operating system's randomness.
     watchers: Vec<watch::Sender<ConnectionState>>,
 }
 
@@ -152,7 +152,7 @@ impl Wire {
         matches!(self.link, ConnectionState::Up { .. })
     }
 
-    /// A receiver of its own for the state of the link.
+    /// Returns a new receiver for the connection state.
     pub(crate) fn watch(&mut self) -> watch::Receiver<ConnectionState> {
         let (sender, receiver) = watch::channel(self.link.clone());
         self.watchers.retain(|watcher| !watcher.is_closed());
@@ -160,7 +160,7 @@ impl Wire {
         receiver
     }
 
-    /// Its client connects once more, which had closed it.
+    /// Reopens a connection that its client had closed.
     pub(crate) fn reopen(&mut self) {
         self.is_closed = false;
         self.resting = None;
@@ -178,7 +178,7 @@ impl Wire {
         self.connecting_since = None;
     }
 
-    /// The connection is made.
+    /// Marks the connection as established.
     pub(crate) fn connect(
         &mut self,
         now: u64,
@@ -204,8 +204,8 @@ impl Wire {
         });
     }
 
-    /// The node's marker was told.
-    pub(crate) fn stand(&mut self, standing: VoteStatus) {
+    /// Updates the node's vote status after a reply with its marker.
+    pub(crate) fn set_vote_status(&mut self, standing: VoteStatus) {
         if self.standing != standing {
             self.standing = standing.clone();
             self.set_link(ConnectionState::Up {
@@ -217,8 +217,9 @@ impl Wire {
         }
     }
 
-    /// What the server can do with `command`: a proposal far ahead of its clock is capped by a script.
-    pub(crate) fn abilities_for(&self, command: &Command) -> Capabilities {
+    /// Returns the capabilities to use for `command`. A proposed token far ahead of the server's clock needs a script,
+    /// which caps the token.
+    pub(crate) fn capabilities_for(&self, command: &Command) -> Capabilities {
         let mut can = self.abilities;
         if let Command::Acquire(Claim {
             proposal: Some(proposal),
@@ -231,7 +232,7 @@ impl Wire {
         can
     }
 
-    /// True where an older command has been unanswered for `after` or longer.
+    /// Returns true if an earlier command has had no reply for at least `after`.
     pub(crate) fn is_stalled(&self, now: u64, after: u64) -> bool {
         let quiet_since = |first: &Unanswered| first.sent.max(self.last_reply);
         let first = self.unanswered.values().next();
@@ -258,13 +259,13 @@ impl Wire {
         self.standing.filter_result(&sent.command, result)
     }
 
-    /// Answers a command that was sent.
+    /// Completes a sent command with its result.
     pub(crate) fn answer(
         &mut self,
         now: u64,
         request: u64,
         result: Result<Reply, Fault>,
-        out: &mut Told,
+        out: &mut PendingReplies,
     ) {
         if let Some(unanswered) = self.unanswered.remove(&request) {
             self.last_reply = now;
@@ -272,22 +273,22 @@ impl Wire {
         }
     }
 
-    /// Tells everybody whose command was sent that its answer will not come.
-    pub(crate) fn fail_unanswered(&mut self, class: FaultClass, out: &mut Told) {
+    /// Fails every command that was sent and has no reply.
+    pub(crate) fn fail_unanswered(&mut self, class: FaultClass, out: &mut PendingReplies) {
         for (_, unanswered) in std::mem::take(&mut self.unanswered) {
             let fault = Fault::unresolved(class, "the connection ended before the reply");
             out.push((unanswered.answer, Err(fault)));
         }
     }
 
-    /// Tells everybody whose command was not sent why.
-    pub(crate) fn refuse_waiting(&mut self, fault: &Fault, out: &mut Told) {
+    /// Fails every unsent command with `fault`.
+    pub(crate) fn refuse_waiting(&mut self, fault: &Fault, out: &mut PendingReplies) {
         let waiting = self.waiting.drain(..);
         out.extend(waiting.map(|submission| (submission.responder, Err(fault.clone()))));
     }
 }
 
-/// True where the caller has given up, so that the command must not be sent any more.
+/// Returns true if the caller has cancelled the command, which must then not be sent.
 pub(crate) fn is_given_up(submission: &Submission) -> bool {
     submission.cancelled.is_set() && submission.command.leaves_state()
 }

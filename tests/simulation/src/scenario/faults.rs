@@ -3,7 +3,7 @@
 use crate::scenario::Scenario;
 
 impl Scenario {
-    /// Few nodes, many who want the one lock, little patience: votes split all the time.
+    /// Many clients with short waits compete for one lock on few nodes, so split votes are frequent.
     pub fn crowd() -> Self {
         Scenario {
             nodes: (2, 5),
@@ -26,7 +26,7 @@ impl Scenario {
         }
     }
 
-    /// Processes freeze, above all between reading the clock and sending; timeouts are long.
+    /// Processes freeze, especially between reading the clock and sending. Timeouts are long.
     pub fn frozen() -> Self {
         Scenario {
             freezes: (3, 10),
@@ -54,7 +54,7 @@ impl Scenario {
         }
     }
 
-    /// Connections break with answers on their way, and are made again at once.
+    /// Connections break while replies are in flight, and reconnect immediately.
     pub fn breaking() -> Self {
         Scenario {
             drop_per_myriad: (200, 800),
@@ -66,7 +66,7 @@ impl Scenario {
         }
     }
 
-    /// Nothing fails but users give up; leases are long, so that whatever is left shows.
+    /// There are no faults, but users cancel calls. Leases are long, so leaked keys are detected.
     pub fn impatient() -> Self {
         Scenario {
             ttl_ms: (2500, 6000),
@@ -84,8 +84,7 @@ impl Scenario {
         }
     }
 
-    /// Guards are kept for long after they were released, and leases are long, so that a renewal
-    /// behind the release shows.
+    /// Users keep guards long after the release. Leases are long, so a renewal after the release is detected.
     pub fn lingering() -> Self {
         Scenario {
             ttl_ms: (2400, 4000),
@@ -97,8 +96,8 @@ impl Scenario {
         }
     }
 
-    /// Wall clocks disagree and three nodes' votes split, so that their counters differ; and many a
-    /// holder does not release, which would make them equal again.
+    /// Wall clocks disagree and the votes of three nodes split, so their fencing counters differ. Many holders skip the
+    /// release, which would make the counters equal again.
     pub fn disagreeing() -> Self {
         Scenario {
             nodes: (3, 3),
@@ -116,8 +115,8 @@ impl Scenario {
         }
     }
 
-    /// Commands linger between the words that one claim is, within long node timeouts; leases are over
-    /// at once.
+    /// The Redis commands of one acquire arrive with delays between them, within long node timeouts. Leases are very
+    /// short.
     pub fn halting() -> Self {
         Scenario {
             nodes: (1, 1),
@@ -146,7 +145,7 @@ impl Scenario {
         }
     }
 
-    /// Clocks at the bound of the drift, long leases, and somebody who waits for their end.
+    /// Clocks drift at the assumed bound, and waiters wait for long leases to expire.
     pub fn drifting() -> Self {
         Scenario {
             nodes: (1, 3),
@@ -196,7 +195,7 @@ impl Scenario {
         }
     }
 
-    /// Candidates of one leadership, whose processes freeze.
+    /// Candidates compete in one leader election while their processes freeze.
     pub fn leaders() -> Self {
         Scenario {
             elect: 700,
@@ -207,8 +206,7 @@ impl Scenario {
         }
     }
 
-    /// No new faults occur, but one server has stale keys that no client holds, and that live for longer than
-    /// anybody waits.
+    /// No new faults occur, but one server has stale keys that no client holds and that outlast every wait.
     pub fn left_behind() -> Self {
         Scenario {
             calm: 1000,

@@ -15,7 +15,7 @@ impl Scenario {
         }
     }
 
-    /// The same while any message may do anything.
+    /// Read/write locks on a hostile network, which may delay, duplicate or drop any message.
     pub fn hostile_sharing() -> Self {
         Scenario {
             hostile: 1000,
@@ -60,7 +60,7 @@ impl Scenario {
         }
     }
 
-    /// Permits of one semaphore, more wanted than there are.
+    /// Callers request more permits than one semaphore has.
     pub fn permits() -> Self {
         Scenario {
             semaphore: 1000,
@@ -70,7 +70,7 @@ impl Scenario {
         }
     }
 
-    /// The same with processes that freeze and leases that run out.
+    /// Multi-locks while processes freeze and leases expire.
     pub fn frozen_multi() -> Self {
         Scenario {
             resources: (2, 4),
@@ -80,7 +80,7 @@ impl Scenario {
         }
     }
 
-    /// The same from hand to hand.
+    /// Multi-locks that are passed on with tickets.
     pub fn multi_hand_over() -> Self {
         Scenario {
             resources: (2, 3),
@@ -90,7 +90,7 @@ impl Scenario {
         }
     }
 
-    /// The same where users give up, and whatever is left shows.
+    /// Multi-locks whose users cancel calls, so that leaked keys are detected.
     pub fn impatient_multi() -> Self {
         Scenario {
             resources: (2, 4),
@@ -100,7 +100,7 @@ impl Scenario {
         }
     }
 
-    /// Several locks at once where counters differ.
+    /// Multi-locks while the nodes' fencing counters differ.
     pub fn disagreeing_multi() -> Self {
         Scenario {
             resources: (2, 3),

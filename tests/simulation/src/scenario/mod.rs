@@ -1,4 +1,5 @@
-//! What a run may be drawn from: ranges and chances. Presets weigh them towards one kind of trouble.
+//! Scenarios, which define the ranges and probabilities that a run is drawn from. Each preset emphasizes one kind of
+//! fault.
 
 mod backlog;
 mod breaks;
@@ -25,13 +26,13 @@ pub use workloads::{PublishScenario, QueueScenario, ScheduleScenario, Workload};
 pub struct Scenario {
     /// Servers.
     pub nodes: Span,
-    /// Steps by which the list of servers changes, each in all clients.
+    /// Changes to the node list. Every client makes each change.
     pub relists: Span,
     /// Clients.
     pub clients: Span,
     /// Locks.
     pub resources: Span,
-    /// Steps that want several locks at once, where there are several.
+    /// Steps that request several locks together, if the run has several locks.
     pub multi: u64,
     /// Steps that want permits of the semaphore.
     pub semaphore: u64,
@@ -39,7 +40,7 @@ pub struct Scenario {
     pub permits: Span,
     /// How many permits a step wants.
     pub weights: Span,
-    /// Users over all clients, each calling one thing after the other.
+    /// Users across all clients. Each user makes one call at a time.
     pub users: Span,
     /// Calls of each user.
     pub steps: Span,
@@ -51,9 +52,9 @@ pub struct Scenario {
     pub hold_ms: Span,
     /// Pause of a user between calls.
     pub think_ms: Span,
-    /// One way through the network.
+    /// One-way network latency.
     pub delay_micros: Span,
-    /// Runs whose node timeout is not 50 ms at most, but up to the ttl.
+    /// Runs whose node timeout can be as long as the TTL, instead of at most 50 ms.
     pub patient: u64,
     /// Runs whose clients set no node timeout.
     pub default_timeouts: u64,
@@ -65,11 +66,11 @@ pub struct Scenario {
     pub ordered: bool,
     /// Runs without any fault.
     pub calm: u64,
-    /// Runs whose network may do anything to any message.
+    /// Runs whose network may delay, duplicate or drop any message.
     pub hostile: u64,
     /// Messages in ten thousand that are lost, which breaks the connection.
     pub drop_per_myriad: Span,
-    /// Commands in ten thousand before whose sending the process is frozen.
+    /// Commands in ten thousand before which the process freezes.
     pub freeze_at_send_per_myriad: Span,
     /// Wake-ups that are lost.
     pub wake_loss: u64,
@@ -97,24 +98,23 @@ pub struct Scenario {
     pub wall_steps: Span,
     /// How far a wall clock is off or steps, either way.
     pub wall_ms: u64,
-    /// How long such a trouble lasts, in hundredths of the ttl.
+    /// The duration of a fault, as a percentage of the TTL.
     pub trouble_percent: Span,
-    /// How far clocks run from true time, in millionths either way.
+    /// The maximum clock drift in either direction, in parts per million.
     pub drift_ppm: u64,
-    /// Wipes of one server while no lock is held or requested, which costs counters
-    /// only.
+    /// Wipes of one server while no lock is held or requested. They lose only fencing counters.
     pub idle_wipes: Span,
-    /// Restarts without data: what the restart guard is for.
+    /// Restarts without data, which the restart guard must handle.
     pub data_losses: Span,
     /// Data losses that strike another server at nearly the same time.
     pub twin_losses: u64,
-    /// Restarts with what was saved, which is older than what was acknowledged.
+    /// Restarts from a snapshot that lacks some acknowledged writes.
     pub tails: Span,
-    /// Servers whose place a replica takes that had heard less, while the clients' connections stay.
+    /// Replacements of a server by a lagging replica, while the clients' connections stay open.
     pub replacements: Span,
-    /// Runs in which servers do not tell one of their runs from the next.
+    /// Runs in which servers report no run id.
     pub nameless: u64,
-    /// When servers save, how often.
+    /// Snapshots that servers save.
     pub saves: Span,
     /// Runs without the restart guard.
     pub unguarded: u64,
@@ -122,23 +122,23 @@ pub struct Scenario {
     pub short_ttl: u64,
     /// Steps that use the run's maximum TTL, although their client normally uses shorter TTLs.
     pub long_ttl: u64,
-    /// Clients that keep markers as the first release did.
+    /// Clients that update markers as the first release did.
     pub first_release: u64,
-    /// Claims of processes that died with them, on one server alone.
+    /// Keys that dead processes left on a single server.
     pub leftovers: Span,
     /// Jumps of servers' elapsed time: a broken assumption.
     pub clock_jumps: Span,
-    /// Acquisitions that are not waited for.
+    /// Acquisitions that do not wait.
     pub try_share: u64,
-    /// Calls given up by dropping them.
+    /// Calls that are cancelled by dropping their future.
     pub cancel: u64,
     /// Leases that are renewed.
     pub renew: u64,
-    /// Leases renewed by hand as well.
+    /// Leases that are also extended manually.
     pub extend: u64,
-    /// Of these, those that are given another ttl.
+    /// Manual extensions that change the TTL.
     pub retime: u64,
-    /// Holders that hand over.
+    /// Holders that pass on their lock with a ticket.
     pub hand_over: u64,
     /// If set, long tickets last this many TTLs instead of two, and the restart guard must not wait for them.
     pub long_tickets: Option<u64>,
@@ -146,7 +146,7 @@ pub struct Scenario {
     pub deliveries: Span,
     /// Deliveries that come at nearly the same time.
     pub together: u64,
-    /// Within how long the others come, in hundredths of the ttl.
+    /// The period within which the other deliveries arrive, as a percentage of the TTL.
     pub delivered_percent: u64,
     /// Receivers that reacquire the lock if the ticket has expired.
     pub relock: u64,
@@ -156,7 +156,7 @@ pub struct Scenario {
     pub overstay: u64,
     /// Holders that keep the guard for a while after they released it.
     pub linger: u64,
-    /// For how long.
+    /// How long those holders keep the guard.
     pub linger_ms: Span,
     /// Runs in which one client closes in the middle.
     pub close: u64,
@@ -164,9 +164,9 @@ pub struct Scenario {
     pub unfenced: u64,
     /// Runs whose locks are read/write locks.
     pub shared: u64,
-    /// Locks taken for a job that is done once.
+    /// Locks that are acquired for a run-once job.
     pub once: u64,
-    /// Locks that are a leadership.
+    /// Locks that are used for leader election.
     pub elect: u64,
     /// Calls of `break_lock`.
     pub lock_breaks: Span,
@@ -174,14 +174,14 @@ pub struct Scenario {
     pub forget_calls: Span,
     /// Messages in the broker for which an operator runs `free-queued`.
     pub free_queued: u64,
-    /// Who calls the engine.
+    /// The kind of callers that use the engine.
     pub workload: Workload,
     /// Selects the socket mode, and has its additional faults. `None` selects the message mode.
     pub sockets: Option<SocketScenario>,
 }
 
 impl Scenario {
-    /// A bit of everything.
+    /// A mix of all common faults and features.
     pub fn mixed() -> Self {
         Scenario {
             nodes: (1, 7),
@@ -264,7 +264,7 @@ impl Scenario {
         }
     }
 
-    /// Nothing ever fails.
+    /// A scenario without faults.
     pub fn peaceful() -> Self {
         Scenario {
             calm: 1000,

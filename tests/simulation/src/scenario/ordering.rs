@@ -3,7 +3,7 @@
 use crate::scenario::{Scenario, SocketScenario};
 
 impl Scenario {
-    /// Few clients with many callers each, who work for a moment: a lock is passed on within a client.
+    /// A few clients have many callers each, who hold the lock briefly and pass it on within their client.
     pub fn cohorts() -> Self {
         Scenario {
             clients: (2, 3),
@@ -19,7 +19,7 @@ impl Scenario {
         }
     }
 
-    /// The same where nothing fails: what is released is free, or passed on.
+    /// Like `cohorts`, without faults. A released lock must be free or be passed to the next caller.
     pub fn returning() -> Self {
         Scenario {
             calm: 1000,

@@ -3,7 +3,7 @@
 use crate::scenario::Scenario;
 
 impl Scenario {
-    /// Holders extend their leases to shorter and longer times, and not every answer comes.
+    /// Holders extend their leases to shorter and longer TTLs, and some replies are lost.
     pub fn retiming() -> Self {
         Scenario {
             nodes: (1, 5),

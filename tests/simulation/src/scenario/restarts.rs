@@ -3,8 +3,8 @@
 use crate::scenario::Scenario;
 
 impl Scenario {
-    /// Servers come back without their data, or with less than they had, one after the other and while
-    /// others are out of reach; clients use leases of different length.
+    /// Servers restart one after another with no data or older data, while other servers are unreachable. Clients use
+    /// different TTLs.
     pub fn restarting() -> Self {
         Scenario {
             nodes: (3, 5),
@@ -22,7 +22,7 @@ impl Scenario {
         }
     }
 
-    /// Nothing fails but servers without persistence, which restart one after the other.
+    /// The only faults are servers without persistence that restart one after another.
     pub fn rolling_restarts() -> Self {
         Scenario {
             nodes: (3, 3),
@@ -51,7 +51,7 @@ impl Scenario {
         }
     }
 
-    /// Now and then somebody uses a long ttl, which is to be forgotten, and not before such a lease is over.
+    /// Clients occasionally use a long TTL. Markers must drop that TTL, but not before such a lease has expired.
     pub fn remembering() -> Self {
         Scenario {
             nodes: (3, 3),
@@ -76,7 +76,7 @@ impl Scenario {
         }
     }
 
-    /// The same while clients of the first release are still at work.
+    /// Like `remembering`, while clients of the first release are still running.
     pub fn upgrading() -> Self {
         Scenario {
             first_release: 400,
@@ -121,7 +121,7 @@ impl Scenario {
         }
     }
 
-    /// A proxy goes on with replicas that lag, again and again, and its clients notice nothing.
+    /// A proxy repeatedly switches to lagging replicas, without closing its clients' connections.
     pub fn failing_over() -> Self {
         Scenario {
             replacements: (3, 12),
@@ -134,7 +134,7 @@ impl Scenario {
         }
     }
 
-    /// The list of servers changes, one after the other and in each client at its own time, while servers and
+    /// The node list changes one server at a time, and at a different time in each client, while servers and
     /// connections fail.
     pub fn relisting() -> Self {
         Scenario {

@@ -3,7 +3,7 @@
 use crate::scenario::Scenario;
 
 impl Scenario {
-    /// Locks go from hand to hand, each ticket to several at once.
+    /// Locks are passed on with tickets, and each ticket is delivered to several clients concurrently.
     pub fn hand_over() -> Self {
         Scenario {
             hand_over: 900,
@@ -16,7 +16,7 @@ impl Scenario {
         }
     }
 
-    /// The same with nothing failing: exactly one adopter must come through.
+    /// Tickets without faults. Exactly one adopter must succeed.
     pub fn calm_hand_over() -> Self {
         Scenario {
             calm: 1000,
@@ -27,7 +27,7 @@ impl Scenario {
         }
     }
 
-    /// Any message may do anything, and tickets are delivered several times at once.
+    /// The network may delay, duplicate or drop any message, and each ticket has several concurrent deliveries.
     pub fn hostile_hand_over() -> Self {
         Scenario {
             hostile: 1000,
@@ -37,7 +37,7 @@ impl Scenario {
         }
     }
 
-    /// The same, delivered again when its first adopter has given up already.
+    /// A ticket is delivered again after its first adopter has given up.
     pub fn late_hand_over() -> Self {
         Scenario {
             nodes: (1, 1),
@@ -66,7 +66,7 @@ impl Scenario {
         }
     }
 
-    /// Jobs that are done once, by many who come at the same time.
+    /// Many callers start the same run-once jobs at the same time.
     pub fn jobs() -> Self {
         Scenario {
             resources: (1, 3),
@@ -79,7 +79,7 @@ impl Scenario {
         }
     }
 
-    /// The same where many a node does not answer.
+    /// Run-once jobs while many nodes do not respond.
     pub fn halved_jobs() -> Self {
         Scenario {
             nodes: (3, 5),

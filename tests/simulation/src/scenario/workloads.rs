@@ -3,7 +3,7 @@
 use crate::rng::Span;
 use crate::scenario::{BacklogScenario, Scenario};
 
-/// Who calls the engine in a run.
+/// The kind of callers that use the engine in a run.
 #[derive(Debug, Clone, Copy)]
 pub enum Workload {
     /// Users that choose one lock operation after another.

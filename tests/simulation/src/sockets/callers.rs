@@ -79,7 +79,9 @@ impl User {
         if world.plan.calm && matches!(result, Some(None)) {
             let client = self.client;
             let what = format!("an attempt of client {client} overtook its caller's {earlier}");
-            world.judge().object(world.now(), Oracle::CallOrder, what);
+            world
+                .judge()
+                .report_violation(world.now(), Oracle::CallOrder, what);
         }
     }
 

@@ -195,7 +195,7 @@ impl Judge {
     }
 
     /// Checks that no server has the record of a forgotten payment.
-    pub(crate) fn look_at_records(&mut self, now: u64, net: &Net) {
+    pub(crate) fn check_records(&mut self, now: u64, net: &Net) {
         for payment in 0..self.publishing.payments.len() {
             if self.forgotten_at(payment).is_none() {
                 continue;

@@ -1,11 +1,11 @@
-//! Commands and replies in one word or number, for the trace.
+//! Summarizes commands and replies for the trace, and extracts their owners.
 
 use quorlock::Fault;
 use quorlock::testing::protocol::{Command, FenceStatus, RenewStatus, Reply};
 use quorlock::testing::types::OwnerToken;
 
-/// A command in one word.
-pub(crate) fn word_of(command: &Command) -> &'static str {
+/// Returns a one-word name for a command.
+pub(crate) fn command_name(command: &Command) -> &'static str {
     match command {
         Command::Acquire(_) => "acquire",
         Command::Poll(..) => "poll",
@@ -19,7 +19,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::RaiseFence { .. } => "raise",
         Command::Adopt { .. } => "adopt",
         Command::Unadopt { .. } => "unadopt",
-        Command::RwLock(_, inner) => word_of(inner),
+        Command::RwLock(_, inner) => command_name(inner),
         Command::WriteIntent { .. } => "intend",
         Command::Downgrade { .. } => "shift",
         Command::InspectRwLock { .. } => "sharers",
@@ -53,7 +53,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
     }
 }
 
-/// Who would own the key that a command takes.
+/// Returns the owner of the key that a command would acquire.
 pub(crate) fn owner_of(command: &Command) -> Option<&OwnerToken> {
     match command {
         Command::Acquire(claim) | Command::Poll(claim, _) | Command::Adopt { claim, .. } => {
@@ -64,8 +64,8 @@ pub(crate) fn owner_of(command: &Command) -> Option<&OwnerToken> {
     }
 }
 
-/// The owners whose missing keys an extension has set again.
-pub(crate) fn filled_in<'a>(
+/// Returns the owners whose missing keys a renewal has restored.
+pub(crate) fn restored_owners<'a>(
     command: &'a Command,
     result: &'a Result<Reply, Fault>,
 ) -> impl Iterator<Item = &'a OwnerToken> {
@@ -78,8 +78,8 @@ pub(crate) fn filled_in<'a>(
         .map(|(lease, _)| &lease.token)
 }
 
-/// What a reply comes to, in one number for the trace.
-pub(crate) fn sum_of(result: &Result<Reply, Fault>) -> u64 {
+/// Summarizes a reply as one number for the trace.
+pub(crate) fn reply_summary(result: &Result<Reply, Fault>) -> u64 {
     match result {
         Ok(Reply::Granted(grant)) => match grant.fence {
             FenceStatus::Raised(token) => token.get(),
