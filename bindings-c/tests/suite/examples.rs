@@ -54,10 +54,13 @@ fn folder() -> PathBuf {
 
 /// Compiles each example into a directory named after `over`, and calls `run` with it.
 fn run_examples(over: &str, run: impl Fn(Example<'_>)) {
-    for (name, says) in EXAMPLES {
+    for (name, expected_output) in EXAMPLES {
         let source = folder().join(format!("{name}.c"));
         let program = &compile(&format!("{name}-{over}"), &source);
-        run(Example { program, says });
+        run(Example {
+            program,
+            expected_output,
+        });
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorlock_test_support::Example;
 
-/// The examples, and what each says when it went as it should.
+/// The examples and their expected output.
 const EXAMPLES: [(&str, &str); 11] = [
     (env!("CARGO_BIN_EXE_01-mutex"), "balance 100 of 100"),
     (
@@ -47,10 +47,12 @@ const EXAMPLES: [(&str, &str); 11] = [
 ];
 
 fn examples() -> impl Iterator<Item = Example<'static>> {
-    EXAMPLES.into_iter().map(|(program, says)| Example {
-        program: Path::new(program),
-        says,
-    })
+    EXAMPLES
+        .into_iter()
+        .map(|(program, expected_output)| Example {
+            program: Path::new(program),
+            expected_output,
+        })
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl<'a> Injector<'a> {
             Fault::KillServer => {
                 servers().for_each(Server::kill);
                 sleep(duration);
-                servers().for_each(Server::start_again);
+                servers().for_each(Server::restart);
             }
             Fault::PauseServer => {
                 servers().for_each(Server::pause);

@@ -38,7 +38,7 @@ impl Process {
         arguments.extend([nodes.join(","), ttl.as_millis().to_string(), "true".into()]);
         arguments.extend(password_file);
         let mut worker = Worker::start(program.expect("the worker's path"), &arguments);
-        worker.hear("ready", Duration::from_secs(30));
+        worker.read_line("ready", Duration::from_secs(30));
         Process {
             version,
             worker,
@@ -47,19 +47,21 @@ impl Process {
     }
 
     pub fn send(&mut self, command: &str) {
-        self.worker.say(command);
+        self.worker.send_line(command);
     }
 
     /// Waits for a line that starts with `word`, and returns the rest of the line.
     pub fn receive(&mut self, word: &str) -> Checked<String> {
-        self.worker.hear_within(word, self.timeout).ok_or_else(|| {
-            let cause = match self.worker.exit_status() {
-                Some(status) => format!("exited ({status}) before"),
-                None => "timed out waiting for".to_owned(),
-            };
-            let (version, last) = (self.version, self.worker.heard().last());
-            format!("{version:?}: {cause} {word:?}; the last line was {last:?}")
-        })
+        self.worker
+            .read_line_within(word, self.timeout)
+            .ok_or_else(|| {
+                let cause = match self.worker.exit_status() {
+                    Some(status) => format!("exited ({status}) before"),
+                    None => "timed out waiting for".to_owned(),
+                };
+                let (version, last) = (self.version, self.worker.output().last());
+                format!("{version:?}: {cause} {word:?}; the last line was {last:?}")
+            })
     }
 
     /// Returns the next reply, which may be an error. Skips notifications of lost locks.
@@ -96,7 +98,7 @@ impl Process {
 
     /// Checks that the worker itself has not found a violation.
     pub fn check_output(&mut self) -> Checked {
-        let mut lines = self.worker.heard().iter();
+        let mut lines = self.worker.output().iter();
         let violation = lines.find(|line| line.starts_with(VIOLATION));
         violation.map_or(Ok(()), |line| Err(format!("{:?}: {line}", self.version)))
     }

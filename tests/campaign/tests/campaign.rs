@@ -9,7 +9,7 @@ fn run(arguments: &str, code: i32) -> String {
     let words = Vec::from_iter(arguments.split(' ').map(str::to_owned));
     let mut campaign = Worker::start(env!("CARGO_BIN_EXE_campaign"), &words);
     let status = campaign.finish(Duration::from_secs(240));
-    let output = campaign.heard().join("\n");
+    let output = campaign.output().join("\n");
     assert_eq!(status.code(), Some(code), "{arguments}: {output}");
     output
 }

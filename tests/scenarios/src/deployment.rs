@@ -129,7 +129,7 @@ impl Deployment {
                 NodeFault::Pause => server.pause(),
                 NodeFault::Resume => server.resume(),
                 NodeFault::Kill => server.kill(),
-                NodeFault::Restart => server.start_again(),
+                NodeFault::Restart => server.restart(),
             }
         }
         Ok(())

@@ -52,7 +52,7 @@ impl Worker {
     }
 
     /// Sends one command line to the process.
-    pub fn say(&mut self, line: &str) {
+    pub fn send_line(&mut self, line: &str) {
         let stdin = self.stdin.as_mut().expect("stdin is open");
         writeln!(stdin, "{line}").expect("the process reads its stdin");
     }
@@ -61,13 +61,13 @@ impl Worker {
     ///
     /// Skips other lines. Panics on timeout.
     #[track_caller]
-    pub fn hear(&mut self, word: &str, within: Duration) -> String {
-        let heard = self.hear_within(word, within);
-        heard.unwrap_or_else(|| panic!("no {word:?} within {within:?}; output: {:?}", self.output))
+    pub fn read_line(&mut self, word: &str, within: Duration) -> String {
+        let rest = self.read_line_within(word, within);
+        rest.unwrap_or_else(|| panic!("no {word:?} within {within:?}; output: {:?}", self.output))
     }
 
-    /// Works like [`Self::hear`], but returns `None` on timeout.
-    pub fn hear_within(&mut self, word: &str, within: Duration) -> Option<String> {
+    /// Works like [`Self::read_line`], but returns `None` on timeout.
+    pub fn read_line_within(&mut self, word: &str, within: Duration) -> Option<String> {
         let by = Instant::now() + within;
         loop {
             while let Some(line) = self.output.get(self.taken) {
@@ -82,7 +82,7 @@ impl Worker {
     }
 
     /// Returns all lines that the process has printed so far.
-    pub fn heard(&mut self) -> &[String] {
+    pub fn output(&mut self) -> &[String] {
         self.output.extend(self.lines.try_iter());
         &self.output
     }
@@ -132,7 +132,7 @@ impl Worker {
         assert!(
             ended,
             "the process did not exit within {within:?}; output: {:?}",
-            self.heard()
+            self.output()
         );
         let status = self.child.wait().expect("the child can be waited for");
         // Collect the remaining output. The reader thread exits when the pipe closes.

@@ -15,7 +15,7 @@ const UNDER_TEST: &str = "QUORLOCK_SERVER_UNDER_TEST";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ServerKind {
     /// The default server: Valkey, or Redis 7.0 or later. All other kinds are only available in long tests.
-    /// Use [`crate::Server::knows`] to check for a command.
+    /// Use [`crate::Server::has_command`] to check for a command.
     Valkey,
     /// Always Valkey 9, for tests that need `DELIFEQ`, `SET … IFEQ` or `MSETEX`. Not part of [`ServerKind::ALL`].
     Valkey9,

@@ -11,7 +11,7 @@ pub struct Example<'a> {
     /// The path of the executable.
     pub program: &'a Path,
     /// A string that the standard output must contain.
-    pub says: &'a str,
+    pub expected_output: &'a str,
 }
 
 impl Example<'_> {
@@ -42,7 +42,7 @@ impl Example<'_> {
         }
         let output = command.output().expect("the example starts");
         let printed = String::from_utf8_lossy(&output.stdout);
-        if output.status.success() && printed.contains(self.says) {
+        if output.status.success() && printed.contains(self.expected_output) {
             return Ok(());
         }
         let stderr = String::from_utf8_lossy(&output.stderr);

@@ -3,7 +3,7 @@
 //! * [`Server`] and [`Servers`] run real Valkey or Redis processes on reserved loopback ports. A test can pause, kill
 //!   and restart them. [`Monitor`] records every command that they execute.
 //! * [`Proxy`] forwards connections to one server. It can delay, hold, drop or cut the traffic in each direction.
-//! * [`LyingServer`] is a mock server. After the handshake, it sends any reply that a test specifies, or none.
+//! * [`MockServer`] is a mock server. After the handshake, it sends any reply that a test specifies, or none.
 //! * [`Service`] is a proxy that makes a real server behave like a managed service, according to [`Rule`]s.
 //! * [`Example`] runs a program that users copy.
 //! * [`eventually`] polls a condition with a timeout.
@@ -19,7 +19,7 @@ mod connection;
 mod eventually;
 mod example;
 mod long;
-mod lying_server;
+mod mock_server;
 mod monitor;
 mod pages;
 mod pause;
@@ -43,7 +43,7 @@ pub use connection::RespConnection;
 pub use eventually::{eventually, eventually_async, holds_within};
 pub use example::Example;
 pub use long::is_long_run;
-pub use lying_server::{Action, Hello, LyingServer, LyingServerOptions, Phase};
+pub use mock_server::{Action, Hello, MockServer, MockServerOptions, Phase};
 pub use monitor::{Monitor, Observed, Source};
 pub use pages::{CodeBlock, read_source, repository, source_files};
 pub use pause::{Delays, PauseWatcher};
@@ -57,7 +57,7 @@ pub use rng::Rng;
 pub use server::Server;
 pub use server_options::{ServerOptions, TlsFiles};
 pub use servers::Servers;
-pub use service::{Change, Rule, Ruling, Service, ServiceOptions};
+pub use service::{Change, Decision, Rule, Service, ServiceOptions};
 pub use temp_dir::TempDir;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -136,7 +136,7 @@ impl Proxy {
         self.all().both(flow);
     }
 
-    /// Removes all faults and accepts new connections. Held bytes are forwarded in order. Swallowed bytes stay lost,
+    /// Removes all faults and accepts new connections. Held bytes are forwarded in order. Discarded bytes stay lost,
     /// and delayed bytes keep their delay.
     pub fn pass(&self) {
         self.all().pass();

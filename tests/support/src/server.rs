@@ -137,7 +137,7 @@ impl Server {
     }
 
     /// Returns true if the server has this command, for example `DELEX`.
-    pub fn knows(&self, command: &str) -> bool {
+    pub fn has_command(&self, command: &str) -> bool {
         let info = self.command(&["COMMAND", "INFO", command]);
         let entry = info.items().first();
         entry.is_some_and(|entry| !entry.items().is_empty())
@@ -146,7 +146,7 @@ impl Server {
     /// Returns the name of the server's compare-and-delete command, if it has one.
     pub fn compare_delete(&self) -> Option<&'static str> {
         let mut names = ["DELIFEQ", "DELEX"].into_iter();
-        names.find(|name| self.knows(name))
+        names.find(|name| self.has_command(name))
     }
 
     /// What the server has logged so far.
@@ -223,7 +223,7 @@ impl Server {
         resumed.unwrap_or_else(|error| panic!("{} cannot be resumed: {error}", self.url()));
     }
 
-    /// Kills the process with SIGKILL, even if it is paused. The port stays reserved for [`Server::start_again`].
+    /// Kills the process with SIGKILL, even if it is paused. The port stays reserved for [`Server::restart`].
     pub fn kill(&self) {
         lock(&self.process).kill();
         // Kill first: another thread may hold this mutex while it waits for a reply from the process.
@@ -232,7 +232,7 @@ impl Server {
 
     /// Restarts the server on the same port, and kills it first if it is running. The data survives only with an
     /// append-only file.
-    pub fn start_again(&self) {
+    pub fn restart(&self) {
         self.kill();
         let deadline = Instant::now() + Duration::from_secs(2);
         loop {
@@ -254,7 +254,7 @@ impl Server {
         self.kill();
         let wiped = fs::remove_dir_all(self.data_dir());
         wiped.unwrap_or_else(|error| panic!("{} cannot be emptied: {error}", self.url()));
-        self.start_again();
+        self.restart();
     }
 
     fn data_dir(&self) -> PathBuf {

@@ -71,7 +71,7 @@ impl ServerOptions {
         self
     }
 
-    /// Enables an append-only file with `appendfsync always`, so that data survives [`Server::start_again`].
+    /// Enables an append-only file with `appendfsync always`, so that data survives [`Server::restart`].
     #[must_use]
     pub fn append_only(mut self) -> ServerOptions {
         self.append_only = true;

@@ -25,7 +25,7 @@ use crate::socket::ShutdownOnDrop;
 use crate::{PortReservation, Reply, Server, TlsFiles, eventually, lock};
 
 use frames::Frames;
-pub use rule::{Change, Rule, Ruling};
+pub use rule::{Change, Decision, Rule};
 
 /// A proxy that makes a real server behave like a managed service. Its [`Rule`]s decide whether it forwards a command,
 /// answers the command itself, or changes the reply. Pipelined replies stay in order. Dropping the service stops it.
@@ -65,12 +65,12 @@ struct State {
     connections: u64,
     /// The configuration version that each open connection has applied.
     links: BTreeMap<u64, u64>,
-    refusals: Vec<String>,
+    errors: Vec<String>,
 }
 
 impl ServiceOptions {
     /// Returns options for a proxy in front of `server`, without any rules.
-    pub fn before(server: &Server) -> ServiceOptions {
+    pub fn new(server: &Server) -> ServiceOptions {
         ServiceOptions {
             upstreams: vec![server.addr()],
             rules: Vec::new(),
@@ -81,8 +81,8 @@ impl ServiceOptions {
     }
 
     /// Assigns new connections to these servers in turn, like active replicas behind one address.
-    pub fn before_each_of(servers: &[Server]) -> ServiceOptions {
-        let mut options = ServiceOptions::before(&servers[0]);
+    pub fn round_robin(servers: &[Server]) -> ServiceOptions {
+        let mut options = ServiceOptions::new(&servers[0]);
         options.upstreams = servers.iter().map(Server::addr).collect();
         options
     }
@@ -110,7 +110,7 @@ impl ServiceOptions {
 
     /// Closes connections that are idle for `after`, as a load balancer does. This includes subscribed connections.
     #[must_use]
-    pub fn ends_idle_connections(mut self, after: Duration) -> ServiceOptions {
+    pub fn idle_timeout(mut self, after: Duration) -> ServiceOptions {
         self.idle_max = Some(after);
         self
     }
@@ -124,7 +124,7 @@ impl ServiceOptions {
 impl Service {
     /// Starts a service in front of `server`, with one rule.
     pub fn start(server: &Server, rule: Rule) -> Service {
-        ServiceOptions::before(server).rule(rule).start()
+        ServiceOptions::new(server).rule(rule).start()
     }
 
     fn try_start(options: ServiceOptions) -> io::Result<Service> {
@@ -138,7 +138,7 @@ impl Service {
             switched_at: 1,
             connections: 0,
             links: BTreeMap::new(),
-            refusals: Vec::new(),
+            errors: Vec::new(),
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
@@ -179,7 +179,7 @@ impl Service {
     /// Switches all connections to another server without disconnecting the clients, as in a failover. The old server
     /// first answers the pending commands, if it is still running. When this returns, no connection uses the old
     /// server.
-    pub fn go_on_with(&self, server: &Server) {
+    pub fn switch_to(&self, server: &Server) {
         self.reconfigure(|state| {
             state.upstreams = vec![server.addr()];
             state.switched_at = state.version;
@@ -187,7 +187,7 @@ impl Service {
     }
 
     /// Replaces the rules, for existing connections too.
-    pub fn follow(&self, rules: impl IntoIterator<Item = Rule>) {
+    pub fn set_rules(&self, rules: impl IntoIterator<Item = Rule>) {
         let rules = rules.into_iter().collect();
         self.reconfigure(|state| state.rules = rules);
     }
@@ -216,8 +216,8 @@ impl Service {
     }
 
     /// Returns all error replies that clients received, from the rules or from the server.
-    pub fn refusals(&self) -> Vec<String> {
-        lock(&self.shared.state).refusals.clone()
+    pub fn errors(&self) -> Vec<String> {
+        lock(&self.shared.state).errors.clone()
     }
 }
 
@@ -244,7 +244,7 @@ impl Shared {
 
     fn note(&self, reply: &Reply) {
         if let Some(message) = reply.error() {
-            lock(&self.state).refusals.push(message.to_owned());
+            lock(&self.state).errors.push(message.to_owned());
         }
     }
 }

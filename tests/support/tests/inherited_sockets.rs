@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use quorlock_test_support::{
-    LyingServer, NewConnections, Phase, Proxy, RespConnection, Server, ServerKind, ServiceOptions,
+    MockServer, NewConnections, Phase, Proxy, RespConnection, Server, ServerKind, ServiceOptions,
     eventually,
 };
 
@@ -76,8 +76,8 @@ fn sockets_close_while_a_child_has_copies_of_their_descriptors() {
     let server = Server::start(ServerKind::Valkey);
     let proxy = Proxy::start(server.addr());
     let other_proxy = Proxy::start(server.addr());
-    let service = ServiceOptions::before(&server).start();
-    let tarpits = [Phase::Connect, Phase::Commands].map(LyingServer::tarpit);
+    let service = ServiceOptions::new(&server).start();
+    let tarpits = [Phase::Connect, Phase::Commands].map(MockServer::tarpit);
     let [direct, to_proxy, to_other_proxy, to_service] = [
         server.addr(),
         proxy.addr(),

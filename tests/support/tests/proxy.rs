@@ -217,10 +217,10 @@ fn cut_resets_connections_and_new_connections_follow_the_policy() {
 }
 
 #[test]
-fn swallow_discards_traffic_and_keeps_the_connection_open() {
+fn discard_drops_traffic_and_keeps_the_connection_open() {
     let (server, proxy) = server_and_proxy();
     let mut connection = connect(&proxy);
-    proxy.both(Flow::Swallow);
+    proxy.both(Flow::Discard);
     connection.send(&["SET", "key", "value"]).expect("sent");
     assert_silent(&mut connection);
     assert!(server.command(&["GET", "key"]).is_nil());
@@ -244,7 +244,7 @@ fn client_is_disconnected_when_the_server_is_killed() {
     eventually(SOON, "all connections close", || {
         proxy.open_connections() == 0
     });
-    server.start_again();
+    server.restart();
     connect(&proxy);
 }
 

@@ -37,7 +37,7 @@ fn every_kind_starts_quickly_and_serves_tcp_and_unix() {
             major.is_some_and(|major: u32| majors.contains(&major)),
             "{kind:?} is {version}"
         );
-        assert!(server.knows("SET") && !server.knows("NO-SUCH-COMMAND"));
+        assert!(server.has_command("SET") && !server.has_command("NO-SUCH-COMMAND"));
         assert!(server.command(&["SET", "key", "value"]).is_ok());
         let mut tcp = RespConnection::tcp(server.addr()).expect("listens on TCP");
         assert_eq!(
@@ -139,7 +139,7 @@ fn server_that_shuts_down_is_detected_and_can_restart() {
     assert!(server.is_running());
     assert!(server.try_command(&["SHUTDOWN", "NOSAVE"]).is_err());
     eventually(SOON, "the server exits", || !server.is_running());
-    server.start_again();
+    server.restart();
     assert!(server.is_running());
 }
 
@@ -158,7 +158,7 @@ fn a_killed_server_comes_back_on_its_port() {
     );
     assert!(server.try_command(&["PING"]).is_err());
 
-    server.start_again();
+    server.restart();
     assert_eq!(server.addr(), addr);
     assert_ne!(server.pid(), pid);
     assert!(
@@ -176,7 +176,7 @@ fn append_only_data_survives_a_restart_but_not_restart_empty() {
             .expect("starts");
         server.command(&["SET", "key", "value"]);
         server.kill();
-        server.start_again();
+        server.restart();
         assert_eq!(
             server.command(&["GET", "key"]),
             Reply::bulk("value"),

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use quorlock_test_support::{
-    Reply, RespConnection, Rule, Ruling, Server, ServerKind, Service, ServiceOptions, eventually,
+    Decision, Reply, RespConnection, Rule, Server, ServerKind, Service, ServiceOptions, eventually,
 };
 
 fn run(connection: &mut RespConnection, command: &str) -> Reply {
@@ -22,11 +22,11 @@ fn every_ruling_keeps_the_order_of_a_pipeline() {
     let service = Service::start(
         &server,
         Rule::new(|command| match &*command[0] {
-            b"GONE" => Ruling::refuse("ERR unknown command 'GONE'"),
-            b"GET" => Ruling::change_text(|text| text.to_uppercase()),
-            b"OLD" => Ruling::Rewrite(vec![b"ECHO".to_vec(), b"new".to_vec()]),
-            b"QUOTA" => Ruling::End(Reply::Error("ERR quota".into())),
-            _ => Ruling::Pass,
+            b"GONE" => Decision::reject("ERR unknown command 'GONE'"),
+            b"GET" => Decision::change_text(|text| text.to_uppercase()),
+            b"OLD" => Decision::Rewrite(vec![b"ECHO".to_vec(), b"new".to_vec()]),
+            b"QUOTA" => Decision::ReplyAndClose(Reply::Error("ERR quota".into())),
+            _ => Decision::Pass,
         }),
     );
     let mut client = RespConnection::tcp(service.addr()).expect("accepts");
@@ -60,7 +60,7 @@ fn every_ruling_keeps_the_order_of_a_pipeline() {
         ErrorKind::UnexpectedEof
     );
     let gone = "ERR unknown command 'GONE'";
-    assert_eq!(service.refusals(), [gone, gone, "ERR quota"]);
+    assert_eq!(service.errors(), [gone, gone, "ERR quota"]);
     assert_eq!(server.command(&["GET", "k"]), Reply::bulk("ab"));
 }
 
@@ -71,7 +71,7 @@ fn by_connection_rule_has_separate_state_for_each_connection() {
         let mut commands = 0;
         move |_: &[Vec<u8>]| {
             commands += 1;
-            Ruling::Answer(Reply::Int(commands))
+            Decision::Answer(Reply::Int(commands))
         }
     };
     let service = Service::start(&server, Rule::by_connection(count));
@@ -81,7 +81,7 @@ fn by_connection_rule_has_separate_state_for_each_connection() {
     assert_eq!(run(&mut one, "PING"), Reply::Int(2));
     assert_eq!(run(&mut other, "PING"), Reply::Int(1));
     // New rules also apply to existing connections.
-    service.follow([]);
+    service.set_rules([]);
     assert_eq!(run(&mut one, "PING"), Reply::Simple("PONG".into()));
     assert_eq!(service.connections(), 2);
 }
@@ -89,7 +89,7 @@ fn by_connection_rule_has_separate_state_for_each_connection() {
 #[test]
 fn pubsub_messages_are_not_treated_as_replies() {
     let server = Server::start(ServerKind::Valkey);
-    let changed = Rule::new(|_| Ruling::change_text(|text| text + "!"));
+    let changed = Rule::new(|_| Decision::change_text(|text| text + "!"));
     let service = Service::start(&server, changed);
     for protocol in ["2", "3"] {
         let mut client = RespConnection::tcp(service.addr()).expect("accepts");
@@ -116,9 +116,7 @@ fn switching_servers_keeps_client_connections_and_subscriptions() {
     set_name(&servers[0], "first");
     servers[1].command(&["SELECT", "0"]);
     set_name(&servers[1], "second");
-    let service = ServiceOptions::before(&servers[0])
-        .keeps_connections()
-        .start();
+    let service = ServiceOptions::new(&servers[0]).keeps_connections().start();
     let connect = || RespConnection::tcp(service.addr()).expect("accepts");
     let (mut client, mut listener) = (connect(), connect());
     run(&mut client, "HELLO 3");
@@ -126,7 +124,7 @@ fn switching_servers_keeps_client_connections_and_subscriptions() {
     run(&mut listener, "SUBSCRIBE news");
     assert_eq!(run(&mut client, "GET name"), Reply::bulk("first"));
 
-    service.go_on_with(&servers[1]);
+    service.switch_to(&servers[1]);
     assert_eq!(run(&mut client, "GET name"), Reply::bulk("second"));
     eventually(
         Duration::from_secs(5),
@@ -148,7 +146,7 @@ fn switching_servers_keeps_client_connections_and_subscriptions() {
     let failed = client.read().expect("an answer");
     assert_eq!(failed.error(), Some("ERR upstream failure"));
     client.send(&["GET", "name"]).expect("sent");
-    service.go_on_with(&servers[0]);
+    service.switch_to(&servers[0]);
     assert_eq!(
         client.read().expect("a reply from the new server"),
         Reply::bulk("first")
@@ -159,7 +157,7 @@ fn switching_servers_keeps_client_connections_and_subscriptions() {
 #[test]
 fn client_is_disconnected_by_default_when_the_server_is_killed() {
     let server = Server::start(ServerKind::Valkey);
-    let service = ServiceOptions::before(&server).start();
+    let service = ServiceOptions::new(&server).start();
     let mut client = RespConnection::tcp(service.addr()).expect("accepts");
     run(&mut client, "PING");
     server.kill();
@@ -174,7 +172,7 @@ fn new_connections_rotate_through_the_servers() {
     let servers: Vec<Server> = (0..2).map(|_| Server::start(ServerKind::Valkey)).collect();
     set_name(&servers[0], "even");
     set_name(&servers[1], "odd");
-    let service = ServiceOptions::before_each_of(&servers).start();
+    let service = ServiceOptions::round_robin(&servers).start();
     for name in ["even", "odd", "even"] {
         let mut client = RespConnection::tcp(service.addr()).expect("accepts");
         assert_eq!(run(&mut client, "GET name"), Reply::bulk(name));
@@ -289,7 +287,7 @@ fn preset_rules_return_the_documented_replies() {
         ],
     );
     assert_replies(
-        Rule::own_version("redis", "255.255.255").and(Rule::without_run_id()),
+        Rule::reported_version("redis", "255.255.255").and(Rule::without_run_id()),
         ServerKind::Redis62,
         &[
             ("HELLO 2", "server redis version 255.255.255 proto 2"),

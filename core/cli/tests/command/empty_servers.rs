@@ -164,7 +164,7 @@ fn a_snapshot_from_before_the_first_lock_is_not_a_new_deployment() {
     guard.expect("free").detach().expect("a ticket");
     // A connected client would detect the restarts.
     let _ = client.close(LONG);
-    servers.iter().for_each(Server::start_again);
+    servers.iter().for_each(Server::restart);
     let late = connect(&servers, with_long_ttl());
     assert!(!late.health().expect("a report").has_quorum());
     assert_no_quorum(&late, "a", "after the restarts");

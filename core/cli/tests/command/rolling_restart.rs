@@ -91,7 +91,7 @@ fn the_documented_procedure_keeps_locks_tickets_and_records_without_persistence(
     paid.release().expect("held");
 
     // Two restarts already erase a quorum.
-    let (ended, restarts) = run_script(&servers, 2, Server::start_again);
+    let (ended, restarts) = run_script(&servers, 2, Server::restart);
     assert_eq!((ended.code, restarts), (Some(0), 2), "{ended:?}");
     assert!(guard.is_held(), "{:?}", guard.loss());
     for server in &servers {
@@ -118,7 +118,7 @@ fn the_documented_procedure_lets_the_servers_vote_without_an_application() {
         assert_eq!(ran.code, Some(0), "{ran:?}");
     };
     lock("5s");
-    let (ended, restarts) = run_script(&servers, 1, Server::start_again);
+    let (ended, restarts) = run_script(&servers, 1, Server::restart);
     assert_eq!((ended.code, restarts), (Some(0), 1), "{ended:?}");
     // If the restarted server were still guarded, this TTL would prolong its wait.
     servers[2].kill();

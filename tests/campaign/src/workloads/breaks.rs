@@ -89,7 +89,7 @@ impl Breaks<'_> {
             let (nodes, names) = (urls(1).join(","), self.options.names);
             let line = format!("exec {command} {nodes} {} {names}", TTL.as_secs_f64());
             let mut process = Worker::start("sh", &["-c".to_owned(), line]);
-            let announced = process.hear("kinds", Duration::from_secs(120));
+            let announced = process.read_line("kinds", Duration::from_secs(120));
             kinds.extend(announced.split_whitespace().map(str::to_owned));
             processes.push(process);
         }
@@ -154,7 +154,7 @@ impl Breaks<'_> {
             self.is_over.store(true, Ordering::Relaxed);
             for process in &mut processes {
                 let periods = process
-                    .heard()
+                    .output()
                     .iter()
                     .filter_map(|line| Holding::parse(line));
                 locked(&self.holdings).extend(periods);

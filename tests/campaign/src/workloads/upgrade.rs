@@ -157,7 +157,11 @@ fn kill_holder(mut holder: Process, successor: &mut Process) -> Checked {
 /// Passes the lock from `holder` through all waiters. Returns their indexes in the order in which they acquired it.
 fn serve(holder: &mut Process, waiters: &mut [Process]) -> Checked<Vec<usize>> {
     holder.release()?;
-    let has_lock = |one: &mut Process| one.worker.hear_within("acquired", Duration::ZERO).is_some();
+    let has_lock = |one: &mut Process| {
+        one.worker
+            .read_line_within("acquired", Duration::ZERO)
+            .is_some()
+    };
     let mut served = Vec::new();
     while served.len() < waiters.len() {
         let mut next = None;

@@ -102,7 +102,7 @@ impl RealServer {
         prefix: &str,
     ) -> Option<Self> {
         let server = Server::start(kind);
-        if capabilities.msetex && !server.knows("MSETEX") {
+        if capabilities.msetex && !server.has_command("MSETEX") {
             return None;
         }
         if capabilities.compare_delete.is_some() {

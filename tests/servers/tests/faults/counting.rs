@@ -80,7 +80,7 @@ impl Counting {
             .map(|_| worker(nodes, 10_000, true))
             .collect();
         for worker in &mut workers {
-            worker.say(&order(&path));
+            worker.send_line(&order(&path));
         }
         Counting {
             workers,
@@ -101,7 +101,9 @@ impl Counting {
         while let Some((order, size)) = &self.batch
             && self.total < count() + more + size
         {
-            self.workers.iter_mut().for_each(|worker| worker.say(order));
+            self.workers
+                .iter_mut()
+                .for_each(|worker| worker.send_line(order));
             self.orders += 1;
             self.total += size;
         }
@@ -120,7 +122,7 @@ impl Counting {
         for pair in [[0, 1], [2, 3], [4, 0], [1, 2], [3, 4]] {
             pair.iter().for_each(|&node| servers[node].kill());
             let continues = self.advance(more);
-            pair.iter().for_each(|&node| servers[node].start_again());
+            pair.iter().for_each(|&node| servers[node].restart());
             if !continues || !self.has_caught_up(pair.map(|node| &servers[node])) {
                 break;
             }
@@ -168,22 +170,22 @@ impl Counting {
             // Keep waiting while the count grows or the worker reports progress.
             let is_done = (0..self.orders).all(|_| {
                 loop {
-                    let (before, lines) = (count(), worker.heard().len());
-                    let is_done = worker.hear_within(self.done, LONG).is_some();
-                    let has_progressed = count() >= before + 100 || worker.heard().len() > lines;
+                    let (before, lines) = (count(), worker.output().len());
+                    let is_done = worker.read_line_within(self.done, LONG).is_some();
+                    let has_progressed = count() >= before + 100 || worker.output().len() > lines;
                     if is_done || !has_progressed {
                         break is_done;
                     }
                 }
             });
-            let heard = worker.heard().iter();
-            let violations: Vec<_> = heard.filter(|line| line.starts_with(VIOLATION)).collect();
+            let output = worker.output().iter();
+            let violations: Vec<_> = output.filter(|line| line.starts_with(VIOLATION)).collect();
             assert!(violations.is_empty(), "{violations:?}");
             assert!(is_done, "stuck at {} of {}", count(), self.total);
         }
         for worker in &mut self.workers {
-            worker.say("close");
-            assert_eq!(worker.hear("closed", LONG * 2), "true");
+            worker.send_line("close");
+            assert_eq!(worker.read_line("closed", LONG * 2), "true");
         }
         assert_eq!((self.read)(&self.path), self.total);
     }

@@ -78,7 +78,7 @@ pub(crate) fn within(ms: u64) -> AcquireOptions {
 pub(crate) fn worker(nodes: &[String], ttl_ms: u64, renew: bool) -> Worker {
     let args = [nodes.join(","), ttl_ms.to_string(), renew.to_string()];
     let mut worker = Worker::start(env!("CARGO_BIN_EXE_worker"), &args);
-    worker.hear("ready", LONG);
+    worker.read_line("ready", LONG);
     worker
 }
 

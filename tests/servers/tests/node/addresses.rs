@@ -120,7 +120,7 @@ async fn half_open_connection_is_killed_after_reconnecting() {
     };
     assert_eq!(clients(), 1);
     // Make the connection half-open: the server receives neither the command nor the close.
-    proxy.existing().both(quorlock_test_support::Flow::Swallow);
+    proxy.existing().both(quorlock_test_support::Flow::Discard);
     let fault = node
         .run(acquire("a", &token()))
         .await

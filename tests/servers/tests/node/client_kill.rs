@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorlock_test_support::{
-    Flow, Proxy, Rule, Ruling, Server, ServerKind, ServerOptions, Service,
+    Decision, Flow, Proxy, Rule, Server, ServerKind, ServerOptions, Service,
 };
 
 use crate::helpers::{CLIENT, NodeOptions, PREFIX, TestNode, acquire, token};
@@ -29,7 +29,7 @@ fn counting_kills(kills: &Arc<AtomicUsize>) -> Rule {
         if words.iter().any(|word| word == b"ADDR") {
             kills.fetch_add(1, Ordering::Relaxed);
         }
-        Ruling::Pass
+        Decision::Pass
     })
 }
 
@@ -77,7 +77,7 @@ async fn abandoned_connection_behind_a_proxy_is_killed() {
         let node = TestNode::connect_with(&url, options);
         let (epoch, _) = node.up().await;
         let old = subscribers(&server);
-        proxy.existing().both(Flow::Swallow);
+        proxy.existing().both(Flow::Discard);
         node.run(acquire("a", &token()))
             .await
             .expect_err("the proxy drops the command");
@@ -135,9 +135,9 @@ async fn connection_of_a_proxys_pool_is_not_killed() {
     let server = Server::start(ServerKind::Valkey);
     let pooled = Rule::new(|words| match words {
         [client, info] if client == b"CLIENT" && info == b"INFO" => {
-            Ruling::change_text(|text| text.replace(" age=", " age=100"))
+            Decision::change_text(|text| text.replace(" age=", " age=100"))
         }
-        _ => Ruling::Pass,
+        _ => Decision::Pass,
     });
     let kills = Arc::default();
     let service = Service::start(&server, pooled.and(counting_kills(&kills)));
@@ -150,7 +150,7 @@ async fn connection_of_a_proxys_pool_is_not_killed() {
     let node = TestNode::connect_with(&proxy.url(), options);
     let (epoch, capabilities) = node.up().await;
     assert!(!capabilities.plain, "plain commands rely on CLIENT KILL");
-    proxy.existing().both(Flow::Swallow);
+    proxy.existing().both(Flow::Discard);
     node.run(acquire("a", &token()))
         .await
         .expect_err("the proxy drops the command");

@@ -6,7 +6,7 @@ use quorlock::FaultClass;
 use quorlock::testing::node::{CancelFlag, ConnectionState, Node};
 use quorlock::testing::protocol::{ReleaseStatus, Reply};
 use quorlock_test_support::{
-    Action, Flow, LyingServer, LyingServerOptions, NewConnections, Phase, PortReservation, Proxy,
+    Action, Flow, MockServer, MockServerOptions, NewConnections, Phase, PortReservation, Proxy,
     Server, ServerKind, ServerOptions, in_time_async,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -35,7 +35,7 @@ async fn node_reconnects_after_a_server_restart() {
             begin.elapsed()
         })
         .await;
-        server.start_again();
+        server.restart();
         let again = node.up().await.0;
         assert!(again > epoch);
         epoch = again;
@@ -95,7 +95,7 @@ async fn reconnects_back_off_while_a_server_is_down() {
 #[tokio::test]
 #[ignore = "long: tight time limit"]
 async fn command_waits_for_a_connection_only_until_its_deadline() {
-    let tarpit = LyingServer::tarpit(Phase::Hello);
+    let tarpit = MockServer::tarpit(Phase::Hello);
     let connect_timeout = Duration::from_secs(3);
     let node = TestNode::connect_with(
         &tarpit.url(),
@@ -135,7 +135,7 @@ async fn command_waits_for_a_connection_only_until_its_deadline() {
 #[ignore = "long: tight time limit"]
 async fn every_phase_of_connecting_times_out() {
     for phase in [Phase::Connect, Phase::Hello, Phase::Setup, Phase::Commands] {
-        let tarpit = LyingServer::tarpit(phase);
+        let tarpit = MockServer::tarpit(phase);
         let connect_timeout = Duration::from_millis(150);
         let url = format!("{}/1", tarpit.url());
         in_time_async(4 * connect_timeout, &format!("{phase:?}"), async || {
@@ -294,7 +294,7 @@ async fn driver_stops_with_its_node_and_commands_fail_without_a_driver() {
         .expect("the driver stops")
         .expect("no panic");
 
-    let tarpit = LyingServer::tarpit(Phase::Commands);
+    let tarpit = MockServer::tarpit(Phase::Commands);
     let node = TestNode::connect(&tarpit.url());
     let pending = node.submit(acquire("a", &token()), &CancelFlag::default());
     node.driver.abort();
@@ -338,7 +338,7 @@ async fn previous_connection_is_killed_however_the_server_assigns_ids() {
     ];
     for numbers in numberings {
         let info = ("INFO", Action::send("$8\r\nrun_id:a\r\n"));
-        let server = LyingServerOptions::table(&[info]).numbers(numbers).start();
+        let server = MockServerOptions::table(&[info]).numbers(numbers).start();
         let node = TestNode::connect(&server.url());
         let (first, _) = node.up().await;
         // An unsolicited reply makes the node close the connection.
@@ -369,7 +369,7 @@ async fn missing_replicas_are_reported_before_a_late_wait_reply() {
         ("DELIFEQ", Action::send(":0\r\n")),
         ("WAIT", late),
     ];
-    let server = LyingServerOptions::table(&rows).start();
+    let server = MockServerOptions::table(&rows).start();
     let stall_after = Duration::from_millis(400);
     let options = NodeOptions {
         stall_after,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::FaultClass;
 use quorlock::testing::node::ConnectionState;
 use quorlock_test_support::{
-    Action, LyingServerOptions, PortReservation, Server, ServerKind, ServerOptions, eventually,
+    Action, MockServerOptions, PortReservation, Server, ServerKind, ServerOptions, eventually,
 };
 
 use crate::helpers::{LONG, TestNode};
@@ -78,7 +78,7 @@ async fn error_mentions_resp3_if_a_proxy_rejects_hello() {
         Action::send("-ERR command 'HELLO' is not allowed\r\n"),
         Action::send("+OK\r\n"),
     ] {
-        let proxy = LyingServerOptions::table(&[]).hello_instead(action).start();
+        let proxy = MockServerOptions::table(&[]).hello_reply(action).start();
         let node = TestNode::connect(&proxy.url());
         let state = node.wait_for_state(|state| matches!(state, ConnectionState::Down(_)));
         let state = format!("{:?}", state.await);

@@ -3,7 +3,7 @@
 use quorlock::FaultClass;
 use quorlock::testing::node::{CancelFlag, ConnectionState};
 use quorlock::testing::protocol::Reply;
-use quorlock_test_support::{Action, LyingServer, LyingServerOptions};
+use quorlock_test_support::{Action, MockServer, MockServerOptions};
 
 use crate::helpers::{TestNode, acquire, token};
 
@@ -12,8 +12,8 @@ const ALL_ALLOWED: &str = "*5\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n";
 const PROBE_MARK: &[u8] = b"Detects which commands the ACL allows";
 
 /// Starts a fake server that completes the handshake and responds to all other scripts with `reply`.
-fn fake_server(reply: Action) -> LyingServer {
-    LyingServer::start(move |command: &[Vec<u8>]| {
+fn fake_server(reply: Action) -> MockServer {
+    MockServer::start(move |command: &[Vec<u8>]| {
         let is_probe = command.get(1).is_some_and(|body| {
             body.windows(PROBE_MARK.len())
                 .any(|part| part == PROBE_MARK)
@@ -125,12 +125,12 @@ async fn closed_connection_fails_all_pending_commands() {
 async fn invalid_handshake_replies_are_classified() {
     let hellos = ["+OK\r\n", "*1\r\n:1\r\n", "x", "$-7\r\n", "%99999999\r\n"];
     for hello in hellos {
-        let options = LyingServerOptions::table(&[]).hello_instead(Action::send(hello));
+        let options = MockServerOptions::table(&[]).hello_reply(Action::send(hello));
         let server = options.start();
         let node = TestNode::connect(&server.url());
         node.down(FaultClass::Protocol).await;
     }
-    let full = LyingServerOptions::table(&[])
+    let full = MockServerOptions::table(&[])
         .greeting(Action::send_and_close(
             "-ERR max number of clients reached\r\n",
         ))
@@ -138,16 +138,16 @@ async fn invalid_handshake_replies_are_classified() {
     TestNode::connect(&full.url())
         .down(FaultClass::Transient)
         .await;
-    let old = LyingServerOptions::table(&[])
-        .hello_instead(Action::send(
+    let old = MockServerOptions::table(&[])
+        .hello_reply(Action::send(
             "-ERR unknown command `HELLO`, with args beginning with: `3`\r\n",
         ))
         .start();
     TestNode::connect(&old.url())
         .down(FaultClass::Unsupported)
         .await;
-    let resp2 = LyingServerOptions::table(&[])
-        .hello_instead(Action::send("-NOPROTO unsupported protocol version\r\n"))
+    let resp2 = MockServerOptions::table(&[])
+        .hello_reply(Action::send("-NOPROTO unsupported protocol version\r\n"))
         .start();
     TestNode::connect(&resp2.url())
         .down(FaultClass::Unsupported)

@@ -9,7 +9,7 @@ use quorlock::testing::config::{SecretFile, SecretSources, TlsSettings};
 use quorlock::testing::node::ConnectionState;
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{
-    Action, LyingServerOptions, Server, ServerKind, ServerOptions, TempDir,
+    Action, MockServerOptions, Server, ServerKind, ServerOptions, TempDir,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use rustls::crypto::ring;
@@ -362,10 +362,10 @@ async fn tls_is_used_for_both_sentinels_and_their_primary() {
 async fn old_tls_version_and_missing_tls_have_different_errors() {
     // A TLS 1.0 record with the fatal alert `protocol_version`.
     let alert = vec![0x15, 3, 1, 0, 2, 2, 70];
-    let old = LyingServerOptions::table(&[])
+    let old = MockServerOptions::table(&[])
         .greeting(Action::send(alert))
         .start();
-    let plain = LyingServerOptions::table(&[])
+    let plain = MockServerOptions::table(&[])
         .greeting(Action::send("-ERR hello\r\n"))
         .start();
     let details = [

@@ -21,7 +21,7 @@ pub enum Flow {
     Hold,
     /// Discard the bytes, including buffered bytes, and withhold the end of the stream. This simulates a half-open
     /// connection. If the fault is removed, the stream has a gap.
-    Swallow,
+    Discard,
     /// Forward a few bytes at a time.
     Trickle {
         /// The number of bytes per write.

@@ -165,8 +165,8 @@ impl Lane<'_> {
                 let now = *flow.borrow_and_update();
                 match now {
                     Flow::Hold => changed(&mut flow).await,
-                    Flow::Swallow if end => changed(&mut flow).await,
-                    Flow::Swallow => {
+                    Flow::Discard if end => changed(&mut flow).await,
+                    Flow::Discard => {
                         waiting.take(rest.len());
                         rest = &[];
                     }

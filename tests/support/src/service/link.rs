@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::Shared;
 use super::frames::Frames;
-use super::rule::{Change, Handler, Ruling, is};
+use super::rule::{Change, Decision, Handler, is};
 use crate::reply::encode_command;
 use crate::socket::ShutdownOnDrop;
 use crate::{Reply, lock};
@@ -158,17 +158,17 @@ impl Link {
         let mut changes = Vec::new();
         for handler in &mut self.handlers {
             let (reply, ends) = match handler(&command) {
-                Ruling::Pass => continue,
-                Ruling::Change(change) => {
+                Decision::Pass => continue,
+                Decision::Change(change) => {
                     changes.push(change);
                     continue;
                 }
-                Ruling::Rewrite(words) => {
+                Decision::Rewrite(words) => {
                     command = words;
                     continue;
                 }
-                Ruling::Answer(reply) => (reply, false),
-                Ruling::End(reply) => (reply, true),
+                Decision::Answer(reply) => (reply, false),
+                Decision::ReplyAndClose(reply) => (reply, true),
             };
             self.is_ending = ends;
             self.pending.push_back(PendingReply::Ready(reply.encode()));

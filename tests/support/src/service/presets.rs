@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use sha1_smol::Sha1;
 
-use super::rule::{Rule, Ruling, is};
+use super::rule::{Decision, Rule, is};
 use crate::{Reply, lock};
 
 /// Prepended to a script: its commands can access only the declared keys.
@@ -46,17 +46,19 @@ impl Rule {
         let removed: Vec<Vec<String>> = commands.iter().map(own).collect();
         Rule::new(move |command| {
             let Some(removed) = removed.iter().find(|removed| is(command, removed)) else {
-                return Ruling::Pass;
+                return Decision::Pass;
             };
-            Ruling::refuse(refusal(removed))
+            Decision::reject(refusal(removed))
         })
     }
 
     /// Rejects scripts that declare no keys.
     pub fn scripts_need_keys() -> Rule {
         Rule::new(|command| match script_keys(command) {
-            Some([]) => Ruling::refuse("ERR Lua scripts without any input keys are not supported."),
-            _ => Ruling::Pass,
+            Some([]) => {
+                Decision::reject("ERR Lua scripts without any input keys are not supported.")
+            }
+            _ => Decision::Pass,
         })
     }
 
@@ -76,14 +78,14 @@ impl Rule {
     /// Emulates a sharded service behind one address (Redis Enterprise, Redis Cloud, Azure Managed Redis). The service
     /// reports itself as a standalone server, but all keys of a script must be in one slot.
     pub fn hidden_shards() -> Rule {
-        Rule::hidden_shards_saying("CROSSSLOT Keys in request don't hash to the same slot")
+        Rule::hidden_shards_with_error("CROSSSLOT Keys in request don't hash to the same slot")
     }
 
     /// Works like [`Rule::hidden_shards`], with a custom error for keys in different slots.
-    pub fn hidden_shards_saying(refusal: &'static str) -> Rule {
+    pub fn hidden_shards_with_error(refusal: &'static str) -> Rule {
         Rule::new(move |command| {
             if is(command, &["CLUSTER"]) {
-                return Ruling::refuse("ERR This instance has cluster support disabled");
+                return Decision::reject("ERR This instance has cluster support disabled");
             }
             let slots: BTreeSet<u16> = match script_keys(command) {
                 Some(keys) => keys.iter().map(|key| slot(key)).collect(),
@@ -94,8 +96,8 @@ impl Rule {
                 None => BTreeSet::new(),
             };
             match slots.len() {
-                0 | 1 => Ruling::Pass,
-                _ => Ruling::refuse(refusal),
+                0 | 1 => Decision::Pass,
+                _ => Decision::reject(refusal),
             }
         })
     }
@@ -114,18 +116,18 @@ impl Rule {
                 words.any(|word| options.iter().any(|one| is(from_ref(word), &[one])))
             };
             if is(command, &["ZADD"]) && has(2, &["GT", "LT"]) {
-                Ruling::refuse("ERR value is not a valid float")
+                Decision::reject("ERR value is not a valid float")
             } else if is(command, &["SET"]) && has(3, &["GET", "EXAT", "PXAT"]) {
-                Ruling::refuse("ERR syntax error")
+                Decision::reject("ERR syntax error")
             } else {
-                Ruling::Pass
+                Decision::Pass
             }
         });
         let added = ["CLIENT INFO", "COPY", "GETDEL", "GETEX", "RESET", "ZMSCORE"];
         options
             .and(Rule::without(&added))
             .and(Rule::script_prelude(REDIS_6_0))
-            .and(Rule::own_version("redis", "6.0.16"))
+            .and(Rule::reported_version("redis", "6.0.16"))
     }
 
     /// Runs the Lua code `prelude` at the start of every script.
@@ -143,10 +145,12 @@ impl Rule {
                 match lock(&digests).get(&command[1].to_ascii_lowercase()) {
                     Some(digest) => words[1] = digest.clone().into_bytes(),
                     // The script was loaded without the prelude, so make the client send it again.
-                    None => return Ruling::refuse("NOSCRIPT No matching script. Please use EVAL."),
+                    None => {
+                        return Decision::reject("NOSCRIPT No matching script. Please use EVAL.");
+                    }
                 }
             }
-            Ruling::Rewrite(words)
+            Decision::Rewrite(words)
         })
     }
 
@@ -154,10 +158,10 @@ impl Rule {
     pub fn without_info(fields: &[&str]) -> Rule {
         let removed: Vec<String> = fields.iter().map(|field| format!("{field}:")).collect();
         Rule::new(move |command| match is(command, &["INFO"]) {
-            false => Ruling::Pass,
+            false => Decision::Pass,
             true => {
                 let removed = removed.clone();
-                Ruling::change_text(move |text| {
+                Decision::change_text(move |text| {
                     let stays = |line: &&str| !removed.iter().any(|field| line.starts_with(field));
                     text.split_inclusive('\n').filter(stays).collect()
                 })
@@ -172,18 +176,18 @@ impl Rule {
 
     /// Changes the server name and version in `HELLO` and `INFO`. For example, KeyDB's main branch reports `redis`
     /// `255.255.255`.
-    pub fn own_version(server: &str, version: &str) -> Rule {
+    pub fn reported_version(server: &str, version: &str) -> Rule {
         let (server, version) = (server.to_owned(), version.to_owned());
         Rule::new(move |command| {
             let (server, version) = (server.clone(), version.clone());
             if is(command, &["HELLO"]) {
-                Ruling::change(move |reply| {
+                Decision::change(move |reply| {
                     reply
                         .with_field("server", &server)
                         .with_field("version", &version)
                 })
             } else if is(command, &["INFO"]) {
-                Ruling::change_text(move |text| {
+                Decision::change_text(move |text| {
                     let line = |line: &str| match line.split_once(':') {
                         Some(("redis_version", _)) => format!("redis_version:{version}\r\n"),
                         Some(("valkey_version" | "server_name", _)) => String::new(),
@@ -192,7 +196,7 @@ impl Rule {
                     text.split_inclusive('\n').map(line).collect()
                 })
             } else {
-                Ruling::Pass
+                Decision::Pass
             }
         })
     }
@@ -209,12 +213,12 @@ impl Rule {
                     channels.retain(|channel| !all && !command[1..].contains(channel));
                 } else if !channels.is_empty() && !is(command, &["PING"]) {
                     let name = String::from_utf8_lossy(&command[0]).to_lowercase();
-                    return Ruling::refuse(format!(
+                    return Decision::reject(format!(
                         "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
                          are allowed in this context"
                     ));
                 }
-                Ruling::Pass
+                Decision::Pass
             }
         })
     }
@@ -222,8 +226,8 @@ impl Rule {
     /// Rejects RESP3, like a Redis Cloud database that is configured for RESP2.
     pub fn without_resp3() -> Rule {
         Rule::new(|command| match is(command, &["HELLO", "3"]) {
-            true => Ruling::refuse("NOPROTO unsupported protocol version"),
-            false => Ruling::Pass,
+            true => Decision::reject("NOPROTO unsupported protocol version"),
+            false => Decision::Pass,
         })
     }
 
@@ -237,8 +241,8 @@ impl Rule {
                     .take()
                     .or_else(|| ConnectionSlot::take(&open, connections));
                 match place {
-                    Some(_) => Ruling::Pass,
-                    None => Ruling::End(Reply::Error(MANY_CLIENTS.to_owned())),
+                    Some(_) => Decision::Pass,
+                    None => Decision::ReplyAndClose(Reply::Error(MANY_CLIENTS.to_owned())),
                 }
             }
         })
@@ -249,8 +253,8 @@ impl Rule {
         let used = AtomicUsize::new(0);
         Rule::new(
             move |_| match used.fetch_add(1, Ordering::Relaxed) < commands {
-                true => Ruling::Pass,
-                false => Ruling::refuse(PLAN_LIMIT),
+                true => Decision::Pass,
+                false => Decision::reject(PLAN_LIMIT),
             },
         )
     }

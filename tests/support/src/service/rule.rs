@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::Reply;
 
 /// A rule's decision for one command.
-pub enum Ruling {
+pub enum Decision {
     /// Forward the command and its reply unchanged.
     Pass,
     /// Send this reply without forwarding the command.
@@ -16,7 +16,7 @@ pub enum Ruling {
     /// Forward these arguments instead of the command.
     Rewrite(Vec<Vec<u8>>),
     /// Send this reply, and close the connection.
-    End(Reply),
+    ReplyAndClose(Reply),
 }
 
 /// A function that transforms a server's reply.
@@ -28,22 +28,22 @@ pub type Change = Box<dyn FnOnce(Reply) -> Reply + Send>;
 pub struct Rule(Vec<Arc<dyn Fn() -> Handler + Send + Sync>>);
 
 /// A rule's handler for one connection.
-pub(super) type Handler = Box<dyn FnMut(&[Vec<u8>]) -> Ruling + Send>;
+pub(super) type Handler = Box<dyn FnMut(&[Vec<u8>]) -> Decision + Send>;
 
-impl Ruling {
+impl Decision {
     /// Replies with an error. `message` includes the code, as in `ERR unknown command`.
-    pub fn refuse(message: impl Into<String>) -> Ruling {
-        Ruling::Answer(Reply::Error(message.into()))
+    pub fn reject(message: impl Into<String>) -> Decision {
+        Decision::Answer(Reply::Error(message.into()))
     }
 
-    /// [`Ruling::Change`]
-    pub fn change(change: impl FnOnce(Reply) -> Reply + Send + 'static) -> Ruling {
-        Ruling::Change(Box::new(change))
+    /// [`Decision::Change`]
+    pub fn change(change: impl FnOnce(Reply) -> Reply + Send + 'static) -> Decision {
+        Decision::Change(Box::new(change))
     }
 
     /// Changes a bulk string reply, such as that of `INFO`. Other replies stay unchanged.
-    pub fn change_text(change: impl FnOnce(String) -> String + Send + 'static) -> Ruling {
-        Ruling::change(|reply| match &reply {
+    pub fn change_text(change: impl FnOnce(String) -> String + Send + 'static) -> Decision {
+        Decision::change(|reply| match &reply {
             Reply::Bulk(Some(bytes)) => {
                 Reply::bulk(change(String::from_utf8_lossy(bytes).into_owned()))
             }
@@ -54,7 +54,7 @@ impl Ruling {
 
 impl Rule {
     /// Creates a rule without per-connection state.
-    pub fn new(handler: impl Fn(&[Vec<u8>]) -> Ruling + Send + Sync + 'static) -> Rule {
+    pub fn new(handler: impl Fn(&[Vec<u8>]) -> Decision + Send + Sync + 'static) -> Rule {
         let handler = Arc::new(handler);
         Rule::by_connection(move || {
             let handler = Arc::clone(&handler);
@@ -65,7 +65,7 @@ impl Rule {
     /// Creates a rule with per-connection state. `begin` creates a handler for each connection.
     pub fn by_connection<J>(begin: impl Fn() -> J + Send + Sync + 'static) -> Rule
     where
-        J: FnMut(&[Vec<u8>]) -> Ruling + Send + 'static,
+        J: FnMut(&[Vec<u8>]) -> Decision + Send + 'static,
     {
         Rule(vec![Arc::new(move || Box::new(begin()))])
     }

@@ -241,7 +241,7 @@ async fn half_open_connections_heal_and_leave_nothing() {
         .await
         .expect("held");
     for proxy in &proxies[..3] {
-        proxy.existing().both(Flow::Swallow);
+        proxy.existing().both(Flow::Discard);
     }
     for _ in 0..3 {
         let error = client
@@ -321,7 +321,7 @@ fn node_that_was_down_while_a_ticket_was_used_is_cleaned_up() {
         let worker = blocking(&servers.urls());
         let guard = worker.adopt(&ticket).expect("fresh");
         if abandons {
-            servers[2].start_again();
+            servers[2].restart();
             let is_back = || {
                 worker
                     .health()
@@ -331,7 +331,7 @@ fn node_that_was_down_while_a_ticket_was_used_is_cleaned_up() {
             guard.abandon();
         } else {
             guard.release().expect("held");
-            servers[2].start_again();
+            servers[2].restart();
         }
         assert_nothing_held(&servers);
     }

@@ -138,7 +138,7 @@ fn shards_behind_one_address_are_found() {
         (ServerKind::Redis62.or_default(), CROSS_SLOT_VARIANT),
     ] {
         let server = Server::start(kind);
-        let service = Service::start(&server, Rule::hidden_shards_saying(refusal));
+        let service = Service::start(&server, Rule::hidden_shards_with_error(refusal));
         every_lock_works(&connect(&service.url()));
         let guarded = patient().restart_guard(RestartGuard::On);
         let guarded: blocking::Client = guarded.connect([service.url()]).expect("valid").into();
@@ -146,13 +146,9 @@ fn shards_behind_one_address_are_found() {
         assert!(health.has_quorum(), "{health:?}");
         let hides = |warning: &Warning| warning.name() == "run_unknown";
         assert!(health.warnings.iter().any(hides), "{health:?}");
-        let refusals = service.refusals();
-        let crossed = refusals.iter().filter(|error| error.as_str() == refusal);
-        assert_eq!(
-            crossed.count(),
-            2,
-            "asked once by each client: {refusals:?}"
-        );
+        let errors = service.errors();
+        let crossed = errors.iter().filter(|error| error.as_str() == refusal);
+        assert_eq!(crossed.count(), 2, "asked once by each client: {errors:?}");
         assert_nothing_held(std::slice::from_ref(&server));
     }
 }
@@ -192,7 +188,7 @@ fn certificate_for_the_url_host_is_accepted_for_all_cluster_servers() {
         let cluster = Cluster::start(ServerKind::Valkey, 1, 0);
         let directory = TempDir::new().expect("a directory");
         let files = certificate(name, &directory);
-        let service = ServiceOptions::before(&cluster.servers[0])
+        let service = ServiceOptions::new(&cluster.servers[0])
             .tls(files.clone())
             .start();
         let port = service.addr().port().to_string();

@@ -330,7 +330,7 @@ fn lock_survives_the_failover_of_its_server() {
         reply.is_some_and(|reply| reply.contains("role:master"))
     });
     assert!(value(&cluster.servers[3], &name).is_some());
-    cluster.servers[0].start_again();
+    cluster.servers[0].restart();
     eventually(LONG, "a lease renewed on the new server", || {
         guard.extend().is_ok()
     });

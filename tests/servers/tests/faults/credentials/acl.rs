@@ -237,7 +237,7 @@ fn documented_permissions_support_every_lock_type_without_acl_denials() {
     let rule = documented_rule()[3..].join(" ").replace("hunter2", "pw");
     let sample = Servers::start(1, ServerKind::Valkey);
     let optional = ["delifeq", "delex", "msetex"].into_iter();
-    let optional = optional.filter(|command| sample[0].knows(command));
+    let optional = optional.filter(|command| sample[0].has_command(command));
     let rules = optional.fold(rule, |rules, command| format!("{rules} +{command}"));
     let servers = Servers::start(
         3,

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use quorlock::{Client, Error, Fencing, Ticket};
-use quorlock_test_support::{LyingServer, Phase, Server, ServerKind, ServerOptions, Servers};
+use quorlock_test_support::{MockServer, Phase, Server, ServerKind, ServerOptions, Servers};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
@@ -155,7 +155,7 @@ async fn no_output_contains_a_password_or_a_token() {
         }
         // Two servers echo every command in an error, and one never responds.
         let echo = || {
-            LyingServer::start(|args| {
+            MockServer::start(|args| {
                 let words: Vec<_> = args
                     .iter()
                     .map(|arg| String::from_utf8_lossy(arg).replace(['\r', '\n'], " "))
@@ -168,11 +168,11 @@ async fn no_output_contains_a_password_or_a_token() {
                 .into_bytes()
             })
         };
-        let liars = [echo(), echo(), LyingServer::tarpit(Phase::Hello)];
-        let urls: Vec<String> = liars
+        let mocks = [echo(), echo(), MockServer::tarpit(Phase::Hello)];
+        let urls: Vec<String> = mocks
             .iter()
-            .map(|liar| {
-                liar.url()
+            .map(|mock| {
+                mock.url()
                     .replace("redis://", &format!("redis://{USER}:{PASSWORD}@"))
             })
             .collect();
@@ -183,7 +183,7 @@ async fn no_output_contains_a_password_or_a_token() {
                 .await
                 .expect_err("invalid replies"),
         );
-        let hosts = |liar: &LyingServer| liar.url().replace("redis://", "");
+        let hosts = |mock: &MockServer| mock.url().replace("redis://", "");
         for group in [
             "redis+sentinel://{}@{}/main?sentinel_password={}",
             "redis+cluster://{}@{}",
@@ -191,7 +191,7 @@ async fn no_output_contains_a_password_or_a_token() {
             let login = format!("{USER}:{PASSWORD}");
             let url = group.replacen("{}", &login, 1);
             let url = url
-                .replacen("{}", &hosts(&liars[0]), 1)
+                .replacen("{}", &hosts(&mocks[0]), 1)
                 .replace("{}", PASSWORD);
             let client = connect(&[url], Fencing::Auto);
             output.error(

@@ -96,7 +96,7 @@ fn no_persistence_advice_keeps_locks_in_a_restart() {
         eventually(LONG, "the AOF is written", || {
             info(&server, "aof_rewrite_scheduled:0") && info(&server, "aof_rewrite_in_progress:0")
         });
-        server.start_again();
+        server.restart();
     });
     assert_eq!(warning(&client, "no_persistence"), None);
 }
@@ -194,7 +194,7 @@ fn evicts_advice_keeps_locks_in_a_full_server_and_its_restart() {
     assert_lock_survives(&client, &server, || {
         fill_memory(&server);
         assert!(warning(&client, "low_memory").is_some());
-        server.start_again();
+        server.restart();
         // This is the advice of `low_memory`.
         server.expect_ok(&["CONFIG", "SET", "maxmemory", "64mb"]);
     });

@@ -96,7 +96,7 @@ fn each_failure_and_recovery_is_reported_with_the_remaining_votes() {
     ];
     for (step, (node, is_back, meaning)) in steps.into_iter().enumerate() {
         match is_back {
-            true => servers[node].start_again(),
+            true => servers[node].restart(),
             false => servers[node].kill(),
         }
         let event = watching.last(step + 1);
@@ -138,7 +138,7 @@ fn closed_client_emits_no_node_events() {
         }
         thread::sleep(Duration::from_secs(1));
         assert!(watching.events.lock().expect("not poisoned").is_empty());
-        servers[0].start_again();
+        servers[0].restart();
     }
 }
 
@@ -198,7 +198,7 @@ fn a_node_that_lost_its_data_is_back_once_it_votes() {
     watching.client.health().expect("all nodes respond");
     servers[1].kill();
     watching.last(1);
-    servers[1].start_again();
+    servers[1].restart();
     eventually(LONG, "the node votes", || watching.events(&urls).len() >= 4);
     let mut events = watching.events(&urls);
     // These two events can arrive in either order.
@@ -272,6 +272,6 @@ fn failure_of_one_cluster_server_is_reported() {
         lost.cause.contains("has lost one of its servers: "),
         "{lost:?}"
     );
-    cluster.servers[1].start_again();
+    cluster.servers[1].restart();
     assert_eq!(watching.last(2).kind, EventKind::NodeBack);
 }

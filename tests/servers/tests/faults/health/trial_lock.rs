@@ -1,6 +1,6 @@
 //! `health` runs the commands and scripts of a real lock, and fails if one of them fails.
 
-use quorlock_test_support::{Rule, Ruling, Server, ServerKind, Service};
+use quorlock_test_support::{Decision, Rule, Server, ServerKind, Service};
 
 use crate::helpers::{assert_nothing_held, blocking, within};
 
@@ -9,8 +9,8 @@ fn failing_script(text: &'static str) -> Rule {
     Rule::new(move |command| {
         let source = command.get(1).map(|word| String::from_utf8_lossy(word));
         match source.is_some_and(|source| source.contains(text)) {
-            true => Ruling::refuse("ERR Error running script: value is not a valid float"),
-            false => Ruling::Pass,
+            true => Decision::reject("ERR Error running script: value is not a valid float"),
+            false => Decision::Pass,
         }
     })
 }

@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use quorlock::{Event, EventKind, NodeStatus, blocking};
-use quorlock_test_support::{Rule, Ruling, Server, ServerKind, ServerOptions, Service, eventually};
+use quorlock_test_support::{
+    Decision, Rule, Server, ServerKind, ServerOptions, Service, eventually,
+};
 
 use crate::helpers::{LONG, patient, within};
 use crate::jobs::turns_and_schedules::{check_run_history, check_schedules, check_turns};
@@ -115,8 +117,8 @@ fn unknown_script_rejection_falls_back_to_plain_commands_with_a_warning() {
     let server = Server::start(ServerKind::Valkey9);
     for words in ["ERR not part of your plan", "FORBIDDEN scripting is off"] {
         let no_scripts = Rule::new(move |command| match &command[0].to_ascii_uppercase()[..] {
-            b"EVAL" | b"EVALSHA" => Ruling::refuse(words),
-            _ => Ruling::Pass,
+            b"EVAL" | b"EVALSHA" => Decision::reject(words),
+            _ => Decision::Pass,
         });
         let service = Service::start(&server, no_scripts);
         let (client, emitted) = connect_with_warnings(&service.url());
@@ -305,8 +307,8 @@ fn cluster_url_for_a_standalone_server_is_reported() {
     let server = Server::start(ServerKind::Valkey);
     let dragonfly = Rule::new(
         |command| match command[0].eq_ignore_ascii_case(b"CLUSTER") {
-            true => Ruling::refuse("ERR Cluster is disabled. Use --cluster_mode=yes to enable."),
-            false => Ruling::Pass,
+            true => Decision::reject("ERR Cluster is disabled. Use --cluster_mode=yes to enable."),
+            false => Decision::Pass,
         },
     );
     let service = Service::start(&server, dragonfly);

@@ -55,7 +55,7 @@ fn node_that_is_down_is_named_and_the_record_stays() {
         let is_named = error.message().contains(&server.addr().to_string());
         assert_eq!(is_named, node == 2, "{error}");
     }
-    servers[2].start_again();
+    servers[2].restart();
     thread::sleep(Duration::from_millis(1100));
     assert!(servers.iter().all(|server| has_record(server, "payment")));
     let job = connect(&servers.urls()).once("payment", HOUR);

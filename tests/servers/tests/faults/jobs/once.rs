@@ -58,8 +58,8 @@ fn a_job_whose_process_dies_or_stops_is_begun_by_another() {
     for kills in [true, false] {
         let name = format!("report-{kills}");
         let mut first = worker(&servers.urls(), 1_500, true);
-        first.say(&format!("begin {name}"));
-        let token: u64 = first.hear("acquired", LONG).parse().expect("a token");
+        first.send_line(&format!("begin {name}"));
+        let token: u64 = first.read_line("acquired", LONG).parse().expect("a token");
         if kills {
             first.kill();
         } else {
@@ -71,13 +71,13 @@ fn a_job_whose_process_dies_or_stops_is_begun_by_another() {
         assert!(second.fencing_token().map_or(0, |token| token.get()) > token);
         if !kills {
             first.resume();
-            first.hear("lost", LONG);
+            first.read_line("lost", LONG);
         }
         second.complete().expect("held");
         assert!(job.begin(()).expect("answered").is_none());
         let mut third = worker(&servers.urls(), 1_500, true);
-        third.say(&format!("begin {name}"));
-        assert_eq!(third.hear("done", LONG), "already");
+        third.send_line(&format!("begin {name}"));
+        assert_eq!(third.read_line("done", LONG), "already");
     }
     assert_nothing_held(&servers);
 }

@@ -39,11 +39,14 @@ fn lock_is_handed_to_another_process_on_every_kind_of_server() {
             worker(&servers.urls(), 10_000, true),
             blocking(&servers.urls()),
         );
-        publisher.say("acquire a 10000");
-        let first: u64 = publisher.hear("acquired", LONG).parse().expect("a token");
+        publisher.send_line("acquire a 10000");
+        let first: u64 = publisher
+            .read_line("acquired", LONG)
+            .parse()
+            .expect("a token");
         let old = owner(&servers, "a");
-        publisher.say("detach 10000");
-        let ticket = Ticket::decode(&publisher.hear("ticket", LONG)).expect("not poisoned");
+        publisher.send_line("detach 10000");
+        let ticket = Ticket::decode(&publisher.read_line("ticket", LONG)).expect("not poisoned");
         assert!(
             ours.mutex("a").try_acquire(()).expect("answered").is_none(),
             "the lock stays held during the handoff"
@@ -145,10 +148,10 @@ fn ticket_delivered_after_its_ttl_is_rejected_as_expired() {
 fn ticket_stays_valid_after_its_publisher_is_killed() {
     let servers = five();
     let mut publisher = worker(&servers.urls(), 20_000, true);
-    publisher.say("acquire a 10000");
-    publisher.hear("acquired", LONG);
-    publisher.say("detach 20000");
-    let ticket = Ticket::decode(&publisher.hear("ticket", LONG)).expect("not poisoned");
+    publisher.send_line("acquire a 10000");
+    publisher.read_line("acquired", LONG);
+    publisher.send_line("detach 20000");
+    let ticket = Ticket::decode(&publisher.read_line("ticket", LONG)).expect("not poisoned");
     publisher.kill();
     let client = blocking(&servers.urls());
     let adopted = client.adopt(&ticket).expect("good without its publisher");
@@ -169,8 +172,8 @@ fn lock_of_a_killed_adopter_is_reacquired_with_a_larger_token() {
         .detach()
         .expect("held");
     let mut adopter = worker(&servers.urls(), 2_000, true);
-    adopter.say(&format!("adopt {}", ticket.encode()));
-    let token: u64 = adopter.hear("adopted", LONG).parse().expect("a token");
+    adopter.send_line(&format!("adopt {}", ticket.encode()));
+    let token: u64 = adopter.read_line("adopted", LONG).parse().expect("a token");
     // The adoption needed only a majority. Wait for all nodes: on a node that missed it, the next adoption would leave
     // a key until its TTL expires.
     owner(&servers, "a");

@@ -39,8 +39,11 @@ fn only_one_process_leads_while_a_minority_hangs() {
 
 /// Returns the fencing token of the candidate's leadership term, or 0 if it is not the leader.
 fn term_token(candidate: &mut Worker) -> u64 {
-    candidate.say("leading");
-    candidate.hear("leading", LONG).parse().expect("a token")
+    candidate.send_line("leading");
+    candidate
+        .read_line("leading", LONG)
+        .parse()
+        .expect("a token")
 }
 
 /// Returns the index and fencing token of the leader. Skips the `stopped` candidate, which cannot respond.
@@ -63,7 +66,7 @@ fn paused_or_killed_leader_is_replaced_and_a_paused_one_steps_down() {
     let start = |_| worker(&servers.urls(), 3_000, true);
     let mut candidates: Vec<Worker> = (0..3).map(start).collect();
     for candidate in &mut candidates {
-        candidate.say("elect chair");
+        candidate.send_line("elect chair");
     }
     let (first, token) = leader(&mut candidates, None);
     // A majority elects the leader. The other nodes get the key with the next renewals.

@@ -89,13 +89,13 @@ fn workload_detects_missing_exclusion() {
         .map(|server| worker(&[server.url()], 10_000, true))
         .collect();
     for worker in &mut workers {
-        worker.say(&format!("count sum {} 1 50", file.display()));
+        worker.send_line(&format!("count sum {} 1 50", file.display()));
     }
     let mut violations = 0;
     for worker in &mut workers {
-        worker.hear("counted", LONG);
+        worker.read_line("counted", LONG);
         violations += worker
-            .heard()
+            .output()
             .iter()
             .filter(|line| line.starts_with("violation"))
             .count();

@@ -59,8 +59,8 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
     for (mode, others) in [("write", Mode::Read), ("read", Mode::Write)] {
         for kills in [false, true] {
             let mut holder = worker(&servers.urls(), 1_500, true);
-            holder.say(&format!("hold {mode} page 10000"));
-            let first: u64 = holder.hear("acquired", LONG).parse().expect("a token");
+            holder.send_line(&format!("hold {mode} page 10000"));
+            let first: u64 = holder.read_line("acquired", LONG).parse().expect("a token");
             let wanted = lock.in_mode(others);
             assert!(wanted.try_acquire(()).expect("answered").is_none());
             // A second, live reader must not keep the failed reader's entry alive.
@@ -78,9 +78,9 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
             assert!(next.fencing_token().map_or(0, |token| token.get()) > first);
             if !kills {
                 holder.resume();
-                holder.hear("lost", LONG);
-                holder.say("is_held");
-                assert_eq!(holder.hear("is_held", LONG), "false");
+                holder.read_line("lost", LONG);
+                holder.send_line("is_held");
+                assert_eq!(holder.read_line("is_held", LONG), "false");
             }
             next.check().expect("still held");
             next.release().expect("held");
@@ -115,7 +115,7 @@ fn a_holder_that_waits_to_be_upgraded_outlives_restarts_one_after_another() {
         let upgrade = scope.spawn(|| guard.upgrade(within(30_000)));
         // Wait until the upgrade has been rejected at least once.
         std::thread::sleep(Duration::from_millis(300));
-        servers[..2].iter().for_each(Server::start_again);
+        servers[..2].iter().for_each(Server::restart);
         servers[2..4].iter().for_each(Server::kill);
         std::thread::sleep(Duration::from_secs(5));
         guard.check().expect("renewed on the other three");
@@ -123,7 +123,7 @@ fn a_holder_that_waits_to_be_upgraded_outlives_restarts_one_after_another() {
         upgrade.join().expect("no panic").expect("no readers");
     });
     assert_eq!(guard.mode(), Some(Mode::Write));
-    servers[2..4].iter().for_each(Server::start_again);
+    servers[2..4].iter().for_each(Server::restart);
     guard.release().expect("held");
     assert_nothing_held(&servers);
 }

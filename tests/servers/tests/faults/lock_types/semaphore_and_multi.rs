@@ -31,12 +31,12 @@ fn run_on_all_workers(nodes: &[String], order: &str, word: &str) {
     let start = |_| worker(nodes, 10_000, true);
     let mut workers: Vec<Worker> = (0..PROCESSES).map(start).collect();
     for worker in &mut workers {
-        worker.say(order);
+        worker.send_line(order);
     }
     for mut worker in workers {
-        let done = worker.hear_within(word, LONG * 4);
-        let heard = worker.heard();
-        let violations = heard.iter().filter(|line| line.starts_with(VIOLATION));
+        let done = worker.read_line_within(word, LONG * 4);
+        let output = worker.output();
+        let violations = output.iter().filter(|line| line.starts_with(VIOLATION));
         let violations: Vec<_> = violations.collect();
         assert!(violations.is_empty(), "{order}: {violations:?}");
         assert!(done.is_some(), "{order}: not done");

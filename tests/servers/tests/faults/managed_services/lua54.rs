@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use mlua::{Lua, Value, Variadic};
-use quorlock_test_support::{Reply, RespConnection, Rule, Ruling, Server};
+use quorlock_test_support::{Decision, Reply, RespConnection, Rule, Server};
 
 /// The compatibility code that both servers provide for Lua 5.1 scripts.
 const PRELUDE: &str = "unpack = table.unpack";
@@ -37,14 +37,16 @@ pub(crate) fn rule(server: &Server) -> Rule {
                 }
                 "EVALSHA" => match scripts.lock().expect("no panic").get(&*words[1]) {
                     Some(text) => text.clone(),
-                    None => return Ruling::refuse("NOSCRIPT No matching script. Please use EVAL."),
+                    None => {
+                        return Decision::reject("NOSCRIPT No matching script. Please use EVAL.");
+                    }
                 },
-                _ => return Ruling::Pass,
+                _ => return Decision::Pass,
             };
             let keys = 3 + words[2].parse::<usize>().expect("a number");
             let server = server.get_or_insert_with(|| RespConnection::tcp(addr).expect("accepts"));
             let reply = run(server, &text, &command[3..keys], &command[keys..]);
-            Ruling::Answer(reply.unwrap_or_else(|error| {
+            Decision::Answer(reply.unwrap_or_else(|error| {
                 Reply::Error(format!("ERR {error}").replace(['\r', '\n'], " "))
             }))
         }

@@ -240,8 +240,8 @@ fn locks_work_if_scripts_may_access_only_declared_keys() {
         let managed = ManagedNodes::start(kind, &Rule::strict_scripts());
         check_every_lock_type(&managed, "redis");
         // Some scripts are optional, so locks could work even if those scripts were rejected. Check the rejections too.
-        let mut refusals = managed.services.iter().flat_map(Service::refusals);
-        let refused = refusals.find(|refusal| refusal.contains("undeclared"));
+        let mut errors = managed.services.iter().flat_map(Service::errors);
+        let refused = errors.find(|refusal| refusal.contains("undeclared"));
         assert_eq!(refused, None, "{kind:?}");
     }
 }
@@ -257,7 +257,7 @@ fn locks_work_on_redis_6_0() {
 #[ignore = "long: slow"]
 fn locks_work_if_the_server_reports_a_placeholder_version() {
     // KeyDB reports this version, and behaves like Redis 6.2.
-    let rule = Rule::own_version("redis", "255.255.255");
+    let rule = Rule::reported_version("redis", "255.255.255");
     check_every_lock_type(
         &ManagedNodes::start(ServerKind::Redis62.or_default(), &rule),
         "redis",
@@ -283,13 +283,13 @@ fn locks_work_if_scripts_run_in_lua_5_4() {
         Rule::strict_scripts()
             .and(lua54::rule(server))
             .and(Rule::without(&["CLIENT KILL", "DELIFEQ", "MSETEX"]))
-            .and(Rule::own_version("redis", "7.4.0"))
+            .and(Rule::reported_version("redis", "7.4.0"))
             .and(Rule::without_run_id())
     };
     let managed = ManagedNodes::start_each(ServerKind::Valkey, rule);
     check_every_lock_type(&managed, "redis");
-    let mut refusals = managed.services.iter().flat_map(Service::refusals);
-    let failed = refusals.find(|refusal| refusal.contains("error: "));
+    let mut errors = managed.services.iter().flat_map(Service::errors);
+    let failed = errors.find(|refusal| refusal.contains("error: "));
     assert_eq!(failed, None);
 }
 
@@ -300,8 +300,8 @@ fn locks_work_if_idle_connections_are_closed() {
     let servers: Vec<Server> = (0..3).map(|_| Server::start(ServerKind::Valkey)).collect();
     let idle_max = Duration::from_millis(200);
     let before = |server| {
-        let options = ServiceOptions::before(server);
-        options.ends_idle_connections(idle_max).start()
+        let options = ServiceOptions::new(server);
+        options.idle_timeout(idle_max).start()
     };
     let services: Vec<Service> = servers.iter().map(before).collect();
     let urls: Vec<String> = services.iter().map(Service::url).collect();
@@ -350,7 +350,7 @@ fn errors_name_the_limit_if_the_service_plan_is_exhausted() {
     let client = short_lived(&managed.urls("redis"), TTL_MS);
     let held = client.mutex("a").acquire(within(0)).expect("free");
     for service in &managed.services {
-        service.follow([Rule::plan_limit(0)]);
+        service.set_rules([Rule::plan_limit(0)]);
     }
     eventually(LONG, "it cannot be renewed", || !held.is_held());
     let next = client.mutex("b").acquire(within(0));

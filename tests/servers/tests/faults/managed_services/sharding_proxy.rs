@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorlock_test_support::{RespConnection, Rule, Ruling, ServerKind, Servers, Service};
+use quorlock_test_support::{Decision, RespConnection, Rule, ServerKind, Servers, Service};
 
 use crate::helpers::{assert_nothing_held, blocking, within};
 
@@ -16,14 +16,14 @@ fn by_first_key(servers: &Servers) -> Rule {
         let mut shards: Vec<RespConnection> = addresses.iter().map(connect).collect();
         move |command: &[Vec<u8>]| {
             let key = match &command[0][..] {
-                b"HELLO" | b"INFO" | b"TIME" => return Ruling::Pass,
+                b"HELLO" | b"INFO" | b"TIME" => return Decision::Pass,
                 b"EVAL" | b"EVALSHA" => &command[3],
                 _ => &command[1],
             };
             let mut hasher = DefaultHasher::new();
             key.hash(&mut hasher);
             let shard = usize::from(hasher.finish().to_le_bytes()[0]) % shards.len();
-            Ruling::Answer(shards[shard].command(command).expect("a reply"))
+            Decision::Answer(shards[shard].command(command).expect("a reply"))
         }
     });
     Rule::without(&["CLIENT", "CONFIG", "SUBSCRIBE", "MSETEX"]).and(routing)

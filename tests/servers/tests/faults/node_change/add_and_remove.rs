@@ -167,8 +167,8 @@ fn unreachable_server_is_not_added() {
     servers[0].kill();
     thread::sleep(TTL * 2);
     held.check().expect("two of three are there");
-    servers[0].start_again();
-    servers[3].start_again();
+    servers[0].restart();
+    servers[3].restart();
     client
         .change_nodes(&four, LONG)
         .expect("the server is reachable");

@@ -153,7 +153,7 @@ fn one_server_under_two_names_is_a_configuration_error() {
             let field = error.field().expect("named");
             assert!(field == "nodes[0]" || field == "nodes[1]", "{error}");
         }
-        servers[1].start_again();
+        servers[1].restart();
         mark_as_used(&servers);
         assert_nothing_held(&servers);
         // Two distinct servers are a valid majority of three entries, so success requires the key on both.

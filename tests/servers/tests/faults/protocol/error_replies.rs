@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorlock::{ErrorKind, FaultClass, Released, Warning, blocking};
 use quorlock_test_support::{
-    LyingServer, Reply, Server, ServerKind, ServerOptions, Servers, eventually,
+    MockServer, Reply, Server, ServerKind, ServerOptions, Servers, eventually,
 };
 
 use crate::helpers::{
@@ -191,12 +191,12 @@ fn server_busy_with_a_script_is_a_transient_fault() {
 
 #[test]
 fn server_that_loads_its_data_is_a_transient_fault() {
-    let loading = || LyingServer::start(|_| "-LOADING Redis is loading the dataset in memory\r\n");
-    let liars = [loading(), loading(), loading()];
+    let loading = || MockServer::start(|_| "-LOADING Redis is loading the dataset in memory\r\n");
+    let mocks = [loading(), loading(), loading()];
     let servers = Servers::start(2, ServerKind::Valkey);
-    let urls: Vec<String> = liars
+    let urls: Vec<String> = mocks
         .iter()
-        .map(LyingServer::url)
+        .map(MockServer::url)
         .chain(servers.urls())
         .collect();
     let error = blocking(&urls)

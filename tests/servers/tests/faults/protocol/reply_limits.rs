@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock_server_tests::Worker;
-use quorlock_test_support::LyingServer;
+use quorlock_test_support::MockServer;
 
 use crate::helpers::{LONG, worker};
 
@@ -33,19 +33,19 @@ fn announced_reply_sizes_allocate_no_memory() {
         ">2\r\n$7\r\nmessage\r\n*99999999\r\n",
     ];
     let baseline = {
-        let honest = LyingServer::start(|_| "-LOADING later\r\n");
+        let honest = MockServer::start(|_| "-LOADING later\r\n");
         let mut worker = worker(&[honest.url()], 1_000, false);
-        worker.say("acquire a 200");
-        worker.hear("error", LONG);
+        worker.send_line("acquire a 200");
+        worker.read_line("error", LONG);
         peak_kib(&worker)
     };
     for payload in payloads {
         let bytes = payload.as_bytes().to_vec();
-        let hostile = LyingServer::start(move |_| bytes.clone());
+        let hostile = MockServer::start(move |_| bytes.clone());
         let mut worker = worker(&[hostile.url()], 1_000, false);
         for _ in 0..3 {
-            worker.say("acquire a 200");
-            worker.hear("error", LONG);
+            worker.send_line("acquire a 200");
+            worker.read_line("error", LONG);
         }
         let (peak, what) = (peak_kib(&worker), &payload[..payload.len().min(24)]);
         println!("{what:?}: peak {peak} KiB, baseline {baseline} KiB");
@@ -54,7 +54,7 @@ fn announced_reply_sizes_allocate_no_memory() {
             peak < baseline + 4 * 1024,
             "{what:?}: peak {peak} KiB, baseline {baseline} KiB"
         );
-        worker.say("exit");
+        worker.send_line("exit");
         assert!(worker.finish(Duration::from_secs(20)).success(), "{what:?}");
     }
 }

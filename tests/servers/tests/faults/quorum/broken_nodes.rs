@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::Keys;
 use quorlock::{ClientBuilder, ErrorKind, FaultClass, NodeStatus, blocking};
-use quorlock_test_support::{LyingServer, Phase, Server, ServerKind, Servers, in_measured_time};
+use quorlock_test_support::{MockServer, Phase, Server, ServerKind, Servers, in_measured_time};
 
 use crate::helpers::{
     LONG, assert_unavailable, blocking, mark_as_used, median, patient, set_foreign, within,
@@ -46,7 +46,7 @@ impl Broken {
 /// A set of servers, some of which are broken, and their client.
 struct Fleet {
     servers: Servers,
-    _liars: Vec<LyingServer>,
+    _mocks: Vec<MockServer>,
     /// The broken nodes come first.
     urls: Vec<String>,
     client: blocking::Client,
@@ -57,17 +57,17 @@ impl Fleet {
     fn new(nodes: usize, broken: usize, how: Broken, builder: ClientBuilder) -> Fleet {
         let make = || match how {
             Broken::Hung | Broken::Killed => None,
-            Broken::HangsOnConnect => Some(LyingServer::tarpit(Phase::Connect)),
-            Broken::HangsOnCommands => Some(LyingServer::tarpit(Phase::Commands)),
-            Broken::Lying => Some(LyingServer::start(|_| "+GRANTED\r\n")),
+            Broken::HangsOnConnect => Some(MockServer::tarpit(Phase::Connect)),
+            Broken::HangsOnCommands => Some(MockServer::tarpit(Phase::Commands)),
+            Broken::Lying => Some(MockServer::start(|_| "+GRANTED\r\n")),
         };
-        let liars: Vec<LyingServer> = (0..broken).filter_map(|_| make()).collect();
-        let servers = Servers::start(nodes - liars.len(), ServerKind::Valkey);
+        let mocks: Vec<MockServer> = (0..broken).filter_map(|_| make()).collect();
+        let servers = Servers::start(nodes - mocks.len(), ServerKind::Valkey);
         mark_as_used(&servers);
-        let mut urls: Vec<String> = liars.iter().map(LyingServer::url).collect();
+        let mut urls: Vec<String> = mocks.iter().map(MockServer::url).collect();
         urls.extend(servers.urls());
         let client = blocking::Client::from(builder.connect(&urls).expect("valid nodes"));
-        if liars.is_empty() {
+        if mocks.is_empty() {
             client
                 .mutex("first")
                 .acquire(())
@@ -83,7 +83,7 @@ impl Fleet {
         }
         Fleet {
             servers,
-            _liars: liars,
+            _mocks: mocks,
             urls,
             client,
         }

@@ -102,7 +102,7 @@ fn node_without_its_replicas_is_outvoted_and_reported_by_health() {
     guard.extend().expect("held");
     guard.release().expect("held");
     nodes[2] = primary.url();
-    replica.start_again();
+    replica.restart();
     let unreplicated = helpers::blocking(&nodes);
     eventually(LONG, "a warning", || {
         let health = unreplicated.health().expect("a report");

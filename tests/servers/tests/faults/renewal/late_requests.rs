@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorlock::{AcquireOptions, ErrorKind, blocking};
 use quorlock_server_tests::locks;
 use quorlock_test_support::{
-    Flow, Proxy, Reply, Rule, Ruling, Server, ServerKind, Service, eventually,
+    Decision, Flow, Proxy, Reply, Rule, Server, ServerKind, Service, eventually,
 };
 
 use crate::helpers::{LONG, blocking, within};
@@ -44,7 +44,7 @@ fn recording(commands: &Commands) -> Rule {
         if command[0].starts_with(b"EVAL") && command[3] != b"quorlock:marker" {
             commands.lock().expect("no panic").push(command.to_vec());
         }
-        Ruling::Pass
+        Decision::Pass
     })
 }
 
@@ -142,7 +142,7 @@ fn without_scripts_a_longer_ttl_needs_the_old_connection_to_be_killed() {
         let client = blocking(&[proxy.url()]);
         let guard = client.mutex("a").acquire(within(10_000).ttl(INITIAL));
         let guard = guard.expect("free");
-        proxy.existing().requests(Flow::Swallow);
+        proxy.existing().requests(Flow::Discard);
         guard.extend().expect_err("the renewal is not answered");
         proxy.existing().cut();
         let renews = || guard.extend().is_ok();

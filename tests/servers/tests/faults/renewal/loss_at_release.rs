@@ -38,7 +38,7 @@ async fn using_fails_if_it_ends_during_the_backoff_after_a_restart() {
     let restart = async |_: &Guard| {
         server.kill();
         tokio::time::sleep(OUTAGE).await;
-        server.start_again();
+        server.restart();
     };
     let mutex = client.mutex("a");
     let error = mutex.using((), restart).await.expect_err("lost");

@@ -38,7 +38,7 @@ fn a_majority_that_comes_back_with_its_data_keeps_the_lock() {
     assert!(guard.is_held());
     let error = theirs.mutex("b").try_acquire(()).expect_err("no majority");
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
-    servers[..3].iter().for_each(Server::start_again);
+    servers[..3].iter().for_each(Server::restart);
     for server in &servers {
         assert_eq!(value(server, "a").as_ref(), Some(&token), "kept");
     }
@@ -89,7 +89,7 @@ fn renewal_survives_the_restart_of_a_minority() {
         !holds_within(Duration::from_millis(2_000), lost),
         "lost with three of five"
     );
-    servers[..2].iter().for_each(Server::start_again);
+    servers[..2].iter().for_each(Server::restart);
     assert!(
         !holds_within(Duration::from_millis(2_000), lost),
         "lost with three of five"
@@ -141,7 +141,7 @@ fn loss_of_the_majority_is_reported_once_and_not_before_the_deadline() {
             if hang {
                 server.resume()
             } else {
-                server.start_again()
+                server.restart()
             }
         });
         client
@@ -160,8 +160,8 @@ fn paused_holder_resumes_without_its_lock() {
     let theirs = short_lived(&servers.urls(), 2_000);
     for _ in 0..3 {
         let mut holder = worker(&servers.urls(), 600, true);
-        holder.say("acquire a 30000");
-        let token: u64 = holder.hear("acquired", LONG).parse().expect("a token");
+        holder.send_line("acquire a 30000");
+        let token: u64 = holder.read_line("acquired", LONG).parse().expect("a token");
         holder.pause();
         // The paused holder cannot renew, so its key expires and another client acquires the lock.
         let guard = theirs
@@ -169,27 +169,27 @@ fn paused_holder_resumes_without_its_lock() {
             .acquire(within(30_000))
             .expect("the key expires");
         assert!(guard.fencing_token().map_or(0, |token| token.get()) > token);
-        holder.say("is_held");
+        holder.send_line("is_held");
         holder.resume();
-        assert_eq!(holder.hear("is_held", LONG), "false");
+        assert_eq!(holder.read_line("is_held", LONG), "false");
         eventually(LONG, "the loss is reported", || {
-            holder.heard().iter().any(|line| line.starts_with("lost"))
+            holder.output().iter().any(|line| line.starts_with("lost"))
         });
-        holder.say("release");
-        assert_ne!(holder.hear("released", LONG), "Released");
+        holder.send_line("release");
+        assert_ne!(holder.read_line("released", LONG), "Released");
         assert!(
             guard.is_held(),
             "the late release does not affect the new holder"
         );
         guard.extend().expect("untouched");
-        holder.say("return");
+        holder.send_line("return");
         assert!(holder.finish(LONG).success());
         let lost = holder
-            .heard()
+            .output()
             .iter()
             .filter(|line| line.starts_with("lost"))
             .count();
-        assert_eq!(lost, 1, "{:?}", holder.heard());
+        assert_eq!(lost, 1, "{:?}", holder.output());
         guard.release().expect("held");
     }
     assert_nothing_held(&servers);
@@ -205,13 +205,13 @@ fn client_paused_during_an_acquire_discards_expired_grants() {
     let mut late_grants = 0;
     for _ in 0..20 {
         let mut late = worker(&nodes, 1_000, false);
-        late.say("acquire a 30000");
-        late.hear("acquired", LONG);
-        late.say("release");
-        late.hear("released", LONG);
+        late.send_line("acquire a 30000");
+        late.read_line("acquired", LONG);
+        late.send_line("release");
+        late.read_line("released", LONG);
         assert_nothing_held(&servers);
         proxies.iter().for_each(|proxy| proxy.replies(Flow::Hold));
-        late.say("acquire a 0");
+        late.send_line("acquire a 0");
         // If the test itself is too slow, the worker times out before it is paused.
         let seen = holds_within(Duration::from_millis(500), granted);
         late.pause();
@@ -221,13 +221,13 @@ fn client_paused_during_an_acquire_discards_expired_grants() {
             servers.iter().all(|server| value(server, "a").is_none())
         });
         late.resume();
-        late.hear("error", LONG);
+        late.read_line("error", LONG);
         let acquired = late
-            .heard()
+            .output()
             .iter()
             .filter(|line| line.starts_with("acquired"))
             .count();
-        assert_eq!(acquired, 1, "{:?}", late.heard());
+        assert_eq!(acquired, 1, "{:?}", late.output());
         if late_grants == 3 {
             break;
         }

@@ -84,7 +84,7 @@ fn second_holder_after_data_loss(guard: RestartGuard, forget: impl FnOnce(&Serve
         .expect("free")
         .release()
         .expect("held");
-    proxy.requests(Flow::Swallow);
+    proxy.requests(Flow::Discard);
     let held = ours
         .mutex("a")
         .acquire(within(10_000))
@@ -161,7 +161,7 @@ fn node_restarted_from_an_older_snapshot_does_not_vote_despite_its_marker() {
         owner(&servers, "a");
         servers[0].command(&["SAVE"]);
         servers[0].kill();
-        servers[0].start_again();
+        servers[0].restart();
         // The client may already have reconnected and changed the marker.
         assert_ne!(marker(&servers[0]), "", "it was saved");
         eventually(LONG, "the node is guarded", || {
@@ -196,7 +196,7 @@ fn manual_extend_restores_the_key_on_a_node_that_missed_the_acquire() {
     servers[0].kill();
     let options = within(10_000).renew(false);
     let guard = client.mutex("a").acquire(options).expect("two are left");
-    servers[0].start_again();
+    servers[0].restart();
     all_vote(&client);
     eventually(LONG, "the key is restored on node 0", || {
         guard.extend().expect("two have it");
@@ -216,7 +216,7 @@ fn upgrade_restores_the_key_on_a_node_that_missed_the_acquire() {
     servers[0].kill();
     let lock = client.rwlock("a").upgradeable();
     let guard = lock.acquire(within(10_000)).expect("two are left");
-    servers[0].start_again();
+    servers[0].restart();
     all_vote(&client);
     servers[2].kill();
     guard.upgrade(within(10_000)).expect("two are there");
@@ -231,7 +231,7 @@ fn durable_node_votes_immediately_after_a_restart() {
         let guard = client.mutex("a").acquire(within(10_000)).expect("free");
         for server in &servers {
             server.kill();
-            server.start_again();
+            server.restart();
             all_vote(&client);
         }
         guard.extend().expect("all three have it");

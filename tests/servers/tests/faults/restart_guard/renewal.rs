@@ -28,7 +28,7 @@ fn wait_until_guarded(client: &blocking::Client, node: usize) {
 /// Restarts a server from a snapshot of its current data.
 fn restart_from_snapshot(server: &Server) {
     assert!(server.command(&["SAVE"]).is_ok());
-    server.start_again();
+    server.restart();
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn locks_of_every_type_survive_a_lossless_failover() {
     let primary = Server::start(ServerKind::Redis62);
     let replica = ServerOptions::new(ServerKind::Redis62).replica_of(&primary);
     let replica = replica.start().expect("starts");
-    let service = ServiceOptions::before(&primary).start();
+    let service = ServiceOptions::new(&primary).start();
     let client = client(&[service.url()]);
     let options = || within(10_000);
     let ticket = client.mutex("e").acquire(options()).expect("free").detach();
@@ -59,7 +59,7 @@ fn locks_of_every_type_survive_a_lossless_failover() {
         value(&replica, "replicated").is_some()
     });
     replica.command(&["REPLICAOF", "NO", "ONE"]);
-    service.go_on_with(&replica);
+    service.switch_to(&replica);
     eventually(LONG, "the client reconnects", || guards[0].extend().is_ok());
     wait_until_guarded(&client, 0);
     // The second renewal builds on a confirmation of the guarded node.

@@ -59,7 +59,7 @@ fn second_holder_after_restore(kind: ServerKind, appendfsync: &str) -> bool {
     fs::remove_dir_all(&data).expect("removed");
     copy_directory(&backup, &data);
     fs::write(&overrides, format!("appendfsync {appendfsync}\n")).expect("written");
-    servers[0].start_again();
+    servers[0].restart();
 
     let other = client(&servers.urls());
     let is_guarded = other.health().expect("a report").nodes[0].guarded.is_some();
@@ -102,7 +102,7 @@ fn running_client_does_not_record_a_weakened_server_as_durable() {
     let longer = within(10_000).ttl(Duration::from_secs(7200));
     let _second = running.mutex("b").acquire(longer).expect("free");
     // The configuration file still has `appendfsync always`.
-    server.start_again();
+    server.restart();
     assert!(
         connect().health().expect("a report").nodes[0]
             .guarded

@@ -79,7 +79,7 @@ fn second_holder_after_restart(kind: ServerKind, hidden: &[&str]) -> bool {
             );
         }
         server.kill();
-        server.start_again();
+        server.restart();
     }
     let theirs = client(&services, RestartGuard::Auto);
     let came = theirs.mutex("a").acquire(within(1_500));
@@ -118,7 +118,7 @@ fn lagging_replica(server: &Server, kind: ServerKind) -> Server {
 /// Returns true if a connected client acquires a held lock after proxies switch to replicas that lack the lock.
 fn second_holder_after_proxy_switch(kind: ServerKind, guard: RestartGuard) -> bool {
     let servers = Servers::start(3, kind);
-    let start = |server| ServiceOptions::before(server).keeps_connections().start();
+    let start = |server| ServiceOptions::new(server).keeps_connections().start();
     let services: Vec<Service> = servers.iter().map(start).collect();
     let (ours, theirs) = (client(&services, guard), client(&services, guard));
     lock_once(&ours, "b");
@@ -138,7 +138,7 @@ fn second_holder_after_proxy_switch(kind: ServerKind, guard: RestartGuard) -> bo
     );
     let dialled: u64 = services.iter().map(Service::connections).sum();
     for (service, replica) in services.iter().zip(&replicas) {
-        service.go_on_with(replica);
+        service.switch_to(replica);
     }
     let until = Instant::now() + Duration::from_secs(2);
     let mut got = false;
@@ -173,7 +173,7 @@ fn proxy_switch_to_a_stale_replica_allows_no_second_holder() {
 #[test]
 fn replaced_server_votes_after_its_guard_and_keeps_no_keys() {
     let servers = Servers::start(3, ServerKind::Valkey);
-    let start = |server| ServiceOptions::before(server).keeps_connections().start();
+    let start = |server| ServiceOptions::new(server).keeps_connections().start();
     let services: Vec<Service> = servers.iter().map(start).collect();
     let urls: Vec<String> = services.iter().map(Service::url).collect();
     let ttl = Duration::from_secs(2);
@@ -181,7 +181,7 @@ fn replaced_server_votes_after_its_guard_and_keeps_no_keys() {
     let client = blocking::Client::from(built);
     lock_once(&client, "a");
     let replica = lagging_replica(&servers[0], ServerKind::Valkey);
-    services[0].go_on_with(&replica);
+    services[0].switch_to(&replica);
     let guarded = || {
         client.health().expect("a report").nodes[0]
             .guarded
@@ -202,7 +202,7 @@ fn alternating_servers_are_reported_as_active_replicas() {
     let both = [&servers[0], &twin];
     let urls = [servers[1].url(), servers[2].url()];
     // Active replicas share their data, so the test copies the marker to the server that gets the next connection.
-    let service = ServiceOptions::before(&servers[0]).start();
+    let service = ServiceOptions::new(&servers[0]).start();
     let (sender, warnings) = mpsc::channel();
     let connect = || {
         let nodes = [service.url(), urls[0].clone(), urls[1].clone()];
@@ -219,7 +219,7 @@ fn alternating_servers_are_reported_as_active_replicas() {
         let (from, to) = (both[(turn + 1) % 2], both[turn % 2]);
         let marker = value(from, "quorlock:marker").expect("present");
         to.command(&["SET", "quorlock:marker", &marker]);
-        service.go_on_with(to);
+        service.switch_to(to);
         let client = connect();
         let is_named = |one: &Warning| matches!(one, Warning::ActiveReplicas(_));
         assert_eq!(warned(&client, is_named), turn - 1, "after turn {turn}");
@@ -333,7 +333,7 @@ fn server_identity_is_rechecked_only_behind_a_proxy() {
         let servers = Servers::start(3, ServerKind::Valkey);
         let services: Vec<Service> = servers
             .iter()
-            .map(|server| ServiceOptions::before(server).start())
+            .map(|server| ServiceOptions::new(server).start())
             .collect();
         let urls: Vec<String> = match (is_direct, unix) {
             (true, false) => servers.urls(),

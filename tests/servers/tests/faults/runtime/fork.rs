@@ -32,8 +32,8 @@ fn fork_while(mode: &str) {
         assert!(!name.starts_with("failed"), "{name}: {text}");
         owner_tokens.push(text.split(':').nth(4).expect("a token").to_owned());
     }
-    assert!(status.success(), "{status:?} {:?}", forker.heard());
-    assert_eq!(forker.heard(), ["done"]);
+    assert!(status.success(), "{status:?} {:?}", forker.output());
+    assert_eq!(forker.output(), ["done"]);
     assert_eq!(
         owner_tokens.len(),
         children + children / 5,
@@ -96,8 +96,8 @@ fn child_with_the_same_pid_as_its_parent_is_independent() {
     ];
     let mut forker = Worker::start(env!("CARGO_BIN_EXE_forker"), &args);
     let status = forker.finish(Duration::from_secs(60));
-    assert!(status.success(), "{status:?} {:?}", forker.heard());
-    assert_eq!(forker.heard(), ["done"]);
+    assert!(status.success(), "{status:?} {:?}", forker.output());
+    assert_eq!(forker.output(), ["done"]);
     assert_nothing_held(&servers);
 }
 
@@ -109,10 +109,10 @@ fn process_that_holds_locks_exits_cleanly_and_quickly() {
         for turn in 0..3 {
             let name = format!("{way}-{turn}");
             let mut holder = worker(&servers.urls(), 1_500, true);
-            holder.say(&format!("acquire {name} 30000"));
-            holder.hear("acquired", LONG);
+            holder.send_line(&format!("acquire {name} 30000"));
+            holder.read_line("acquired", LONG);
             let began = Instant::now();
-            holder.say(way);
+            holder.send_line(way);
             let status = holder.finish(LONG);
             assert_eq!(status.code(), Some(0), "{way}");
             println!("{way}: ended after {:?}", began.elapsed());

@@ -86,7 +86,7 @@ fn a_held_lock_and_its_waiter_outlive_a_failover() {
     // Without a replica, no new vote counts. The new primary still has the key.
     thread::sleep(Duration::from_millis(500));
     assert!(guard.is_held() && !waiter.is_finished());
-    group.primary.start_again();
+    group.primary.restart();
     eventually(LONG, "the old primary follows", || {
         info(&group.primary, "master_link_status:up")
     });

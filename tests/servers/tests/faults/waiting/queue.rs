@@ -36,8 +36,8 @@ fn a_waiter_behind_another_reports_a_lost_quorum_instead_of_contention() {
     let (first, second) = (client(&servers.urls()), blocking(&servers.urls()));
     let observer = blocking(&servers.urls());
     let mut holder = worker(&servers.urls(), 60_000, true);
-    holder.say("acquire a 60000");
-    holder.hear("acquired", LONG);
+    holder.send_line("acquire a 60000");
+    holder.read_line("acquired", LONG);
     let _waiting = first.mutex("a").start_acquire(within(60_000));
     queued(&observer, 1);
     let queue_node = queue_node_of("a", &servers, &[]);
@@ -60,7 +60,7 @@ fn tokens_in_turn(servers: &Servers, client: &blocking::Client) -> Vec<u64> {
     let mut waiters: Vec<Worker> = Vec::new();
     for turn in 0..8 {
         let mut waiter = worker(&servers.urls(), 10_000, true);
-        waiter.say("acquire a 60000");
+        waiter.send_line("acquire a 60000");
         queued(client, turn + 1);
         waiters.push(waiter);
     }
@@ -68,10 +68,10 @@ fn tokens_in_turn(servers: &Servers, client: &blocking::Client) -> Vec<u64> {
     let mut tokens = vec![0; waiters.len()];
     eventually(LONG, "all have their turn", || {
         for (waiter, token) in waiters.iter_mut().zip(&mut tokens) {
-            if let Some(line) = waiter.hear_within("acquired", Duration::ZERO) {
+            if let Some(line) = waiter.read_line_within("acquired", Duration::ZERO) {
                 *token = line.parse().expect("a token");
-                waiter.say("release");
-                assert_eq!(waiter.hear("released", LONG), "Released");
+                waiter.send_line("release");
+                assert_eq!(waiter.read_line("released", LONG), "Released");
             }
         }
         !tokens.contains(&0)
@@ -201,7 +201,7 @@ fn first_waiter_is_notified_by_a_release_that_expected_no_waiter() {
                 .len()
                 == 2
         });
-        waiter.say("acquire a 60000");
+        waiter.send_line("acquire a 60000");
         queued(&holder, 1);
         // A stopped waiter cannot acquire the lock by polling before it is notified.
         waiter.pause();
@@ -216,9 +216,9 @@ fn first_waiter_is_notified_by_a_release_that_expected_no_waiter() {
         let is_notified = holds_within(Duration::from_secs(5), || ran("PUBLISH"));
         assert!(ran("DELIFEQ"), "the release expected a waiter");
         waiter.resume();
-        waiter.hear("acquired", LONG);
-        waiter.say("release");
-        waiter.hear("released", LONG);
+        waiter.read_line("acquired", LONG);
+        waiter.send_line("release");
+        waiter.read_line("released", LONG);
         assert_nothing_held(&servers);
         match is_notified {
             true => Ok(()),
@@ -269,7 +269,7 @@ fn queue_node_without_the_key_causes_no_request_flood() {
     queue_node.kill();
     let holder = blocking(&servers.urls());
     let guard = holder.mutex("a").acquire(()).expect("four of five");
-    queue_node.start_again();
+    queue_node.restart();
     let waiter = blocking(&servers.urls());
     waiter.health().expect("open");
     let waiting = thread::spawn(move || {
@@ -340,15 +340,15 @@ fn dead_waiter_at_the_head_of_the_queue_is_skipped() {
     let client = blocking(&servers.urls());
     let guard = client.mutex("a").acquire(()).expect("free");
     let mut head = worker(&servers.urls(), 10_000, true);
-    head.say("acquire a 60000");
+    head.send_line("acquire a 60000");
     queued(&client, 1);
     let mut next = worker(&servers.urls(), 10_000, true);
-    next.say("acquire a 60000");
+    next.send_line("acquire a 60000");
     queued(&client, 2);
     head.kill();
     let began = Instant::now();
     guard.release().expect("held");
-    next.hear("acquired", LONG);
+    next.read_line("acquired", LONG);
     println!("past a dead head after {:?}", began.elapsed());
     assert!(
         began.elapsed() < Duration::from_secs(4),
@@ -364,14 +364,14 @@ fn paused_waiter_at_the_head_of_the_queue_is_skipped() {
     let client = blocking(&servers.urls());
     let guard = client.mutex("a").acquire(()).expect("free");
     let mut head = worker(&servers.urls(), 10_000, true);
-    head.say("acquire a 60000");
+    head.send_line("acquire a 60000");
     queued(&client, 1);
     head.pause();
     let mut next = worker(&servers.urls(), 10_000, true);
-    next.say("acquire a 60000");
+    next.send_line("acquire a 60000");
     let began = Instant::now();
     guard.release().expect("held");
-    next.hear("acquired", LONG);
+    next.read_line("acquired", LONG);
     println!("past a stopped head after {:?}", began.elapsed());
     assert!(
         began.elapsed() < Duration::from_secs(5),
@@ -379,11 +379,11 @@ fn paused_waiter_at_the_head_of_the_queue_is_skipped() {
         began.elapsed()
     );
     head.resume();
-    next.say("release");
-    next.hear("released", LONG);
-    head.hear("acquired", LONG);
-    head.say("release");
-    head.hear("released", LONG);
+    next.send_line("release");
+    next.read_line("released", LONG);
+    head.read_line("acquired", LONG);
+    head.send_line("release");
+    head.read_line("released", LONG);
     assert_nothing_held(&servers);
 }
 

@@ -166,11 +166,11 @@ fn restarts_of_the_queue_node_during_short_commands_delay_no_waiter() {
         scope.spawn(|| {
             while Instant::now() < until {
                 let mut command: Worker = worker(&servers.urls(), 10_000, true);
-                command.say("acquire a 20000");
-                command.hear("acquired", LONG);
-                command.say("release");
-                command.hear("released", LONG);
-                command.say("exit");
+                command.send_line("acquire a 20000");
+                command.read_line("acquired", LONG);
+                command.send_line("release");
+                command.read_line("released", LONG);
+                command.send_line("exit");
                 command.finish(LONG);
             }
         });
@@ -179,7 +179,7 @@ fn restarts_of_the_queue_node_during_short_commands_delay_no_waiter() {
             thread::sleep(Duration::from_millis(300));
             server.kill();
             thread::sleep(Duration::from_millis(100));
-            server.start_again();
+            server.restart();
             thread::sleep(Duration::from_millis(400));
         }
     });

@@ -8,8 +8,8 @@ use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Result, blocking};
 use quorlock_server_tests::requests;
 use quorlock_test_support::{
-    Reply, Rule, Ruling, Server, ServerKind, ServerOptions, Servers, Service, eventually, in_time,
-    repeat_if_paused,
+    Decision, Reply, Rule, Server, ServerKind, ServerOptions, Servers, Service, eventually,
+    in_time, repeat_if_paused,
 };
 
 use crate::helpers::{LONG, assert_nothing_held, median, queue_node_of, within};
@@ -220,15 +220,15 @@ fn subscription_uses_a_separate_connection_if_the_server_requires_it() {
         // Waiters poll while the client cannot subscribe.
         let refused = Rule::new(
             |command| match command[0].eq_ignore_ascii_case(b"SUBSCRIBE") {
-                true => Ruling::refuse("ERR max concurrent connections exceeded"),
-                false => Ruling::Pass,
+                true => Decision::reject("ERR max concurrent connections exceeded"),
+                false => Decision::Pass,
             },
         );
-        service.follow([refused]);
+        service.set_rules([refused]);
         server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
         eventually(LONG, "no client is subscribed", || channels() == 0);
         is_handed_over('p');
-        service.follow([Rule::resp2_rules_when_subscribed()]);
+        service.set_rules([Rule::resp2_rules_when_subscribed()]);
         eventually(LONG, "both clients are subscribed again", || {
             channels() == 2
         });

@@ -1,11 +1,11 @@
-//! Tests the handshake and the scripted replies of the mock server, `LyingServer`.
+//! Tests the handshake and the scripted replies of the mock server, `MockServer`.
 
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use quorlock_test_support::{
-    Action, Hello, LyingServer, LyingServerOptions, Phase, Reply, RespConnection, eventually,
+    Action, Hello, MockServer, MockServerOptions, Phase, Reply, RespConnection, eventually,
 };
 use redis::aio::MultiplexedConnection;
 
@@ -27,7 +27,7 @@ fn name_of(command: &[Vec<u8>]) -> String {
 #[tokio::test]
 async fn redis_crate_completes_the_handshake_and_receives_scripted_replies() {
     let mut count = 0;
-    let server = LyingServer::start(move |command| {
+    let server = MockServer::start(move |command| {
         count += 1;
         format!(
             "${}\r\n{}{count}\r\n",
@@ -60,7 +60,7 @@ async fn redis_crate_completes_the_handshake_and_receives_scripted_replies() {
 
 #[tokio::test]
 async fn resp2_client_receives_replies_from_the_table() {
-    let server = LyingServer::table(&[("ping", Action::send("+PONG\r\n"))]);
+    let server = MockServer::table(&[("ping", Action::send("+PONG\r\n"))]);
     let mut connection = connect(&format!("redis://:pass@{}/", server.addr()))
         .await
         .expect("a proper handshake");
@@ -86,7 +86,7 @@ fn hello_reports_the_configured_fields() {
         role: "replica".into(),
         ..Hello::default()
     };
-    let server = LyingServerOptions::answering(|_| Action::Nothing)
+    let server = MockServerOptions::answering(|_| Action::Nothing)
         .hello(hello)
         .start();
     let mut connection = RespConnection::tcp(server.addr()).expect("accepts");
@@ -114,7 +114,7 @@ fn hello_reports_the_configured_fields() {
 
 #[test]
 fn actions_send_invalid_truncated_late_or_no_replies() {
-    let server = LyingServer::table(&[
+    let server = MockServer::table(&[
         ("GARBAGE", Action::send("hello\r\n")),
         ("HUGE", Action::send("$536870912\r\nfew")),
         ("CUT", Action::send_and_close("$10\r\nab")),
@@ -170,7 +170,7 @@ fn actions_send_invalid_truncated_late_or_no_replies() {
 #[test]
 fn greeting_and_hello_reply_can_be_replaced_with_errors() {
     let full = Action::send_and_close("-ERR max number of clients reached\r\n");
-    let server = LyingServerOptions::answering(|_| Action::Nothing)
+    let server = MockServerOptions::answering(|_| Action::Nothing)
         .greeting(full)
         .start();
     let mut connection = RespConnection::tcp(server.addr()).expect("accepts");
@@ -180,8 +180,8 @@ fn greeting_and_hello_reply_can_be_replaced_with_errors() {
     );
 
     let old = Action::send("-ERR unknown command `HELLO`\r\n");
-    let server = LyingServerOptions::answering(|_| "+OK\r\n")
-        .hello_instead(old)
+    let server = MockServerOptions::answering(|_| "+OK\r\n")
+        .hello_reply(old)
         .start();
     let mut connection = RespConnection::tcp(server.addr()).expect("accepts");
     assert!(
@@ -197,7 +197,7 @@ fn greeting_and_hello_reply_can_be_replaced_with_errors() {
 #[tokio::test]
 async fn tarpits_are_silent_from_their_phase_on() {
     // The connection attempt is neither accepted nor refused.
-    let server = LyingServer::tarpit(Phase::Connect);
+    let server = MockServer::tarpit(Phase::Connect);
     let addr = server.addr();
     let dialled = TcpStream::connect_timeout(&addr, Duration::from_millis(150));
     assert_eq!(dialled.expect_err("no answer").kind(), ErrorKind::TimedOut);
@@ -213,7 +213,7 @@ async fn tarpits_are_silent_from_their_phase_on() {
         (Phase::Setup, false, 0),
         (Phase::Commands, true, 4),
     ] {
-        let server = LyingServer::tarpit(phase);
+        let server = MockServer::tarpit(phase);
         let connection = connect(&format!("{}/?protocol=resp3", server.url())).await;
         assert_eq!(connection.is_ok(), connects, "{phase:?}");
         if let Ok(mut connection) = connection {
@@ -233,7 +233,7 @@ async fn tarpits_are_silent_from_their_phase_on() {
 
 #[test]
 fn drop_closes_the_listener_and_all_connections() {
-    let server = LyingServer::tarpit(Phase::Hello);
+    let server = MockServer::tarpit(Phase::Hello);
     let addr = server.addr();
     let mut stream = TcpStream::connect(addr).expect("accepts");
     eventually(SOON, "accepted", || server.open_connections() == 1);

@@ -22,12 +22,12 @@ pub use action::Action;
 use connection::serve;
 use full_queue::FullQueue;
 pub use hello::Hello;
-pub use options::{LyingServerOptions, Phase};
+pub use options::{MockServerOptions, Phase};
 
 /// A mock Redis server. It answers the handshake commands (`HELLO`, `AUTH`, `SELECT` and `CLIENT`) correctly, and
 /// passes all other commands to a function, which can send invalid data or no reply. Pipelined commands are answered in
 /// order. Dropping the server closes its connections.
-pub struct LyingServer {
+pub struct MockServer {
     port: PortReservation,
     shared: Arc<Shared>,
     acceptor: Option<JoinHandle<()>>,
@@ -36,7 +36,7 @@ pub struct LyingServer {
 }
 
 struct Shared {
-    options: Mutex<LyingServerOptions>,
+    options: Mutex<MockServerOptions>,
     seen: Mutex<Seen>,
     ended: AtomicBool,
 }
@@ -50,28 +50,28 @@ struct Seen {
     streams: BTreeMap<usize, TcpStream>,
 }
 
-impl LyingServer {
+impl MockServer {
     /// Starts a server that calls `answer` for each command after the handshake. `answer` returns an [`Action`] or
     /// bytes.
     pub fn start<A: Into<Action>>(
         answer: impl FnMut(&[Vec<u8>]) -> A + Send + 'static,
-    ) -> LyingServer {
-        LyingServerOptions::answering(answer).start()
+    ) -> MockServer {
+        MockServerOptions::answering(answer).start()
     }
 
-    /// Starts a server that replies by command name. See [`LyingServerOptions::table`].
-    pub fn table(rows: &[(&str, Action)]) -> LyingServer {
-        LyingServerOptions::table(rows).start()
+    /// Starts a server that replies by command name. See [`MockServerOptions::table`].
+    pub fn table(rows: &[(&str, Action)]) -> MockServer {
+        MockServerOptions::table(rows).start()
     }
 
     /// Starts a server that stops replying at `phase`, but keeps its connections open.
-    pub fn tarpit(phase: Phase) -> LyingServer {
-        LyingServerOptions::answering(|_| Action::Nothing)
+    pub fn tarpit(phase: Phase) -> MockServer {
+        MockServerOptions::answering(|_| Action::Nothing)
             .silent_from(phase)
             .start()
     }
 
-    fn start_with(options: LyingServerOptions) -> io::Result<LyingServer> {
+    fn start_with(options: MockServerOptions) -> io::Result<MockServer> {
         let drops_connects = options.silent_from == Some(Phase::Connect);
         let shared = Shared {
             options: Mutex::new(options),
@@ -82,7 +82,7 @@ impl LyingServer {
             true => (PortReservation::new()?, None),
             false => PortReservation::listen().map(|(port, listener)| (port, Some(listener)))?,
         };
-        let mut server = LyingServer {
+        let mut server = MockServer {
             port,
             shared: Arc::new(shared),
             acceptor: None,
@@ -104,7 +104,7 @@ impl LyingServer {
         };
         server.acceptor = Some(
             thread::Builder::new()
-                .name("lying-server".to_owned())
+                .name("mock-server".to_owned())
                 .spawn(accept)?,
         );
         Ok(server)
@@ -174,13 +174,13 @@ impl Shared {
             lock(&shared.seen).streams.remove(&id);
         };
         thread::Builder::new()
-            .name("lying-server".to_owned())
+            .name("mock-server".to_owned())
             .spawn(run)
             .expect("a thread for a connection");
     }
 }
 
-impl Drop for LyingServer {
+impl Drop for MockServer {
     fn drop(&mut self) {
         self.shared.ended.store(true, Ordering::Release);
         if let Some(acceptor) = self.acceptor.take() {
@@ -194,9 +194,9 @@ impl Drop for LyingServer {
     }
 }
 
-impl fmt::Debug for LyingServer {
+impl fmt::Debug for MockServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LyingServer")
+        f.debug_struct("MockServer")
             .field("addr", &self.addr())
             .finish_non_exhaustive()
     }

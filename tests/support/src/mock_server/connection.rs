@@ -3,7 +3,7 @@
 use std::io::{self, BufReader};
 use std::net::TcpStream;
 
-use super::{Action, LyingServerOptions, Phase, Shared};
+use super::{Action, MockServerOptions, Phase, Shared};
 use crate::{Reply, lock};
 
 /// Answers commands until either side closes the connection.
@@ -20,7 +20,7 @@ pub(super) fn serve(shared: &Shared, id: usize, stream: &TcpStream) -> io::Resul
     Ok(())
 }
 
-impl LyingServerOptions {
+impl MockServerOptions {
     fn action_for(&mut self, command: &[Vec<u8>], connection: usize) -> Action {
         let name = command
             .first()
@@ -39,7 +39,7 @@ impl LyingServerOptions {
                 // `HELLO` and `CLIENT INFO` report the same id.
                 let index = self.numbers.map_or(connection, |of| of(connection) - 1);
                 let proper = || Action::Send(self.hello.reply(command, index));
-                self.hello_instead.clone().unwrap_or_else(proper)
+                self.hello_reply.clone().unwrap_or_else(proper)
             }
             Phase::Setup if has_subcommand(command, b"ID") => {
                 Action::send(format!(":{}\r\n", connection + 1))
