@@ -1,4 +1,4 @@
-//! The harness that runs each step on the in-memory store and on real servers, and compares the results.
+//! Provides the harness that runs each step on the in-memory store and on real servers, and compares the results.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The steps that tests run on every target, and constructors for their commands, keys and owners.
+//! Provides the steps that tests run on every target, and constructors for their commands, keys and owners.
 
 use quorlock::testing::protocol::{
     Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, WaiterId, Wake,

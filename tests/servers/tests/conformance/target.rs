@@ -1,4 +1,4 @@
-//! The targets that the tests compare: the in-memory store, and real servers that receive the engine's encoded
+//! Provides the targets that the tests compare: the in-memory store, and real servers that receive the engine's encoded
 //! commands.
 
 use std::time::{SystemTime, UNIX_EPOCH};

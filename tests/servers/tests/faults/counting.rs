@@ -1,4 +1,4 @@
-//! A workload in which several processes increment a counter under locks, while a test injects server faults.
+//! Provides a workload in which several processes increment a counter under locks, while a test injects server faults.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Helpers that all subjects share: servers, clients, assertions and the worker program.
+//! Provides the servers, clients, assertions and worker program that all fault tests share.
 
 use std::time::Duration;
 

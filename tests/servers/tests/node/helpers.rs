@@ -1,4 +1,4 @@
-//! Helpers for the node tests: a node with a running driver task, and constructors for commands.
+//! Provides the node tests with a node whose driver task is running, and with constructors for commands.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Closing a client while a server hangs, as a deploy does during an outage.
+//! Tests closing a client while a server hangs, as a deploy does during an outage.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A cluster as one node: every lock type, slot migration under load, and the failover of a server.
+//! Tests every lock type, slot migration under load, and the failover of a server, with a cluster as one node.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;

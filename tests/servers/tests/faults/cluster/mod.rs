@@ -1,4 +1,4 @@
-//! Redis Cluster as a node.
+//! Tests that a client can use a Redis Cluster as one node.
 
 mod detection;
 mod locking;

@@ -1,4 +1,4 @@
-//! A cluster as the only node: the failure of one shard does not affect the locks on the other shards.
+//! Tests that the failure of one shard does not affect the locks on other shards, with a cluster as the only node.
 
 use std::thread;
 use std::time::Duration;

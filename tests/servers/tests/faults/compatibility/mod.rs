@@ -1,3 +1,3 @@
-//! Data that earlier releases stored.
+//! Tests that the client respects the data that earlier releases stored.
 
 mod first_release;

@@ -1,4 +1,5 @@
-//! Passwords and ACL permissions: a permanent rejection fails immediately, and the minimum permissions are sufficient.
+//! Tests that a permanent rejection of a password or by an ACL fails the call immediately, and that the minimum ACL
+//! permissions are sufficient.
 
 use std::thread;
 use std::time::{Duration, Instant};

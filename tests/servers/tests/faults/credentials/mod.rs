@@ -1,4 +1,4 @@
-//! Passwords, access tokens and ACL permissions.
+//! Tests how the client uses passwords, access tokens and ACL permissions.
 
 mod acl;
 mod redaction;

@@ -1,4 +1,4 @@
-//! Health reports, warnings, node events and metrics.
+//! Tests that health reports, warnings, node events and metrics reflect the state of the servers.
 
 mod advice;
 mod node_events;

@@ -1,4 +1,4 @@
-//! What `inspect`, `health` and the metrics report, including for misconfigured servers.
+//! Tests what `inspect`, `health` and the metrics report, including for misconfigured servers.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Marks of completed jobs and spent tickets: which nodes must confirm them, and which nodes receive them.
+//! Tests which nodes must confirm the marks of completed jobs and spent tickets, and which nodes receive those marks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `Once::forget` on real servers: nodes that are down, checkers, replicas, clusters and ACLs.
+//! Tests `Once::forget` on real servers, with nodes that are down, checkers, replicas, clusters and ACLs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

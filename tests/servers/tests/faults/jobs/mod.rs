@@ -1,4 +1,4 @@
-//! Tickets, run-once jobs, publishing and schedules.
+//! Tests tickets, run-once jobs, publishing and schedules on real servers.
 
 mod completion_marks;
 mod forget;

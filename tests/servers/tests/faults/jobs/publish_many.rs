@@ -1,4 +1,5 @@
-//! Publishing many jobs on real servers: key prefixes, ACLs, foreign keys, the restart guard, outages and clusters.
+//! Tests publishing many jobs on real servers, with key prefixes, ACLs, foreign keys, the restart guard, outages and
+//! clusters.
 
 use std::time::Duration;
 

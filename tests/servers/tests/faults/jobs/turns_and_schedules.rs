@@ -1,4 +1,5 @@
-//! Turns and schedules on real servers. The tests of clusters and of the documented ACL rule also call these checks.
+//! Tests turns and schedules on real servers. The tests of clusters and of the documented ACL rule also call these
+//! checks.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Leader election across processes, while servers fail and while the leaders themselves fail.
+//! Tests leader election across processes, while servers fail and while the leaders themselves fail.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

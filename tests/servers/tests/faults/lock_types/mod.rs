@@ -1,4 +1,4 @@
-//! The exclusion guarantee of each lock type, with several processes and failing servers.
+//! Tests that each lock type keeps its exclusion guarantee, with several processes and failing servers.
 
 mod election;
 mod mutex;

@@ -1,4 +1,4 @@
-//! Mutual exclusion across processes: no update of a counter is lost, however a minority of servers fails.
+//! Tests that a mutex excludes other processes: no update of a counter is lost while a minority of servers fails.
 
 use std::path::Path;
 use std::time::Duration;

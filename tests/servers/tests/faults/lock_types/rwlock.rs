@@ -1,4 +1,4 @@
-//! Read/write locks while servers fail: no update is lost, and no reader overlaps with a writer.
+//! Tests that read/write locks lose no update, and that no reader overlaps with a writer, while servers fail.
 
 use std::path::Path;
 use std::time::Duration;

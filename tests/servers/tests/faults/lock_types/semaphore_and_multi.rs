@@ -1,4 +1,4 @@
-//! Semaphores and multi-resource locks on real servers with random delays.
+//! Tests semaphores and multi-resource locks on real servers with random delays.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,4 +1,4 @@
-//! A test helper that runs scripts in Lua 5.4, as Dragonfly and Garnet do. Redis and Valkey use Lua 5.1.
+//! Provides a helper that runs scripts in Lua 5.4, as Dragonfly and Garnet do. Redis and Valkey use Lua 5.1.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

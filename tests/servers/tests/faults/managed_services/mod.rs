@@ -1,4 +1,4 @@
-//! Managed services and proxies, which restrict or change what a server does.
+//! Tests the client against simulated managed services and proxies, which restrict or change what a server does.
 
 mod lua54;
 mod restrictions;

@@ -1,4 +1,5 @@
-//! A proxy that spreads keys over several servers and routes scripts by their first key, as Envoy does.
+//! Tests how the client handles a proxy that spreads keys over several servers and routes scripts by their first key,
+//! as Envoy does.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Changing the node list of a running client with `change_nodes`.
+//! Tests that `change_nodes` changes the node list of a running client.
 
 mod add_and_remove;
 mod second_address;

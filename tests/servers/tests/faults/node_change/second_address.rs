@@ -1,4 +1,4 @@
-//! `change_nodes` with a second address of a server that is already on the list.
+//! Tests how `change_nodes` handles a second address of a server that is already on the list.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Breaking locks on real servers. `tests/campaign` checks breaks under faults.
+//! Tests breaking locks on real servers. `tests/campaign` checks breaks under faults.
 
 use std::time::Duration;
 

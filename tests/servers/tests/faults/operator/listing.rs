@@ -1,4 +1,4 @@
-//! Listing locks: what a scan finds, what it reads, and which connection it uses.
+//! Tests what a lock listing finds, what it reads, and which connection it uses.
 
 use std::collections::HashSet;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Operator calls: listing locks and breaking them.
+//! Tests the calls with which an operator lists and breaks locks.
 
 mod break_lock;
 pub(crate) mod listing;

@@ -1,4 +1,4 @@
-//! How the client handles error replies and other unexpected responses from real servers.
+//! Tests how the client handles error replies and other unexpected responses from real servers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

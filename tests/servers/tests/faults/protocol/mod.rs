@@ -1,4 +1,4 @@
-//! The commands that the client sends, and its handling of unexpected replies.
+//! Tests which commands the client sends, and how it handles unexpected replies.
 
 mod commands;
 mod error_replies;

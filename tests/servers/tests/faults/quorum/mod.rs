@@ -1,4 +1,4 @@
-//! Reaching a majority while nodes are broken, slow or waiting for their replicas.
+//! Tests how a client reaches a majority while nodes are broken, slow or waiting for their replicas.
 
 mod broken_nodes;
 pub(crate) mod min_replicas;

@@ -1,5 +1,5 @@
-//! Background renewal and lease validity: no renewal follows a release, faults do not stop renewal, and a lease expires
-//! on the holder before it expires on the servers.
+//! Tests that no renewal follows a release, that faults do not stop background renewal, and that a lease expires on the
+//! holder before it expires on the servers.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Lease renewal, and the detection of lost locks.
+//! Tests that the client renews its leases and detects lost locks.
 
 mod background;
 mod late_requests;

@@ -1,4 +1,4 @@
-//! What happens to a held lock if servers crash, restart or hang, or if the holder's process is paused.
+//! Tests what happens to a held lock if servers crash, restart or hang, or if the holder's process is paused.
 
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};

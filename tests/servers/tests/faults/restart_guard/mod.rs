@@ -1,4 +1,4 @@
-//! The restart guard, which stops a server that may have lost data from voting until its locks have expired.
+//! Tests that the restart guard stops a server that may have lost data from voting until its locks have expired.
 
 mod data_loss;
 mod renewal;

@@ -1,4 +1,4 @@
-//! The procedure for restoring a durable server from a backup.
+//! Tests the procedure for restoring a durable server from a backup.
 //!
 //! A backup contains a marker that says that the server keeps all its data, so a restore looks like an ordinary restart.
 //! The operator starts the restored server with `appendfsync everysec`, which turns on the restart guard.

@@ -1,4 +1,5 @@
-//! Calls that their callers poll, on runtimes that block, shut down, or lack timers and I/O.
+//! Tests that acquire and release futures work if the application's async runtime polls them, even if that runtime
+//! blocks, shuts down, or lacks timers and I/O.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -59,7 +60,7 @@ fn begin<T>(runtime: &Runtime, servers: &Servers, calls: &mut [Call<T>]) {
 }
 
 #[test]
-fn calls_are_polled_by_their_callers_on_a_runtime_without_timers_or_io() {
+fn acquire_and_release_complete_on_the_calling_thread_without_timers_or_io() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (caller, seen) = (thread::current().id(), Arc::new(Mutex::new(Vec::new())));
     let here = Arc::clone(&seen);
@@ -170,7 +171,7 @@ fn callers_on_several_threads_exclude_each_other() {
 }
 
 #[test]
-fn a_call_does_not_overtake_what_its_caller_cancelled_or_started_before() {
+fn try_acquire_succeeds_after_a_pending_release_or_a_cancelled_acquire() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let (client, runtime) = (connected(&servers, |_| {}), bare());
     runtime.block_on(async {

@@ -1,4 +1,4 @@
-//! The engine inside the application's process: async runtimes, forks and exits.
+//! Tests how the engine behaves if the application uses its own async runtime, forks or exits.
 
 mod caller_poll;
 mod fork;

@@ -1,4 +1,4 @@
-//! A Sentinel group as a node: finding the primary, and failures of the primary or of sentinels.
+//! Tests that the client finds the primary of a Sentinel group, and handles failures of the primary or of sentinels.
 
 use std::thread;
 use std::time::Duration;

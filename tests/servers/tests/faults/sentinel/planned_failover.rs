@@ -1,4 +1,4 @@
-//! `SENTINEL FAILOVER` while the old primary is healthy and stays writable.
+//! Tests how the client handles `SENTINEL FAILOVER` while the old primary is healthy and stays writable.
 
 use std::net::SocketAddr;
 use std::sync::mpsc;

@@ -1,4 +1,4 @@
-//! Waiting for a held lock: queue order, notifications and polling.
+//! Tests how callers wait for a held lock: their order in the queue, notifications and polling.
 
 mod fairness;
 mod notification;

@@ -1,4 +1,4 @@
-//! Which waiter a release notifies if it finds a queue after deleting the lock key.
+//! Tests which waiter a release notifies if it finds a queue after deleting the lock key.
 
 use quorlock::{Client, blocking};
 use quorlock_test_support::{Flow, Monitor, ServerKind, Servers, eventually};

@@ -1,4 +1,4 @@
-//! The waiter queue: waiters are served in order, are notified instead of polling, and skip dead waiters.
+//! Tests that waiters are served in order, are notified instead of polling, and skip dead waiters.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
