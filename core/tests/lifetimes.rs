@@ -16,7 +16,7 @@ fn threads_and_files() -> [usize; 2] {
 
 /// This is a single test, because concurrent tests would change the counts of the process.
 #[test]
-fn clients_calls_and_guards_outlive_each_other_without_leaks() {
+fn dropping_clients_calls_and_guards_in_any_order_leaks_no_threads_or_files() {
     let node = ["memory://lifetimes"];
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let client = Client::connect(node).expect("valid");

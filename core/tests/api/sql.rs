@@ -57,7 +57,7 @@ fn tables_and_row_names_match_the_vectors() {
 }
 
 #[test]
-fn other_failures_are_not_explained_even_if_they_quote_the_statement() {
+fn fence_error_ignores_unrelated_database_errors_even_if_they_quote_the_statement() {
     let guard = guard("quoted");
     for dialect in [Dialect::Postgresql, Dialect::Mysql, Dialect::Sqlite] {
         for statement in guard.fence_statements(dialect, Some("job")).expect("held") {
@@ -97,7 +97,7 @@ fn mariadb_is_an_alias_of_mysql() {
 }
 
 #[test]
-fn error_numbers_are_recognised_only_as_codes() {
+fn fence_error_matches_mysql_1690_as_an_error_code_but_not_as_a_pid_or_port() {
     let guard = guard("codes");
     let statements = guard.fence_statements(Dialect::Mysql, Some("job"));
     let last = statements.expect("held").pop().expect("a statement");

@@ -1,4 +1,8 @@
 //! Tests `break_lock` and `simulate_loss` for every lock type.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
 
 use std::time::Duration;
 
@@ -96,7 +100,7 @@ async fn a_broken_lock_stays_blocked_until_its_holder_releases_it() {
 }
 
 #[tokio::test]
-async fn a_holder_that_never_renews_keeps_the_lock_until_its_deadline() {
+async fn break_lock_on_an_unrenewed_lock_returns_after_the_lock_expires() {
     let (holder, operator) = (client("deadline", "worker"), client("deadline", "alice"));
     let unrenewed = AcquireOptions::new()
         .ttl(Duration::from_secs(1))
@@ -113,7 +117,7 @@ async fn a_holder_that_never_renews_keeps_the_lock_until_its_deadline() {
 }
 
 #[tokio::test]
-async fn a_holder_in_the_same_client_loses_the_lock_without_a_renewal() {
+async fn break_lock_immediately_notifies_a_holder_in_the_same_client() {
     let client = client("local", "worker");
     let guard = try_acquire(&client, "mutex").await.expect("free");
     let breaking = client.start_break_lock("mutex", break_options("test"));
@@ -144,7 +148,7 @@ async fn a_reentered_lock_stays_blocked_until_its_last_guard_is_released() {
 }
 
 #[tokio::test]
-async fn slot_and_holder_select_which_holders_are_broken() {
+async fn break_lock_with_a_slot_or_holder_option_breaks_only_the_matching_holder() {
     let clients = ["first", "second", "third"].map(|owner| client("select", owner));
     let mut guards = Vec::new();
     for client in &clients {
@@ -177,7 +181,7 @@ async fn slot_and_holder_select_which_holders_are_broken() {
 }
 
 #[tokio::test]
-async fn a_ticket_is_freed_immediately_and_its_job_can_still_relock() {
+async fn break_lock_frees_a_tickets_lock_immediately_and_its_job_can_relock() {
     let (publisher, operator) = (client("ticket", "web"), client("ticket", "alice"));
     for kind in KINDS {
         let guard = try_acquire(&publisher, kind).await.expect(kind);
@@ -198,7 +202,7 @@ async fn a_ticket_is_freed_immediately_and_its_job_can_still_relock() {
 }
 
 #[tokio::test]
-async fn a_holder_with_more_time_than_the_wait_is_left_unchanged() {
+async fn break_lock_is_rejected_if_its_wait_is_shorter_than_the_holders_remaining_ttl() {
     let (holder, operator) = (client("long", "worker"), client("long", "alice"));
     for kind in KINDS {
         let guard = try_acquire(&holder, kind).await.expect(kind);
@@ -213,7 +217,7 @@ async fn a_holder_with_more_time_than_the_wait_is_left_unchanged() {
 }
 
 #[tokio::test]
-async fn force_frees_the_lock_immediately_and_warns() {
+async fn forced_break_lock_frees_the_lock_immediately_and_returns_a_warning() {
     let (holder, operator) = (client("force", "worker"), client("force", "alice"));
     for kind in KINDS {
         let guard = try_acquire(&holder, kind).await.expect(kind);
@@ -238,7 +242,7 @@ async fn force_frees_the_lock_immediately_and_warns() {
 }
 
 #[tokio::test]
-async fn the_reason_must_have_1_to_200_bytes() {
+async fn break_lock_rejects_a_reason_that_is_empty_or_over_200_bytes() {
     let client = client("reason", "alice");
     for reason in [String::new(), "x".repeat(201)] {
         let error = client
@@ -257,7 +261,7 @@ async fn the_reason_must_have_1_to_200_bytes() {
 }
 
 #[tokio::test]
-async fn simulate_loss_ends_the_guard_and_lets_a_rival_acquire() {
+async fn simulate_loss_marks_the_guard_as_lost_and_lets_another_client_acquire() {
     let (holder, rival) = (client("simulate", "worker"), client("simulate", "rival"));
     for kind in KINDS {
         let guard = try_acquire(&holder, kind).await.expect(kind);
@@ -281,7 +285,7 @@ async fn simulate_loss_ends_the_guard_and_lets_a_rival_acquire() {
 }
 
 #[tokio::test]
-async fn a_cancelled_using_keeps_the_lock_until_its_deadline() {
+async fn break_lock_cancels_the_work_in_using_but_the_lock_stays_blocked() {
     let client = client("cancelled", "worker");
     let mutex = client.mutex("mutex");
     let mut breaking = None;
@@ -300,7 +304,7 @@ async fn a_cancelled_using_keeps_the_lock_until_its_deadline() {
 #[cfg(feature = "testing")]
 #[tokio::test(start_paused = true)]
 #[ignore = "long: slow"]
-async fn a_break_reaches_more_readers_than_a_node_lists() {
+async fn forced_break_lock_frees_1200_readers_although_a_node_lists_fewer_per_reply() {
     let client = crate::quorum::slow_nodes::Servers::start().healthy_client();
     let mut readers = Vec::new();
     for _ in 0..1200 {

@@ -1,4 +1,6 @@
 //! Tests that many waiters are served in order, make progress and send few requests. Time is virtual.
+//!
+//! A slot is one numbered permit of a semaphore, stored as a separate key.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -63,7 +65,7 @@ fn counting(servers: &Servers, polls: &Arc<AtomicUsize>) -> Client {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_front_polls_and_all_are_served_in_order() {
+async fn only_the_first_waiters_poll_and_all_waiters_acquire_in_arrival_order() {
     for kind in KINDS {
         let (servers, polls) = (Servers::start(), Arc::default());
         let holder = servers.healthy_client();
@@ -88,7 +90,7 @@ async fn only_the_front_polls_and_all_are_served_in_order() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn frozen_waiters_delay_the_last_waiter_by_at_most_1500_ms() {
+async fn unresponsive_waiters_delay_the_waiter_behind_them_by_at_most_1500_ms() {
     for (kind, phase) in KINDS
         .into_iter()
         .flat_map(|kind| (0..6).map(move |phase| (kind, phase)))
@@ -116,7 +118,7 @@ async fn frozen_waiters_delay_the_last_waiter_by_at_most_1500_ms() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_of_one_client_share_a_position_and_precede_the_next_writer() {
+async fn readers_of_one_client_share_their_polls_and_acquire_before_a_later_writer() {
     let (servers, polls) = (Servers::start(), Arc::default());
     let (holder, client) = (servers.healthy_client(), counting(&servers, &polls));
     let guard = acquire(&holder, "write").await;
@@ -133,7 +135,7 @@ async fn readers_of_one_client_share_a_position_and_precede_the_next_writer() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn full_semaphore_stays_in_use_on_distant_servers() {
+async fn contended_semaphore_keeps_95_percent_of_its_permits_in_use_at_3_ms_latency() {
     for client_count in [1, 4] {
         let (servers, in_use) = (Servers::start(), Arc::new(AtomicUsize::new(0)));
         let clients: Vec<_> = (0..client_count)
@@ -172,7 +174,7 @@ async fn full_semaphore_stays_in_use_on_distant_servers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn handover_takes_at_most_four_round_trips_on_slow_servers() {
+async fn each_waiter_acquires_and_releases_in_four_round_trips_on_average_on_slow_servers() {
     for (kind, latency) in KINDS
         .into_iter()
         .flat_map(|kind| [300, 1000].map(|latency| (kind, ms(latency))))
@@ -197,7 +199,7 @@ async fn handover_takes_at_most_four_round_trips_on_slow_servers() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn flood_of_attempts_does_not_cost_a_held_lock() {
+async fn lock_stays_held_while_4000_acquires_overload_the_servers() {
     // Each server needs 1 ms for a request, so the flood alone would keep it busy for longer than the TTL.
     let busy_until = std::sync::Mutex::new([Instant::now(); 3]);
     let client = Servers::start().client(move |node, _| {
@@ -221,7 +223,7 @@ async fn flood_of_attempts_does_not_cost_a_held_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiter_with_a_higher_limit_passes_a_first_waiter_that_cannot_see_its_slots() {
+async fn waiter_with_a_higher_semaphore_limit_acquires_before_a_blocked_earlier_waiter() {
     let servers = Servers::start();
     let holder = servers.healthy_client();
     let _first_slot = acquire(&holder, "semaphore").await;
@@ -238,7 +240,7 @@ async fn waiter_with_a_higher_limit_passes_a_first_waiter_that_cannot_see_its_sl
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn burst_on_free_locks_succeeds_with_a_short_node_timeout() {
+async fn concurrent_try_acquires_of_2000_free_locks_succeed_with_a_short_node_timeout() {
     let settings = quorlock::testing::config::Settings {
         node_timeout: Some(ms(200)),
         ..Default::default()
@@ -254,7 +256,7 @@ async fn burst_on_free_locks_succeeds_with_a_short_node_timeout() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn waiters_that_overload_the_servers_with_large_polls_settle() {
+async fn poll_rate_drops_and_all_acquire_after_300_semaphore_waiters_overload_the_servers() {
     let servers = Servers::start();
     let holder = servers.healthy_client();
     let all_permits = AcquireOptions::new().permits(64);
@@ -290,7 +292,7 @@ async fn waiters_that_overload_the_servers_with_large_polls_settle() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn back_of_a_large_semaphore_joins_and_rejoins_without_slot_names() {
+async fn semaphore_waiters_after_the_first_64_poll_without_slot_names_even_after_a_stall() {
     let (servers, polls) = (Servers::start(), Arc::new(AtomicUsize::new(0)));
     let semaphore = servers.healthy_client().semaphore("a", 256);
     let mut guards = join_all((0..256).map(|_| semaphore.acquire(()))).await;
@@ -326,7 +328,7 @@ async fn back_of_a_large_semaphore_joins_and_rejoins_without_slot_names() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn readers_do_not_poll_each_time_that_a_reader_ahead_times_out() {
+async fn waiting_readers_do_not_all_poll_when_an_earlier_reader_is_cancelled() {
     let (servers, polls) = (Servers::start(), Arc::default());
     let holder = servers.healthy_client();
     let guard = acquire(&holder, "write").await;
@@ -350,7 +352,7 @@ async fn readers_do_not_poll_each_time_that_a_reader_ahead_times_out() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: load test"]
-async fn burst_with_a_short_wait_gets_the_free_permits_of_a_large_semaphore() {
+async fn concurrent_acquires_with_a_50_ms_wait_all_get_free_permits_of_a_large_semaphore() {
     let servers = Servers::start();
     let semaphore = servers.healthy_client().semaphore("a", 600);
     let _guards = join_all((0..450).map(|_| semaphore.acquire(()))).await;

@@ -28,7 +28,7 @@ async fn hand_over(holder: &Client, waiter: &Client, name: &str) -> Guard {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_client_leaves_the_queue_with_its_release_or_a_moment_later() {
+async fn client_that_acquires_repeatedly_leaves_the_wait_queue_on_release_or_after_10_ms() {
     let (holder, waiter) = (connect("busy"), connect("busy"));
     let _first = hand_over(&holder, &waiter, "first").await;
     assert_eq!(waiters(&holder, "first").await, 0, "leaves immediately");

@@ -1,4 +1,6 @@
 //! Tests `Client::change_nodes`, which switches a client to another node list while it holds locks.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -40,7 +42,7 @@ async fn is_held_for_others(test: &str, nodes: &[u32], name: &str) -> bool {
 }
 
 #[tokio::test]
-async fn every_lock_type_moves_to_each_new_node_list() {
+async fn every_lock_type_stays_held_while_change_nodes_replaces_all_nodes() {
     let ours = client("kinds", &[0, 1, 2]);
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let mutex = ours.mutex("a").acquire(short.clone()).await.expect("free");
@@ -107,7 +109,7 @@ async fn every_lock_type_moves_to_each_new_node_list() {
 }
 
 #[tokio::test]
-async fn upgraded_writer_moves_to_each_new_node_list() {
+async fn upgraded_write_lock_stays_held_while_change_nodes_replaces_all_nodes() {
     let ours = client("upgraded", &[0, 1, 2]);
     let guard = ours
         .rwlock("a")
@@ -242,7 +244,7 @@ async fn change_that_would_turn_on_the_restart_guard_requires_an_explicit_settin
 }
 
 #[tokio::test]
-async fn closed_client_rejects_the_change() {
+async fn change_nodes_fails_on_a_closed_client() {
     let ours = client("closed", &[0, 1, 2]);
     assert!(
         ours.close(Duration::from_secs(5))
@@ -260,7 +262,7 @@ async fn closed_client_rejects_the_change() {
 
 /// The thread has read the old node list, but has not sent a request yet.
 #[tokio::test(flavor = "multi_thread")]
-async fn change_waits_for_a_thread_that_is_paused_before_its_attempt() {
+async fn change_nodes_times_out_while_a_paused_acquire_still_uses_the_old_node_list() {
     static IS_ARMED: AtomicBool = AtomicBool::new(false);
     static MAY_CONTINUE: AtomicBool = AtomicBool::new(false);
     let ours = crate::lease::clocks::client_with_hook(|| {

@@ -1,5 +1,8 @@
 //! Tests `Client::close`: it returns within its time limit, is permanent, and leaves no keys even if calls are in
 //! progress.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A ticket is spent when its job has completed. A spent ticket is rejected.
 
 use std::time::{Duration, Instant};
 
@@ -62,7 +65,7 @@ async fn holders_lose_their_locks_when_the_client_closes() {
 }
 
 #[tokio::test]
-async fn waiters_fail_promptly_and_leave_the_queue() {
+async fn close_fails_waiting_acquires_promptly_and_removes_them_from_the_wait_queue() {
     let (holder, closing) = (client("waiters"), client("waiters"));
     let guard = holder.mutex("a").acquire(()).await.expect("free");
     let waiters: Vec<_> = (0..5)

@@ -1,5 +1,9 @@
 //! Tests `Client::handle`, which runs one delivery of a job and decides whether its message may be acknowledged. Time
 //! is virtual.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
 
 use std::future::pending;
 use std::time::Duration;
@@ -53,7 +57,7 @@ async fn failed_work_runs_again_in_an_immediate_redelivery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_inside_the_work_does_not_end_the_job() {
+async fn release_or_complete_inside_handle_neither_frees_the_lock_nor_completes_the_job() {
     let client = Servers::start().healthy_client();
     let ticket = publish(&client).await;
     let release = async |guard: &Guard| {
@@ -77,7 +81,7 @@ async fn release_inside_the_work_does_not_end_the_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_of_a_running_job_is_contended_without_a_wait() {
+async fn delivery_of_a_running_job_fails_immediately_with_contended() {
     let client = Servers::start().healthy_client();
     let ticket = publish(&client).await;
     let _running = client.adopt(&ticket).await.unwrap();
@@ -90,7 +94,7 @@ async fn delivery_of_a_running_job_is_contended_without_a_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_ticket_does_not_wait_for_another_holder() {
+async fn delivery_with_an_expired_ticket_fails_immediately_if_the_lock_is_held() {
     let client = Servers::start().healthy_client();
     let mutex = client.mutex("account");
     let ticket = mutex.publish((), keep).await.unwrap().unwrap();
@@ -106,7 +110,7 @@ async fn expired_ticket_does_not_wait_for_another_holder() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oldest_job_of_a_backlog_does_the_work() {
+async fn older_job_with_an_expired_ticket_runs_and_its_newer_duplicate_is_skipped() {
     let client = Servers::start().healthy_client();
     let old = publish(&client).await;
     sleep(old.ttl() * 2).await;
@@ -128,7 +132,7 @@ async fn work_that_loses_its_lock_is_cancelled_and_not_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_can_pass_its_lock_to_a_following_job() {
+async fn publishing_inside_handle_completes_the_job_and_passes_its_lock_to_the_new_job() {
     let client = Servers::start().healthy_client();
     let first = client
         .mutex("order")
@@ -143,7 +147,7 @@ async fn work_can_pass_its_lock_to_a_following_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reclaiming_a_displaced_ticket_leaves_the_lock_of_a_newer_job() {
+async fn reclaiming_an_earlier_attempts_ticket_fails_and_a_newer_job_keeps_its_lock() {
     let client = Servers::start().healthy_client();
     let first = publish(&client).await;
     let guard = client.adopt(&first).await.unwrap();
@@ -172,7 +176,7 @@ async fn adoption_retries_a_stalled_majority_without_waiting_for_a_hung_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn relock_cannot_be_turned_off() {
+async fn handle_rejects_relock_set_to_false() {
     let client = Servers::start().healthy_client();
     let ticket = publish(&client).await;
     let options = AcquireOptions::new().relock(false);
@@ -187,7 +191,7 @@ async fn relock_cannot_be_turned_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_closes_the_client_is_redelivered() {
+async fn job_that_closes_its_client_fails_with_lease_lost_and_runs_again_on_redelivery() {
     let servers = Servers::start();
     let client = servers.healthy_client();
     let ticket = publish(&client).await;

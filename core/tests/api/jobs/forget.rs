@@ -1,4 +1,7 @@
 //! Tests `Once::forget`, which removes the completion record of a run-once job. Time is virtual.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A ticket is spent when its job has completed. A spent ticket is rejected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,7 +72,7 @@ async fn forgotten_job_runs_once_more_and_its_old_ticket_stays_spent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_that_is_being_sent_queued_or_running_is_contended() {
+async fn forget_fails_or_waits_while_the_job_is_being_sent_queued_or_running() {
     let servers = Servers::start();
     let (client, operator) = (servers.healthy_client(), job(&servers.healthy_client()));
     let is_contended = async || {
@@ -99,7 +102,7 @@ async fn job_that_is_being_sent_queued_or_running_is_contended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_node_is_named_and_nothing_changes() {
+async fn forget_with_an_unresponsive_node_names_it_in_the_error_and_removes_nothing() {
     let servers = Servers::start();
     complete(&job(&servers.healthy_client())).await;
     let client = servers.client(|node, _| match node {
@@ -119,7 +122,7 @@ async fn silent_node_is_named_and_nothing_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_or_cancelled_call_can_be_repeated() {
+async fn forget_succeeds_after_an_earlier_forget_failed_or_was_cancelled() {
     let servers = Servers::start();
     let healthy = job(&servers.healthy_client());
     complete(&healthy).await;
@@ -142,7 +145,7 @@ async fn failed_or_cancelled_call_can_be_repeated() {
 
 /// The checker has read the record on two nodes before the call, and copies it to the third node during the call.
 #[tokio::test(start_paused = true)]
-async fn copy_of_the_previous_record_is_blocked() {
+async fn concurrent_is_done_does_not_restore_the_record_that_forget_removes() {
     let servers = Servers::start();
     let worker = servers.client(|node, _| match node {
         2 => Delivery::Lost,
@@ -163,7 +166,7 @@ async fn copy_of_the_previous_record_is_blocked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn record_that_returns_is_removed_again_a_limited_number_of_times() {
+async fn forget_removes_a_rewritten_record_three_times_and_fails_on_the_fourth() {
     let servers = Servers::start();
     let job = job(&servers.healthy_client());
     for (returns, is_removed) in [(3, true), (4, false)] {
@@ -182,7 +185,7 @@ async fn record_that_returns_is_removed_again_a_limited_number_of_times() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_key_on_a_minority_does_not_prevent_the_removal() {
+async fn forget_succeeds_despite_a_stale_lock_key_on_one_of_three_nodes() {
     let servers = Servers::start();
     let ticket = publish(&job(&servers.healthy_client())).await;
     let worker = servers.client(|node, _| match node {
@@ -200,7 +203,7 @@ async fn stale_key_on_a_minority_does_not_prevent_the_removal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn call_that_has_lost_its_lock_removes_nothing() {
+async fn forget_fails_and_removes_nothing_if_it_loses_the_lock() {
     let servers = Arc::new(Servers::start());
     complete(&job(&servers.healthy_client())).await;
     let (stores, is_first) = (Arc::clone(&servers), AtomicBool::new(true));
@@ -217,7 +220,7 @@ async fn call_that_has_lost_its_lock_removes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn publisher_waits_for_the_call_instead_of_dropping_its_job() {
+async fn publish_during_forget_waits_and_then_publishes_the_job() {
     let servers = Servers::start();
     let (operator, publisher) = (servers.healthy_client(), servers.healthy_client());
     let (operator, publisher) = (job(&operator), job(&publisher));
@@ -230,7 +233,7 @@ async fn publisher_waits_for_the_call_instead_of_dropping_its_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_call_does_not_make_a_new_job_a_duplicate() {
+async fn publish_succeeds_while_forget_is_waiting_for_the_lock() {
     let servers = Servers::start();
     let (operator, publisher) = (servers.healthy_client(), servers.healthy_client());
     let (operator, publisher) = (job(&operator), job(&publisher));
@@ -243,7 +246,7 @@ async fn waiting_call_does_not_make_a_new_job_a_duplicate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_of_the_job_do_not_end_the_call() {
+async fn forget_succeeds_with_a_short_hold_max_and_renewal_turned_off() {
     let servers = Servers::start();
     let job = job(&servers.healthy_client());
     complete(&job).await;
@@ -253,7 +256,7 @@ async fn limits_of_the_job_do_not_end_the_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_calls_share_their_wait() {
+async fn forgetting_200_jobs_concurrently_takes_about_one_second_in_total() {
     let servers = Servers::start();
     let client = servers.healthy_client();
     let jobs = Vec::from_iter((0..200).map(|number| client.once(number.to_string(), HOUR)));
@@ -266,7 +269,7 @@ async fn concurrent_calls_share_their_wait() {
 }
 
 #[test]
-fn blocking_client_forgets() {
+fn job_runs_again_after_forget_on_the_blocking_client() {
     let client = blocking::Client::connect(["memory://forget-blocking"]).expect("valid");
     let job = client.once("payment", HOUR);
     let run = || job.run((), |_| Ok::<_, Error>(())).expect("free");

@@ -135,7 +135,7 @@ async fn abandoned_or_dropped_job_can_start_again() {
 }
 
 #[tokio::test]
-async fn work_that_outlasts_its_client_is_not_done() {
+async fn job_is_not_recorded_as_done_if_its_client_closes_before_completion() {
     let (ours, theirs) = (client("closed", 0..3), client("closed", 0..3));
     let begun = ours.once("job", HOUR).begin(()).await;
     let guard = begun.expect("nodes respond").expect("not done");
@@ -155,7 +155,7 @@ async fn work_that_outlasts_its_client_is_not_done() {
 }
 
 #[tokio::test]
-async fn work_that_fails_is_not_done() {
+async fn failed_job_is_not_recorded_as_done_and_can_run_again() {
     let ours = client("run", 0..3);
     let job = ours.once("job", HOUR);
     let failed: Result<Option<u32>, Error> = job
@@ -168,7 +168,7 @@ async fn work_that_fails_is_not_done() {
 }
 
 #[tokio::test]
-async fn work_whose_lock_is_lost_is_not_done() {
+async fn job_that_lost_its_lock_is_recorded_as_done_only_by_an_explicit_release() {
     let ours = client("lost", 0..3);
     let job = ours.once("job", HOUR);
     let short = within(1000).ttl(Duration::from_millis(50)).renew(false);

@@ -1,5 +1,10 @@
 //! Tests publishing a job with a lock: the order of send and confirmation, concurrent publishers, retries and run-once
 //! tickets. Time is virtual.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
+//! Confirmation is the step after a successful send that extends the lock to the ticket's TTL.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -125,7 +130,7 @@ async fn lock_gets_the_ticket_ttl_only_between_send_and_adoption() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn queued_job_and_ordinary_holder_are_reported_without_a_wait() {
+async fn publish_returns_none_immediately_if_the_job_is_queued_or_running() {
     for kind in KINDS.into_iter().filter(|kind| *kind != "read") {
         let servers = Servers::start();
         let (first, second) = (servers.healthy_client(), servers.healthy_client());
@@ -155,7 +160,7 @@ async fn second_publisher_publishes_after_the_first_has_died() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn second_publisher_follows_the_outcome_of_the_first_send() {
+async fn second_publisher_publishes_only_if_the_first_send_fails() {
     for (outcome, is_duplicate) in [("sent", true), ("completed", true), ("failed", false)] {
         let servers = Servers::start();
         let (first, second) = (servers.healthy_client(), servers.healthy_client());
@@ -180,7 +185,7 @@ async fn second_publisher_follows_the_outcome_of_the_first_send() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wait_for_a_hung_publisher_ends_with_an_error() {
+async fn publish_fails_with_timeout_or_contended_while_another_publishers_send_hangs() {
     let servers = Servers::start();
     let (first, second) = (servers.healthy_client(), servers.healthy_client());
     let _hung = first.mutex("mutex").start_publish(options()).await;
@@ -195,7 +200,7 @@ async fn wait_for_a_hung_publisher_ends_with_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn adoption_during_the_send_is_no_loss_and_leaves_no_key() {
+async fn job_completed_during_its_send_reports_no_lost_lock_and_leaves_no_key() {
     // The longer send includes renewals of the publisher.
     for (kind, pause) in KINDS
         .into_iter()
@@ -235,7 +240,7 @@ async fn cancelled_send_releases_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_confirmation_is_an_event_and_not_an_error() {
+async fn publish_succeeds_and_counts_a_failure_if_nodes_are_unreachable_after_the_send() {
     let servers = Servers::start();
     let (client, disconnect) = killable_client(&servers);
     let send = async |ticket| {
@@ -251,7 +256,7 @@ async fn failed_confirmation_is_an_event_and_not_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn previous_ticket_is_retired_only_after_the_retry_is_sent() {
+async fn previous_ticket_becomes_invalid_only_after_the_next_job_is_sent_successfully() {
     for kind in KINDS {
         let client = Servers::start().healthy_client();
         let first = publish(&client, kind).await.expect("free");
@@ -264,7 +269,7 @@ async fn previous_ticket_is_retired_only_after_the_retry_is_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn completing_one_attempt_spends_the_other() {
+async fn completing_a_job_or_its_retry_invalidates_the_other_ticket() {
     for (kind, winner) in KINDS.into_iter().flat_map(|kind| [(kind, 0), (kind, 1)]) {
         let client = Servers::start().healthy_client();
         let first = publish(&client, kind).await.expect("free");
@@ -280,7 +285,7 @@ async fn completing_one_attempt_spends_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn completing_a_job_does_not_spend_the_job_that_it_has_published() {
+async fn completing_a_job_does_not_invalidate_the_ticket_of_its_follow_up_job() {
     let client = Servers::start().healthy_client();
     let first = publish(&client, "mutex").await.expect("free");
     let guard = client.adopt(&first).await.expect("unused");
@@ -323,7 +328,7 @@ async fn run_once_job_is_neither_published_nor_run_after_completion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rollback_restores_the_ticket_ttl() {
+async fn adoption_without_a_majority_restores_the_ticket_ttl() {
     for kind in KINDS {
         let servers = Servers::start();
         let ticket = publish(&servers.healthy_client(), kind)
@@ -339,7 +344,7 @@ async fn rollback_restores_the_ticket_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_of_a_ticket_that_cannot_be_adopted_are_deleted() {
+async fn failed_adoption_of_an_expired_ticket_deletes_its_remaining_keys() {
     for kind in KINDS {
         let servers = Servers::start();
         let client = servers.healthy_client();
@@ -357,7 +362,7 @@ async fn keys_of_a_ticket_that_cannot_be_adopted_are_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ticket_ttl_adds_the_delay_and_stays_within_its_limits() {
+async fn ticket_ttl_includes_the_job_delay_and_stays_between_the_lock_ttl_and_one_day() {
     let client = Servers::start().healthy_client();
     let cases = [
         (PublishOptions::new(), TTL),
@@ -385,7 +390,7 @@ async fn ticket_ttl_adds_the_delay_and_stays_within_its_limits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lease_that_ends_during_the_confirmation_is_not_blamed_on_the_nodes() {
+async fn lease_expiry_during_confirmation_returns_lease_lost_unless_the_job_was_adopted() {
     for is_adopted in [true, false] {
         let servers = Servers::start();
         let publisher = servers.client(|_, command| match command {

@@ -1,4 +1,6 @@
 //! Tests `publish_many`: its results, failing rows, concurrent publishers, batches and node faults. Time is virtual.
+//!
+//! A row is one input of `publish_many`: a lock and the data of its job.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, ready};
@@ -83,7 +85,7 @@ fn lock_counts(servers: &Servers) -> [usize; 3] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_row_has_its_result_in_input_order() {
+async fn publish_many_returns_one_result_per_row_in_input_order() {
     let servers = Servers::start();
     let (client, other) = (servers.healthy_client(), servers.healthy_client());
     publish(&other, [1]).await;
@@ -108,7 +110,7 @@ async fn each_row_has_its_result_in_input_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_kind_of_lock_is_published_once() {
+async fn publish_many_publishes_each_lock_type_once_and_then_reports_it_as_held() {
     let client = Servers::start().healthy_client();
     for expected in [Published, Held] {
         let locks: [JobLock; 4] = [
@@ -123,7 +125,7 @@ async fn every_kind_of_lock_is_published_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalid_row_fails_alone() {
+async fn invalid_row_fails_and_the_other_rows_are_published() {
     let servers = Servers::start();
     let (client, other) = (servers.healthy_client(), servers.healthy_client());
     let invalid = Failed(ErrorKind::InvalidArgument);
@@ -173,7 +175,7 @@ async fn failing_and_hanging_sends_fail_only_their_rows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn row_is_not_sent_again_while_its_send_is_overdue() {
+async fn row_is_not_sent_again_while_its_timed_out_send_is_still_running() {
     let client = Servers::start().healthy_client();
     let first = BulkPublisher::new(&client).expect("client is open");
     first.add([(0, Ok((payment(&client, 0).into(), PublishOptions::new())))]);
@@ -216,7 +218,7 @@ async fn unsent_jobs_of_a_dead_publisher_are_published_and_delay_no_other_row() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn schedulers_in_opposite_order_send_each_job_once() {
+async fn two_publishers_with_rows_in_opposite_order_send_each_job_once() {
     let servers = Servers::start();
     let (rows, sent) = (2 * WINDOW + 50, RefCell::new(Vec::new()));
     let run = async |order: Vec<usize>| {
@@ -309,7 +311,7 @@ async fn cancelled_call_and_closed_client_leave_no_lock_and_no_completion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mark_on_a_minority_is_copied_while_a_node_is_down() {
+async fn completion_record_on_one_reachable_node_skips_the_job_and_is_copied_once() {
     let servers = Servers::start();
     complete(&client_without(&servers, &[2]), 0).await;
     publish(&servers.healthy_client(), [1]).await;
@@ -330,7 +332,7 @@ async fn mark_on_a_minority_is_copied_while_a_node_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_on_a_minority_is_not_a_duplicate() {
+async fn job_is_published_despite_a_stale_lock_key_on_one_of_three_nodes() {
     let servers = Servers::start();
     let holder = servers.client(|node, command| match (node, command) {
         (0, Command::Release(_)) => Delivery::Lost,
@@ -360,7 +362,7 @@ async fn each_error_in_an_outage_names_its_own_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duration_of_an_outage_does_not_depend_on_the_rows_in_a_batch() {
+async fn publish_many_fails_as_fast_for_1024_rows_as_for_one_during_an_outage() {
     let servers = Servers::start();
     let mut seconds = Vec::new();
     for rows in [1, 4 * WINDOW] {

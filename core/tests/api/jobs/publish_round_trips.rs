@@ -75,7 +75,7 @@ async fn batch_of_duplicates_takes_two_round_trips() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_jobs_of_a_bulk_call_share_their_round_trips() {
+async fn publishing_100_new_jobs_in_bulk_takes_two_round_trips() {
     let (_, client) = clients(3);
     let jobs = (0..100).map(|row| (client.once(format!("payment:{row}"), WEEK), ()));
     let (count, _) = round_trips(client.publish_many(jobs, (), |ticket, ()| keep(ticket))).await;

@@ -1,5 +1,10 @@
 //! Tests the ticket of a job's previous attempt. The broker redelivers that ticket if the worker dies before its
 //! acknowledgement, or if the retry is lost. Time is virtual.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
+//! A ticket is spent when its job has completed. A spent ticket is rejected.
 
 use std::time::Duration;
 
@@ -71,7 +76,7 @@ async fn complete(adopted: Result<Guard>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn previous_ticket_waits_for_a_lost_retry_and_then_runs_without_relock() {
+async fn previous_attempt_can_run_without_relock_only_after_the_retrys_ticket_expires() {
     for kind in EXCLUSIVE {
         let (client, first) = start(kind).await;
         let retry = fail_once(&client, &first).await;
@@ -84,7 +89,7 @@ async fn previous_ticket_waits_for_a_lost_retry_and_then_runs_without_relock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn earlier_tickets_are_held_while_a_retry_runs_and_spent_afterwards() {
+async fn earlier_attempts_are_reported_as_held_while_a_retry_runs_and_as_done_afterwards() {
     for kind in all_kinds() {
         let (client, first) = start(kind).await;
         let second = fail_once(&client, &first).await;
@@ -103,7 +108,7 @@ async fn earlier_tickets_are_held_while_a_retry_runs_and_spent_afterwards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retry_is_held_while_the_previous_ticket_runs() {
+async fn retry_is_reported_as_held_while_the_previous_attempt_runs() {
     for kind in all_kinds() {
         let (client, first) = start(kind).await;
         let retry = fail_once(&client, &first).await;
@@ -128,7 +133,7 @@ async fn retry_can_be_adopted_before_its_send_returns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn previous_ticket_runs_after_the_retry_has_failed() {
+async fn previous_attempt_can_run_again_after_the_retry_has_failed() {
     for kind in all_kinds() {
         let (client, first) = start(kind).await;
         let retry = fail_once(&client, &first).await;
@@ -139,7 +144,7 @@ async fn previous_ticket_runs_after_the_retry_has_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn passing_the_lock_to_other_work_spends_every_attempt() {
+async fn passing_the_lock_to_a_follow_up_job_invalidates_the_tickets_of_all_attempts() {
     let kinds = all_kinds().filter(|kind| *kind != "once");
     for (kind, detaches) in kinds.flat_map(|kind| [(kind, false), (kind, true)]) {
         let (client, first) = start(kind).await;
@@ -157,7 +162,7 @@ async fn passing_the_lock_to_other_work_spends_every_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_once_ticket_stays_usable_after_it_has_published_a_following_job() {
+async fn run_once_ticket_stays_usable_after_its_job_has_published_a_follow_up_job() {
     let (client, first) = start("once").await;
     let guard = client.adopt(&first).await.expect("unused");
     drop(guard.publish(options(), keep).await.expect("held"));
@@ -166,7 +171,7 @@ async fn run_once_ticket_stays_usable_after_it_has_published_a_following_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn previous_ticket_stays_spent_after_a_short_retention() {
+async fn previous_attempts_ticket_stays_spent_after_the_completion_record_expires() {
     let client = Servers::start().healthy_client();
     let once = client.once("payment", 10 * SECOND);
     let first = once.publish((), keep).await.expect("free").expect("due");

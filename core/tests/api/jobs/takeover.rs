@@ -1,5 +1,11 @@
 //! Tests run-once jobs that wait in their queue for longer than their ticket's TTL: takeovers, growing TTLs and slow
 //! sends. Time is virtual.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
+//! In a takeover, a job with an expired ticket takes the lock from a queued duplicate, which is then displaced.
+//! The expiry record counts how many of a job's tickets have expired, and determines the next ticket's TTL.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -97,7 +103,7 @@ async fn ttls_in_a_paused_queue(
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_job_takes_over_and_its_copy_is_skipped() {
+async fn job_with_an_expired_ticket_takes_over_the_lock_and_its_duplicate_is_skipped() {
     let client = Servers::start().healthy_client();
     let first = expired_ticket(&client).await;
     let second = publish(&client).await;
@@ -115,7 +121,7 @@ async fn first_job_takes_over_and_its_copy_is_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn displaced_job_is_skipped_even_after_a_short_retention() {
+async fn displaced_job_is_skipped_even_after_the_completion_record_expires() {
     let client = Servers::start().healthy_client();
     let payment = client.once("payment", SECOND);
     let publish = async || {
@@ -153,7 +159,7 @@ async fn displaced_job_runs_without_relock_if_the_first_job_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn displaced_mark_does_not_depend_on_the_remaining_time_of_the_key() {
+async fn job_displaced_just_before_its_ticket_expires_can_still_run_a_minute_later() {
     let client = Servers::start().healthy_client();
     let first = expired_ticket(&client).await;
     let second = publish(&client).await;
@@ -165,7 +171,7 @@ async fn displaced_mark_does_not_depend_on_the_remaining_time_of_the_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copy_neither_skips_the_backoff_of_a_retry_nor_is_spent_by_it() {
+async fn duplicate_job_is_rejected_while_a_retry_is_queued_and_runs_if_the_retry_fails() {
     for retry_options in [
         PublishOptions::new().retry(true),
         PublishOptions::new().delay(MINUTE),
@@ -185,7 +191,7 @@ async fn copy_neither_skips_the_backoff_of_a_retry_nor_is_spent_by_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn running_holder_and_mutex_ticket_keep_the_lock() {
+async fn takeover_fails_if_the_holder_is_running_or_either_ticket_is_not_run_once() {
     let client = Servers::start().healthy_client();
     let first = expired_ticket(&client).await;
     let running = client.adopt(&publish(&client).await).await.expect("valid");
@@ -239,7 +245,7 @@ async fn waiting_worker_takes_over_a_job_that_is_queued_during_its_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn worker_takes_over_a_job_that_is_queued_after_it_saw_a_key_on_a_minority() {
+async fn takeover_succeeds_if_a_job_is_queued_after_the_worker_saw_a_stale_key_on_one_node() {
     let servers = Servers::start();
     let publisher = servers.healthy_client();
     let first = expired_ticket(&publisher).await;
@@ -263,7 +269,7 @@ async fn worker_takes_over_a_job_that_is_queued_after_it_saw_a_key_on_a_minority
 }
 
 #[tokio::test(start_paused = true)]
-async fn ticket_that_a_worker_gave_up_is_deleted_on_a_node_that_returns() {
+async fn key_of_an_abandoned_ticket_is_deleted_when_its_node_becomes_reachable_again() {
     let servers = Servers::start();
     let without = |down, until: Duration| {
         let returns_at = Instant::now() + until;
@@ -306,7 +312,7 @@ async fn job_runs_while_a_ticket_is_on_one_of_two_reachable_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn default_ticket_doubles_up_to_a_day_and_each_expiry_is_counted() {
+async fn default_ticket_ttl_doubles_after_each_expiry_up_to_a_day_and_expiries_are_counted() {
     let client = Servers::start().healthy_client();
     let minutes = ttls_in_a_paused_queue(&client, PublishOptions::new(), 10).await;
     assert_eq!(minutes, [10, 20, 40, 80, 160, 320, 640, 1280, 1440, 1440]);
@@ -335,7 +341,7 @@ async fn explicit_ticket_ttl_grows_only_up_to_the_maximum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ticket_stays_long_until_a_job_arrives_in_time() {
+async fn doubled_ticket_ttl_is_reset_only_after_a_job_is_delivered_before_it_expires() {
     let client = Servers::start().healthy_client();
     let first = expired_ticket(&client).await;
     publish(&client).await;
@@ -350,7 +356,7 @@ async fn ticket_stays_long_until_a_job_arrives_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn completed_job_leaves_no_expiry_record() {
+async fn ticket_ttl_is_not_doubled_after_the_previous_job_completed() {
     for is_late in [true, false] {
         let client = Servers::start().healthy_client();
         let payment = client.once("payment", MINUTE);
@@ -380,7 +386,7 @@ async fn completed_job_leaves_no_expiry_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_read_of_the_expiry_record_costs_one_short_ticket() {
+async fn failed_read_of_the_expiry_record_resets_the_ttl_of_only_one_ticket() {
     let is_failing = Arc::new(AtomicBool::new(false));
     let fails = Arc::clone(&is_failing);
     let client = Servers::start().client(move |_, command| match command {
@@ -415,7 +421,7 @@ async fn hung_publisher_blocks_its_job_for_one_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_job_that_runs_inside_the_send_is_no_failure() {
+async fn long_job_that_runs_inside_the_send_is_not_counted_as_failed_or_lost() {
     let client = Servers::start().healthy_client();
     let run = async |ticket: Ticket| {
         let guard = client.adopt(&ticket).await?;

@@ -1,4 +1,8 @@
 //! Tests that a ticket has at most one worker at a time, for every lock type.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
 
 use std::time::Duration;
 
@@ -80,7 +84,7 @@ fn assert_state(kind: &str, adopted: Result<Guard>, state: TicketState) {
 }
 
 #[tokio::test]
-async fn relock_is_rejected_while_the_first_adopter_or_a_relocker_works() {
+async fn relock_is_rejected_while_another_worker_runs_the_same_ticket() {
     let (first, second) = (client("busy"), client("busy"));
     for kind in KINDS {
         let ticket = ticket(&first, kind).await;
@@ -101,7 +105,7 @@ async fn relock_is_rejected_while_the_first_adopter_or_a_relocker_works() {
 }
 
 #[tokio::test]
-async fn one_of_several_concurrent_relockers_runs_the_work() {
+async fn only_one_of_four_workers_that_relock_a_ticket_concurrently_runs_the_job() {
     let workers: Vec<Client> = (0..4).map(|_| client("race")).collect();
     for kind in KINDS {
         let ticket = &expired_ticket(&workers[0], kind).await;
@@ -122,7 +126,7 @@ async fn one_of_several_concurrent_relockers_runs_the_work() {
 }
 
 #[tokio::test]
-async fn a_worker_stays_exclusive_after_a_downgrade_and_beyond_its_first_ttl() {
+async fn second_worker_is_rejected_after_the_first_has_downgraded_and_renewed_its_lock() {
     let (first, second) = (client("long"), client("long"));
     let ttl = Duration::from_millis(1500);
     let mut running = Vec::new();
@@ -144,7 +148,7 @@ async fn a_worker_stays_exclusive_after_a_downgrade_and_beyond_its_first_ttl() {
 }
 
 #[tokio::test]
-async fn an_upgrade_does_not_extend_a_worker_beyond_its_worker_lock() {
+async fn upgrading_an_adopted_lock_does_not_extend_its_remaining_time() {
     let client = client("upgrade");
     let ticket = ticket(&client, "upgradeable").await;
     let options = AcquireOptions::new().ttl(MINUTE).renew(false);
@@ -156,7 +160,7 @@ async fn an_upgrade_does_not_extend_a_worker_beyond_its_worker_lock() {
 }
 
 #[tokio::test]
-async fn every_ticket_of_a_chain_has_one_worker() {
+async fn second_worker_is_rejected_for_both_tickets_after_a_lock_is_passed_to_a_new_job() {
     let (first, second) = (client("chain"), client("chain"));
     for kind in KINDS {
         let earlier = expired_ticket(&first, kind).await;
@@ -215,7 +219,7 @@ async fn relock_uses_another_permit_if_its_own_is_taken() {
 }
 
 #[tokio::test]
-async fn a_ticket_on_half_of_the_nodes_is_adopted_once() {
+async fn ticket_stored_on_two_of_four_nodes_can_be_adopted_exactly_once() {
     // The publisher reaches nodes 0 and 1 only. The workers have a list with two nodes that lack the ticket.
     let publisher = client_of("half", &[0, 1]);
     let workers = [(); 2].map(|()| {

@@ -1,4 +1,8 @@
 //! Tests turns, which keep jobs in order if they are requeued because their lock is held. Time is virtual.
+//!
+//! A turn is a requeued job's position in the line of jobs that need the same lock.
+//! The hint key stores that line's counters and the measured job time. It affects only delays.
+//! A parked job waits for its lock inside a worker process instead of being requeued.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -49,7 +53,7 @@ async fn measure<K>(lock: &Lock<K>, job_time: Duration) -> Guard {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hint_is_stored_on_one_node_and_only_after_a_job_was_requeued() {
+async fn hint_key_is_stored_on_one_node_only_after_a_requeue_and_then_expires() {
     let servers = Servers::start();
     let lock = worker(&servers, 1);
     let copies = || {
@@ -65,7 +69,7 @@ async fn hint_is_stored_on_one_node_and_only_after_a_job_was_requeued() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn jobs_keep_their_place_and_their_position_caps_their_delay() {
+async fn requeued_jobs_keep_their_turn_and_their_delay_is_bounded_by_their_position() {
     let servers = Servers::start();
     let (ours, theirs) = (worker(&servers, 1), worker(&servers, 1));
     let _running = measure(&ours, SECOND).await;
@@ -86,7 +90,7 @@ async fn jobs_keep_their_place_and_their_position_caps_their_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_front_job_waits_in_its_worker_and_for_at_most_its_wait() {
+async fn only_the_first_job_in_line_waits_for_the_lock_and_at_most_for_its_wait_option() {
     let servers = Servers::start();
     let patient = Settings {
         wait: 60 * SECOND,
@@ -156,7 +160,7 @@ async fn run_backlog(limit: u32, job_ms: &[u64]) -> (Duration, usize, Vec<usize>
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: slow"]
-async fn uneven_jobs_keep_the_permits_busy() {
+async fn backlog_of_long_and_short_jobs_keeps_the_permits_at_least_75_percent_busy() {
     let loads = [
         (1, [vec![15_000], vec![300; 30]].concat()),
         (2, [vec![8000; 2], vec![50; 60]].concat()),
@@ -183,7 +187,7 @@ async fn backlog_runs_in_order_with_few_requeues_and_busy_permits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_job_is_at_the_front_soon_after_the_queue_was_drained() {
+async fn job_becomes_first_in_line_within_6_seconds_if_earlier_jobs_are_never_redelivered() {
     let lock = worker(&Servers::start(), 1);
     let _running = measure(&lock, 4 * SECOND).await;
     for _ in 0..250 {
@@ -196,7 +200,7 @@ async fn new_job_is_at_the_front_soon_after_the_queue_was_drained() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_hint_node_costs_only_a_short_delay() {
+async fn failing_hint_requests_add_under_2_seconds_and_the_job_still_acquires() {
     let failures: [fn() -> Delivery; 3] = [
         || Delivery::Stalled,
         || Delivery::LostReply,
@@ -219,7 +223,7 @@ async fn failed_hint_node_costs_only_a_short_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damaged_hint_neither_grants_nor_withholds_a_permit() {
+async fn corrupt_hint_key_neither_grants_a_held_permit_nor_blocks_a_free_permit() {
     let (large, infinite) = ("9".repeat(19), "9".repeat(400));
     let values = [
         Some(String::new()),
@@ -251,7 +255,7 @@ async fn damaged_hint_neither_grants_nor_withholds_a_permit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_lock_type_measures_its_jobs() {
+async fn wait_of_the_first_job_is_based_on_the_measured_job_time_for_every_lock_type() {
     async fn check<K>(lock: &Lock<K>) {
         let _running = measure(lock, SECOND * 7 / 10).await;
         let started = Instant::now();
@@ -285,7 +289,7 @@ async fn listing_shows_the_backlog_even_while_the_lock_is_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listing_forgets_the_parked_jobs_of_a_dead_worker() {
+async fn listing_stops_counting_the_parked_jobs_of_a_dead_worker() {
     let servers = Servers::start();
     let (client, dead, alive) = (
         servers.healthy_client(),

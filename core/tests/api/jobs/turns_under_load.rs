@@ -21,7 +21,7 @@ async fn deliver<K>(lock: &Lock<K>, turn: Option<u64>, late: Duration) -> Turn {
 }
 
 #[tokio::test(start_paused = true)]
-async fn backlog_stops_filling_the_queue_of_a_slow_worker() {
+async fn requeued_backlog_delays_other_jobs_of_a_slow_worker_by_under_5_seconds() {
     const JOBS: usize = 120;
     let lock = Servers::start().healthy_client().semaphore("customer", 2);
     // The worker takes deliveries in order, and needs 30 s for one pass over the backlog.
@@ -67,7 +67,7 @@ async fn backlog_stops_filling_the_queue_of_a_slow_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn outage_of_the_workers_does_not_lengthen_the_delays() {
+async fn requeue_delays_stay_short_after_an_outage_of_the_workers() {
     let lock = Servers::start().healthy_client().mutex("customer");
     let (outage, mut turns) = (200 * SECOND, Vec::new());
     let holder = deliver(&lock, None, Duration::ZERO).await;
@@ -170,7 +170,7 @@ async fn backlog_does_not_starve_a_caller_that_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_long_holder_never_keeps_a_job_in_its_worker() {
+async fn job_blocked_by_a_long_holder_is_requeued_without_waiting() {
     let servers = Servers::start();
     let [holder, waiter, lock] = [(); 3].map(|()| servers.healthy_client().mutex("account"));
     let (_held, mut stored) = (holder.acquire(()).await.expect("free"), None);
@@ -204,7 +204,7 @@ async fn check_job_never_waits<K, B>(lock: &Lock<K>, options: AcquireOptions, bu
 }
 
 #[tokio::test(start_paused = true)]
-async fn short_holders_next_to_a_long_holder_never_keep_a_job_in_its_worker() {
+async fn job_blocked_by_a_long_holder_is_requeued_without_waiting_as_other_holders_change() {
     let servers = Servers::start();
     let [long, short, ours] = [(); 3].map(|()| servers.healthy_client());
     let _key = long.mutex("a").acquire(()).await.expect("free");

@@ -98,7 +98,7 @@ async fn hold_max_also_ends_a_manually_extended_lease() {
 }
 
 #[tokio::test]
-async fn smallest_hold_max_and_renewals_max_end_the_lease() {
+async fn lock_is_lost_at_the_smallest_allowed_hold_max_or_renewals_max() {
     let client = client("caps");
     let lost = async |client: &Client, options| {
         let guard = client.mutex("a").acquire(options).await.expect("free");

@@ -1,4 +1,7 @@
 //! Tests local handover, in which a client passes a lock between its callers without releasing it on the nodes.
+//!
+//! `detach` turns a held lock into a ticket, with which another process can become the holder.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -63,7 +66,7 @@ fn fencing_tokens_increase_across_local_handovers() {
 
 /// A client passes a lock on for a limited time, so the number of rounds is repeatable only in virtual time.
 #[tokio::test(start_paused = true)]
-async fn holders_of_one_client_need_few_rounds() {
+async fn local_handover_serves_400_acquires_in_fewer_than_100_request_rounds() {
     let client = client_with_hook(|| {});
     let mut callers = tokio::task::JoinSet::new();
     for _ in 0..8 {
@@ -83,7 +86,7 @@ async fn holders_of_one_client_need_few_rounds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tokens_are_reserved_ahead_only_if_the_previous_lease_was_handed_over() {
+async fn fencing_tokens_are_reserved_ahead_only_after_a_local_handover() {
     let client = client_with_hook(|| {});
     let mut guard = client.mutex("a").acquire(()).await.expect("free");
     let mut waiters = [(); 7]
@@ -108,7 +111,7 @@ async fn tokens_are_reserved_ahead_only_if_the_previous_lease_was_handed_over() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn detach_removes_a_deferred_queue_position() {
+async fn detach_removes_the_holders_leftover_entry_from_the_wait_queue() {
     let client = client_with_hook(|| {});
     let queued = async || {
         let seen = client.inspect("a").await.expect("nodes respond");

@@ -1,4 +1,6 @@
 //! Tests `Guard::reenter`, which creates additional guards for the same lease.
+//!
+//! `detach` turns a held lock into a ticket, with which another process can become the holder.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

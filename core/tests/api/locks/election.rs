@@ -185,7 +185,7 @@ async fn candidate_with_a_stalled_event_loop_does_not_win_until_it_responds() {
 }
 
 #[tokio::test]
-async fn leader_returns_the_label_of_the_current_leader() {
+async fn leader_method_returns_the_label_of_the_current_leader() {
     let ours = client_with("label", |builder| builder.owner("number one"));
     let theirs = client("label").elect("crown", ()).expect("client is open");
     drop(theirs.won().await.expect("free"));

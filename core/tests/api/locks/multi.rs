@@ -1,4 +1,7 @@
 //! Tests the multi-resource lock, which acquires several names together.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -154,7 +157,7 @@ async fn renewal_and_extension_keep_every_name() {
 }
 
 #[tokio::test]
-async fn ticket_transfers_every_name() {
+async fn adopting_a_ticket_transfers_the_locks_of_all_its_names() {
     let (ours, theirs) = (client("ticket", 3), client("ticket", 3));
     let both = ours.multi(["x,y", "ü"]).acquire(()).await.expect("free");
     let text = both.detach().await.expect("held").encode();

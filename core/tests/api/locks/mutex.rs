@@ -1,4 +1,10 @@
 //! Tests the mutex: exclusion, waiting order, renewal, tickets, cancellation and closing.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! `detach` turns a held lock into a ticket, with which another process can become the holder.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
+//! A ticket is spent when its job has completed. A spent ticket is rejected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,7 +27,7 @@ fn within(ms: u64) -> AcquireOptions {
 }
 
 #[tokio::test]
-async fn one_holder_at_a_time_for_every_number_of_nodes() {
+async fn mutex_has_one_holder_at_a_time_on_1_to_31_nodes() {
     for count in 1..=31 {
         let name = format!("exclusive-{count}");
         let (ours, theirs) = (client(&name, count), client(&name, count));
@@ -113,7 +119,7 @@ async fn concurrent_callers_of_one_client_exclude_each_other() {
 }
 
 #[tokio::test]
-async fn renewal_outlives_the_ttl_and_ends_with_the_release() {
+async fn renewal_keeps_the_lock_beyond_its_ttl_and_stops_on_release() {
     let client = client("renewal", 3);
     let short = AcquireOptions::new().ttl(Duration::from_millis(900));
     let guard = client.mutex("a").acquire(short).await.expect("free");
@@ -143,7 +149,7 @@ async fn failed_attempt_does_not_raise_the_fencing_counter_of_an_embedded_node()
 }
 
 #[tokio::test]
-async fn hold_max_ends_the_lease() {
+async fn lock_is_lost_with_hold_limit_when_hold_max_elapses() {
     let client = client("cap", 3);
     let capped = AcquireOptions::new()
         .ttl(Duration::from_millis(1_500))
@@ -161,7 +167,7 @@ async fn hold_max_ends_the_lease() {
 
 /// The loss must be reported as `RenewalLimit`, not as `Expired`.
 #[tokio::test]
-async fn renewals_max_ends_the_lease_with_renewal_limit() {
+async fn lock_is_lost_with_renewal_limit_when_renewals_max_is_reached() {
     let client = Client::builder()
         .renewals_max(2)
         .connect(nodes("renewals", 3))
@@ -175,7 +181,7 @@ async fn renewals_max_ends_the_lease_with_renewal_limit() {
 }
 
 #[tokio::test]
-async fn a_ticket_is_adopted_once_and_spent() {
+async fn ticket_can_be_adopted_only_once_and_is_spent_after_the_release() {
     let (publisher, worker, other) = (
         client("ticket", 5),
         client("ticket", 5),
@@ -206,7 +212,7 @@ async fn a_ticket_is_adopted_once_and_spent() {
 
 /// A ticket's TTL covers the time in the job queue. It must not keep the lock blocked after a worker has died.
 #[tokio::test]
-async fn an_adopted_lock_has_the_ttl_of_its_client() {
+async fn adopted_lock_has_the_workers_ttl_instead_of_the_ticket_ttl() {
     let (publisher, worker) = (client("adopted-ttl", 3), client("adopted-ttl", 3));
     let guard = publisher.mutex("a").acquire(()).await.expect("free");
     let hour = Duration::from_secs(3600);
@@ -283,7 +289,7 @@ async fn only_one_of_four_concurrent_adopters_gets_the_lock() {
 }
 
 #[tokio::test]
-async fn cancelled_and_dropped_calls_leave_nothing() {
+async fn cancelled_acquires_and_dropped_guards_leave_no_key_and_no_waiter() {
     let (ours, theirs) = (client("cancel", 3), client("cancel", 3));
     for step in 0..50 {
         let guard = ours.mutex("a").acquire(within(5_000)).await.expect("free");

@@ -1,4 +1,6 @@
 //! Tests the read/write lock: compatible modes, waiting order, upgrades, tickets and expiry.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
 
 use std::time::Duration;
 
@@ -65,7 +67,7 @@ async fn mutex_with_the_same_name_is_a_separate_lock() {
 }
 
 #[tokio::test]
-async fn tokens_grow_from_holder_to_holder_in_every_mode() {
+async fn fencing_token_increases_with_each_acquire_and_upgrade_in_every_mode() {
     let (one, other) = (client("tokens", 3), client("tokens", 3));
     let mut last = FencingToken::new(1).expect("in range");
     for round in 0..30 {
@@ -272,7 +274,7 @@ async fn invalid_upgrade_downgrade_and_name_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_cancelled_upgrade_changes_nothing() {
+async fn cancelled_upgrade_keeps_the_upgradeable_lock_and_does_not_block_readers() {
     let (one, other) = (client("cancel", 3), client("cancel", 3));
     let guard = one
         .rwlock("a")
@@ -400,7 +402,7 @@ async fn inspect_shows_each_holder_and_its_mode() {
 
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn renewal_keeps_all_modes_through_upgrades() {
+async fn lock_is_still_renewed_after_each_upgrade_and_downgrade() {
     let client = client("renewal", 3);
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = client
@@ -421,7 +423,7 @@ async fn renewal_keeps_all_modes_through_upgrades() {
 }
 
 #[tokio::test]
-async fn many_tasks_of_many_clients_exclude_each_other() {
+async fn writer_never_overlaps_with_another_holder_among_12_concurrent_clients() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicI64, Ordering};
     let inside = Arc::new(AtomicI64::new(0));

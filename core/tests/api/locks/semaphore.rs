@@ -1,4 +1,7 @@
 //! Tests the semaphore: its limit, acquiring several permits, waiting order, expiry and tickets.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A slot is one numbered permit of a semaphore, stored as a separate key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -141,7 +144,7 @@ async fn several_permits_are_acquired_together_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn local_callers_use_all_permits() {
+async fn concurrent_try_acquires_of_one_client_get_all_50_permits() {
     let client = client("local", 3);
     let semaphore = client.semaphore("s", 50);
     let tasks: Vec<_> = (0..50)
@@ -204,7 +207,7 @@ async fn waiter_for_many_permits_is_overtaken_at_most_16_times() {
 }
 
 #[tokio::test]
-async fn higher_limit_applies_immediately_and_lower_limit_as_holders_release() {
+async fn raised_limit_applies_immediately_and_lowered_limit_applies_after_holders_release() {
     let (old, new) = (client("limits", 3), client("limits", 3));
     let mut held = Vec::new();
     for _ in 0..2 {

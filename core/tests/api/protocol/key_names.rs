@@ -135,7 +135,7 @@ async fn names_with_special_characters_are_separate_locks() {
 }
 
 #[test]
-fn key_prefix_and_name_have_length_limits() {
+fn key_prefix_over_256_bytes_or_prefixed_name_over_1024_bytes_is_rejected() {
     let prefixed = |bytes: usize| {
         Client::builder()
             .key_prefix("p".repeat(bytes))

@@ -1,4 +1,9 @@
 //! Tests that a free lock is never reported as held if nodes stall or replies are lost. Time is virtual.
+//!
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A rollback undoes the writes of an attempt that did not reach a majority.
+//! A slot is one numbered permit of a semaphore, stored as a separate key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +33,7 @@ fn overtaken_rollback() -> impl Fn(usize, &Command) -> Delivery {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retry_that_overtakes_its_rollback_acquires_the_lock() {
+async fn acquire_retry_succeeds_if_it_arrives_before_the_rollback_of_the_first_attempt() {
     for kind in KINDS {
         let client = Servers::start().client(overtaken_rollback());
         assert!(try_acquire(&client, kind).await.is_some(), "{kind}");
@@ -36,7 +41,7 @@ async fn retry_that_overtakes_its_rollback_acquires_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn adoption_that_overtakes_its_rollback_succeeds() {
+async fn adopt_retry_succeeds_if_it_arrives_before_the_rollback_of_the_first_attempt() {
     for kind in KINDS {
         let servers = Servers::start();
         let publisher = servers.healthy_client();
@@ -48,7 +53,7 @@ async fn adoption_that_overtakes_its_rollback_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn caller_behind_a_stalled_caller_gets_an_error() {
+async fn every_caller_of_one_client_gets_quorum_unavailable_if_all_nodes_stall() {
     let client = Servers::start().client(|_, _| Delivery::Stalled);
     let mutex = client.mutex("a");
     let briefly = AcquireOptions::new().wait(Duration::from_secs(1));
@@ -66,7 +71,7 @@ async fn caller_behind_a_stalled_caller_gets_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_by_a_minority_is_an_error_and_by_a_majority_is_not() {
+async fn try_acquire_with_a_node_down_returns_none_only_if_a_majority_has_the_holders_key() {
     let servers = Servers::start();
     let without = |down| {
         servers.client(move |node, _| {
@@ -117,7 +122,7 @@ async fn rollback_is_sent_after_a_stall_of_several_ttls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiter_tries_other_slots_if_its_wait_ends_with_a_minority_grant() {
+async fn semaphore_waiter_tries_another_slot_if_only_a_minority_granted_its_last_attempt() {
     // For a third of the names, the node that lacks the holder's key is the queue node.
     for number in 0..30 {
         let name = format!("pool-{number}");

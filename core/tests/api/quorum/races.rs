@@ -1,5 +1,11 @@
 //! Tests rare races by forcing events into a specific order. Each test controls the connections between its clients and
 //! the embedded nodes.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! `detach` turns a held lock into a ticket, with which another process can become the holder.
+//! A worker adopts a ticket to become the holder of the ticket's lock.
+//! The queue node of a lock is the one node that stores the lock's wait queue.
+//! A slot is one numbered permit of a semaphore, stored as a separate key.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -285,7 +291,7 @@ async fn fail_detach(guard: &Guard, connections: &[Arc<Connection>]) {
 /// The keys have the ticket's TTL, so the cleanup must continue for longer than two TTLs of the lease.
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn failed_detach_is_cleaned_up_after_an_outage_of_several_lease_ttls() {
+async fn keys_of_a_failed_detach_are_deleted_after_an_outage_of_several_lease_ttls() {
     let servers = servers(3);
     let (client, connections) = client(&servers);
     let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
@@ -301,7 +307,7 @@ async fn failed_detach_is_cleaned_up_after_an_outage_of_several_lease_ttls() {
 
 /// The last node missed the acquisition, but the failed `detach` writes the key there. The cleanup must include it.
 #[tokio::test]
-async fn key_that_a_failed_detach_created_is_cleaned_up() {
+async fn key_written_by_a_failed_detach_is_deleted_on_a_node_that_missed_the_acquire() {
     let servers = servers(3);
     let (client, connections) = client(&servers);
     connections[2].set(UNREACHABLE);
@@ -317,7 +323,7 @@ async fn key_that_a_failed_detach_created_is_cleaned_up() {
 
 /// Without renewal, no later request shortens the TTL. If the process died, the lock would be blocked for a day.
 #[tokio::test]
-async fn failed_detach_restores_the_short_ttl() {
+async fn failed_detach_restores_the_lease_ttl_on_the_reachable_node() {
     let servers = servers(3);
     let (client, connections) = client(&servers);
     let plain = AcquireOptions::new()
@@ -336,7 +342,7 @@ async fn failed_detach_restores_the_short_ttl() {
 /// On a multi-threaded runtime, a renewal in write mode can arrive after the downgrade. The nodes reject that renewal
 /// as outdated, which must not count as a lost lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn downgrade_that_overtakes_a_renewal_keeps_the_lock() {
+async fn lock_stays_held_if_a_downgrade_reaches_the_nodes_before_an_earlier_renewal() {
     let servers = servers(3);
     let (client, connections) = client(&servers);
     let options = AcquireOptions::new().ttl(Duration::from_secs(3));
@@ -363,7 +369,7 @@ async fn downgrade_that_overtakes_a_renewal_keeps_the_lock() {
 
 /// The queue node has lost its data, so it offers a slot that is held. The client must then try another slot.
 #[tokio::test]
-async fn free_slot_is_found_if_the_queue_node_offers_a_held_slot() {
+async fn try_acquire_finds_a_free_permit_after_the_queue_node_has_lost_its_data() {
     let servers = servers(3);
     let holder = client(&servers).0;
     let _held = holder.semaphore("s", 3).acquire(()).await.expect("free");
@@ -390,7 +396,7 @@ async fn free_slot_is_found_if_the_queue_node_offers_a_held_slot() {
 
 /// The queue key of the semaphore `{user}` must differ from the queue key of the mutex `{user}:slots`.
 #[tokio::test]
-async fn semaphore_does_not_share_its_queue_with_a_similarly_named_mutex() {
+async fn semaphore_waiter_does_not_block_a_mutex_with_a_similar_name() {
     let servers = servers(1);
     let (one, other) = (client(&servers).0, client(&servers).0);
     let _held = one.semaphore("{user}", 1).acquire(()).await.expect("free");
@@ -407,7 +413,7 @@ async fn semaphore_does_not_share_its_queue_with_a_similarly_named_mutex() {
 
 /// A server that appears twice in the node list must not get two votes.
 #[tokio::test]
-async fn a_server_listed_twice_does_not_adopt_twice() {
+async fn adopt_fails_with_a_config_error_if_a_server_is_listed_twice() {
     let servers = servers(3);
     let publisher = client(&servers).0;
     let guard = publisher.mutex("a").acquire(()).await.expect("free");
@@ -428,7 +434,7 @@ async fn a_server_listed_twice_does_not_adopt_twice() {
 /// Each name's queue node has only the key of the other name. The waiter must not switch between these nodes in a busy
 /// loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn multi_lock_waiter_does_not_spin_between_two_queue_nodes() {
+async fn multi_lock_waiter_does_not_busy_poll_if_each_queue_node_lacks_its_own_lock_key() {
     let servers = servers(3);
     let queue_node = |name: &str| Keys::new("", name).expect("valid").hash() % 3;
     let other = ('b'..='z')

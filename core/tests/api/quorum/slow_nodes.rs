@@ -1,6 +1,10 @@
 //! Tests calls on nodes that delay or lose requests, deny fencing or cannot vote yet. Time is virtual.
 //!
 //! This file also defines [`Servers`] and [`Delivery`], with which other test modules inject faults.
+//!
+//! The queue node of a lock is the one node that stores the lock's wait queue.
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -291,7 +295,7 @@ impl Requests {
 /// The first waiter regularly asks the other nodes whether the lock is really held. Their delay and a full polling
 /// interval add up to more than the heartbeat.
 #[tokio::test(start_paused = true)]
-async fn a_waiter_polls_in_time_after_an_attempt_that_waited_for_slow_nodes() {
+async fn waiter_polls_before_its_queue_position_expires_even_if_other_nodes_are_slow() {
     let (servers, requests) = (Servers::start(), Requests::default());
     let queue_index = queue_node(&Keys::new("", "a").expect("valid"));
     let recorded = requests.clone();
@@ -351,12 +355,12 @@ async fn waiter_leaves_behind_rival(attempt: Duration) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiter_keeps_its_position_while_failing_attempts_take_its_deciding_vote() {
+async fn waiter_stays_queued_while_short_attempts_by_a_rival_occupy_a_node_that_it_needs() {
     assert!(!waiter_leaves_behind_rival(Duration::from_millis(20)).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiter_leaves_the_queue_while_one_owner_has_its_deciding_vote() {
+async fn waiter_leaves_the_queue_if_one_rival_key_stays_on_a_node_that_it_needs() {
     assert!(waiter_leaves_behind_rival(Duration::from_secs(2)).await);
 }
 
@@ -401,7 +405,7 @@ fn registers_worker(command: &Command) -> bool {
 
 /// The call has no wait, because a wait would let `adopt` release the lock and start again.
 #[tokio::test(start_paused = true)]
-async fn a_relock_outlasts_a_stall_while_it_registers_its_worker() {
+async fn relock_succeeds_if_a_majority_stalls_for_500_ms_while_it_registers_the_worker() {
     const STALL: Duration = Duration::from_millis(500);
     for (is_reader, is_executed) in [(false, false), (false, true), (true, false), (true, true)] {
         let case = format!("reader: {is_reader}, executed: {is_executed}");
@@ -440,7 +444,7 @@ async fn a_relock_outlasts_a_stall_while_it_registers_its_worker() {
 
 /// Some of these waits end right after an attempt that asked only the queue node.
 #[tokio::test(start_paused = true)]
-async fn an_error_after_waiting_has_an_outcome_from_every_node() {
+async fn error_of_a_timed_out_acquire_includes_an_outcome_for_every_node() {
     for wait_ms in (10..200).step_by(10) {
         let settings = Settings {
             node_timeout: Some(Duration::from_millis(30)),
@@ -493,7 +497,7 @@ async fn fencing_token_is_issued_if_one_fast_node_denies_fencing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fencing_waits_for_no_node_that_cannot_change_the_result() {
+async fn acquire_does_not_wait_for_a_slow_node_that_cannot_change_the_fencing_result() {
     let cases: [(&[usize], bool); 3] = [(&[], true), (&[0, 1], false), (&[0, 2], false)];
     for (denying_fencing, has_token) in cases {
         let servers = Servers {
@@ -530,7 +534,7 @@ async fn required_fencing_is_a_config_error_only_if_a_majority_denies_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_is_unknown_while_a_majority_is_guarded() {
+async fn leader_query_fails_while_the_restart_guard_excludes_a_majority() {
     let mut servers = Servers::start();
     let leader = servers.healthy_client().elect("a", ()).expect("valid");
     drop(leader.wait_until_leader().await.expect("free"));

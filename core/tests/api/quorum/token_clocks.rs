@@ -1,4 +1,6 @@
 //! Tests fencing tokens and `health` if the clocks of servers or clients are incorrect. Time is virtual.
+//!
+//! A fencing token is a number that increases with each acquisition. It is based on the Unix time in microseconds.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -227,7 +229,7 @@ const BUSY: Duration = Duration::ZERO;
 const IDLE: Duration = Duration::from_secs(3);
 
 #[tokio::test(start_paused = true)]
-async fn minority_of_wrong_server_clocks_does_not_affect_tokens() {
+async fn fencing_tokens_match_real_time_if_a_minority_of_server_clocks_is_off() {
     for error in [2 * HOUR, -2 * HOUR] {
         let layouts: [(&[i64], usize); 7] = [
             (&[error, 0], 0),
@@ -257,7 +259,7 @@ async fn minority_of_wrong_server_clocks_does_not_affect_tokens() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_client_clock_does_not_affect_tokens_or_cost_a_round() {
+async fn fencing_tokens_match_real_time_with_no_extra_round_trip_if_the_client_clock_is_off() {
     // The last clock was never set.
     for error in [HOUR, -HOUR, -START] {
         for (up, down) in [(1, 0), (2, 0), (3, 0), (2, 1), (5, 0)] {
@@ -275,7 +277,7 @@ async fn wrong_client_clock_does_not_affect_tokens_or_cost_a_round() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_client_clock_and_one_wrong_server_do_not_affect_tokens() {
+async fn fencing_tokens_match_real_time_if_the_client_clock_and_one_server_clock_are_off() {
     for client in [HOUR, -HOUR] {
         for server in [HOUR, -HOUR, 2 * HOUR] {
             for idle in [IDLE, BUSY] {
@@ -289,7 +291,7 @@ async fn wrong_client_clock_and_one_wrong_server_do_not_affect_tokens() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn server_clock_that_jumps_and_returns_does_not_affect_tokens() {
+async fn fencing_tokens_match_real_time_while_one_server_clock_jumps_and_is_corrected() {
     for (count, error) in [(1, HOUR), (2, HOUR), (3, HOUR), (3, -HOUR), (5, HOUR)] {
         let (setup, case) = (
             Setup::new(0, &vec![0; count], 0),
@@ -309,7 +311,7 @@ async fn server_clock_that_jumps_and_returns_does_not_affect_tokens() {
 
 /// Each server's clock was wrong when the client connected to it, as after a reboot.
 #[tokio::test(start_paused = true)]
-async fn outdated_readings_do_not_affect_tokens() {
+async fn fencing_tokens_match_real_time_if_server_clocks_are_corrected_after_connecting() {
     let layouts: [(&[i64], i64); 4] = [
         (&[-HOUR], 0),
         (&[-HOUR, -HOUR, -HOUR], 0),
@@ -328,7 +330,7 @@ async fn outdated_readings_do_not_affect_tokens() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn counter_from_the_future_does_not_spread_to_other_locks() {
+async fn fencing_token_an_hour_ahead_on_one_lock_does_not_raise_the_tokens_of_other_locks() {
     let setup = Setup::new(HOUR, &[HOUR; 3], 0);
     let mutex = setup.client.mutex("future");
     let mut last = None;
@@ -350,7 +352,7 @@ async fn counter_from_the_future_does_not_spread_to_other_locks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_reports_each_clock_that_differs_from_the_clients() {
+async fn health_warns_about_each_server_clock_that_is_seconds_off_the_client_clock() {
     let setup = Setup::new(0, &[0, SECOND / 2, 0], 0);
     assert_eq!(setup.wrong_clocks().await, []);
     setup.server_clocks[2].set_error(-5 * SECOND);

@@ -1,4 +1,6 @@
 //! Tests the job state that inspection reports, and the statistics that publishing updates. Time is virtual.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
 
 use std::time::Duration;
 
@@ -91,7 +93,7 @@ fn known(state: JobState, age: u64, left: u64) -> Option<(JobState, Option<u64>,
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_shows_each_state_with_its_times() {
+async fn inspect_reports_each_job_state_with_its_age_and_remaining_time() {
     let fixture = Fixture::new();
     assert_eq!(fixture.job("a").await, None);
     let send = async |ticket| {
@@ -133,7 +135,7 @@ async fn job_shows_each_state_with_its_times() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_ticket_is_counted_and_its_job_is_running() {
+async fn job_delivered_after_its_ticket_expired_is_counted_as_late_and_shown_as_running() {
     let fixture = Fixture::new();
     let alone = fixture.publish("alone").await.expect("new");
     let replaced = fixture.publish("replaced").await.expect("new");
@@ -164,7 +166,7 @@ async fn expired_ticket_is_counted_and_its_job_is_running() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mutex_has_a_job_only_from_its_ticket_until_its_release() {
+async fn mutex_reports_a_job_state_only_between_ticket_creation_and_completion() {
     let fixture = Fixture::new();
     let guard = fixture.client.mutex("a").acquire(()).await.expect("free");
     assert_eq!(fixture.job("a").await, None);
@@ -177,7 +179,7 @@ async fn mutex_has_a_job_only_from_its_ticket_until_its_release() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_once_lock_without_a_queue_is_running_and_then_done() {
+async fn run_once_job_started_with_begin_is_reported_as_running_and_then_done() {
     let fixture = Fixture::new();
     let guard = fixture
         .once("a")
@@ -192,7 +194,7 @@ async fn run_once_lock_without_a_queue_is_running_and_then_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn completion_by_an_earlier_release_has_no_age() {
+async fn completion_record_written_by_an_older_version_is_reported_without_an_age() {
     let fixture = Fixture::new();
     let mark = Keys::new("", "a")
         .expect("valid")

@@ -1,4 +1,7 @@
 //! Tests `Client::locks`, which lists locks with their holders and waiters.
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A broken lock is a lock that an operator has revoked with `break_lock`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +26,7 @@ fn names(locks: &[ListedLock]) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn every_lock_type_is_listed_with_its_holder_and_without_its_token() {
+async fn listing_shows_every_lock_type_with_its_holder_but_not_the_secret_owner_token() {
     let (holder, operator) = (client("kinds", "worker"), client("kinds", "alice"));
     let mut guards = Vec::new();
     for kind in KINDS {
@@ -77,7 +80,7 @@ async fn every_lock_type_is_listed_with_its_holder_and_without_its_token() {
 }
 
 #[tokio::test]
-async fn the_prefix_is_literal_and_held_over_filters() {
+async fn prefix_is_not_a_glob_and_the_held_over_option_omits_recent_locks() {
     let client = client("prefix", "worker");
     let all = ["a*", "a?[b]\\", "ab", "b", "{a}:c"];
     let mut guards = Vec::new();
@@ -113,7 +116,7 @@ async fn the_prefix_is_literal_and_held_over_filters() {
 }
 
 #[tokio::test]
-async fn the_lock_with_the_most_waiters_comes_first() {
+async fn listing_is_sorted_by_number_of_waiters_in_descending_order() {
     let holder = client("waiters", "worker");
     let (mut guards, mut waiters) = (Vec::new(), Vec::new());
     for (name, count) in [("a", 0), ("b", 2), ("c", 1)] {
@@ -146,7 +149,7 @@ async fn the_lock_with_the_most_waiters_comes_first() {
 }
 
 #[tokio::test]
-async fn tickets_broken_holders_and_minorities_are_marked() {
+async fn listing_shows_holder_state_ticket_broken_or_unconfirmed_if_only_on_a_minority() {
     let (holder, operator) = (client("states", "worker"), client("states", "alice"));
     let publisher = holder.mutex("ticket").acquire(()).await.expect("free");
     let ticket = publisher.detach().await.expect("held");

@@ -30,7 +30,7 @@ async fn prefix_with_whitespace_warns_once() {
 }
 
 #[tokio::test]
-async fn unchecked_hostname_warns_once() {
+async fn disabling_the_tls_hostname_check_warns_once() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("rediss://{}", listener.local_addr().expect("bound"));
     std::thread::spawn(move || listener.incoming().for_each(drop));

@@ -1,4 +1,6 @@
 //! Tests the gauges of `stats`, and the event fields that the bindings use for metrics.
+//!
+//! `detach` turns a held lock into a ticket, with which another process can become the holder.
 
 use std::time::{Duration, Instant};
 
@@ -79,7 +81,7 @@ async fn waiting_gauge_counts_calls_until_they_succeed_or_are_cancelled() {
 }
 
 #[tokio::test]
-async fn a_lost_event_has_the_time_held_and_who_broke_the_lock() {
+async fn lost_event_includes_the_hold_time_and_the_caller_and_reason_of_break_lock() {
     let builder = Client::builder().owner("alice").ttl(MINUTE);
     let (client, mut events) = observed(builder, "memory://telemetry-lost", EventKind::Lost);
     let (started, held) = (Instant::now(), Duration::from_millis(30));

@@ -1,5 +1,8 @@
 //! Tests the API that the language bindings use: result callbacks, cancellation from another thread, events, statistics
 //! and the event-loop watchdog (`Pulse`).
+//!
+//! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
+//! A ticket is spent when its job has completed. A spent ticket is rejected.
 
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
@@ -61,7 +64,7 @@ fn release_completes_even_if_its_call_is_dropped_immediately() {
 }
 
 #[test]
-fn repeated_wait_for_returns_the_result() {
+fn polling_a_pending_acquire_with_wait_for_returns_the_guard() {
     let client = Client::connect(["memory://bridge-slices"]).expect("valid");
     let mut pending = client.mutex("a").start_acquire(().into());
     let guard = loop {

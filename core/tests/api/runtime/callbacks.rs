@@ -240,7 +240,7 @@ fn mixing_embedded_nodes_and_servers_emits_a_warning() {
 
 /// Waking an idle engine thread would take longer than the call itself.
 #[test]
-fn call_starts_on_the_calling_thread() {
+fn uncontended_acquire_on_an_embedded_node_emits_its_event_on_the_calling_thread() {
     with_timeout(|| {
         let (sender, receiver) = mpsc::channel();
         let client = Client::builder()

@@ -28,7 +28,7 @@ where
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_can_borrow() {
+async fn using_and_run_accept_borrowing_closures_in_a_spawned_task() {
     let log = spawn(|client, mut log| async move {
         let (mutex, once) = (client.mutex("mutex"), client.once("once", DAY));
         let work = async |guard: &Guard| record(&mut log, guard.resource()).await;
@@ -41,7 +41,7 @@ async fn work_can_borrow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn send_and_consumer_can_borrow() {
+async fn publish_and_handle_accept_borrowing_closures_in_a_spawned_task() {
     let log = spawn(|client, mut log| async move {
         let (mutex, once) = (client.mutex("mutex"), client.once("once", DAY));
         let mut queue = Vec::new();
@@ -62,7 +62,7 @@ async fn send_and_consumer_can_borrow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bulk_jobs_and_their_send_can_borrow() {
+async fn publish_many_accepts_borrowed_jobs_and_a_borrowing_closure_in_a_spawned_task() {
     let log = spawn(|client, mut names| async move {
         names.push("first".to_owned());
         let broker = String::from("broker");
@@ -80,7 +80,7 @@ async fn bulk_jobs_and_their_send_can_borrow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bulk_send_can_be_an_async_closure() {
+async fn publish_many_accepts_an_async_closure_in_a_spawned_task() {
     let log = spawn(|client, _| async move {
         let broker = String::from("broker");
         let jobs = [(client.once("first", DAY), 1)];
@@ -92,7 +92,7 @@ async fn bulk_send_can_be_an_async_closure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scheduled_work_can_borrow() {
+async fn schedule_methods_accept_borrowing_closures_in_a_spawned_task() {
     let log = spawn(|client, mut log| async move {
         let (report, entry) = (
             client.schedule("report").window(DAY),
@@ -121,7 +121,7 @@ async fn scheduled_work_can_borrow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn resumed_work_need_not_be_send() {
+async fn resume_accepts_a_closure_that_does_not_implement_send() {
     let report = Servers::start()
         .healthy_client()
         .schedule("report")

@@ -1,5 +1,7 @@
 //! Tests how a schedule selects a firing (one due time of its job) and runs it once across replicas. Time is virtual,
 //! and the wall clock starts on the hour.
+//!
+//! The window is the interval within which all calls count as the same firing.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -41,7 +43,7 @@ async fn run_now(schedule: &Schedule) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clock_is_rounded_down_to_the_window_after_adding_a_margin() {
+async fn default_due_time_is_the_clock_plus_a_margin_rounded_down_to_the_window() {
     let servers = Servers::start();
     let default = replica(&servers);
     let cases = [
@@ -245,7 +247,7 @@ async fn timer_that_is_faster_than_the_window_causes_one_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replica_waits_beyond_the_clients_wait_and_takes_over() {
+async fn standby_replica_ignores_the_client_wait_limit_and_runs_an_abandoned_firing() {
     let servers = Servers::start();
     let impatient = Settings {
         wait: SECOND,
@@ -306,7 +308,7 @@ async fn run_keeps_its_lock_for_a_day_unless_the_client_sets_hold_max() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_job_counts_as_a_run() {
+async fn firing_whose_job_failed_does_not_run_again() {
     let schedule = replica(&Servers::start());
     let failed = schedule.run(None, (), async |_, due| {
         assert_eq!(due, at(Duration::ZERO));
@@ -317,7 +319,7 @@ async fn failed_job_counts_as_a_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn abandoned_firing_does_not_start_again_without_takeover() {
+async fn abandoned_firing_does_not_start_again_if_takeover_is_off() {
     let servers = Servers::start();
     let [ours, theirs] = [(); 2].map(|()| firing(&replica(&servers).takeover(false), SECOND));
     let guard = begin(&ours).await.expect("not done");
@@ -327,7 +329,7 @@ async fn abandoned_firing_does_not_start_again_without_takeover() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn firing_does_not_start_without_takeover_unless_a_majority_records_it() {
+async fn firing_with_takeover_off_fails_to_start_unless_a_majority_records_it() {
     let client = Servers::start().client(|node, command| match command {
         Command::MarkDone { .. } if node > 0 => Delivery::Stalled,
         _ => Delivery::Normal,
@@ -339,7 +341,7 @@ async fn firing_does_not_start_without_takeover_unless_a_majority_records_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn record_outlives_the_last_moment_at_which_its_firing_can_start() {
+async fn completion_record_expires_only_after_its_firing_is_too_old_to_start() {
     for retention in [MINUTE, 100 * DAY] {
         let servers = Servers::start();
         // The firing runs as early as possible, so its record must last for two retentions.

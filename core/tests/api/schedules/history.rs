@@ -127,7 +127,7 @@ async fn expired_timed_out_and_manual_firings_are_not_resumed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_that_kills_its_runners_is_resumed_nine_times() {
+async fn firing_whose_process_keeps_crashing_is_resumed_at_most_nine_times() {
     let servers = Servers::start();
     let observer = replica(&servers);
     for deaths in 1..=10 {
@@ -172,7 +172,7 @@ async fn firings_run_oldest_first_after_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn earlier_firing_overtakes_a_later_one_in_the_queue() {
+async fn waiting_firings_run_in_due_time_order_instead_of_arrival_order() {
     let servers = Servers::start();
     let running = begin(&replica(&servers), 0).await.expect("the first call");
     let order = RefCell::new(Vec::new());
@@ -191,7 +191,7 @@ async fn earlier_firing_overtakes_a_later_one_in_the_queue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overlap_selects_the_firings_of_a_slow_job() {
+async fn overlap_option_decides_which_firings_run_if_a_job_outlasts_its_interval() {
     for (overlap, expected) in [
         (Overlap::Wait, &[0, 10, 20, 30, 40, 50][..]),
         (Overlap::Skip, &[0, 40]),
@@ -290,7 +290,7 @@ async fn retry_failed_repeats_a_firing_until_it_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn manual_run_always_runs_and_replaces_no_firing() {
+async fn run_now_always_runs_and_the_scheduled_firing_still_runs_afterwards() {
     let servers = Servers::start();
     for takeover in [true, false] {
         let schedule = servers.healthy_client().schedule(takeover.to_string());
@@ -305,7 +305,7 @@ async fn manual_run_always_runs_and_replaces_no_firing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fake_clock_selects_the_firing() {
+async fn with_clock_sets_the_due_time_and_each_due_time_runs_once() {
     let schedule = replica(&Servers::start());
     for (day, is_new) in [(1, true), (1, false), (2, true), (3, true)] {
         let now = UNIX_EPOCH + SECOND * 86_400 * day;
@@ -316,7 +316,7 @@ async fn fake_clock_selects_the_firing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_calls_behind_an_earlier_firing_are_overdue() {
+async fn firing_is_counted_as_overdue_only_while_it_waits_for_an_earlier_firing() {
     let servers = Servers::start();
     let (runner, client) = (replica(&servers), servers.healthy_client());
     let start = |schedule: &Schedule, due| {
@@ -352,7 +352,7 @@ async fn failure_that_cannot_be_stored_leaves_the_firing_unfinished() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn impatient_calls_do_not_drop_a_firing_that_another_replica_waits_for() {
+async fn timed_out_calls_do_not_remove_a_firing_that_another_replica_waits_for() {
     let servers = Servers::start();
     let (patient, impatient) = (replica(&servers), replica(&servers));
     let _running = begin(&patient, 0).await.expect("the first call runs");
@@ -374,7 +374,7 @@ async fn impatient_calls_do_not_drop_a_firing_that_another_replica_waits_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn standby_skips_without_waiting() {
+async fn overlap_skip_skips_the_next_firing_immediately_on_a_standby_replica() {
     let servers = Servers::start();
     let [runner, standby] = [(); 2].map(|()| replica(&servers).overlap(Overlap::Skip));
     let _running = begin(&runner, 0).await.expect("the first call runs");
@@ -386,7 +386,7 @@ async fn standby_skips_without_waiting() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn due_time_in_the_future_does_not_replace_current_firings() {
+async fn overlap_latest_still_runs_a_current_firing_after_a_run_with_a_future_due_time() {
     let schedule = replica(&Servers::start()).overlap(Overlap::Latest);
     let early = begin(&schedule, 3600).await.expect("the first call runs");
     early.complete().await.expect("held");
@@ -412,7 +412,7 @@ async fn inspected_unfinished(client: &Client) -> Vec<SystemTime> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overtaken_firing_is_inspected_and_overdue_until_it_is_resumed_or_discarded() {
+async fn older_interrupted_firing_is_listed_and_overdue_until_resumed_or_discarded() {
     let servers = Servers::start();
     let (client, operator) = (servers.healthy_client(), replica(&servers));
     let schedule = client.schedule("report");
@@ -453,7 +453,7 @@ async fn overtaken_firing_is_inspected_and_overdue_until_it_is_resumed_or_discar
 }
 
 #[tokio::test(start_paused = true)]
-async fn skip_and_latest_drop_a_firing_that_a_newer_run_has_overtaken() {
+async fn overlap_skip_and_latest_drop_an_interrupted_firing_after_a_newer_run_succeeds() {
     for overlap in [Overlap::Skip, Overlap::Latest] {
         let client = Servers::start().healthy_client();
         let schedule = client.schedule("report").overlap(overlap);
@@ -472,7 +472,7 @@ async fn skip_and_latest_drop_a_firing_that_a_newer_run_has_overtaken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_firing_is_recovered_once_by_a_manual_run() {
+async fn run_now_succeeds_after_a_firing_was_dropped_and_that_firing_stays_dropped() {
     for overlap in [Overlap::Skip, Overlap::Latest] {
         let schedule = replica(&Servers::start()).overlap(overlap);
         interrupt(&schedule, 0).await;
@@ -485,7 +485,7 @@ async fn dropped_firing_is_recovered_once_by_a_manual_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unfinished_includes_a_running_firing_and_depends_on_the_retention() {
+async fn unfinished_lists_a_running_firing_unless_it_is_older_than_the_retention() {
     let schedule = replica(&Servers::start());
     let _running = begin(&schedule, 0).await.expect("the call runs");
     assert_eq!(unfinished(&schedule).await, [at(0)]);
@@ -495,7 +495,7 @@ async fn unfinished_includes_a_running_firing_and_depends_on_the_retention() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn skip_does_not_resume_a_firing_that_the_newer_run_has_not_dropped() {
+async fn switching_to_overlap_skip_does_not_resume_a_firing_older_than_the_last_run() {
     let schedule = replica(&Servers::start());
     interrupt(&schedule, 0).await;
     succeed(&schedule, 1).await;
