@@ -1,4 +1,6 @@
 //! Compares time-dependent behaviour: key expiry, and the cap that the server's clock puts on fencing token proposals.
+//!
+//! A "tombstone" is a key that makes the server reject a delayed request of an owner that has already released.
 
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,7 +17,7 @@ use crate::target::micros;
 const BRIEF_MS: u64 = 500;
 
 #[test]
-fn locks_waiters_and_marks_expire() {
+fn locks_waiters_tombstones_and_completion_marks_expire_identically() {
     let mut harness = Harness::new("expiry", DEFAULT_CAPABILITIES);
     let short = |name, by| Claim {
         ttl: ttl(BRIEF_MS),
@@ -65,7 +67,7 @@ fn locks_waiters_and_marks_expire() {
 }
 
 #[test]
-fn proposals_are_capped_by_the_servers_clock() {
+fn proposed_fencing_token_is_capped_at_one_second_after_the_server_time() {
     let mut harness = Harness::new("proposals", DEFAULT_CAPABILITIES);
     let wall = || {
         micros(

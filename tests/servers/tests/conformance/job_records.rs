@@ -87,7 +87,7 @@ fn delete_mark_removes_only_the_given_mark() {
 }
 
 #[test]
-fn expire_mark_checks_the_owner_if_it_has_one() {
+fn expire_mark_changes_nothing_if_the_given_owner_does_not_hold_the_lock() {
     let harness = &mut Harness::new("expire mark", DEFAULT_CAPABILITIES);
     harness.run([acquire("door", 1)]);
     for (by, ms, is_changed, has_mark) in [

@@ -1,4 +1,6 @@
 //! Compares the commands that list and break locks.
+//!
+//! A "ticket" is a string that hands a held lock to another process, usually inside a job.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! Compares the restart guard's marker: the key that records whether a server may vote.
 //!
 //! A "run" identifies one server process, so a different run means a restart or a failover.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::thread;
 use std::time::Duration;
@@ -61,7 +64,7 @@ fn marker_after(harness: &mut Harness, step: &Step) -> Marker {
 }
 
 #[test]
-fn new_server_can_be_opened_immediately() {
+fn marker_of_a_new_server_can_be_set_to_voting_without_a_wait() {
     let mut harness = Harness::new("new", DEFAULT_CAPABILITIES);
     let found = marker_after(&mut harness, &refresh("a", Some("1"), Some(false)));
     assert_eq!((found.state, &*found.id), (MarkerState::New, "a"));
@@ -159,7 +162,7 @@ fn start_times_within_two_seconds_count_as_one_run() {
 }
 
 #[test]
-fn recurring_run_is_reported_as_alternating() {
+fn marker_reports_alternating_servers_if_an_earlier_run_id_returns() {
     let mut harness = Harness::new("turns", DEFAULT_CAPABILITIES);
     harness.run([refresh("a", Some("1"), None), open("a")]);
     // Use more runs than the marker remembers.
@@ -187,7 +190,7 @@ fn recurring_run_is_reported_as_alternating() {
 }
 
 #[test]
-fn each_promotion_explains_one_return_of_a_run() {
+fn earlier_run_id_that_returns_after_a_new_promotion_is_not_reported_as_alternating() {
     let mut harness = Harness::new("failback", DEFAULT_CAPABILITIES);
     harness.run([refresh("a", Some("1"), None), open("a")]);
     for (run, promotion, alternates) in [
@@ -222,7 +225,7 @@ fn new_run_does_not_inherit_durability() {
 }
 
 #[test]
-fn recurring_start_time_is_attributed_to_a_proxy_and_ignored() {
+fn earlier_server_start_time_that_returns_is_not_treated_as_a_restart() {
     let mut harness = Harness::new("proxies", DEFAULT_CAPABILITIES);
     harness.run([refresh("a", Some("start:100"), None), open("a")]);
     let admit = || Step::Run(Command::Marker(mark("x", None, None, MarkerOp::Admit)));
@@ -250,7 +253,7 @@ fn recurring_start_time_is_attributed_to_a_proxy_and_ignored() {
 }
 
 #[test]
-fn unreliable_run_is_stored_if_missing_but_never_compared() {
+fn unreliable_run_id_is_stored_if_missing_but_never_triggers_the_restart_guard() {
     let unreliable = |fresh_id, run| {
         Step::Run(Command::Marker(MarkerUpdate {
             compares_run: false,
@@ -356,7 +359,7 @@ fn ttls_after_refresh(text: &'static str) -> (u64, u64) {
 }
 
 #[test]
-fn unused_ttl_is_dropped_after_two_generations() {
+fn longest_ttl_in_the_marker_is_lowered_after_two_periods_without_use() {
     // The first number after `told:` is the start of the current generation. It is either long ago (0) or in the
     // future.
     let cases = [

@@ -1,4 +1,6 @@
 //! Compares the commands of multi-resource locks and semaphores.
+//!
+//! To "adopt" is to take over a held lock with the ticket that its previous holder created.
 
 use quorlock::testing::protocol::{Command, QueuePosition, Release, Renewal};
 
@@ -165,7 +167,7 @@ fn semaphore_slots_and_queue_order_match() {
 }
 
 #[test]
-fn limit_on_overtaking_a_large_waiter_matches() {
+fn limit_on_overtaking_a_waiter_for_several_permits_is_applied_identically() {
     let mut harness = Harness::new("passes", DEFAULT_CAPABILITIES);
     harness.run([
         acquire("pool#2#1#0", 1),

@@ -1,4 +1,7 @@
 //! Compares the commands of mutexes, tickets and the waiter queue, in fixed and in random sequences.
+//!
+//! "Plain commands" are ordinary Redis commands, such as `SET NX`, that the client sends instead of a Lua script.
+//! To "adopt" is to take over a held lock with the ticket that its previous holder created.
 
 use quorlock::testing::protocol::{
     Capabilities, Claim, Command, CompareDelete, QueuePosition, Release, Renewal, SpentTicket,

@@ -1,4 +1,6 @@
 //! Compares the commands of read/write locks.
+//!
+//! To "adopt" is to take over a held lock with the ticket that its previous holder created.
 
 use quorlock::testing::protocol::{Capabilities, Claim, Command, QueuePosition, Release, Renewal};
 use quorlock::testing::types::Mode::{self, Read, Upgradeable, Write};
@@ -20,7 +22,7 @@ fn wait_for(mode: Mode, by: u64, position: QueuePosition) -> Step {
 }
 
 #[test]
-fn modes_exclude_each_other() {
+fn every_pair_of_read_upgradeable_and_write_acquires_is_handled_identically() {
     let mut harness = Harness::new("modes", DEFAULT_CAPABILITIES);
     for first in [Read, Upgradeable, Write] {
         for second in [Read, Upgradeable, Write] {

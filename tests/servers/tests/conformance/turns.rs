@@ -1,4 +1,6 @@
 //! Compares the scripts that maintain the line of requeued jobs and count the backlog.
+//!
+//! A "turn number" records the position of a requeued job among the jobs that wait for the same lock.
 
 use std::time::Duration;
 
@@ -28,7 +30,7 @@ fn ask(harness: &mut Harness, number: u64) -> (u64, u32, u32, u128) {
 }
 
 #[test]
-fn line_assigns_turns_and_tracks_the_mean_job_duration() {
+fn requeued_job_gets_a_turn_number_its_position_and_the_mean_job_duration() {
     let harness = &mut Harness::new("turns", DEFAULT_CAPABILITIES);
     let end = |ms| turn(TurnAction::End(Duration::from_millis(ms)));
     let start = |number| turn(TurnAction::Start(number));
@@ -76,7 +78,7 @@ fn line_assigns_turns_and_tracks_the_mean_job_duration() {
 }
 
 #[test]
-fn line_measures_late_jobs_and_changes_of_holders() {
+fn turn_reply_reflects_how_late_jobs_return_and_how_many_times_the_holder_changed() {
     let harness = &mut Harness::new("turn-feedback", DEFAULT_CAPABILITIES);
     let ask = |harness: &mut Harness, number, late| {
         let action = TurnAction::Ask(number, Duration::from_secs(late));

@@ -1,4 +1,6 @@
 //! Tests invalid passwords, and the capabilities that a node detects for users with restricted ACL permissions.
+//!
+//! "Plain commands" are ordinary Redis commands, such as `SET NX`, that the client sends instead of a Lua script.
 
 use std::time::Duration;
 

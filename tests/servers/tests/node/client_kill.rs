@@ -34,7 +34,7 @@ fn counting_kills(kills: &Arc<AtomicUsize>) -> Rule {
 }
 
 #[tokio::test]
-async fn restarted_server_reuses_the_id_for_another_program_on_a_unix_socket() {
+async fn reconnect_over_a_unix_socket_does_not_kill_a_client_that_reuses_the_old_id() {
     for rules in ["+@all", "+@all -info"] {
         let options = ServerOptions::new(ServerKind::Valkey);
         let server = options.user("app", &format!("on >secret ~* &* {rules}"));
@@ -104,7 +104,7 @@ async fn nothing_is_killed_on_another_server_behind_the_same_address() {
 }
 
 #[tokio::test]
-async fn subscription_of_an_interrupted_handshake_does_not_justify_a_kill() {
+async fn reconnect_sends_no_kill_if_it_finds_only_an_interrupted_handshakes_subscription() {
     // Without INFO, the node cannot see that the second server is another one.
     let servers = [(); 2].map(|()| {
         let options = ServerOptions::new(ServerKind::Valkey);

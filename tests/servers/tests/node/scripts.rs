@@ -1,4 +1,7 @@
 //! Tests the reply and the stored keys of each lock command, on every kind of server.
+//!
+//! To "adopt" is to take over a held lock with the ticket that its previous holder created.
+//! A "tombstone" is a key that makes the server reject a delayed request of an owner that has already released.
 
 use quorlock::FaultClass;
 use quorlock::testing::node::ConnectionState;
@@ -56,7 +59,7 @@ async fn on_every_server(test: impl AsyncFn(&Server, &TestNode)) {
 }
 
 #[tokio::test]
-async fn acquire_is_idempotent_and_only_the_owner_can_release() {
+async fn repeated_acquire_by_the_owner_succeeds_and_only_the_owner_can_release() {
     on_every_server(async |server, node| {
         let (mine, other) = (token(), token());
         assert!(!granted(node.run(acquire("a", &mine)).await).already_owned);
@@ -93,7 +96,7 @@ async fn acquire_is_idempotent_and_only_the_owner_can_release() {
 }
 
 #[tokio::test]
-async fn key_of_another_type_is_reported_and_left_unchanged() {
+async fn acquire_and_release_fail_on_a_key_of_another_type_and_leave_it_unchanged() {
     on_every_server(async |server, node| {
         server.command(&["HSET", "app:h", "a", "1"]);
         let fault = node
@@ -121,7 +124,7 @@ async fn key_of_another_type_is_reported_and_left_unchanged() {
 }
 
 #[tokio::test]
-async fn fencing_tokens_rise_and_are_bounded_by_the_servers_clock() {
+async fn fencing_tokens_increase_and_a_far_future_token_is_capped_near_the_server_time() {
     on_every_server(async |server, node| {
         let mine = token();
         assert_eq!(
@@ -208,7 +211,7 @@ async fn tombstone_rejects_an_acquire_that_arrives_after_its_release() {
 }
 
 #[tokio::test]
-async fn extend_returns_a_status_for_each_lease() {
+async fn extend_reports_each_lock_as_renewed_missing_restored_or_held_by_another_owner() {
     on_every_server(async |server, node| {
         let (mine, other) = (token(), token());
         node.run(acquire("mine", &mine)).await.expect("granted");
@@ -358,7 +361,7 @@ async fn queue_grants_the_lock_in_arrival_order() {
 }
 
 #[tokio::test]
-async fn adopt_replaces_the_owner_and_unadopt_restores_it() {
+async fn adopt_replaces_the_lock_owner_and_its_rollback_restores_the_previous_owner() {
     on_every_server(async |_, node| {
         let (old, new, late) = (token(), token(), token());
         let ticket = TicketId::random(&TestEntropy);
@@ -440,7 +443,7 @@ async fn adopt_replaces_the_owner_and_unadopt_restores_it() {
 }
 
 #[tokio::test]
-async fn inspect_reports_the_lock_and_info_reports_the_server() {
+async fn inspect_returns_owner_and_waiters_and_info_returns_server_version_and_role() {
     on_every_server(async |server, node| {
         let view = |reply| match reply {
             Ok(Reply::Inspected(view)) => view,
@@ -491,7 +494,7 @@ fn node_with_plain_commands(server: &Server) -> TestNode {
 }
 
 #[tokio::test]
-async fn acquire_and_release_send_the_expected_plain_commands() {
+async fn acquire_without_a_script_sends_set_and_release_sends_a_compare_and_delete() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let node = node_with_plain_commands(&server);
@@ -546,7 +549,7 @@ async fn acquire_and_release_send_the_expected_plain_commands() {
 }
 
 #[tokio::test]
-async fn plain_commands_report_waiters_and_the_waiting_flag() {
+async fn acquire_without_a_script_reports_waiters_on_this_node_and_on_another_node() {
     let server = Server::start(ServerKind::Valkey);
     let node = node_with_plain_commands(&server);
     node.up().await;
@@ -628,7 +631,7 @@ async fn multi_resource_lock_needs_no_script_if_the_server_has_msetex() {
 }
 
 #[tokio::test]
-async fn plain_acquire_is_refused_if_waiters_are_queued() {
+async fn acquire_without_a_script_is_rejected_if_the_lock_is_free_but_has_waiters() {
     let server = Server::start(ServerKind::Valkey);
     let node = node_with_plain_commands(&server);
     node.up().await;
@@ -654,7 +657,7 @@ async fn plain_acquire_is_refused_if_waiters_are_queued() {
 }
 
 #[tokio::test]
-async fn far_future_proposal_is_capped_even_with_plain_commands() {
+async fn far_future_fencing_token_is_capped_even_if_script_free_acquires_are_enabled() {
     let server = Server::start(ServerKind::Valkey);
     let node = node_with_plain_commands(&server);
     node.up().await;
@@ -667,7 +670,7 @@ async fn far_future_proposal_is_capped_even_with_plain_commands() {
 }
 
 #[tokio::test]
-async fn server_clock_does_not_raise_a_proposal() {
+async fn proposed_fencing_token_below_the_server_time_is_granted_unchanged() {
     for kind in ServerKind::tested() {
         let server = Server::start(kind);
         let node = node_with_plain_commands(&server);

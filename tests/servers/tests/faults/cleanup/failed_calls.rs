@@ -1,4 +1,6 @@
 //! Failed, cancelled and late calls leave no keys on any server.
+//!
+//! A "ticket" is a string that hands a held lock to another process, usually inside a job.
 
 use std::future::Future;
 use std::task::Poll;
@@ -131,7 +133,7 @@ async fn waiters_cancelled_at_random_leave_the_queue() {
 
 #[tokio::test]
 #[ignore = "long: tight time limit"]
-async fn late_replies_of_a_majority_fail_and_leave_nothing() {
+async fn acquire_fails_and_leaves_no_keys_if_a_majority_replies_after_the_timeout() {
     let servers = five();
     let proxies = proxies(&servers);
     let builder = Client::builder().node_timeout(Duration::from_millis(50));
@@ -228,7 +230,7 @@ async fn acquire_that_arrives_after_its_release_sets_no_key() {
 }
 
 #[tokio::test]
-async fn half_open_connections_heal_and_leave_nothing() {
+async fn acquire_succeeds_after_half_open_connections_are_replaced_and_leaves_no_lock() {
     let servers = five();
     let proxies = proxies(&servers);
     let client = patient().connect(urls(&proxies)).expect("valid");
@@ -270,7 +272,7 @@ async fn half_open_connections_heal_and_leave_nothing() {
 
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn a_grant_whose_reply_was_lost_counts_once() {
+async fn acquire_retries_and_holds_the_lock_if_the_replies_of_a_majority_are_lost() {
     let servers = five();
     let proxies = proxies(&servers);
     let client = patient().connect(urls(&proxies)).expect("valid");

@@ -1,4 +1,6 @@
 //! Tests every lock type, slot migration under load, and the failover of a server, with a cluster as one node.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -135,7 +137,7 @@ fn waiters_are_notified_on_every_server_of_a_cluster() {
 
 #[test]
 #[ignore = "long: slow"]
-fn slots_move_under_load_and_no_lock_is_lost_or_left() {
+fn locks_stay_held_and_exclusive_while_slots_migrate_under_load() {
     let cluster = Cluster::start(ServerKind::Valkey, 3, 0);
     let nodes = [cluster.url("")];
     // Two lock names in each of four slots of the first server.

@@ -1,4 +1,6 @@
 //! Tests that the failure of one shard does not affect the locks on other shards, with a cluster as the only node.
+//!
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::thread;
 use std::time::Duration;
@@ -23,7 +25,7 @@ fn two_shards() -> Cluster {
 }
 
 #[test]
-fn guarded_shard_does_not_affect_the_other_shard() {
+fn locks_on_one_shard_work_while_the_restart_guard_blocks_the_other_shard() {
     let cluster = two_shards();
     let builder = patient()
         .node_timeout(LONG)

@@ -1,5 +1,7 @@
 //! The client respects the data that the first release stored, as recorded in `tests/vectors/first-release.json`. `make
 //! test-upgrade` is the longer test, which runs both versions together.
+//!
+//! A "ticket" is a string that hands a held lock to another process, usually inside a job.
 
 use std::time::Duration;
 
@@ -65,7 +67,7 @@ fn token(guard: &blocking::Guard) -> u64 {
 }
 
 #[test]
-fn data_of_the_first_release_is_respected() {
+fn locks_tokens_jobs_and_tickets_stored_by_the_first_release_stay_valid() {
     let stored = include_str!("../../../../vectors/first-release.json");
     let stored: Value = serde_json::from_str(stored).expect("JSON");
     let (server, ahead) = server(&stored);

@@ -133,7 +133,7 @@ fn locks_work_without_fencing_tokens_if_the_acl_denies_the_counters() {
 
 #[test]
 #[ignore = "long: needs another server version"]
-fn two_commands_suffice_on_a_server_with_compare_and_delete() {
+fn mutex_works_if_the_acl_allows_only_set_and_a_compare_and_delete_command() {
     let (kind, delete) = match Servers::start(1, ServerKind::Valkey)[0].compare_delete() {
         Some(delete) => (ServerKind::Valkey, delete),
         None => (ServerKind::Valkey9, "DELIFEQ"),

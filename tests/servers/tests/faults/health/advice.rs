@@ -1,4 +1,6 @@
 //! Follows the advice in each health warning about data loss or availability, and then fails over or restarts.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
 
 use std::time::Duration;
 
@@ -235,7 +237,7 @@ fn sentinel_down_advice_for_a_removed_sentinel_keeps_locks_in_a_failover() {
 /// Follows "Grow to three servers" in `docs/operations/changing-servers.md`, with one deployment for each server.
 #[test]
 #[ignore = "long: slow"]
-fn no_spare_advice_never_stops_locking_and_then_tolerates_a_restart() {
+fn no_spare_advice_adds_servers_without_downtime_and_keeps_locks_in_a_restart() {
     let options = ServerOptions::new(ServerKind::Valkey).config("repl-diskless-sync-delay 0");
     let servers = Servers::start(3, options);
     let deploy = |count: usize| -> blocking::Client {

@@ -1,4 +1,6 @@
 //! The client emits ordered events when nodes fail and recover, even while it is idle.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -191,7 +193,7 @@ fn successful_reconnect_emits_no_event() {
 
 /// A node that is reachable but cannot vote does not count as recovered.
 #[test]
-fn a_node_that_lost_its_data_is_back_once_it_votes() {
+fn node_that_lost_its_data_is_reported_as_recovered_only_when_it_votes_again() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let urls = servers.urls();
     let watching = Observed::connect(patient().ttl(Duration::from_secs(2)), &urls);

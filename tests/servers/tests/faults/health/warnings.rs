@@ -1,4 +1,6 @@
 //! A client warns about unsafe settings and missing permissions when it first connects, and also in `health`.
+//!
+//! "Plain commands" are ordinary Redis commands, such as `SET NX`, that the client sends instead of a Lua script.
 
 use std::sync::{Arc, Mutex};
 use std::thread;

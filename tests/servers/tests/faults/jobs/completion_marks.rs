@@ -1,4 +1,7 @@
 //! Tests which nodes must confirm the marks of completed jobs and spent tickets, and which nodes receive those marks.
+//!
+//! To "adopt" is to take over a held lock with the ticket that its previous holder created.
+//! With "relock", adopt acquires the lock again if the ticket no longer holds it.
 
 use std::time::Duration;
 
@@ -35,7 +38,7 @@ fn ticket_of(guard: quorlock::Result<blocking::Guard>) -> Ticket {
 
 /// Node 0 ran the previous holder's release, and node 1 has not received it yet. The lock is granted by nodes 0 and 2.
 #[test]
-fn once_needs_answers_from_the_nodes_that_granted_the_lock() {
+fn run_once_job_does_not_begin_if_a_granting_node_cannot_read_the_completion_mark() {
     let servers = three();
     let mark = Keys::new("", "job")
         .expect("valid")
@@ -55,7 +58,7 @@ fn once_needs_answers_from_the_nodes_that_granted_the_lock() {
 
 /// The same situation with a ticket. Node 0 cannot read its mark, because the key has another type.
 #[test]
-fn relock_needs_answers_from_the_nodes_that_granted_the_lock() {
+fn adopt_with_relock_fails_if_a_granting_node_cannot_read_the_completion_mark() {
     let servers = three();
     let client = blocking(&servers.urls());
     let ticket = ticket_of(client.mutex("job").acquire(()));
@@ -113,7 +116,7 @@ fn a_node_that_was_unreachable_receives_the_marks_when_it_returns() {
 
 /// Release 1.0.0 writes neither the adopter nor the worker lock.
 #[test]
-fn relock_is_rejected_while_an_adopter_of_the_previous_release_works() {
+fn adopt_with_relock_is_rejected_while_a_worker_of_version_1_0_0_holds_the_lock() {
     let servers = three();
     let client = blocking(&servers.urls());
     let tickets = [

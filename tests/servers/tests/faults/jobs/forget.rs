@@ -43,7 +43,7 @@ fn complete_everywhere(job: &blocking::Once, servers: &[Server]) {
 }
 
 #[test]
-fn node_that_is_down_is_named_and_the_record_stays() {
+fn forget_fails_names_the_node_and_keeps_the_record_if_one_node_is_down() {
     let servers = Servers::start(3, ServerOptions::new(ServerKind::Valkey).append_only());
     let worker = connect(&servers.urls());
     complete_everywhere(&worker.once("payment", HOUR), &servers);
@@ -64,7 +64,7 @@ fn node_that_is_down_is_named_and_the_record_stays() {
 }
 
 #[test]
-fn checkers_do_not_restore_the_record_with_the_recommended_acl() {
+fn concurrent_is_done_calls_do_not_restore_a_record_that_forget_removed() {
     let rules = format!("on >pw ~app:* resetchannels &app:quorlock:wake:* {LOCK_COMMANDS}");
     let options = ServerOptions::new(ServerKind::Valkey).user("app", &rules);
     let servers = Servers::start(3, options);
@@ -100,7 +100,7 @@ fn checkers_do_not_restore_the_record_with_the_recommended_acl() {
 }
 
 #[test]
-fn success_means_that_the_required_replicas_have_lost_the_record() {
+fn forget_with_min_replicas_returns_after_the_replica_has_deleted_the_record() {
     let (primary, replica) = with_replica(ServerKind::Valkey);
     let client = connect(&[format!("{}?min_replicas=1", primary.url())]);
     let job = client.once("payment", HOUR);

@@ -52,7 +52,7 @@ fn every_job_is_done_once_while_a_minority_hangs() {
 }
 
 #[test]
-fn a_job_whose_process_dies_or_stops_is_begun_by_another() {
+fn another_process_begins_a_job_after_its_holder_is_killed_or_paused() {
     let servers = five();
     let client = blocking(&servers.urls());
     for kills in [true, false] {
@@ -129,7 +129,7 @@ fn node_that_rejected_writes_receives_the_completion_mark_later() {
 
 /// A mark that was written by hand has no TTL. The client copies it to other nodes with the maximum retention.
 #[test]
-fn mark_without_a_ttl_counts_as_done() {
+fn job_is_reported_as_done_if_its_completion_mark_has_no_ttl() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());
     let job = client.once("report", RETENTION);
@@ -141,7 +141,7 @@ fn mark_without_a_ttl_counts_as_done() {
 
 /// A caller that gets this error rolls its work back, so the job must be able to run again.
 #[test]
-fn a_job_whose_lock_is_gone_from_a_majority_is_not_done() {
+fn complete_fails_and_the_job_can_run_again_if_a_majority_lost_the_lock_key() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = blocking(&servers.urls());
     let forget = |key: &str| {

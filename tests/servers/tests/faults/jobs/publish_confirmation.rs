@@ -80,7 +80,7 @@ fn job_is_confirmed_although_the_engine_stops_when_publish_returns() {
 }
 
 #[test]
-fn failure_after_the_return_is_a_warning() {
+fn confirmation_that_fails_after_publish_has_returned_emits_a_warning() {
     let server = Servers::start(1, ServerKind::Valkey);
     let proxies = proxies(&server);
     let (client, events) = connect(without_timeouts(), &proxies);
@@ -106,7 +106,7 @@ fn close_waits_for_the_replies_to_a_confirmation() {
 }
 
 #[test]
-fn publisher_with_a_mutex_waits_for_the_replies() {
+fn publish_with_a_mutex_returns_only_after_the_server_has_stored_the_confirmation() {
     let server = Servers::start(1, ServerKind::Valkey);
     let proxies = proxies(&server);
     let (client, _events) = connect(without_timeouts(), &proxies);

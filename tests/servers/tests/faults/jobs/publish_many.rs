@@ -1,5 +1,7 @@
 //! Tests publishing many jobs on real servers, with key prefixes, ACLs, foreign keys, the restart guard, outages and
 //! clusters.
+//!
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::time::Duration;
 
@@ -77,7 +79,7 @@ fn duplicates_are_found_under_each_key_prefix_with_and_without_mget() {
 }
 
 #[test]
-fn name_that_the_acl_denies_fails_alone() {
+fn publish_many_fails_only_the_job_whose_name_the_acl_denies() {
     let server = Server::start(ServerKind::Valkey);
     let rules = ["on", ">secret", "~quorlock:*", "~allowed:*", "&*", "+@all"];
     server.expect_ok(&[&["ACL", "SETUSER", "app"][..], &rules].concat());
@@ -91,7 +93,7 @@ fn name_that_the_acl_denies_fails_alone() {
 }
 
 #[test]
-fn guarded_server_is_no_evidence_of_a_duplicate() {
+fn publish_many_fails_instead_of_reporting_a_duplicate_during_the_restart_guard() {
     let server = Server::start(ServerKind::Valkey);
     let builder = patient().ttl(HOUR).restart_guard(RestartGuard::On);
     let client = connect(builder, &[server.url()]);

@@ -1,4 +1,6 @@
 //! A ticket hands a held lock to another process, and at most one process can adopt it.
+//!
+//! To "adopt" is to take over a held lock with the ticket that its previous holder created.
 
 use std::time::Duration;
 
@@ -198,7 +200,7 @@ fn lock_of_a_killed_adopter_is_reacquired_with_a_larger_token() {
 /// The node still has the publisher's key, with the ticket's long TTL. Unless renewal replaces that key, the adopter
 /// has one node fewer.
 #[test]
-fn node_that_missed_an_adoption_joins_the_lease_later() {
+fn renewal_transfers_the_key_to_the_adopter_on_a_node_that_missed_the_adopt() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();

@@ -1,5 +1,7 @@
 //! Tests turns and schedules on real servers. The tests of clusters and of the documented ACL rule also call these
 //! checks.
+//!
+//! A "turn number" records the position of a requeued job among the jobs that wait for the same lock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -103,7 +105,7 @@ pub(crate) fn check_run_history(client: &blocking::Client) {
 }
 
 #[test]
-fn run_history_keeps_unknown_entries_and_uses_the_pinned_keys() {
+fn schedule_trims_its_run_history_but_keeps_entries_in_an_unknown_format() {
     let server = Server::start(ServerKind::Valkey);
     let keys = Keys::new("", "report").expect("valid");
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -141,7 +143,7 @@ fn run_history_keeps_unknown_entries_and_uses_the_pinned_keys() {
 }
 
 #[test]
-fn smallest_acl_rule_keeps_the_limit_without_turn_numbers() {
+fn semaphore_with_the_minimum_acl_requeues_excess_jobs_without_turn_numbers() {
     let server = Server::start(ServerKind::Valkey);
     // The smaller rule of the ACL page, with the permission that the page adds for jobs that run once.
     let rule = "ACL SETUSER app on >hunter2 ~* -@all +set +get +del +pexpire +eval +evalsha +pttl";

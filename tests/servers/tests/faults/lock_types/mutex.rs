@@ -78,7 +78,7 @@ fn no_update_is_lost_while_connections_to_a_minority_are_slow_or_cut() {
 
 /// Control for the other tests: the workload detects lost updates if the lock excludes no one.
 #[test]
-fn workload_detects_missing_exclusion() {
+fn counter_workload_detects_two_holders_if_each_process_uses_a_separate_server() {
     let dir = TempDir::new().expect("a directory");
     let file = dir.join("counter");
     PlainStore::open(&file).expect("a file");

@@ -52,7 +52,7 @@ fn no_reader_overlaps_a_writer_while_a_minority_hangs() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
+fn lock_of_a_paused_or_killed_reader_or_writer_is_acquired_after_its_ttl_expires() {
     let servers = five();
     let client = blocking(&servers.urls());
     let lock = client.rwlock("page");
@@ -100,7 +100,7 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
 /// Two nodes restart, and then two others. Only one of the three nodes that granted the lock stays up throughout.
 #[test]
 #[ignore = "long: slow"]
-fn a_holder_that_waits_to_be_upgraded_outlives_restarts_one_after_another() {
+fn upgradeable_lock_stays_held_during_rolling_restarts_while_its_upgrade_waits() {
     let servers = five_durable();
     let client = blocking(&servers.urls());
     let lock = client.rwlock("page");

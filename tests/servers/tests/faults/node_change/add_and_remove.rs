@@ -1,4 +1,6 @@
 //! Servers are added to and removed from the node list while locks are held, waited for and renewed.
+//!
+//! A "ticket" is a string that hands a held lock to another process, usually inside a job.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -74,7 +76,7 @@ fn contend(client: &blocking::Client, seen: &Mutex<Seen>, ends: &AtomicBool) {
 }
 
 #[test]
-fn a_server_is_added_and_one_removed_while_locks_are_held_and_waited_for() {
+fn holders_and_waiters_are_unaffected_if_one_server_is_added_and_another_removed() {
     let servers = Servers::start(4, ServerKind::Valkey);
     let [first, second, third, fourth] = [0, 1, 2, 3].map(|index| &servers[index]);
     let clients = [0; 3].map(|_| connect(&[first, second, third]));
@@ -121,7 +123,7 @@ fn a_server_is_added_and_one_removed_while_locks_are_held_and_waited_for() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_dead_server_is_replaced_while_a_lock_is_held() {
+fn lock_stays_held_while_a_dead_server_is_replaced() {
     let servers = Servers::start(4, ServerKind::Valkey);
     let [first, second, dead, new] = [0, 1, 2, 3].map(|index| &servers[index]);
     let clients = [0; 2].map(|_| connect(&[first, second, dead]));
@@ -221,7 +223,7 @@ fn completed_jobs_survive_server_replacement_only_if_the_data_is_copied() {
 }
 
 #[test]
-fn ticket_that_a_worker_with_the_old_list_has_used_is_not_a_duplicate() {
+fn job_can_be_published_again_after_a_worker_with_the_old_node_list_used_its_ticket() {
     let servers = Servers::start(2, ServerKind::Valkey);
     let with_nodes = |count: usize| -> blocking::Client {
         let builder = patient().restart_guard(RestartGuard::Off);

@@ -1,4 +1,7 @@
 //! Tests how `change_nodes` handles a second address of a server that is already on the list.
+//!
+//! A "ticket" is a string that hands a held lock to another process, usually inside a job.
+//! A node "votes" if its reply counts towards the majority that a lock needs.
 
 use std::time::Duration;
 
@@ -167,7 +170,7 @@ fn a_server_with_two_addresses_has_one_vote() {
 /// The new address cannot be identified, because the old one is unreachable and there is no run id.
 #[test]
 #[ignore = "long: slow"]
-fn an_unidentified_address_has_no_second_vote_when_it_returns() {
+fn server_without_a_run_id_has_one_vote_after_its_old_address_is_reachable_again() {
     for is_same_server in [true, false] {
         let servers = Servers::start(3, anonymous());
         let old = Proxy::start(servers[0].addr());
@@ -249,7 +252,7 @@ fn only_the_same_server_and_database_count_as_a_rename() {
 }
 
 #[test]
-fn a_lease_deletes_its_key_on_a_removed_server_that_is_distinct() {
+fn removing_a_server_deletes_the_key_of_a_held_lock_only_on_that_server() {
     let servers = Servers::start(2, ServerKind::Valkey);
     let client = connect(&servers.urls());
     let guard = client.mutex("a").acquire(within(20_000)).expect("free");

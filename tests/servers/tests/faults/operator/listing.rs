@@ -133,7 +133,7 @@ fn every_shard_of_a_cluster_is_scanned() {
 }
 
 #[test]
-fn a_minority_can_be_down_or_hung() {
+fn listing_succeeds_if_a_minority_is_down_or_hung_and_fails_without_a_majority() {
     let servers = Servers::start(5, ServerKind::Valkey);
     mark_as_used(&servers);
     let client = connect(&servers.urls(), "");
@@ -175,7 +175,7 @@ fn a_minority_can_be_down_or_hung() {
 }
 
 #[test]
-fn the_lock_with_a_waiter_comes_first() {
+fn lock_with_a_waiter_is_listed_before_locks_without_waiters() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (client, rival) = (connect(&servers.urls(), ""), connect(&servers.urls(), ""));
     let _quiet = [hold(&client, "a"), hold(&client, "z")];
@@ -284,7 +284,7 @@ fn glob_characters_in_prefixes_are_literal() {
 }
 
 #[test]
-fn a_missing_permission_is_named_and_a_key_pattern_is_enough() {
+fn listing_names_missing_acl_commands_and_needs_access_only_to_its_key_prefix() {
     for kind in ServerKind::tested_among(&[ServerKind::Valkey, ServerKind::Redis62]) {
         let rules = |more| format!("on >secret ~app:* resetchannels &app:* {LOCK_COMMANDS} {more}");
         let options = ServerOptions::new(kind)
@@ -338,7 +338,7 @@ fn a_scan_does_not_use_the_connection_that_renews() {
 }
 
 #[test]
-fn an_acquire_maintains_no_index() {
+fn acquire_sends_no_extra_command_and_stores_no_extra_key_for_listing() {
     let server = Server::start(ServerKind::Valkey);
     let client = connect(&[server.url()], "");
     hold(&client, "first").release().expect("held");

@@ -1,4 +1,6 @@
 //! A broken minority of nodes does not slow calls down, and a broken majority makes calls fail in time.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
 
 use std::time::{Duration, Instant};
 
@@ -155,7 +157,7 @@ fn check_cost(what: &str, client: &blocking::Client, healthy: &[Server], name: &
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn a_broken_minority_adds_no_wait_and_no_request() {
+fn calls_need_no_extra_wait_or_request_if_a_minority_of_nodes_is_broken() {
     for (nodes, broken) in [(3, 1), (5, 2)] {
         for how in Broken::ALL {
             let fleet = Fleet::new(nodes, broken, how, with_long_timeouts());

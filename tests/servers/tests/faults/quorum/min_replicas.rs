@@ -1,4 +1,7 @@
 //! With `min_replicas`, a node's vote counts only after its replicas have the key.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +22,7 @@ pub(crate) fn with_replica(kind: ServerKind) -> (Server, Server) {
 }
 
 #[test]
-fn a_grant_counts_once_the_replicas_have_it() {
+fn acquire_with_min_replicas_succeeds_only_after_the_replica_has_the_key() {
     for kind in ServerKind::tested() {
         let (primary, replica) = with_replica(kind);
         let client = helpers::blocking(&[format!("{}?min_replicas=1", primary.url())]);

@@ -1,4 +1,7 @@
 //! With default options, calls wait for slow nodes that the majority needs. An explicit node timeout is strict.
+//!
+//! The "queue node" of a lock is the node that stores its queue of waiters.
+//! A node "votes" if its reply counts towards the majority that a lock needs.
 
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -55,7 +58,7 @@ fn every_call_succeeds(client: &Client, slow_down: impl FnOnce(), recover: impl 
 
 /// The longest stall makes the client replace its connection.
 #[test]
-fn calls_outlast_a_stall_of_the_majority() {
+fn calls_succeed_if_a_majority_is_paused_for_up_to_1500_ms() {
     for (nodes, stall_ms) in [(1, 150), (3, 500), (1, 1500)] {
         let servers = Servers::start(nodes, ServerKind::Valkey);
         let client = connected(Client::builder(), &servers.urls());
@@ -72,7 +75,7 @@ fn calls_outlast_a_stall_of_the_majority() {
 /// New servers vote only after the restart guard has admitted them. Here that takes longer than the connect timeout.
 #[test]
 #[ignore = "long: tight time limit"]
-fn the_first_call_waits_until_new_servers_are_admitted() {
+fn first_acquire_succeeds_if_new_servers_start_voting_after_the_connect_timeout() {
     repeat_if_paused("the first call", || {
         let servers = Servers::start(3, ServerKind::Valkey);
         servers[2].pause();
@@ -93,7 +96,7 @@ fn the_first_call_waits_until_new_servers_are_admitted() {
 }
 
 #[test]
-fn distant_servers_need_no_option() {
+fn calls_succeed_with_default_options_at_a_round_trip_time_of_70_ms() {
     for nodes in [1, 3] {
         let servers = Servers::start(nodes, ServerKind::Valkey);
         let proxies = proxies(&servers);
@@ -124,7 +127,7 @@ fn distant_servers_need_no_option() {
 
 /// After contention a client asks the queue node first, and a call without a wait has time for only that attempt.
 #[test]
-fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
+fn acquire_without_waiting_succeeds_if_the_queue_node_hangs() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let [holder, client] = [(); 2].map(|()| connected(Client::builder(), &servers.urls()));
     let ranking = NodeRanking::new(servers.urls().iter().map(String::as_str));
@@ -167,7 +170,7 @@ fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
 
 #[test]
 #[ignore = "long: tight time limit"]
-fn an_explicit_node_timeout_is_strict() {
+fn try_acquire_fails_after_one_attempt_if_an_explicit_node_timeout_expires() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let builder = Client::builder().node_timeout(Duration::from_millis(100));
     let client = connected(builder, &servers.urls());
@@ -178,7 +181,7 @@ fn an_explicit_node_timeout_is_strict() {
 }
 
 #[test]
-fn a_call_gives_up_on_a_majority_that_stays_silent() {
+fn try_acquire_fails_with_quorum_unavailable_if_a_majority_never_replies() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let builder = Client::builder().ttl(Duration::from_secs(1));
     let client = connected(builder, &servers.urls());

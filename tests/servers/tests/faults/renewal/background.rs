@@ -130,7 +130,7 @@ async fn renewal_shortens_a_key_with_an_excessive_ttl() {
 
 /// A renewal is in flight when the lease expires, and its result must not report the loss again.
 #[tokio::test]
-async fn loss_is_reported_once() {
+async fn lock_loss_is_counted_once_if_the_lease_expires_during_a_renewal() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let client = patient().connect(urls(&proxies)).expect("valid");
@@ -144,7 +144,7 @@ async fn loss_is_reported_once() {
 
 /// A failed manual `extend` must not stop the background renewal from retrying.
 #[tokio::test]
-async fn a_failed_extension_does_not_cost_the_lease() {
+async fn background_renewal_keeps_the_lock_after_a_manual_extend_fails() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let client = patient().connect(urls(&proxies)).expect("valid");
@@ -169,7 +169,7 @@ async fn a_failed_extension_does_not_cost_the_lease() {
 /// waits for a background renewal.
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn slow_servers_still_renew_the_lease() {
+async fn lock_stays_held_if_renewal_replies_arrive_after_the_node_timeout() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let proxies = proxies(&servers);
     let client = Client::connect(urls(&proxies)).expect("valid");

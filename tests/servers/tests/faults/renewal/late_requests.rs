@@ -130,7 +130,7 @@ fn late_renewal_does_not_shorten_the_lock_of_a_user_without_pttl() {
 /// `SET … IFEQ … PX` cannot be made safe on the server, so the client must not rely on a longer TTL.
 #[test]
 #[ignore = "long: needs another server version"]
-fn without_scripts_a_longer_ttl_needs_the_old_connection_to_be_killed() {
+fn longer_ttl_without_scripts_is_granted_only_if_the_old_connection_can_be_killed() {
     for may_kill in [false, true] {
         let server = Server::start(ServerKind::Valkey9);
         let rule = match may_kill {

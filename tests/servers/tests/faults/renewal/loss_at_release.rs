@@ -21,7 +21,7 @@ fn lost(client: &Client) -> u64 {
 }
 
 #[tokio::test]
-async fn using_fails_after_a_flush() {
+async fn using_fails_with_lease_lost_if_the_database_is_flushed_during_the_work() {
     let server = Server::start(ServerKind::Valkey);
     let client = connect(&server);
     let mutex = client.mutex("a");
@@ -32,7 +32,7 @@ async fn using_fails_after_a_flush() {
 }
 
 #[tokio::test]
-async fn using_fails_if_it_ends_during_the_backoff_after_a_restart() {
+async fn using_fails_with_lease_lost_if_the_work_ends_before_the_reconnect_after_a_restart() {
     let server = Server::start(ServerKind::Valkey);
     let client = connect(&server);
     let restart = async |_: &Guard| {

@@ -29,7 +29,7 @@ fn hold(
 }
 
 #[test]
-fn a_majority_that_comes_back_with_its_data_keeps_the_lock() {
+fn lock_stays_held_if_a_majority_restarts_with_its_data() {
     let servers = five_durable();
     let (ours, theirs) = (blocking(&servers.urls()), blocking(&servers.urls()));
     let (guard, losses) = hold(&ours, 20_000);
@@ -52,7 +52,7 @@ fn a_majority_that_comes_back_with_its_data_keeps_the_lock() {
 }
 
 #[test]
-fn a_majority_that_comes_back_empty_loses_the_lock_once() {
+fn lock_is_reported_as_lost_once_if_a_majority_restarts_without_its_data() {
     let servers = five();
     let client = blocking(&servers.urls());
     let (guard, losses) = hold(&client, 3_000);
@@ -238,7 +238,7 @@ fn client_paused_during_an_acquire_discards_expired_grants() {
 
 #[test]
 #[ignore = "long: slow"]
-fn leases_outlive_the_loss_of_every_node_one_after_another() {
+fn locks_stay_held_while_each_node_in_turn_restarts_without_its_data() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (ours, theirs) = (
         short_lived(&servers.urls(), 1_000),

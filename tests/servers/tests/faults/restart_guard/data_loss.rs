@@ -1,4 +1,8 @@
 //! A server that restarts with no data or with older data does not vote until the locks that it lost have expired.
+//!
+//! The "marker" is a key on each server that lets clients detect that the server has lost data.
+//! A node "votes" if its reply counts towards the majority that a lock needs.
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -107,7 +111,7 @@ fn second_holder_after_data_loss(guard: RestartGuard, forget: impl FnOnce(&Serve
 /// Two nodes record that the job is done. One of them then loses its data, and the other is down. The empty node and
 /// the third node, which has no record, must not form a majority that reports the job as not done.
 #[test]
-fn empty_restart_does_not_make_a_completed_job_look_new() {
+fn is_done_fails_if_one_node_with_the_record_restarts_empty_and_the_other_is_down() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let client = with_ttl(&servers.urls(), HOUR);
     let job = client.once("job", HOUR);

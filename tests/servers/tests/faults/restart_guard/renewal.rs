@@ -1,4 +1,6 @@
 //! A node that the restart guard keeps from voting still renews the locks that it had confirmed.
+//!
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! A backup contains a marker that says that the server keeps all its data, so a restore looks like an ordinary restart.
 //! The operator starts the restored server with `appendfsync everysec`, which turns on the restart guard.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,9 @@
 //! The restart guard detects that another server process has taken over an address: after a restart with older data,
 //! behind a proxy that keeps client connections open, or among active replicas.
+//!
+//! The "marker" is a key on each server that lets clients detect that the server has lost data.
+//! A node "votes" if its reply counts towards the majority that a lock needs.
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
 //! The restart guard waits for the TTLs of holders, and not for the TTLs of tickets.
+//!
+//! A "ticket" is a string that hands a held lock to another process, usually inside a job.
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -35,7 +38,7 @@ fn recorded_ttl(server: &Server) -> Duration {
 }
 
 #[test]
-fn tickets_do_not_prolong_the_wait() {
+fn long_ticket_ttl_does_not_lengthen_the_restart_guard() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let (client, warnings) = connect(&servers, RestartGuard::On);
     let long = || PublishOptions::new().ticket_ttl(HOUR);
@@ -57,7 +60,7 @@ fn tickets_do_not_prolong_the_wait() {
 }
 
 #[test]
-fn long_ttl_of_a_holder_counts_and_warns_once() {
+fn long_lock_ttl_lengthens_the_restart_guard_and_emits_one_warning() {
     for extends in [false, true] {
         let servers = Servers::start(1, ServerKind::Valkey);
         let (client, warnings) = connect(&servers, RestartGuard::On);
@@ -91,7 +94,7 @@ fn long_ttl_of_a_holder_counts_and_warns_once() {
 }
 
 #[test]
-fn long_ttl_does_not_warn_without_the_guard() {
+fn long_lock_ttl_emits_no_warning_if_the_restart_guard_is_inactive() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let (client, warnings) = connect(&servers, RestartGuard::Auto);
     let guard = client.mutex("a").acquire(waiting().ttl(HOUR));

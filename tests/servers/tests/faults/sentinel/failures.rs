@@ -1,4 +1,6 @@
 //! Tests that the client finds the primary of a Sentinel group, and handles failures of the primary or of sentinels.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
 
 use std::thread;
 use std::time::Duration;
@@ -66,7 +68,7 @@ fn client(nodes: &[String]) -> blocking::Client {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_held_lock_and_its_waiter_outlive_a_failover() {
+fn lock_stays_held_in_a_failover_and_its_waiter_acquires_it_after_the_release() {
     let group = Group::start(ServerKind::Valkey);
     let nodes = [group.url("?min_replicas=1")];
     let (ours, theirs) = (client(&nodes), client(&nodes));

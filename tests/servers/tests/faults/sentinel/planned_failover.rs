@@ -1,4 +1,7 @@
 //! Tests how the client handles `SENTINEL FAILOVER` while the old primary is healthy and stays writable.
+//!
+//! A node "votes" if its reply counts towards the majority that a lock needs.
+//! The "restart guard" excludes a server that may have lost data from the majority until its locks have expired.
 
 use std::net::SocketAddr;
 use std::sync::mpsc;

@@ -1,4 +1,6 @@
 //! Every lock type serves waiters in arrival order. Proxies hold messages back to force the races that could break it.
+//!
+//! The "queue node" of a lock is the node that stores its queue of waiters.
 
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -170,7 +172,7 @@ fn with_each_kind_held(round: impl Fn(Kind, &Fleet, Guard) -> Result<(), String>
 /// The queue node responds last, after the other two have granted the lock.
 #[test]
 #[ignore = "long: slow"]
-fn a_newcomer_cannot_overtake_by_winning_without_the_queue_node() {
+fn try_acquire_does_not_overtake_a_waiter_if_the_queue_node_replies_last() {
     with_each_kind_held(|kind, fleet, held| {
         scope(|scope| {
             let waiter = scope.spawn(|| kind.acquire(&fleet.first));
@@ -236,7 +238,7 @@ fn a_waiter_keeps_its_position_until_it_holds_the_lock() {
 
 /// Each attempt of the loop holds the fast nodes until the slow queue node rejects it.
 #[test]
-fn a_loop_of_attempts_neither_overtakes_nor_starves_a_waiter() {
+fn repeated_try_acquire_neither_overtakes_nor_starves_a_waiter() {
     with_each_kind_held(|kind, fleet, held| {
         scope(|scope| {
             let waiter = scope.spawn(|| kind.acquire(&fleet.first));

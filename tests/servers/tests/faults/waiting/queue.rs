@@ -1,4 +1,6 @@
 //! Tests that waiters are served in order, are notified instead of polling, and skip dead waiters.
+//!
+//! The "queue node" of a lock is the node that stores its queue of waiters.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -294,7 +296,7 @@ fn queue_node_without_the_key_causes_no_request_flood() {
 
 #[tokio::test]
 #[ignore = "long: slow"]
-async fn thousand_local_waiters_count_as_one_on_the_servers() {
+async fn thousand_waiters_of_one_client_share_one_queue_entry_on_the_server() {
     let servers = five();
     let client = client(&servers.urls());
     let guard = client.mutex("a").acquire(()).await.expect("free");

@@ -1,5 +1,7 @@
 //! A stale key on one server does not delay waiters. Its owner exited without releasing it there, and the other servers
 //! are free.
+//!
+//! The "queue node" of a lock is the node that stores its queue of waiters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
