@@ -91,7 +91,8 @@ fn the_linking_guide_shows_only_tested_commands() {
         tested = tested.replace(in_test, in_guide);
     }
     let mut blocks = CodeBlock::of_page("docs/guides/c.md");
-    blocks.retain(|block| block.test.is_some() || block.language == "cmake");
+    let this_file = Some("bindings-c/tests/suite/installed.rs");
+    blocks.retain(|block| block.test.as_deref() == this_file || block.language == "cmake");
     assert!(blocks.len() > 5, "only {} blocks", blocks.len());
     for block in blocks {
         for line in block.code.lines() {
