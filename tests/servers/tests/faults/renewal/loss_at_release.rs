@@ -1,4 +1,6 @@
-//! A lock whose key disappears before its first renewal is reported as lost by `using`.
+//! Tests releasing a lock after a server was flushed, restarted or stopped, before the first renewal.
+//!
+//! `using` runs a closure under the lock, and fails if the lock's key has disappeared.
 
 use std::time::Duration;
 

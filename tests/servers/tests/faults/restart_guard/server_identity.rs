@@ -1,5 +1,5 @@
-//! The restart guard detects that another server process has taken over an address: after a restart with older data,
-//! behind a proxy that keeps client connections open, or among active replicas.
+//! Tests that clients detect another server process at the same address: after a restart with older data, behind a
+//! proxy that keeps client connections open, or among active replicas. Also tests the markers of other versions.
 //!
 //! The "marker" is a key on each server that lets clients detect that the server has lost data.
 //! A node "votes" if its reply counts towards the majority that a lock needs.
@@ -175,7 +175,7 @@ fn proxy_switch_to_a_stale_replica_allows_no_second_holder() {
 }
 
 #[test]
-fn replaced_server_votes_after_its_guard_and_keeps_no_keys() {
+fn replacement_server_votes_only_after_its_wait_and_has_no_leftover_locks() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let start = |server| ServiceOptions::new(server).keeps_connections().start();
     let services: Vec<Service> = servers.iter().map(start).collect();
@@ -253,7 +253,7 @@ fn health_warns_of_undetectable_restarts_and_duplicate_servers() {
 
 /// Updating a marker preserves its content, whichever version wrote it.
 #[test]
-fn markers_of_older_and_newer_releases_are_preserved() {
+fn updating_a_marker_preserves_the_fields_of_other_quorlock_versions() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let texts = [
         "o a r1 9000 5 0 -",
