@@ -89,7 +89,7 @@ pub extern "C" fn begin(process: u32, length: usize) {
 }
 
 /// Runs the JSON array of calls in the input buffer. Each call is `[handle, method, ...arguments]`. Handle 0 selects a
-/// free function, and the method `forget` drops the object.
+/// free function. The method `:drop`, which cannot be the name of a real method, drops the object.
 ///
 /// Replies with the result of the last call and returns 1, or with its error message and returns 0.
 #[unsafe(no_mangle)]
@@ -102,7 +102,7 @@ pub extern "C" fn call(length: usize) -> u32 {
                 let number = number.as_u64().and_then(|number| number.try_into().ok());
                 match number {
                     Some(0) => function(method, &Arguments(arguments)),
-                    Some(number) if method == "forget" => {
+                    Some(number) if method == ":drop" => {
                         napi::forget(number);
                         Ok(String::new())
                     }

@@ -75,7 +75,7 @@ export class Session implements CallTarget, EngineListener {
 
   forget(handle: number): void {
     this.#proxyCount -= 1
-    this.#send(handle, 'forget', [])
+    this.#send(handle, ':drop', [])
     this.#detachIfUnused()
   }
 
