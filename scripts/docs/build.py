@@ -166,7 +166,7 @@ def command_help() -> str:
 
     overview = section()
     commands = overview.partition("\nCommands:\n")[2].partition("\n\n")[0]
-    names = [name for name in re.findall(r"(?m)^  (\w+)", commands) if name != "help"]
+    names = [name for name in re.findall(r"(?m)^  ([\w-]+)", commands) if name != "help"]
     return "\n\n".join([overview, *map(section, names)])
 
 

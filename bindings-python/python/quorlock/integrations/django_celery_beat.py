@@ -1,4 +1,4 @@
-"""A django-celery-beat scheduler that can run on several replicas. See `docs/guides/python-schedulers.md`.
+"""A django-celery-beat scheduler for several replicas. See `docs/guides/python-schedulers.md`.
 
 This module imports django-celery-beat's models, so Django must be set up first. `celery beat` does that
 before it loads the scheduler.
