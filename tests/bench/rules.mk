@@ -86,10 +86,11 @@ bench-jobs: $(NODE_MODULES) $(PYTHON_TOOLS) $(call UNLESS_PACKAGES,package-node 
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 
 # Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery uneven".
-# Celery's requeues are limited by CPU time, so its workers use the release wheel.
+# Requeues are limited by CPU time, so the workers use release builds.
 .PHONY: bench-limits
-bench-limits: build-node bench-wheel ## Benchmark limits per key in BullMQ and Celery
-	PYTHONPATH="$(CURDIR)/target/bench/wheel/site" $(LIMITS_BENCH) $(ARGS)
+bench-limits: release-node bench-wheel ## Benchmark limits per key in BullMQ and Celery
+	$(IN_NODE) node scripts/native.mjs release
+	trap '$(IN_NODE) node scripts/native.mjs' EXIT; PYTHONPATH="$(CURDIR)/target/bench/wheel/site" $(LIMITS_BENCH) $(ARGS)
 
 # The wheel includes the command, e.g. make bench-repair ARGS="--servers 5 --rounds 1".
 .PHONY: bench-repair
