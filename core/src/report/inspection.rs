@@ -158,8 +158,9 @@ impl From<Inspection> for JobInspection {
 
 const LOCK_FIELDS: &[Field] = Inspection::SCHEMA.fields;
 const JOB_FIELDS: &[Field] = JobView::SCHEMA.fields;
-const ALL_FIELDS: [Field; LOCK_FIELDS.len() + JOB_FIELDS.len()] = {
-    let (mut fields, mut at) = ([LOCK_FIELDS[0]; _], 0);
+const FIELD_COUNT: usize = LOCK_FIELDS.len() + JOB_FIELDS.len();
+const ALL_FIELDS: [Field; FIELD_COUNT] = {
+    let (mut fields, mut at) = ([LOCK_FIELDS[0]; FIELD_COUNT], 0);
     while at < fields.len() {
         fields[at] = match at.checked_sub(LOCK_FIELDS.len()) {
             None => LOCK_FIELDS[at],
