@@ -15,6 +15,7 @@ import {
 } from 'quorlock/bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
+import { hasBullmq } from './bullmq-version.js'
 import { ROOT } from './markdown.js'
 import { memory, waitUntil } from './nodes.js'
 
@@ -122,7 +123,7 @@ class Player {
         ? this.#queue.add('pay', {} as Data, job)
         : addLocked(this.#queue, lock, 'pay', {}, { job, ttlMs, acquire }))
       this.#job = added ?? this.#job
-      await receipt?.placeholder.removeChildDependency()
+      await receipt?.placeholder.remove()
       assert.equal(added === null ? 'duplicate' : 'queued', then)
     } catch (error) {
       if (error !== BROKER_DOWN || then !== 'error') throw error
@@ -179,8 +180,8 @@ class Player {
     const processor = lockedProcessor(this.#client, () => assert.fail(), this.#options())
     await assert.rejects(processor(job), DelayedError)
     await this.forget()
-    // This is what the check for stalled jobs does.
-    await job.moveToWait('token')
+    // This is what the check for stalled jobs does. BullMQ 5.0 has no `moveToWait`.
+    await (hasBullmq('6.0.0') ? job.moveToWait('token') : moveToDelayed(Date.now(), 'token'))
   }
 
   async forget(): Promise<void> {
@@ -193,7 +194,10 @@ class Player {
   }
 
   async remove(): Promise<void> {
-    assert.equal(await this.#queue.remove(this.#job?.id ?? ''), 1)
+    const id = this.#job?.id ?? ''
+    // In older versions, `queue.remove()` emits no event, so it does not release the lock.
+    if (hasBullmq('5.61.2')) assert.equal(await this.#queue.remove(id), 1)
+    else await ((await this.#queue.getJob(id)) ?? assert.fail()).remove()
     await this.expire(LOCK)
   }
 
