@@ -516,11 +516,16 @@ static void a_server_that_is_away_is_told_without_a_call(void) {
     options.event_data = &away;
     quorlock_client *client;
     OK(quorlock_client_connect(urls, 1, &options, &client));
-    quorlock_stats stats = QUORLOCK_STATS_INIT;
-    for (int tries = 0; tries < 3000 && stats.nodes_lost == 0; tries++) {
+    /* Wait for the event, not for the counter. The counter is raised first, and a freed client emits no event. */
+    bool has_event = false;
+    for (int tries = 0; tries < 3000 && !has_event; tries++) {
         sleep_ms(10);
-        OK(quorlock_client_stats(client, &stats));
+        pthread_mutex_lock(&away.lock);
+        has_event = away.cause[0] != '\0';
+        pthread_mutex_unlock(&away.lock);
     }
+    quorlock_stats stats = QUORLOCK_STATS_INIT;
+    OK(quorlock_client_stats(client, &stats));
     CHECK(stats.nodes_lost == 1 && stats.nodes_slow == 0 && stats.nodes_back == 0);
     /* A program made before the struct grew gets what it knows, and nothing behind it. */
     quorlock_stats old = QUORLOCK_STATS_INIT;
