@@ -36,7 +36,9 @@ if ARGV[14] ~= '0' then
   mark(KEYS[#KEYS], ARGV[14])
   if #KEYS == 5 + n + 3 * q then worker_lock = nil end
 end
-if adopter then redis.call('DEL', unpack(KEYS, 4 + n + 2 * q, 3 + n + 3 * q)) end
+-- Another adopter's rollback restores an unspent ticket's key. A takeover needs the note to delete that key.
+local may_be_restored = found == 2 and ARGV[5] == '0'
+if adopter and not may_be_restored then redis.call('DEL', unpack(KEYS, 4 + n + 2 * q, 3 + n + 3 * q)) end
 if adopter and ARGV[5] ~= '0' then redis.call('DEL', adopter) end
 if worker_lock and redis.call('GET', worker_lock) == ARGV[1] then
   redis.call('DEL', worker_lock)

@@ -74,6 +74,43 @@ fn rollback_keeps_the_ticket_note_for_as_long_as_the_restored_key() {
     assert_eq!(rig.run(&read), Reply::Values(vec![note]));
 }
 
+/// Owner 3 has adopted or taken over the ticket on other nodes. Owner 2 has the key on this node, and will roll back.
+#[test]
+fn release_keeps_the_ticket_note_only_if_another_adopter_can_restore_the_key() {
+    use crate::protocol::StoredValue;
+    for (releaser, id, retention_ms, is_kept) in [
+        (3, "t", 0, true),
+        (3, "expired", 0, true),
+        (3, "t", 2000, false),
+        (2, "t", 0, false),
+    ] {
+        let mut rig = Rig::new();
+        rig.acquire(1);
+        rig.run(&Command::StoreTicketNote {
+            keys: keys(),
+            owner: token(1),
+            ticket: "note".into(),
+            ttl: claim(1).ttl,
+        });
+        rig.run(&adopt(1, 2));
+        rig.run(&Command::Release(Release {
+            spent: Some(SpentTicket {
+                ticket: ticket(id),
+                ..spent(retention_ms)
+            }),
+            ..release(releaser)
+        }));
+        rig.run(&unadopt(1, 2, 0));
+        let read = Command::ReadMany(vec![(keys(), keys().ticket_note(&token(1)))]);
+        let note = Reply::Values(vec![StoredValue::Present(b"note".to_vec())]);
+        assert_eq!(
+            (rig.view().value.is_some(), rig.run(&read) == note),
+            (is_kept, is_kept),
+            "released by {releaser} with ticket {id} and a retention of {retention_ms} ms"
+        );
+    }
+}
+
 #[test]
 fn rollback_restores_the_publisher_with_the_ticket_ttl() {
     let mut rig = Rig::new();
