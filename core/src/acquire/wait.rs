@@ -29,6 +29,7 @@ impl Acquisition {
         mut last: Option<ClaimFailure>,
     ) -> Result<Acquired> {
         let (mut tries, mut releases_seen) = (0, local_waiter.releases());
+        let mut was_interrupted = false;
         waiter.can_defer_polls = Instant::now() + LONG_WAIT <= self.deadline;
         loop {
             let mut is_notified = false;
@@ -54,9 +55,20 @@ impl Acquisition {
             let _voting = self.refresh_nodes();
             // A notification from a queue on the old node list does not count.
             is_notified &= !waiter.switch_nodes(&self.nodes);
-            let trigger = waiter.trigger(is_notified);
+            let mut trigger = waiter.trigger(is_notified);
             releases_seen = local_waiter.releases();
-            let (queue_node, result) = self.attempt_as(waiter, trigger, local_waiter).await;
+            // A rollback can notify this waiter, so the check after an interrupted check always runs to its end.
+            let may_interrupt = trigger == Trigger::StaleKeyCheck
+                && self.request.keys.is_semaphore()
+                && !std::mem::take(&mut was_interrupted);
+            let (queue_node, result) = if may_interrupt {
+                let attempt;
+                (trigger, attempt) = boxed(|| self.check_other_node(waiter, local_waiter)).await;
+                was_interrupted = trigger == Trigger::Notification;
+                attempt
+            } else {
+                self.attempt_as(waiter, trigger, local_waiter).await
+            };
             let mut failure = match result {
                 Ok(mut acquired) => {
                     acquired.queued = queue_node.is_some() && last.is_some();
@@ -121,6 +133,31 @@ impl Acquisition {
             }
         }
         Err(self.final_error(last.as_ref().unwrap_or(failure)))
+    }
+
+    /// Asks another node for a semaphore's slots. If a notification arrives first, rolls back and asks the queue node.
+    /// Returns the last attempt with its trigger.
+    ///
+    /// A notification usually means that the queue node has free slots. That node does not know which slots the other
+    /// node has picked, and could assign the same slots to the next waiter, which would then lose its turn.
+    async fn check_other_node(
+        &mut self,
+        waiter: &mut Waiter,
+        local_waiter: &LocalWaiter,
+    ) -> (Trigger, (Option<usize>, Result<Acquired, ClaimFailure>)) {
+        let listener = Arc::clone(&waiter.listener);
+        // Near the deadline, there is no time to repeat the check if the queue node still has a stale key.
+        let margin = self.nodes.env.settings.stall_timeout(self.options.ttl);
+        let has_time = Instant::now() + margin <= self.deadline;
+        tokio::select! {
+            biased;
+            () = listener.notified(), if has_time => {}
+            attempt = self.attempt_as(waiter, Trigger::StaleKeyCheck, local_waiter) => {
+                return (Trigger::StaleKeyCheck, attempt);
+            }
+        }
+        let attempt = self.attempt_as(waiter, Trigger::Notification, local_waiter);
+        (Trigger::Notification, attempt.await)
     }
 
     /// Makes one attempt for `waiter`. Also returns the node in whose queue it is afterwards.

@@ -23,8 +23,8 @@ use quorlock::{
     AcquireOptions, Client, ErrorKind, Fault, FaultClass, Fencing, NodeStatus, Released,
     TicketState,
 };
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::quorum::races::{CountingEntropy, TokioSpawner};
 
@@ -68,13 +68,15 @@ pub(crate) enum Delivery {
     Stalled,
     /// The request never arrives, and the connection stays open.
     Lost,
+    /// The client is connecting until this time. The request fails if its connect deadline is earlier.
+    Connecting(Instant),
 }
 
 /// Chooses the delivery of a command to the node with this index.
 type Network = dyn Fn(usize, &Command) -> Delivery + Send + Sync;
 
 struct FaultyNode {
-    node: MemoryNode,
+    node: Arc<MemoryNode>,
     index: usize,
     network: Arc<Network>,
     denies_fencing: bool,
@@ -120,6 +122,17 @@ impl Node for FaultyNode {
                 std::future::pending::<()>().await;
                 drop(submission);
             })),
+            Delivery::Connecting(until) if submission.connect_by < until => {
+                let fault = Fault::refused(FaultClass::Timeout, "still connecting");
+                submission.responder.respond(Err(fault));
+            }
+            Delivery::Connecting(until) => {
+                let node = Arc::clone(&self.node);
+                drop(tokio::spawn(async move {
+                    sleep_until(until).await;
+                    node.submit(submission);
+                }));
+            }
             Delivery::Stalled => {
                 let fault = Fault::refused(FaultClass::Stalled, "stalled");
                 submission.responder.respond(Err(fault));
@@ -233,7 +246,11 @@ impl Servers {
             nodes: Box::new(move |id, wake| {
                 let connect = |(index, server): (usize, &Arc<MemoryServer>)| -> Arc<dyn Node> {
                     Arc::new(FaultyNode {
-                        node: server.connect(NODES[index].to_owned(), id.clone(), wake.clone()),
+                        node: Arc::new(server.connect(
+                            NODES[index].to_owned(),
+                            id.clone(),
+                            wake.clone(),
+                        )),
                         index,
                         network: network.clone(),
                         denies_fencing: denying_fencing.contains(&index),
@@ -312,6 +329,32 @@ async fn waiter_polls_before_its_queue_position_expires_even_if_other_nodes_are_
     let waited = waiter.mutex("a").acquire(within(8)).await;
     assert_eq!(waited.expect_err("held").kind(), ErrorKind::Timeout);
     requests.assert_position_never_expired(queue_index);
+}
+
+/// If the waiter finished its check, it could take the slot that the queue node assigns to the next waiter.
+#[tokio::test(start_paused = true)]
+async fn notification_interrupts_a_semaphore_waiters_check_of_another_node() {
+    let servers = Servers::start();
+    let keys = Keys::semaphore("", "pool", 1, 1).expect("valid");
+    let queue_index = queue_node(keys.queue_at(0));
+    let has_checked = Arc::new(Notify::new());
+    let checks = Arc::clone(&has_checked);
+    let waiter = servers.client(move |node, command| {
+        if node == queue_index || !matches!(command, Command::Poll(..)) {
+            return Delivery::Normal;
+        }
+        checks.notify_one();
+        Delivery::LateReply(Duration::from_millis(100))
+    });
+    let holder = servers.healthy_client();
+    let held = holder.semaphore("pool", 1).acquire(()).await.expect("free");
+    let waiting = tokio::spawn(async move { waiter.semaphore("pool", 1).acquire(within(8)).await });
+
+    has_checked.notified().await;
+    let released_at = Instant::now();
+    held.release().await.expect("held");
+    let _guard = waiting.await.expect("no panic").expect("is served");
+    assert_eq!(released_at.elapsed(), Duration::ZERO);
 }
 
 /// Returns whether a waiter that lacks one node leaves the queue within a second, while a rival has the key on another
