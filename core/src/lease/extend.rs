@@ -89,7 +89,7 @@ pub(crate) async fn detach(
     }
     let ticket = Ticket::new(id, &lease.held.keys, &lease.held.token, ttl, fence)
         .with_rwlock_mode(lease.mode());
-    store_ticket_note(&lease.nodes(), &lease.held.keys, &ticket);
+    store_ticket_note(&lease.nodes(), &lease.held.keys, &ticket, Instant::now());
     Ok(ticket)
 }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::task::yield_now;
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::config::PublishOptions;
@@ -271,8 +272,11 @@ impl Lease {
             }
         }
         let round = || async {
+            let timeout = nodes.env.settings.node_timeout(ttl);
             // The note comes first. Other publishers would wait for a key that has a long TTL and no note.
-            store_ticket_note(&nodes, &self.held.keys, ticket);
+            // For the same reason, the note waits longer for a connection than the renewal does.
+            let connect_by = Instant::now() + 2 * timeout;
+            store_ticket_note(&nodes, &self.held.keys, ticket, connect_by);
             let renewal = Renewal {
                 worker_lock: None,
                 ..self.renewal(&mut locked(&self.state), ticket.ttl)
@@ -280,7 +284,6 @@ impl Lease {
             let renewal = self.for_ticket(renewal);
             // Only a valid lease may set missing keys. A node does not set them after a worker has tried the ticket.
             let fill_in = (nodes.env.now() < deadline).then(|| ticket.id.clone());
-            let timeout = nodes.env.settings.node_timeout(ttl);
             let mut round = RenewalRound::start(&nodes, vec![renewal], u32::MAX, fill_in, timeout);
             let replies = round.finish().await;
             let is_renewed = |votes: &LeaseVotes| votes.renewed >= votes.quorum;

@@ -203,8 +203,8 @@ pub async fn expire_ticket(nodes: &Arc<NodeSet>, lock: &Keys, ticket: &Ticket) -
 }
 
 /// Stores the note of `ticket` on all nodes. Call this only after the publisher's guard has ended. For a job that is
-/// being published, the note also shows that the broker has the job.
-pub fn store_ticket_note(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) {
+/// being published, the note also shows that the broker has the job. Waits until `connect_by` for a node that is connecting.
+pub fn store_ticket_note(nodes: &NodeSet, keys: &Keys, ticket: &Ticket, connect_by: Instant) {
     let locks = keys.queue_keys();
     let encoded: Arc<str> = ticket.encode().into();
     let count = if encoded.len() * locks.len() > NOTE_BYTES_MAX {
@@ -221,7 +221,7 @@ pub fn store_ticket_note(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) {
             ttl: ticket.ttl,
         });
         for node in 0..nodes.size() {
-            nodes.submit(node, &request, Instant::now(), Arc::clone(&mailbox) as _);
+            nodes.submit(node, &request, connect_by, Arc::clone(&mailbox) as _);
         }
     }
     // The publisher does not wait for the replies, but closing its client does.

@@ -2,6 +2,7 @@
 //!
 //! A ticket is a string in a job's message that passes a held lock from the publisher to a worker.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorlock::testing::types::{Keys, TicketId};
@@ -10,7 +11,7 @@ use quorlock::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::quorum::slow_nodes::Servers;
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: u64 = 24 * 60 * 60;
@@ -228,4 +229,24 @@ async fn single_and_bulk_publishing_count_each_job_once() {
         .expect("client is open");
     assert_eq!(fixture.counts(), [3, 3, 2]);
     assert_eq!(fixture.job("new").await, known(JobState::Queued, 0, 600));
+}
+
+/// Without the ticket note, the key with the ticket's long TTL would appear to belong to a running holder.
+#[tokio::test(start_paused = true)]
+async fn job_is_queued_if_its_publisher_reconnects_after_the_send() {
+    let fixture = Fixture::new();
+    let connected_at = Arc::new(OnceLock::new());
+    let until = Arc::clone(&connected_at);
+    let publisher = fixture.servers.client(move |_, _| match until.get() {
+        Some(until) if Instant::now() < *until => Delivery::Connecting(*until),
+        _ => Delivery::Normal,
+    });
+    let send = async |ticket| {
+        connected_at.get_or_init(|| Instant::now() + Duration::from_millis(100));
+        keep(ticket).await
+    };
+    let job = publisher.once("a", Duration::from_secs(DAY));
+    assert!(job.publish((), send).await.expect("reconnects").is_some());
+    fixture.pass(60).await;
+    assert_eq!(fixture.state("a").await, Some(JobState::Queued));
 }
