@@ -103,12 +103,14 @@ impl Stage {
     fn reach(&self, client: usize) -> Reach {
         let (listed, plan, now) = (self.listed(client), &self.world.plan, self.world.now());
         let mut net = self.world.net();
-        // The guard's wait can start only when the client reaches the servers again.
-        let guard_ends =
-            net.disturbances.healed(client) + 2 * micros(plan.longest_life() + plan.recovery());
+        let healed = net.disturbances.healed(client);
         let mut nodes = Vec::new();
         for (node, is_guarded) in listed {
             let route = client * plan.servers() + node;
+            // The guard's wait can start only when the client reaches the servers again. After a slot move, the wait
+            // starts when a shard first checks its new marker, which can be much later if the clients are idle.
+            let guard_starts = healed.max(net.sockets.marker_changed_at(node));
+            let guard_ends = guard_starts + 2 * micros(plan.longest_life() + plan.recovery());
             if is_guarded && now < guard_ends {
                 net.wires[route].guarded_at = now + micros(SAMPLE_INTERVAL);
             }

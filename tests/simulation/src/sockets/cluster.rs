@@ -27,6 +27,14 @@ pub(super) fn url(node: usize) -> String {
     format!("{scheme}://{}", address(node, SERVER_PORT))
 }
 
+/// Tracks when the shards of one node start to use other restart markers.
+#[derive(Default)]
+pub(super) struct MarkerChanges {
+    latest_at: u64,
+    /// A slot move explains one change per shard. Further changes do not count, so they cannot hide a stuck client.
+    remaining: u16,
+}
+
 impl Sockets {
     /// Starts the shards of `node`.
     pub(super) fn add_cluster(&mut self, node: usize) {
@@ -36,6 +44,24 @@ impl Sockets {
         let mut shards = (0..SHARDS).cycle();
         self.slot_maps
             .push([(); RANGES].map(|()| shards.next().unwrap_or(0)));
+    }
+
+    /// Records that `shard` of `node` checks the restart marker at `key`.
+    pub(super) fn record_marker_check(&mut self, at: u64, node: usize, shard: u16, key: &[u8]) {
+        let previous = self.marker_shards.insert((node, slot_of(key)), shard);
+        if previous != Some(shard)
+            && let Some(changes) = self.marker_changes.get_mut(&node)
+            && changes.remaining > 0
+        {
+            changes.remaining -= 1;
+            changes.latest_at = at;
+        }
+    }
+
+    /// Returns the latest time at which a shard of `node` first checked a restart marker after a slot move, or 0.
+    pub(crate) fn marker_changed_at(&self, node: usize) -> u64 {
+        let changes = self.marker_changes.get(&node);
+        changes.map_or(0, |changes| changes.latest_at)
     }
 
     /// Returns the reply to `CLUSTER SLOTS`.
@@ -61,6 +87,8 @@ impl Net {
             map[range] = (map[range] + 1) % SHARDS;
             let numbers = [node as u64, range as u64, map[range].into()];
             self.trace.note(at, "reshard", &numbers, String::new);
+            let changes = self.sockets.marker_changes.entry(node).or_default();
+            changes.remaining = SHARDS;
         }
     }
 

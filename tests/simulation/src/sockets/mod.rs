@@ -62,6 +62,10 @@ pub(crate) struct Sockets {
     groups: Vec<Group>,
     /// The slot map of each node. Empty in runs without clusters.
     slot_maps: Vec<cluster::SlotMap>,
+    /// The shard that last checked each restart marker, by node and hash slot.
+    marker_shards: BTreeMap<(usize, usize), u16>,
+    /// The changes of restart markers on each node whose slots have moved.
+    marker_changes: BTreeMap<usize, cluster::MarkerChanges>,
     /// A violation that a server has seen and that the judge has not received yet.
     pub(crate) violation: Option<(Oracle, String)>,
 }

@@ -295,6 +295,11 @@ impl Net {
         {
             return error;
         }
+        if let Role::Primary(shard) = self.sockets.hosts[host].role
+            && script_of(args).is_some_and(|script| script.name().ends_with("marker.lua"))
+        {
+            self.sockets.record_marker_check(at, node, shard, args[3]);
+        }
         match args {
             [b"CLUSTER", b"SLOTS"] => self.sockets.cluster_slots(node),
             [b"INFO", ..] => Reply::Verbatim(self.info(host)),
