@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::acquire::acquisition::{Acquisition, boxed};
 use crate::acquire::heartbeat::FRONT;
@@ -148,10 +148,12 @@ impl Acquisition {
         let listener = Arc::clone(&waiter.listener);
         // Near the deadline, there is no time to repeat the check if the queue node still has a stale key.
         let margin = self.nodes.env.settings.stall_timeout(self.options.ttl);
-        let has_time = Instant::now() + margin <= self.deadline;
+        let time_left = self
+            .deadline
+            .saturating_duration_since(Instant::now() + margin);
         tokio::select! {
             biased;
-            () = listener.notified(), if has_time => {}
+            Ok(()) = timeout(time_left, listener.notified()), if !time_left.is_zero() => {}
             attempt = self.attempt_as(waiter, Trigger::StaleKeyCheck, local_waiter) => {
                 return (Trigger::StaleKeyCheck, attempt);
             }

@@ -331,9 +331,9 @@ async fn waiter_polls_before_its_queue_position_expires_even_if_other_nodes_are_
     requests.assert_position_never_expired(queue_index);
 }
 
-/// If the waiter finished its check, it could take the slot that the queue node assigns to the next waiter.
-#[tokio::test(start_paused = true)]
-async fn notification_interrupts_a_semaphore_waiters_check_of_another_node() {
+/// Releases a semaphore 60 ms after its waiter has asked another node, which replies after 200 ms. Returns when the
+/// waiter asked that node, and how long after the release the waiter had the permit.
+async fn release_during_stale_key_check(wait: Duration) -> (Duration, Duration) {
     let servers = Servers::start();
     let keys = Keys::semaphore("", "pool", 1, 1).expect("valid");
     let queue_index = queue_node(keys.queue_at(0));
@@ -344,17 +344,33 @@ async fn notification_interrupts_a_semaphore_waiters_check_of_another_node() {
             return Delivery::Normal;
         }
         checks.notify_one();
-        Delivery::LateReply(Duration::from_millis(100))
+        Delivery::LateReply(Duration::from_millis(200))
     });
     let holder = servers.healthy_client();
     let held = holder.semaphore("pool", 1).acquire(()).await.expect("free");
-    let waiting = tokio::spawn(async move { waiter.semaphore("pool", 1).acquire(within(8)).await });
+    let started_at = Instant::now();
+    let options = AcquireOptions::new().wait(wait);
+    let waiting = tokio::spawn(async move { waiter.semaphore("pool", 1).acquire(options).await });
 
     has_checked.notified().await;
+    let checked_after = started_at.elapsed();
+    sleep(Duration::from_millis(60)).await;
     let released_at = Instant::now();
     held.release().await.expect("held");
     let _guard = waiting.await.expect("no panic").expect("is served");
-    assert_eq!(released_at.elapsed(), Duration::ZERO);
+    (checked_after, released_at.elapsed())
+}
+
+/// If the waiter finished its check, it could take the slot that the queue node assigns to the next waiter.
+/// Near the deadline, an interrupted check could not be repeated.
+#[tokio::test(start_paused = true)]
+async fn notification_interrupts_a_semaphores_stale_key_check_unless_the_deadline_is_near() {
+    let (checked_after, delay) = release_during_stale_key_check(Duration::from_secs(2)).await;
+    assert_eq!(delay, Duration::ZERO);
+
+    let (_, delay) =
+        release_during_stale_key_check(checked_after + Duration::from_millis(280)).await;
+    assert_eq!(delay, Duration::from_millis(140));
 }
 
 /// Returns whether a waiter that lacks one node leaves the queue within a second, while a rival has the key on another
