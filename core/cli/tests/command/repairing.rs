@@ -15,7 +15,7 @@ use crate::rig::{LONG, bare, is_locked, ran, run, servers, signal};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Returns a client that is connected to all shared servers. A server that is still connecting gets no ticket note.
+/// Returns a client that is connected to all shared servers. `detach` stores no note on a server that is connecting.
 fn client(label: &str) -> Client {
     let client = crate::listing::client(label);
     eventually(LONG, "all nodes can vote", || {
