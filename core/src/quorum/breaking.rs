@@ -203,7 +203,9 @@ pub async fn expire_ticket(nodes: &Arc<NodeSet>, lock: &Keys, ticket: &Ticket) -
 }
 
 /// Stores the note of `ticket` on all nodes. Call this only after the publisher's guard has ended. For a job that is
-/// being published, the note also shows that the broker has the job. Waits until `connect_by` for a node that is connecting.
+/// being published, the note also shows that the broker has the job.
+///
+/// Returns immediately. A node that is still connecting receives the note only if it connects by `connect_by`.
 pub fn store_ticket_note(nodes: &NodeSet, keys: &Keys, ticket: &Ticket, connect_by: Instant) {
     let locks = keys.queue_keys();
     let encoded: Arc<str> = ticket.encode().into();

@@ -56,8 +56,8 @@ fn an_adoption_swaps_the_owner_renews_and_counts_on() {
     assert_eq!(rig.run(&adopt(1, 3)), Reply::Refused(why), "one adopter");
 }
 
-#[test]
-fn rollback_keeps_the_ticket_note_for_as_long_as_the_restored_key() {
+/// Returns a node on which owner 2 has adopted the ticket of owner 1, which has a note.
+fn adopted_ticket_with_note() -> Rig {
     let mut rig = Rig::new();
     rig.acquire(1);
     rig.run(&Command::StoreTicketNote {
@@ -67,6 +67,12 @@ fn rollback_keeps_the_ticket_note_for_as_long_as_the_restored_key() {
         ttl: claim(1).ttl,
     });
     rig.run(&adopt(1, 2));
+    rig
+}
+
+#[test]
+fn rollback_keeps_the_ticket_note_for_as_long_as_the_restored_key() {
+    let mut rig = adopted_ticket_with_note();
     rig.run(&unadopt(1, 2, 0));
     rig.pass_ms(59_000);
     let read = Command::ReadMany(vec![(keys(), keys().ticket_note(&token(1)))]);
@@ -84,15 +90,7 @@ fn release_keeps_the_ticket_note_only_if_another_adopter_can_restore_the_key() {
         (3, "t", 2000, false),
         (2, "t", 0, false),
     ] {
-        let mut rig = Rig::new();
-        rig.acquire(1);
-        rig.run(&Command::StoreTicketNote {
-            keys: keys(),
-            owner: token(1),
-            ticket: "note".into(),
-            ttl: claim(1).ttl,
-        });
-        rig.run(&adopt(1, 2));
+        let mut rig = adopted_ticket_with_note();
         rig.run(&Command::Release(Release {
             spent: Some(SpentTicket {
                 ticket: ticket(id),
