@@ -21,6 +21,8 @@ named clients = { PTHREAD_MUTEX_INITIALIZER, NULL };
 named guards = { PTHREAD_MUTEX_INITIALIZER, NULL };
 named elections = { PTHREAD_MUTEX_INITIALIZER, NULL };
 static named calls = { PTHREAD_MUTEX_INITIALIZER, NULL };
+/* Prevents `call_end` from freeing a canceller that `call_cancel` has looked up but not yet used. */
+static pthread_mutex_t canceller_in_use = PTHREAD_MUTEX_INITIALIZER;
 
 void *named_get(named *table, const char *name) {
     void *handle = NULL;
@@ -84,13 +86,19 @@ quorlock_canceller *call_begin(uint64_t id) {
 quorlock_status call_cancel(uint64_t id) {
     char name[24];
     name_of(id, name);
+    pthread_mutex_lock(&canceller_in_use);
     quorlock_canceller *canceller = named_get(&calls, name);
-    /* A call that has ended already cannot be given up any more. */
-    return canceller == NULL ? QUORLOCK_OK : quorlock_canceller_cancel(canceller);
+    /* Cancelling a finished call has no effect. */
+    quorlock_status status = canceller == NULL ? QUORLOCK_OK : quorlock_canceller_cancel(canceller);
+    pthread_mutex_unlock(&canceller_in_use);
+    return status;
 }
 
 void call_end(uint64_t id) {
     char name[24];
     name_of(id, name);
-    quorlock_canceller_free(named_set(&calls, name, NULL));
+    pthread_mutex_lock(&canceller_in_use);
+    quorlock_canceller *canceller = named_set(&calls, name, NULL);
+    pthread_mutex_unlock(&canceller_in_use);
+    quorlock_canceller_free(canceller);
 }
