@@ -61,13 +61,12 @@ class BlockingActor:
         while True:
             try:
                 with self._changing:
-                    is_mine = self._under_way.pop(number, None) is not None
-                if is_mine:
-                    wire.reply(number, **answer)
-                return
+                    self._under_way.pop(number, None)
+                break
             except CallCancelledError:
-                # The cancel came when the call had ended.
+                # The cancellation arrived after the call had finished, possibly just after the `pop`.
                 continue
+        wire.reply(number, **answer)
 
     def _do_hello(self, request: dict[str, Any]) -> Any:
         import quorlock
