@@ -106,15 +106,16 @@ fn supervise(arguments: &Arguments) -> Result<bool, String> {
             outcome.took.as_secs_f64(),
             outcome.name
         );
+        // The reason precedes the transcript, so that a truncated log still contains it.
+        if let Some(failure) = &failure {
+            println!("  {}: {failure}", outcome.name);
+        }
         if arguments.verbose || failure.is_some() {
             println!("{}", outcome.transcript.text());
         }
         match failure {
             None => passed += 1,
-            Some(failure) => {
-                println!("  {}: {failure}", outcome.name);
-                failed.push((outcome.name, failure));
-            }
+            Some(failure) => failed.push((outcome.name, failure)),
         }
     });
     failed.extend(

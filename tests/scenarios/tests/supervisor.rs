@@ -55,6 +55,14 @@ fn each_incorrect_scenario_fails_with_its_expected_message() {
 }
 
 #[test]
+fn reason_for_a_failure_precedes_the_transcript() {
+    let (_, output) = scenarios(&["another_answer"]);
+    let mut lines = output.lines().skip_while(|line| !line.starts_with("FAIL"));
+    let reason = lines.nth(1).unwrap_or_default();
+    assert!(reason.contains("the value should be false"), "{output}");
+}
+
+#[test]
 fn unknown_language_is_named_in_the_error() {
     let (passed, output) = scenarios(&["--languages", "rust,cobol"]);
     assert!(
