@@ -39,17 +39,21 @@ class BlockingActor:
             request = json.loads(line)
             if request["do"] == "exit":
                 sys.exit(request["code"])
+            cancellable = threading.Event()
             # A daemon: what it waits for shall not keep the program from its end.
-            thread = threading.Thread(target=self._answer, args=(request,), daemon=True)
+            thread = threading.Thread(target=self._answer, args=(request, cancellable), daemon=True)
             with self._changing:
                 self._under_way[request["id"]] = thread
             thread.start()
+            # The next request may cancel this call, so the thread must already be inside its `try`.
+            cancellable.wait()
         for client in self._clients.values():
             client.close()
 
-    def _answer(self, request: dict[str, Any]) -> None:
+    def _answer(self, request: dict[str, Any], cancellable: threading.Event) -> None:
         number = request["id"]
         try:
+            cancellable.set()
             action = getattr(self, f"_do_{request['do']}", None)
             if action is None:
                 raise LookupError(f"there is no {request['do']!r}")
