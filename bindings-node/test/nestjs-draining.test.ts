@@ -132,7 +132,8 @@ const UNTIL_ABORTED: Record<string, Body> = {
     while (!signal.aborted) await later(50)
   },
   'polls its signal rarely': async (_, signal) => {
-    while (!signal.aborted) await later(SLOW_MS)
+    // The job is interrupted at its first read after 26 s. The read at 28 s is clear of that limit and of the 30 s.
+    while (!signal.aborted) await later(7_000)
   },
   'listens to its signal': (_, signal) => once(signal, 'abort'),
   "listens to its guard's signal": (guard) => once(guard.signal, 'abort'),
