@@ -132,7 +132,7 @@ const UNTIL_ABORTED: Record<string, Body> = {
     while (!signal.aborted) await later(50)
   },
   'polls its signal rarely': async (_, signal) => {
-    // The job is interrupted at its first read after 26 s. The read at 28 s is clear of that limit and of the 30 s.
+    // The fourth read, at 28 s, is well after the 26 s limit and well before the 30 s timeout of this test.
     while (!signal.aborted) await later(7_000)
   },
   'listens to its signal': (_, signal) => once(signal, 'abort'),
