@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorlock_server_tests::{PlainStore, Worker};
-use quorlock_test_support::{Flow, ServerKind, Servers, TempDir};
+use quorlock_test_support::{Flow, ServerKind, Servers, TempDir, holds_within};
 
 use crate::counting::{Counting, PROCESSES};
 use crate::helpers::{LONG, assert_nothing_held, five, five_durable, proxies, worker, workload};
@@ -76,7 +76,7 @@ fn no_update_is_lost_while_connections_to_a_minority_are_slow_or_cut() {
     assert_nothing_held(&servers);
 }
 
-/// Control for the other tests: the workload detects lost updates if the lock excludes no one.
+/// Control for the other tests: the workload reports a violation if the lock excludes no one.
 #[test]
 fn counter_workload_detects_two_holders_if_each_process_uses_a_separate_server() {
     let dir = TempDir::new().expect("a directory");
@@ -88,28 +88,16 @@ fn counter_workload_detects_two_holders_if_each_process_uses_a_separate_server()
         .iter()
         .map(|server| worker(&[server.url()], 10_000, true))
         .collect();
+    // The workers have no limit, because one worker could finish a short run before the other starts.
     for worker in &mut workers {
-        worker.send_line(&format!("count sum {} 1 50", file.display()));
+        worker.send_line(&format!("count sum {} 1 {}", file.display(), u64::MAX));
     }
-    let mut violations = 0;
-    for worker in &mut workers {
-        worker.read_line("counted", LONG);
-        violations += worker
-            .output()
-            .iter()
-            .filter(|line| line.starts_with("violation"))
-            .count();
-    }
-    let short = count_in(&file).is_none_or(|count| count < 100);
+    let is_detected = || {
+        let mut lines = workers.iter_mut().flat_map(Worker::output);
+        lines.any(|line| line.starts_with("violation token") || line.starts_with("violation torn"))
+    };
     assert!(
-        violations > 0 || short,
+        holds_within(LONG, is_detected),
         "two concurrent holders were not detected"
     );
-}
-
-fn count_in(file: &Path) -> Option<u64> {
-    PlainStore::open(file)
-        .and_then(|store| store.read())
-        .ok()
-        .map(|(count, _)| count)
 }
