@@ -44,7 +44,6 @@ pub struct ServiceOptions {
     rules: Vec<Rule>,
     tls: Option<TlsFiles>,
     keeps_connections: bool,
-    idle_max: Option<Duration>,
 }
 
 struct Shared {
@@ -52,12 +51,12 @@ struct Shared {
     /// Notifies the connections of each new configuration version.
     versions: watch::Sender<u64>,
     keeps_connections: bool,
-    idle_max: Option<Duration>,
 }
 
 struct State {
     upstreams: Vec<SocketAddr>,
     rules: Vec<Rule>,
+    idle_max: Option<Duration>,
     /// The configuration version, which increases with each change.
     version: u64,
     /// The configuration version in which the upstream servers last changed.
@@ -76,7 +75,6 @@ impl ServiceOptions {
             rules: Vec::new(),
             tls: None,
             keeps_connections: false,
-            idle_max: None,
         }
     }
 
@@ -108,13 +106,6 @@ impl ServiceOptions {
         self
     }
 
-    /// Closes connections that are idle for `after`, as a load balancer does. This includes subscribed connections.
-    #[must_use]
-    pub fn idle_timeout(mut self, after: Duration) -> ServiceOptions {
-        self.idle_max = Some(after);
-        self
-    }
-
     /// Starts the service. Panics if that fails.
     pub fn start(self) -> Service {
         Service::try_start(self).unwrap_or_else(|error| panic!("cannot start the service: {error}"))
@@ -134,6 +125,7 @@ impl Service {
         let state = State {
             upstreams: options.upstreams,
             rules: options.rules,
+            idle_max: None,
             version: 1,
             switched_at: 1,
             connections: 0,
@@ -144,7 +136,6 @@ impl Service {
             state: Mutex::new(state),
             versions: watch::Sender::new(1),
             keeps_connections: options.keeps_connections,
-            idle_max: options.idle_max,
         });
         let (quit, end) = watch::channel(());
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -190,6 +181,11 @@ impl Service {
     pub fn set_rules(&self, rules: impl IntoIterator<Item = Rule>) {
         let rules = rules.into_iter().collect();
         self.reconfigure(|state| state.rules = rules);
+    }
+
+    /// Closes connections that are idle for `after`, as a load balancer does. This includes subscribed connections.
+    pub fn set_idle_timeout(&self, after: Duration) {
+        self.reconfigure(|state| state.idle_max = Some(after));
     }
 
     fn reconfigure(&self, change: impl FnOnce(&mut State)) {

@@ -84,13 +84,13 @@ async fn connect_upstream(shared: &Shared, id: u64) -> io::Result<Frames> {
 impl Link {
     async fn run(&mut self) -> io::Result<()> {
         let mut versions = self.shared.versions.subscribe();
-        let idle_max = self.shared.idle_max;
         while !self.is_ending || !self.pending.is_empty() {
             let is_behind = *versions.borrow_and_update() != self.version;
             if is_behind && self.pending.is_empty() {
                 self.apply_config().await?;
                 continue;
             }
+            let idle_max = lock(&self.shared.state).idle_max;
             tokio::select! {
                 // Detect a closed upstream connection before sending a command on it.
                 biased;

@@ -304,17 +304,15 @@ fn locks_work_if_scripts_run_in_lua_5_4() {
 #[ignore = "long: slow"]
 fn locks_work_if_idle_connections_are_closed() {
     let servers: Vec<Server> = (0..3).map(|_| Server::start(ServerKind::Valkey)).collect();
-    let idle_max = Duration::from_millis(200);
-    let before = |server| {
-        let options = ServiceOptions::new(server);
-        options.idle_timeout(idle_max).start()
-    };
+    let before = |server| ServiceOptions::new(server).start();
     let services: Vec<Service> = servers.iter().map(before).collect();
     let urls: Vec<String> = services.iter().map(Service::url).collect();
     let (ours, theirs) = (blocking(&urls), blocking(&urls));
-    // On a busy machine, a connection can become idle and close while the others are still connecting.
-    let held = ours.mutex("a").acquire(within(60_000)).expect("free");
-    let other = ours.mutex("b").acquire(within(60_000)).expect("free");
+    let held = ours.mutex("a").acquire(within(0)).expect("free");
+    let other = ours.mutex("b").acquire(within(0)).expect("free");
+    for service in &services {
+        service.set_idle_timeout(Duration::from_millis(200));
+    }
     thread::scope(|scope| {
         let waiter = scope.spawn(|| theirs.mutex("a").acquire(within(60_000)));
         let ended = |service: &Service| service.connections() > 6;
