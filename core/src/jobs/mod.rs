@@ -14,7 +14,9 @@
 //! | Running to queued, for a retry | `lease/offer.rs` | `retries.rs` |
 //! | Running to queued, for a redelivery | `lease/keep_queued.rs`, `quorum/transfer.rs` | `keep_queued.rs` |
 //! | Running to done or free | `jobs/delivery.rs`, `lease/release.rs` | `delivery.rs` |
-//! | Done to free | `jobs/forget.rs`, `quorum/forget.rs` | `forget.rs` |
+//! | Running to free, if the worker dies | The key's TTL | `adopt_by_a_killed_worker` in `tests/scenarios` |
+//! | Done to free, after the retention | The completion record's TTL | `once.rs` |
+//! | Done to free, on request | `jobs/forget.rs`, `quorum/forget.rs` | `forget.rs` |
 //!
 //! `once.rs` runs a job without a queue, and `turn.rs` keeps requeued jobs in order.
 

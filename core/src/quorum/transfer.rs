@@ -59,7 +59,7 @@ async fn write_to_majority(
 }
 
 /// Replaces the owner of `held` with the owner of `ticket`, on every node where the key is unchanged. The lease must
-/// have ended. The replies are those of a release.
+/// have ended. Each node replies as it does to a release.
 pub fn start_transfer(nodes: &Arc<NodeSet>, held: &HeldLock, ticket: &Ticket) -> Cleanup {
     held.cancel.set();
     // The rollback of an adoption makes the same change.

@@ -54,7 +54,7 @@ enum Purpose {
 
 impl Fence {
     /// `strict_holders` has the tokens of the held guards whose strict fence may precede this fence. `warn_holders` has
-    /// those of the other held guards whose `Warn` fence may precede it.
+    /// the tokens of the other held guards whose `Warn` fence may precede this fence.
     pub(crate) fn new(
         sql: Statements,
         resource: &str,

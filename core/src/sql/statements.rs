@@ -99,7 +99,7 @@ impl Statements {
         format!("SELECT (2 - ({is_current})) * {} INTO @quorlock", i64::MAX)
     }
 
-    /// MySQL: saves the holder's token, and those of `others` that this connection has saved before. Uses no table.
+    /// MySQL: saves the holder's token, and each token in `others` that this connection has saved. Uses no table.
     pub(super) fn list_holders(&self, others: &[FencingToken]) -> String {
         let mut tokens = vec![format!("'{}'", self.token)];
         for token in others {

@@ -186,7 +186,7 @@ impl Judge {
         }
     }
 
-    /// Records that `owner` stands for a message in the broker if that message's current delivery fails.
+    /// Records that `owner` represents a message in the broker if that message's current delivery fails.
     pub(crate) fn expect_kept(&mut self, owner: &TicketId) {
         let tickets = &mut self.publishing.tickets;
         tickets.entry(owner.as_str().to_owned()).or_default();
