@@ -72,7 +72,7 @@ pub(crate) struct Engine {
     pub(crate) hung_runs: std::sync::Mutex<BTreeMap<String, u64>>,
     /// The locks of the jobs that a bulk call has reported as timed out, and whose sends are still running.
     pub(crate) overdue_sends: std::sync::Mutex<BTreeSet<Keys>>,
-    /// The numbers of unfinished sends and of finished slow sends in all bulk calls, which can share a rate limit.
+    /// The numbers of unfinished sends and of successful slow sends in all bulk calls, which can share a rate limit.
     pub(crate) running_sends: std::sync::atomic::AtomicUsize,
     pub(crate) slow_sends: std::sync::atomic::AtomicUsize,
     pub(crate) in_flight: in_flight::InFlightLimits,

@@ -23,6 +23,7 @@ use crate::guard::Guard;
 use crate::jobs::bulk_window::{Permit, Window};
 use crate::jobs::once::connect;
 use crate::jobs::publish::{JobLock, Publication, acquire_and_offer};
+use crate::lease::Lease;
 use crate::quorum::{Duplicate, NodeSet, find_duplicates};
 use crate::runtime::{Pending, forked_error, locked};
 use crate::types::{BootTime, Keys};
@@ -101,6 +102,7 @@ struct RunningSend {
     _finished: oneshot::Sender<()>,
     started: BootTime,
     ttl: Duration,
+    lease: Arc<Lease>,
     engine: Arc<Engine>,
     /// The entry of the send in [`Engine::overdue_sends`].
     overdue: Option<Keys>,
@@ -190,14 +192,17 @@ impl BulkPublisher {
         })
     }
 
-    /// Records that the send of the job `number` has succeeded or failed.
+    /// Records that the send of the job `number` has finished. The send has failed unless its guard was confirmed.
     pub fn finish(&self, number: u32) {
         if let Ok(shared) = self.shared() {
             let mut state = locked(&shared.state);
             let send = state.sends.remove(&number);
             if let Some(send) = &send {
-                let now = shared.engine.env.now();
-                if state.window.record_send(send.started, now, send.ttl) {
+                let (now, is_sent) = (shared.engine.env.now(), send.lease.is_sent());
+                if state
+                    .window
+                    .record_send(send.started, now, send.ttl, is_sent)
+                {
                     shared.engine.slow_sends.fetch_add(1, Relaxed);
                 }
             }
@@ -472,15 +477,16 @@ impl Shared {
     /// Passes `guard` to the caller, and waits for the send for up to the lock's TTL.
     ///
     /// A sender can slow down after it has received a whole window. While it works through that backlog, the lock is
-    /// renewed, and the time limit restarts.
+    /// renewed, and the time limit restarts. Only successful sends count as progress.
     async fn hand_over(&self, number: u32, guard: Guard, is_start: bool) {
         let (keys, ttl) = (guard.lease().held.keys.clone(), guard.lease().options.ttl);
-        let (lease, ttl) = (Arc::downgrade(guard.lease()), ttl.as_duration());
+        let (lease, ttl) = (Arc::clone(guard.lease()), ttl.as_duration());
         let (sender, mut finished) = oneshot::channel();
         let send = RunningSend {
             _finished: sender,
             started: self.engine.env.now(),
             ttl,
+            lease: Arc::clone(&lease),
             engine: Arc::clone(&self.engine),
             overdue: None,
         };
@@ -495,9 +501,7 @@ impl Shared {
             let (now, slow_sends) = (Instant::now(), self.engine.slow_sends.load(Relaxed));
             if seen < slow_sends.min(hung_at) {
                 (seen, check_at, deadline) = (slow_sends, now + ttl / 2, now + ttl);
-                if let Some(lease) = lease.upgrade() {
-                    lease.renew_offer();
-                }
+                lease.renew_offer();
             } else if now < deadline {
                 check_at = deadline.min(now + ttl / 10);
             } else {

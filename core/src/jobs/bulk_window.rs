@@ -1,7 +1,8 @@
 //! Decides how many locks a bulk call holds for unsent jobs. Does no I/O.
 //!
 //! A call starts with the full window, because a rate limit cannot be distinguished from latency or batching until
-//! sends finish. The window shrinks only after a *slow* send, which takes more than a quarter of its lock's TTL.
+//! sends finish. The window shrinks only after a *slow* send, which succeeds after more than a quarter of its
+//! lock's TTL.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -96,13 +97,22 @@ impl Window {
     }
 
     /// Records a send that has succeeded or failed at `now`, before its permit is released. Returns true if it was slow.
-    pub(super) fn record_send(&mut self, started: BootTime, now: BootTime, ttl: Duration) -> bool {
+    ///
+    /// A failed send counts towards the sender's rate, but is never slow. Otherwise a sender that only times out would
+    /// shrink the window and keep the waiting locks renewed.
+    pub(super) fn record_send(
+        &mut self,
+        started: BootTime,
+        now: BootTime,
+        ttl: Duration,
+        is_sent: bool,
+    ) -> bool {
         if self.finished_at.len() == SIZE_MAX {
             self.finished_at.pop_front();
         }
         self.finished_at.push_back(now);
         let duration = now.since(started);
-        let is_slow = duration > ttl / 4;
+        let is_slow = is_sent && duration > ttl / 4;
         // If the window is not full, the rate depends on the supply of jobs.
         let is_behind = is_slow && self.sends >= self.limit();
         let rate = self.finished_within(ttl, now);

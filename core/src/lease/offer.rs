@@ -49,6 +49,12 @@ impl Lease {
         state.offer.as_ref().map(|offer| offer.ticket.clone())
     }
 
+    /// Returns true once the holder has reported that the broker has the offered ticket's job.
+    pub(crate) fn is_sent(&self) -> bool {
+        let state = locked(&self.state);
+        state.offer.as_ref().is_some_and(|offer| offer.is_sent)
+    }
+
     /// Returns how long the lease stays valid while its job is being sent.
     pub(crate) fn time_to_send(&self) -> Duration {
         let deadline = locked(&self.state).lease.deadline();

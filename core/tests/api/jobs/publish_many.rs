@@ -484,6 +484,45 @@ async fn latency_spike_does_not_throttle_a_slow_concurrent_sender() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failed_sends_neither_extend_the_waiting_sends_nor_shrink_the_window() {
+    let mut servers = Servers::start();
+    servers.size = 1;
+    let (client, start) = (servers.healthy_client(), Instant::now());
+    let connection = &tokio::sync::Mutex::new(());
+    let send = |_, _| async move {
+        let _turn = connection.lock().await;
+        sleep(TTL / 2).await;
+        Err::<(), _>(Error::invalid("broker", "is down"))
+    };
+    let failing = client.publish_many(payments(&client, 0..3 * WINDOW), (), send);
+    let competing = async {
+        sleep(TTL + SECOND).await;
+        publish(&servers.healthy_client(), [WINDOW / 2]).await
+    };
+    let (failed, published) = tokio::join!(failing, competing);
+    assert!(statuses(failed).iter().all(|row| matches!(row, Failed(_))));
+    assert_eq!(published, [Published]);
+    assert!(start.elapsed() < 4 * TTL, "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_concurrent_sender_keeps_the_full_window_if_most_sends_fail() {
+    let mut servers = Servers::start();
+    servers.size = 1;
+    let (client, start) = (servers.healthy_client(), Instant::now());
+    let send = |_, row: usize| async move {
+        sleep(3 * SECOND).await;
+        match row % 10 {
+            0 => Ok(()),
+            _ => Err(Error::invalid("job", "was rejected")),
+        }
+    };
+    let results = client.publish_many(payments(&client, 0..3 * WINDOW), (), send);
+    assert_eq!(statuses(results.await).len(), 3 * WINDOW);
+    assert!(start.elapsed() < TTL, "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn hung_send_loses_its_lock_while_other_sends_continue() {
     for (duration, limit) in [(SECOND, TTL), (3 * SECOND, 4 * TTL)] {
         let servers = Servers::start();
@@ -494,8 +533,9 @@ async fn hung_send_loses_its_lock_while_other_sends_continue() {
             for step in publisher.start_next().await.expect("client is open").steps {
                 match step {
                     (0, step) => hung.push(step),
-                    (number, Step::Send(_guard)) => {
+                    (number, Step::Send(guard)) => {
                         sleep(duration).await;
+                        guard.start_confirm_sent().await.expect("no faults");
                         publisher.finish(number);
                     }
                     _ => {}
