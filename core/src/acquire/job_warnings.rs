@@ -8,7 +8,7 @@ use crate::types::{Keys, Ticket, is_newer_format};
 pub(super) fn warn_if_data(engine: &Engine, nodes: &NodeSet, holder: &Holder) {
     let is_quorlock = holder.tokens().next().is_some() || is_newer_format(&holder.identity);
     // Another library can hold the lock during a migration.
-    let is_other_lock = holder.remaining(nodes).is_some() && is_random_token(&holder.identity);
+    let is_other_lock = may_expire(nodes, holder) && is_random_token(&holder.identity);
     if holder.keys.is_mutex() && !is_quorlock && !is_other_lock {
         engine.events.key_collision(&holder.keys);
     }
@@ -33,6 +33,16 @@ pub(super) async fn warn_if_overtaken(
     {
         engine.events.ticket_overtaken(keys, ticket.ttl());
     }
+}
+
+/// Returns true unless the key of `holder` is known to have no TTL.
+fn may_expire(nodes: &NodeSet, holder: &Holder) -> bool {
+    // A node also reports no TTL if its ACL denies `PTTL`. The permissions for a queue include that command.
+    let reports_ttls = holder.entries.iter().all(|entry| {
+        let capabilities = nodes.server(entry.node, &holder.keys).capabilities();
+        capabilities.is_some_and(|known| known.queue)
+    });
+    !reports_ttls || holder.remaining(nodes).is_some()
 }
 
 /// Returns true if `value` resembles a UUID, or random bytes in hex or Base64.
