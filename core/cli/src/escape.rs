@@ -29,12 +29,27 @@ pub(crate) fn text(text: &str) -> String {
 /// Formats an argument, path or variable name for an error: on one line, and only its start if it is oversized.
 /// Hides a URL, `user:password@host` or ticket that was passed by mistake.
 pub(crate) fn input(input: &str) -> String {
-    let has_password = (input.rsplit_once('@')).is_some_and(|(user, _)| user.contains(':'));
-    let is_ticket = input.contains("qlt") && input.contains(':');
+    let rest = without_drive(input);
+    let has_password = (rest.rsplit_once('@')).is_some_and(|(user, _)| user.contains(':'));
+    let is_ticket = rest.contains("qlt") && rest.contains(':');
     match has_password || is_ticket || input.contains("://") {
         true => REDACTED.to_owned(),
         false => text(&quorlock::excerpt(input)),
     }
+}
+
+/// Removes the drive from an absolute Windows path, such as `C:\app` or `\\?\C:\app`. Returns other input unchanged.
+fn without_drive(input: &str) -> &str {
+    let Some((drive, rest)) = input.split_once(':') else {
+        return input;
+    };
+    let is_drive = matches!(
+        drive.as_bytes(),
+        [letter] | [b'\\', b'\\', b'?' | b'.', b'\\', letter] if letter.is_ascii_alphabetic()
+    );
+    // On other systems, `u:/...` is more likely to be a user with a Base64 password.
+    let is_absolute = rest.starts_with('\\') || cfg!(windows) && rest.starts_with('/');
+    if is_drive && is_absolute { rest } else { input }
 }
 
 /// Formats a lock name. An unusual name is quoted as `$'...'`, so that it can be pasted into Bash or Zsh.
@@ -91,6 +106,27 @@ mod tests {
             text(CONTROLS),
             r"a\n\x1b[2J\x7f\u009b\u202e\u2066\U000e0041ü"
         );
+    }
+
+    #[test]
+    fn windows_paths_are_shown_and_secrets_are_hidden() {
+        for path in [
+            r"C:\app\node_modules\@acme\job.exe",
+            r"\\?\C:\@acme\job.exe",
+            r"d:\qlt\job.exe",
+        ] {
+            assert_eq!(input(path), path);
+        }
+        for secret in [
+            ":pw@host",
+            "u:pw@host",
+            r"user:\pw@host",
+            r"C:\u:pw@host",
+            "qlt2:pw",
+        ] {
+            assert_eq!(input(secret), REDACTED);
+        }
+        assert_eq!(input("C:/app/@acme") != REDACTED, cfg!(windows));
     }
 
     #[test]

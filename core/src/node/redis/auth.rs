@@ -466,7 +466,8 @@ impl SecretFile {
         let path = self.path.to_string_lossy();
         let is_text = path.contains(['\n', '\r']) || path.contains("-----BEGIN");
         // A URL, `user:password` and a ticket have a colon. So does the drive of a Windows path.
-        let has_colon = path.rfind(':').is_some_and(|at| at > 1);
+        let unprefixed = path.trim_start_matches(r"\\?\").trim_start_matches(r"\\.\");
+        let has_colon = unprefixed.rfind(':').is_some_and(|at| at > 1);
         is_text || has_colon || matches!(self.option, "password_file" | "tls_key_file")
     }
 
@@ -601,4 +602,27 @@ fn auth_command(login: &Login) -> Option<Encoded> {
     }
     let (user, password) = login.user_and_password();
     Some(Encoded::plain(&["AUTH", user, password]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn windows_paths_are_not_secrets() {
+        for (path, is_secret) in [
+            (r"C:\app\ca.pem", false),
+            (r"\\?\C:\app\ca.pem", false),
+            (r"\\.\C:\app\ca.pem", false),
+            (r"\\?\C:\app\user:pw@host", true),
+            ("/app/:pw@host", true),
+        ] {
+            let file = SecretFile {
+                option: "tls_ca_file",
+                path: path.into(),
+                cached: None,
+            };
+            assert_eq!(file.may_be_secret(), is_secret, "{path}");
+        }
+    }
 }
