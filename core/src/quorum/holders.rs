@@ -124,7 +124,11 @@ pub async fn read_lock(nodes: &NodeSet, keys: &Keys, timeout: Duration) -> LockR
         true => Command::InspectRwLock { keys: keys.clone() },
         false => Command::Inspect { keys: keys.clone() },
     };
-    let mut round = ask_all(nodes, command, timeout);
+    collect_holders(keys, ask_all(nodes, command, timeout)).await
+}
+
+/// Combines the replies of a `round` that inspects the lock `keys`.
+pub(super) async fn collect_holders(keys: &Keys, mut round: Round<'_>) -> LockReading {
     let (mut holders, mut replied, mut queue) = (BTreeMap::new(), 0, (0, 0));
     let mut is_truncated = false;
     while let Some(response) = round.next().await {
@@ -205,7 +209,12 @@ pub async fn read_ticket_note(nodes: &NodeSet, keys: &Keys, owner: &OwnerToken) 
         owner: owner.clone(),
     };
     let settings = &nodes.env.settings;
-    let mut round = ask_all(nodes, command, settings.node_timeout(settings.ttl));
+    let timeout = settings.node_timeout(settings.ttl);
+    find_ticket_note(owner, ask_all(nodes, command, timeout)).await
+}
+
+/// Returns the first ticket of `owner` among the replies of a `round` that reads its note.
+pub(super) async fn find_ticket_note(owner: &OwnerToken, mut round: Round<'_>) -> Option<Ticket> {
     while let Some(response) = round.next().await {
         if let Ok(Reply::TicketNote(Some(ticket))) = response.result
             && ticket.token == *owner

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::error::{FaultClass, NodeOutcome};
 use crate::node::Mailbox;
 use crate::protocol::{Command, ExpiryAction, Reply, Request, StoredValue};
-use crate::quorum::holders::{ask_all, failures, read_lock};
+use crate::quorum::holders::{Holder, ask_all, collect_holders, failures, find_ticket_note};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
 use crate::types::{InjectedBug, Keys, Ticket, TicketId, Ttl};
@@ -195,15 +195,14 @@ pub async fn is_retry_due(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) -> bool
 }
 
 /// Returns how long a copy of the run-once job `keys` should stay delayed. Returns zero unless the nodes show that a
-/// retry has the lock and is not due.
+/// retry has the lock and is not due. The result is only advice, so no read waits for more than a majority.
 pub async fn copy_delay(nodes: &NodeSet, keys: &Keys) -> Duration {
-    let settings = &nodes.env.settings;
-    let timeout = settings.node_timeout(settings.ttl);
-    for holder in read_lock(nodes, keys, timeout).await.holders {
+    let round = ask_until_majority(nodes, Command::Inspect { keys: keys.clone() });
+    for holder in collect_holders(keys, round).await.holders {
         if holder.entries.len() >= nodes.blocking_count()
-            && let Some(retry) = holder.ticket(nodes).await
+            && let Some(retry) = queued_ticket(nodes, &holder).await
             && let Some(retention_ms) = retry.once_retention_ms()
-            && let Some(left) = backoff_left(nodes, keys, &retry, timeout).await
+            && let Some(left) = backoff_left(nodes, keys, &retry).await
         {
             // The retry can run early, and a copy that missed its completion record would repeat the work.
             return (left + RETRY_HEAD_START).min(Duration::from_millis(retention_ms / 2));
@@ -212,15 +211,20 @@ pub async fn copy_delay(nodes: &NodeSet, keys: &Keys) -> Duration {
     Duration::ZERO
 }
 
+/// Reads the ticket of `holder` like [`Holder::ticket`], but waits only for a majority.
+async fn queued_ticket(nodes: &NodeSet, holder: &Holder) -> Option<Ticket> {
+    let owner = holder.owner()?;
+    let command = Command::ReadTicketNote {
+        keys: holder.keys.clone(),
+        owner: owner.clone(),
+    };
+    find_ticket_note(owner, ask_until_majority(nodes, command)).await
+}
+
 /// Returns the TTL of the backoff mark of `retry`, from the first node that has the mark.
-async fn backoff_left(
-    nodes: &NodeSet,
-    keys: &Keys,
-    retry: &Ticket,
-    timeout: Duration,
-) -> Option<Duration> {
+async fn backoff_left(nodes: &NodeSet, keys: &Keys, retry: &Ticket) -> Option<Duration> {
     let keys = keys.helper_as_mutex(keys.ticket_mark(&retry.id.backoff()));
-    let mut round = ask_all(nodes, Command::Inspect { keys }, timeout);
+    let mut round = ask_until_majority(nodes, Command::Inspect { keys });
     while let Some(response) = round.next().await {
         if let Ok(Reply::Inspected(mark)) = response.result
             && let Some(left_ms) = mark.ttl_ms
@@ -229,6 +233,12 @@ async fn backoff_left(
         }
     }
     None
+}
+
+/// Sends `command` to every node. The round ends as soon as a majority has replied.
+fn ask_until_majority(nodes: &NodeSet, command: Command) -> Round<'_> {
+    let settings = &nodes.env.settings;
+    ask_all(nodes, command, settings.node_timeout(settings.ttl)).with_grace(Duration::ZERO)
 }
 
 fn expiry_command(keys: &Keys, action: ExpiryAction) -> Command {

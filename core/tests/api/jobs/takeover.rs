@@ -214,6 +214,34 @@ async fn copy_is_delayed_until_just_after_the_retry_is_due_and_then_runs_a_lost_
 }
 
 #[tokio::test(start_paused = true)]
+async fn copy_delay_does_not_wait_for_a_hung_node() {
+    let servers = Servers::start();
+    let settings = Settings {
+        node_timeout: Some(SECOND),
+        ..Settings::default()
+    };
+    let worker = servers.client_with(settings, |node, _| match node {
+        0 => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    let delay = async || {
+        let start = Instant::now();
+        let left = worker.start_copy_delay("payment").await.expect("open");
+        assert!(start.elapsed() < SECOND / 10, "{:?}", start.elapsed());
+        left
+    };
+    let client = servers.healthy_client();
+    // A queued job has no backoff mark, and a running job has no ticket note.
+    let queued = publish(&client).await;
+    assert_eq!(delay().await, Duration::ZERO);
+    let guard = client.adopt(&queued).await.expect("valid");
+    assert_eq!(delay().await, Duration::ZERO);
+    let options = PublishOptions::new().retry(true).delay(MINUTE);
+    guard.publish(options, keep).await.expect("sent");
+    assert!(delay().await > MINUTE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn delayed_copy_finds_the_completion_record_of_a_retry_that_ran_early() {
     let client = Servers::start().healthy_client();
     let payment = client.once("payment", MINUTE);
