@@ -41,7 +41,9 @@ import redis, rq
 from quorlock.integrations.rq import FIELD, locked_job
 job = locked_job(client)(work)
 connection = redis.Redis.from_url(sys.argv[3])
-rq.job.Job.create("__main__.job", meta={FIELD: ticket}, connection=connection).perform()
+queued = rq.job.Job.create("__main__.job", meta={FIELD: ticket}, connection=connection)
+os.environ["RQ_JOB_ID"] = queued.id
+queued.perform()
 os._exit(0)
 """,
 }

@@ -85,3 +85,10 @@ def forgetful(name: str) -> bool:
 @locked_job(client)
 def counting() -> int | None:
     return Guard.current().fencing_token
+
+
+@locked_job(client)
+def rerun(how: str, intervals: list[int]) -> Retry | None:
+    if how == "retry":
+        raise OSError
+    return Retry(3, intervals) if how == "return" else None

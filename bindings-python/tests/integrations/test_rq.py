@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import time
+from fractions import Fraction
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
 import pytest
 from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, Ticket
-from quorlock.integrations._jobs import REQUEUES, Policy
+from quorlock.integrations._jobs import FIELD, REQUEUES, Policy
 from quorlock.integrations.rq import _Attempt, _finish_requeue, enqueue_locked, give_back
 from rq import Queue, Repeat, Retry, SimpleWorker
 from rq.job import Job
@@ -267,3 +270,49 @@ def test_a_ticket_ends_when_its_job_expires(
     enqueue_locked(own, stage.client, name, jobs.job, name, ticket_ttl=600, ttl=ttl)
     (job,) = own.get_jobs()
     assert Ticket.decode(job.meta["quorlock_ticket"]).ttl == pytest.approx(60, abs=1)
+
+
+@pytest.mark.parametrize("how", ["retry", "return", "repeat"])
+def test_the_next_attempt_is_due_when_rq_has_scheduled_it(
+    how: str, own: Queue, stage: Stage, jobs: Any, name: str
+) -> None:
+    intervals = [3600, 7200, 10_800]
+    options: Any = {"retry": Retry(3, intervals)}
+    if how == "repeat":
+        options = {"repeat": Repeat(3, intervals)}
+    job = enqueue_locked(own, stage.client, name, jobs.rerun, how, intervals, **options)
+    assert job is not None
+    scheduled = own.scheduled_job_registry.key
+    for _ in intervals:
+        started = time.time()
+        with mock.patch.object(Guard, "_offer", autospec=True, side_effect=Guard._offer) as offer:
+            work(own)
+        ttl, delay = offer.call_args.args[1:3]
+        due: Any = own.connection.zscore(scheduled, job.id)
+        assert int(started) <= due - delay <= time.time()
+        assert ttl > max(intervals)
+        own.connection.zrem(scheduled, job.id)
+        own.push_job_id(job.id)
+
+
+def test_a_retry_keeps_its_lock_if_its_delay_is_not_a_float(
+    own: Queue, jobs: Any, client: Client
+) -> None:
+    job = Job.create(jobs.job, connection=own.connection)
+    attempt = _Attempt(job, client, Policy(keeps_key=True))
+    attempt.guard = client.mutex("job").acquire()
+    delay: Any = Fraction(5)
+    assert attempt.offer(delay)[FIELD] is not None
+    attempt.guard.abandon()
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+def test_a_job_without_a_child_process_does_not_wait_for_its_record(
+    is_async: bool, stage: Stage, jobs: Any, name: str
+) -> None:
+    queue = Queue(name, is_async=is_async, connection=stage.connection)
+    with mock.patch("quorlock.integrations.rq.wait_for_confirmations") as wait:
+        job = queue.enqueue(jobs.report, name)
+        work(queue)
+    assert job.return_value() == f"report:{name}"
+    wait.assert_not_called()

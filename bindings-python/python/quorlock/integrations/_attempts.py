@@ -78,6 +78,8 @@ class Attempt(ABC, Generic[G]):
     """Set if a blocking queue sends further jobs after a success, but not after a skipped delivery."""
     is_sending = False
     """Whether the adapter must call `follow_up.record_sent` once its queue has sent those jobs."""
+    longest_interval: float = 0.0
+    """The next attempt's ticket lasts as if its delay were at least this many seconds."""
     is_over = False
     """Whether the job has returned, or its queue has seen its error. It can no longer be requeued."""
 
@@ -236,10 +238,13 @@ class Attempt(ABC, Generic[G]):
         """
         if self.ticket is not None or self.policy.keeps_key:
             first = self._publishers_ttl()
-            ttl = self.policy.retry_ttl.after(max(first, self.policy.busy_delay), delay)
+            # The queues accept numbers that the engine rejects, such as NumPy's integers.
+            delay = max(float(delay), 0.0)
+            longest = max(delay, float(self.longest_interval))
+            ttl = self.policy.retry_ttl.after(max(first, self.policy.busy_delay), longest)
             with contextlib.suppress(QuorlockError):
                 # `ttl` already includes the delay, so it is also the limit.
-                ticket = self.guard._offer(ttl, min(max(delay, 0.0), ttl), ttl, is_retry=True)
+                ticket = self.guard._offer(ttl, min(delay, ttl), ttl, is_retry=True)
                 # The retry can start immediately, and must not find its key held by this attempt.
                 abandon_key_lock(self.guard)
                 return {FIELD: ticket.encode(), FIRST_TTL: first}

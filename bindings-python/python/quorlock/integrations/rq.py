@@ -29,6 +29,7 @@ import contextlib
 import functools
 import inspect
 import math
+import os
 import time
 from datetime import timezone
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
@@ -41,6 +42,7 @@ from rq.registry import ScheduledJobRegistry
 from rq.scheduler import RQScheduler
 from rq.timeouts import JobTimeoutException
 from rq.utils import parse_timeout
+from rq.version import VERSION
 
 from quorlock._arguments._mistakes import warn_of_old_version
 from quorlock._bulk._blocking import THREADS
@@ -429,9 +431,11 @@ class _Attempt(Attempt[Guard]):
             # RQ stores the return value, so keep the result of the delivery that completed the job.
             return self.requeued if rejection.requeue else cast("R | None", self.job.return_value())
         finally:
-            # RQ's child process exits with `os._exit`. The wait must not fail a finished job.
-            with contextlib.suppress(JobTimeoutException):
-                wait_for_confirmations()
+            # RQ sets this variable only for a job's child process, which exits with `os._exit`.
+            if os.environ.get("RQ_JOB_ID") == self.job_id:
+                # The wait must not fail a finished job.
+                with contextlib.suppress(JobTimeoutException):
+                    wait_for_confirmations()
             flush_events()
 
     def _work(self, call: functools.partial[R]) -> R:
@@ -455,14 +459,23 @@ class _Attempt(Attempt[Guard]):
 
     def next_delay(self, error: BaseException | None) -> float | None:
         job: Any = self.job
-        if error is None:
-            # Each repetition needs a new ticket, or it would be skipped as a redelivery.
-            return max(job.repeat_intervals or [0]) if getattr(job, "repeats_left", None) else None
-        if isinstance(error, _RetryReturned):
+        # Each repetition needs a new ticket, or it would be skipped as a redelivery.
+        if error is None and getattr(job, "repeats_left", None):
+            intervals = job.repeat_intervals or [0]
+            # RQ 2 reads the intervals backwards. RQ 3 removes each interval that it has used.
+            index = job.repeats_left - 1 if VERSION.startswith("2.") else 0
+        elif isinstance(error, _RetryReturned):
             retry = error.args[0]
-            return max(retry.intervals or [0]) if (job.number_of_retries or 0) < retry.max else None
-        is_retried = isinstance(error, Exception) and job.retries_left
-        return max(getattr(job, "retry_intervals", None) or [0]) if is_retried else None
+            intervals, index = retry.intervals or [0], job.number_of_retries or 0
+            if index >= retry.max:
+                return None
+        elif isinstance(error, Exception) and job.retries_left:
+            intervals = getattr(job, "retry_intervals", None) or [0]
+            index = len(intervals) - job.retries_left
+        else:
+            return None
+        self.longest_interval = max(intervals)
+        return Retry.get_interval(max(index, 0), intervals)
 
     def store(self, fields: Fields) -> None:
         _save(self.job, fields)
