@@ -295,16 +295,9 @@ def test_publish_rejects_a_send_that_has_not_run(
     assert once.publish(lambda _: [MagicMock(), coroutine, zip([1], [2], strict=True), Future[None]()])
 
 
-class KafkaFuture:
-    """Has the interface of a future of kafka-python 2."""
-
-    def __init__(self, outcome: Callable[[], bool]) -> None:
-        self._outcome = outcome
-
-    def add_errback(self) -> None: ...
-
-    def succeeded(self) -> bool:
-        return self._outcome()
+def kafka_future(**state: object) -> object:
+    """Returns an object with the class name and the attributes of kafka-python's future."""
+    return type("Future", (), {"__module__": "kafka.future", "exception": None, **state})()
 
 
 def future_after(finish: Callable[[Future[None]], object]) -> Future[None]:
@@ -327,12 +320,13 @@ FUTURES: dict[str, tuple[Callable[[], object], int]] = {
     "failed": (lambda: future_after(lambda future: future.set_exception(OSError())), 1),
     "cancelled": (lambda: future_after(lambda future: future.cancel()), 1),
     "nested": (lambda: {"sent": [Future[None](), Future[None]()]}, 1),
-    "pending in Kafka": (lambda: KafkaFuture(lambda: False), 1),
+    "pending in Kafka": (lambda: kafka_future(is_done=False), 1),
+    "failed in Kafka": (lambda: kafka_future(is_done=True, exception=OSError()), 1),
     "failed in a pool": (lambda: pool_result("x"), 1),
     "succeeded": (lambda: future_after(lambda future: future.set_result(None)), 0),
-    "succeeded in Kafka": (lambda: KafkaFuture(lambda: True), 0),
+    "succeeded in Kafka": (lambda: kafka_future(is_done=True), 0),
     "succeeded in a pool": (lambda: pool_result("1"), 0),
-    "unreadable": (lambda: KafkaFuture(Mock(side_effect=TypeError)), 0),
+    "unreadable": (kafka_future, 0),
     "mocks": (lambda: [MagicMock(), Mock(spec=Future)], 0),
     "Celery": (lambda: AsyncResult("id", backend=Mock(), app=Mock()), 0),
 }
@@ -366,6 +360,19 @@ def test_publish_warns_once_of_a_future_that_has_not_succeeded(
             assert publish(job) is result
             assert client.mutex(job).locked()
         assert caplog.text.count("wait for it inside the function") == warnings
+
+
+@pytest.mark.parametrize("base", [object, Future])
+@pytest.mark.parametrize(
+    "methods", [("add_done_callback", "done"), ("add_errback", "succeeded"), ("ready", "successful")]
+)
+def test_publish_does_not_poll_a_remote_operation(
+    client: Client, base: type, methods: tuple[str, ...]
+) -> None:
+    request = Mock()
+    operation = type("ApplyResult", (base,), dict.fromkeys(methods, request))()
+    assert client.mutex("job").publish(lambda _: operation) is operation
+    request.assert_not_called()
 
 
 def test_publish_warns_of_an_asyncio_future_only_if_nothing_awaits_it(

@@ -6,6 +6,7 @@ Types are tested with `type()`. `isinstance` would evaluate lazy proxies and acc
 from __future__ import annotations
 
 import asyncio.subprocess
+import concurrent.futures
 import contextlib
 import os
 import subprocess
@@ -74,15 +75,22 @@ def has_failed(future: Any) -> bool:
 
 
 def is_pending_or_failed(value: Any) -> bool:
-    """Returns whether `value` is a future or a pool result that has not succeeded. Never raises."""
+    """Returns whether `value` is a future or a pool result that has not succeeded. Never raises.
+
+    Reads only the local state of known classes. The methods of any other class, including a subclass,
+    can do I/O. For example, `done()` of a Google Cloud operation sends a request.
+    """
     kind = type(cast("object", value))
     with contextlib.suppress(Exception):
-        if is_future(kind):
-            return not value.done() or has_failed(value)
-        # The futures of kafka-python.
-        if _has(kind, "add_errback", "succeeded"):
-            return not value.succeeded()
-        return poll_of(kind) is _poll_pool_result and not _poll_pool_result(value)
+        if issubclass(kind, (concurrent.futures.Future, asyncio.Future)):
+            error = value._exception
+            is_failed = error is not None and outcome_of(error) != "succeeded"
+            return is_failed or bool(value._state != "FINISHED")
+        names = {f"{base.__module__}.{base.__name__}" for base in kind.__mro__}
+        if "kafka.future.Future" in names:
+            return not value.is_done or value.exception is not None
+        if names & {"multiprocessing.pool.ApplyResult", "billiard.pool.ApplyResult"}:
+            return not (value._event.is_set() and value._success)
     return False
 
 
