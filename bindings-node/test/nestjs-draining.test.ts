@@ -390,6 +390,38 @@ for (const shutdownMs of [undefined, 6_000]) {
   })
 }
 
+for (const actor of ['method', 'hook']) {
+  cases.set(`after a hook stops a scheduled method, the ${actor} can still use locks`, async () => {
+    const events: string[] = []
+    const hooks = new EventEmitter()
+    const lastStep = async (): Promise<void> => {
+      await later(1_500)
+      const mutex = app.get(Client).mutex('last')
+      await mutex.using(() => events.push('recorded'))
+    }
+
+    class Outbox {
+      @Scheduled('outbox')
+      async drain(): Promise<void> {
+        events.push('started')
+        await once(hooks, 'stop')
+        if (actor === 'method') await lastStep()
+      }
+
+      async onModuleDestroy(): Promise<void> {
+        hooks.emit('stop')
+        if (actor === 'hook') await lastStep()
+      }
+    }
+
+    const app = await start({ providers: [Outbox] }, memory(), 8_000)
+    const running = app.get(Outbox).drain()
+    await waitUntil('the method starts', () => events.length > 0)
+    await Promise.all([app.close(), running])
+    assert.deepEqual(events, ['started', 'recorded'])
+  })
+}
+
 /** Closes an application during a scheduled method, which `isDone` ends. The hook belongs to another provider. */
 async function closeWithOtherHook(
   shutdownMs: number | undefined,

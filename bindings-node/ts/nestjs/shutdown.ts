@@ -61,7 +61,7 @@ interface Call {
   guard?: Guard
   /** Called when the work ends. */
   onEnd?: () => void
-  /** Whether this is a scheduled method that ignores its signal, and whose provider's `onModuleDestroy` may await it. */
+  /** Whether this is a scheduled method that ignores its signal, and whose provider's `onModuleDestroy` may stop it. */
   dependsOnHook?: boolean
 }
 
@@ -192,22 +192,14 @@ export class Shutdown {
     } else if (limitMs <= TIMER_MS_MAX) {
       const leftMs = this.#startedMs + limitMs - this.#hooksMs
       // If a scheduled method has consumed the limit, the hooks still need time to stop running work.
-      const ms = Math.max(leftMs, Math.min(limitMs, GRACE_MS))
-      this.#timer = setTimeout(this.#expireAfterHooks.bind(this, this.#hooksMs + limitMs), ms)
+      const graceMs = [...this.#calls].some((call) => call.dependsOnHook) ? limitMs : GRACE_MS
+      const ms = Math.max(leftMs, Math.min(limitMs, graceMs))
+      this.#timer = setTimeout(this.#expire.bind(this), ms)
     }
-  }
-
-  /** Ends `shutdownMs`. A method that a hook has just asked to stop can finish its last step until `latestMs`. */
-  #expireAfterHooks(latestMs: number): void {
-    if (performance.now() < latestMs && [...this.#calls].some((call) => call.dependsOnHook))
-      this.#timer = setTimeout(this.#expireAfterHooks.bind(this, latestMs), POLL_MS)
-    else this.#expire()
   }
 
   /** Waits until the running calls have ended or used their time, and then closes the client. */
   async end(): Promise<void> {
-    // The hooks have returned, so none is waiting for a method.
-    for (const call of this.#calls) call.dependsOnHook = false
     // This includes calls that are still waiting for their lock.
     const isBusy = (): boolean => this.#calls.size > 0 || [...this.#guards].some(isHeld)
     await waitWhile(isBusy, this.#deadlineMs())
