@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import copy
-import json
-import pickle
 import sys
 import threading
 import uuid
@@ -174,46 +171,6 @@ def test_celery_confirms_a_task_that_its_class_sends_by_name(small: SmallQueue, 
     assert task.app is small.app
 
 
-def deferred_options(small: SmallQueue, client: Client, **options: Any) -> Any:
-    """Returns the options that a custom task class receives for a task with a ticket."""
-
-    class Deferred(Task):  # type: ignore[misc]  # Celery has no types
-        def apply_async(self, *_: Any, **options: Any) -> Any:
-            return options
-
-    def ship() -> None: ...
-
-    base = type("Base", (locked_task(client), Deferred), {})
-    task = small.app.task(ship, base=base, shared=False, lazy=False)
-    return task.lock_and_apply(str(uuid.uuid4()), **options)
-
-
-@pytest.mark.parametrize("case", ["default", "rpc", "connection", "producer"])
-def test_celery_confirms_a_task_that_its_class_sends_through_the_global_app(
-    small: SmallQueue, client: Client, case: str
-) -> None:
-    small.app.conf.result_backend = "rpc://" if case == "rpc" else None
-    with small.app.connection_for_write() as connection:
-        given = {"connection": connection, "producer": connection.Producer()}
-        options = {case: given[case]} if case in given else {}
-        # The pool would be exhausted if each deferred task kept a producer.
-        count = small.app.conf.broker_pool_limit + 1
-        deferred = [deferred_options(small, client, **options) for _ in range(count)]
-        small.app.send_task("ship", **deferred[0])
-        with pytest.raises(OperationalError):
-            small.app.send_task("ship", **copy.deepcopy(deferred[1]))
-    assert "quorlock_ticket" in small.queue.get(no_ack=True).headers
-
-
-@pytest.mark.parametrize("codec", [json, pickle])
-def test_a_celery_task_class_can_store_its_options(
-    small: SmallQueue, client: Client, codec: Any
-) -> None:
-    stored = codec.dumps(deferred_options(small, client))
-    small.app.send_task("ship", **codec.loads(stored))
-    wait_until("the task is queued", lambda: small.queue.get(no_ack=True) is not None, TIMEOUT)
-
-
 def test_celery_returns_an_unroutable_task_only_to_its_own_producer(small: SmallQueue) -> None:
     handlers = [mock.Mock(), mock.Mock()]
     route = {"exchange": "amq.direct", "routing_key": "unbound", "mandatory": True}
@@ -276,16 +233,6 @@ def test_dramatiq_reports_a_rejected_message_and_releases_its_lock(
         broker.close()
 
 
-class CeleryOnRabbitmq(CeleryRun):
-    """Allows a custom `apply_async` to receive a confirming `producer`, which replaces `connection`."""
-
-    def record(self, event: str, /, **details: object) -> None:
-        if event == "apply_async":
-            details.pop("producer", None)
-            details.pop("connection", None)
-        super().record(event, **details)
-
-
 class DramatiqOnRabbitmq(DramatiqRun):
     """Uses a RabbitMQ broker with default settings."""
 
@@ -296,7 +243,7 @@ class DramatiqOnRabbitmq(DramatiqRun):
 
 
 @pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
-@pytest.mark.parametrize("queue", [CeleryOnRabbitmq, DramatiqOnRabbitmq])
+@pytest.mark.parametrize("queue", [CeleryRun, DramatiqOnRabbitmq])
 def test_a_locked_job_differs_only_by_its_lock(rabbitmq: str, queue: type[Run]) -> None:
     try:
         assert_only_intended_differences(queue, rabbitmq)

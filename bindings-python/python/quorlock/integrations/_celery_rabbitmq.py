@@ -9,12 +9,12 @@ With quorum queues, a delayed task passes through a chain of queues. Each dead-l
 from __future__ import annotations
 
 import re
-import weakref
+from contextvars import ContextVar
 from typing import Any
 
 from celery.local import Proxy
 
-from quorlock.integrations._confirms import celery_producer, confirming_connection
+from quorlock.integrations._confirms import celery_producer
 from quorlock.integrations._jobs import FIELD, REQUEUES
 
 # Celery puts the delay in seconds before the routing key, as 28 binary digits.
@@ -33,54 +33,22 @@ class ConfirmingApp(Proxy):  # type: ignore[misc]  # Celery has no types
     def send_task(self, *args: Any, **options: Any) -> Any:
         """Sends a task, and waits for RabbitMQ's confirmation if the task needs it."""
         app = self._get_current_object()
-        if isinstance(producer := options.get("producer"), _LazyProducer):
-            options["producer"] = producer.replaced["producer"]
-            options["connection"] = options.get("connection") or producer.replaced["connection"]
         if needs_confirmation(options):
             with celery_producer(app, options) as confirmed:
                 return app.send_task(*args, **confirmed)
         return app.send_task(*args, **options)
 
 
-def with_lazy_producer(app: Any, options: dict[str, Any]) -> dict[str, Any]:
-    """Returns `options` with which a direct call of `app.send_task` waits for the confirmation."""
-    if not needs_confirmation(options) or (connection := confirming_connection(app, options)) is None:
-        return options
-    changed = {**options, "producer": _LazyProducer(app, options, connection)}
-    changed.pop("connection", None)
-    return changed
+class TaskApp:
+    """The `app` of a locked task. It confirms sends inside `apply_async`, for custom task classes."""
 
+    is_sending = ContextVar("quorlock_is_sending", default=False)
 
-class _LazyProducer(dict[str, Any]):
-    """A producer that uses the confirming pool only during `publish`, so a task class can send later.
-
-    JSON and pickle store it as an empty dict, which `send_task` treats as no producer.
-    """
-
-    def __init__(self, app: Any, options: dict[str, Any], connection: Any) -> None:
-        super().__init__()
+    def __init__(self, app: Any) -> None:
         self._app = app
-        self.replaced = {name: options.get(name) for name in ("producer", "publisher", "connection")}
-        # This producer connects only if its channel is used, as by the RPC result backend.
-        self._unpooled = app.amqp.Producer(connection, auto_declare=False)
-        weakref.finalize(self, connection.release)
 
-    def publish(self, *args: Any, **options: Any) -> Any:
-        """Publishes a message, and waits for RabbitMQ's confirmation."""
-        with celery_producer(self._app, self.replaced) as confirmed:
-            return confirmed["producer"].publish(*args, **options)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._unpooled, name)
-
-    def __bool__(self) -> bool:
-        return True
-
-    def __deepcopy__(self, memo: object) -> _LazyProducer:
-        return self
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return dict, ()
+    def __get__(self, task: object, owner: type | None = None) -> Any:
+        return ConfirmingApp(lambda: self._app) if self.is_sending.get() else self._app
 
 
 def has_quorum_queue(app: Any) -> bool:

@@ -25,37 +25,27 @@ _REJECTED_PAUSE_SECONDS = 1.0
 _confirming: WeakSet[Any] = WeakSet()
 
 
-def _custom_producer(options: dict[str, Any]) -> Any:
-    # Celery ignores the producer if there is a connection. `publisher` is a deprecated alias.
-    return None if options.get("connection") else options.get("producer") or options.get("publisher")
-
-
-def confirming_connection(app: Any, options: dict[str, Any]) -> Any:
-    """Returns an unopened connection with confirmations, or `None` if the send already gets a reply."""
-    from kombu.connection import Connection
-
-    given = options.get("connection") or getattr(_custom_producer(options), "connection", None)
-    connection = given or app.pool.connection
-    is_amqp = getattr(connection.get_transport_cls(), "driver_type", None) == "amqp"
-    if not is_amqp or connection.transport_options.get("confirm_publish"):
-        return None
-    if not given:
-        return app.connection_for_write(transport_options={"confirm_publish": True})
-    settings = {**given.transport_options, "confirm_publish": True}
-    # `clone()` fails for a pooled connection, and nothing would send a pool's heartbeats.
-    parameters = {**given.info(), "transport_options": settings, "heartbeat": 0}
-    return Connection(**parameters)  # type: ignore[no-untyped-call]
-
-
 @contextlib.contextmanager
 def celery_producer(app: Any, options: dict[str, Any]) -> Generator[dict[str, Any]]:
     """Yields the `options` of `send_task` with a producer that waits for the confirmation."""
     from kombu import pools
+    from kombu.connection import Connection
 
-    custom, confirming = _custom_producer(options), confirming_connection(app, options)
-    if confirming is None:
+    # Celery ignores the producer if there is a connection. `publisher` is a deprecated alias.
+    custom = None if options.get("connection") else options.get("producer") or options.get("publisher")
+    given = options.get("connection") or getattr(custom, "connection", None)
+    connection = given or app.pool.connection
+    is_amqp = getattr(connection.get_transport_cls(), "driver_type", None) == "amqp"
+    if not is_amqp or connection.transport_options.get("confirm_publish"):
         yield options
         return
+    if given:
+        settings = {**given.transport_options, "confirm_publish": True}
+        # `clone()` fails for a pooled connection, and nothing would send a pool's heartbeats.
+        parameters = {**given.info(), "transport_options": settings, "heartbeat": 0}
+        confirming = Connection(**parameters)  # type: ignore[no-untyped-call]
+    else:
+        confirming = app.connection_for_write(transport_options={"confirm_publish": True})
     timeout = app.conf.get("broker_pool_acquire_timeout")
     with pools.producers[confirming].acquire(block=True, timeout=timeout) as pooled:
         producer = _copy_producer(custom, pooled.connection) if custom else pooled

@@ -36,7 +36,7 @@ import functools
 import inspect
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakSet
 
 from celery import Task, signals, states
@@ -83,7 +83,7 @@ from quorlock.integrations._celery_messages import (
     headers_with,
     ticket_of,
 )
-from quorlock.integrations._celery_rabbitmq import ConfirmingApp, with_lazy_producer
+from quorlock.integrations._celery_rabbitmq import ConfirmingApp, TaskApp, needs_confirmation
 from quorlock.integrations._confirms import requeue_if_unsent
 from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, JobRejected, Policy, check_client
 from quorlock.integrations._keys import key_of
@@ -120,9 +120,6 @@ _TEST_ADVICE = (
     "Publish the task with lock_and_apply(), test it with apply(args, lock_key=...), "
     "or give locked_task() a key."
 )
-
-# The position of `producer` in the arguments of `apply_async`.
-_PRODUCER_INDEX = 3
 
 _RETRY_PARAMETERS = ("args", "kwargs", "exc", "throw", "eta", "countdown", "max_retries")
 
@@ -167,6 +164,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     def on_bound(cls, app: Celery) -> None:
         """Validates the key when the task is defined."""
         super().on_bound(app)
+        if super().apply_async is not Task.apply_async:
+            cls.app = cast("Any", TaskApp(app))
         # Celery stores unknown options of `app.task()` as attributes, so this may be the user's own.
         is_unlimited = cls.quorlock_key is not None and cls.quorlock_policy.limit is None
         if is_unlimited and isinstance(vars(cls).get("limit"), int):
@@ -321,13 +320,14 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         With `task_always_eager`, the task fails in the same cases as it would in a worker. A task with
         a ticket, a retry and a requeued task wait for RabbitMQ's confirmation.
         """
-        is_overridden = getattr(super().apply_async, "__func__", None) is not Task.apply_async
         if self.app.conf.task_always_eager:
             options["headers"] = {**(options.get("headers") or {}), _SENT: True}
-        elif is_overridden and len(args) <= _PRODUCER_INDEX:
-            # Another task class can call `app.send_task` directly, which bypasses `_get_app`.
-            options = with_lazy_producer(self.app, options)
-        return super().apply_async(*args, **options)
+            return super().apply_async(*args, **options)
+        previous = TaskApp.is_sending.set(needs_confirmation(options))
+        try:
+            return super().apply_async(*args, **options)
+        finally:
+            TaskApp.is_sending.reset(previous)
 
     @classmethod
     def _get_app(cls) -> Any:
