@@ -250,6 +250,7 @@ fn acceptor(files: &TlsFiles) -> io::Result<TlsAcceptor> {
         .and_then(Iterator::collect)
         .map_err(io::Error::other)?;
     let key = PrivateKeyDer::from_pem_file(&files.key).map_err(io::Error::other)?;
+    #[allow(deprecated, reason = "the engine also uses ring")]
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))

@@ -84,6 +84,7 @@ fn accepting(
     key: &KeyPair,
 ) -> TlsAcceptor {
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
+    #[allow(deprecated, reason = "the engine also uses ring")]
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("valid")
@@ -227,6 +228,7 @@ async fn client_certificate_is_presented_and_its_errors_are_explained() {
     let (test_ca, untrusted_ca) = (TestCa::new(), TestCa::new());
     let mut trusted = RootCertStore::empty();
     trusted.add(test_ca.0.der().clone()).expect("usable");
+    #[allow(deprecated, reason = "the engine also uses ring")]
     let provider = Arc::new(ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), provider);
     let clients = clients.build().expect("valid");
@@ -273,6 +275,7 @@ async fn rotated_certificate_files_are_reloaded() {
     let (old, new) = (TestCa::new(), TestCa::new());
     let mut trusted = RootCertStore::empty();
     trusted.add(new.0.der().clone()).expect("usable");
+    #[allow(deprecated, reason = "the engine also uses ring")]
     let provider = Arc::new(ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), provider);
     let clients = clients.build().expect("valid");

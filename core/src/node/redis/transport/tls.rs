@@ -36,8 +36,15 @@ use crate::node::redis::transport::tls_common::{
 /// Validates the TLS options without connecting. An error names the invalid option.
 pub(in crate::node::redis) fn check_tls(settings: &TlsSettings) -> Result<()> {
     roots(settings)?;
-    identity(settings, &Arc::new(ring::default_provider()))?;
+    identity(settings, &provider())?;
     Ok(())
+}
+
+/// Returns the cryptography for TLS. rustls deprecates ring because it has no post-quantum key exchange, but the
+/// alternative, aws-lc, would make the packages larger and slower to build.
+#[allow(deprecated)]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }
 
 /// Reads the machine's CAs now, so that the engine's thread does not block on it later.
@@ -64,7 +71,7 @@ impl Tls {
         machine: &MachineCas,
         hosts: &[String],
     ) -> Result<Tls, Fault> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = provider();
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
             .map_err(|_| fault("TLS 1.2 and 1.3 cannot be used"))?;
