@@ -115,7 +115,8 @@ fn check_every_lock_type(managed: &ManagedNodes, scheme: &str) {
 fn check_every_lock_type_with_ttl(managed: &ManagedNodes, scheme: &str, ttl: Duration) {
     let urls = managed.urls(scheme);
     let [ours, theirs] = [(); 2].map(|()| {
-        let builder = patient_with_ttl(ttl);
+        // A handshake runs many commands in scripts, which an emulation makes slow.
+        let builder = patient_with_ttl(ttl).connect_timeout(Duration::from_secs(20));
         blocking::Client::from(builder.connect(&urls).expect("valid nodes"))
     });
     let take = |&(what, acquire): &(_, Acquire)| {
