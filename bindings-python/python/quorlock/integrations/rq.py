@@ -475,7 +475,7 @@ class _Attempt(Attempt[Guard]):
         else:
             return None
         self.longest_interval = max(intervals)
-        return Retry.get_interval(max(index, 0), intervals)
+        return intervals[min(max(index, 0), len(intervals) - 1)]
 
     def store(self, fields: Fields) -> None:
         _save(self.job, fields)
