@@ -390,8 +390,8 @@ for (const shutdownMs of [undefined, 6_000]) {
   })
 }
 
-for (const actor of ['method', 'hook']) {
-  cases.set(`after a hook stops a scheduled method, the ${actor} can still use locks`, async () => {
+for (const actor of ['stopped method', 'hook', 'hook of a finished method']) {
+  cases.set(`after a scheduled method delays the hooks, the ${actor} can use locks`, async () => {
     const events: string[] = []
     const hooks = new EventEmitter()
     const lastStep = async (): Promise<void> => {
@@ -404,13 +404,13 @@ for (const actor of ['method', 'hook']) {
       @Scheduled('outbox')
       async drain(): Promise<void> {
         events.push('started')
-        await once(hooks, 'stop')
-        if (actor === 'method') await lastStep()
+        await (actor === 'hook of a finished method' ? later(7_500) : once(hooks, 'stop'))
+        if (actor === 'stopped method') await lastStep()
       }
 
       async onModuleDestroy(): Promise<void> {
         hooks.emit('stop')
-        if (actor === 'hook') await lastStep()
+        if (actor !== 'stopped method') await lastStep()
       }
     }
 

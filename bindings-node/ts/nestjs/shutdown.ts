@@ -75,6 +75,8 @@ export class Shutdown {
   onExpired: (() => void) | undefined
   readonly #client: Client
   readonly #calls = new Set<Call>()
+  /** The calls that were running when the shutdown began. */
+  #initialCalls: Call[] = []
   /** Rejected calls whose work still runs. This reference prevents garbage collection from releasing their locks. */
   readonly #overdue = new Set<Call>()
   /** Guards whose lock outlives their call, for example because it returned a stream. */
@@ -148,7 +150,8 @@ export class Shutdown {
       this.#poller = setInterval(this.#poll.bind(this), POLL_MS)
       this.#poll()
     }
-    await Promise.all([...this.#calls].map(this.#delayHooks.bind(this)))
+    this.#initialCalls = [...this.#calls]
+    await Promise.all(this.#initialCalls.map(this.#delayHooks.bind(this)))
   }
 
   /** Resolves when `call` no longer delays the application's hooks. Only a scheduled method delays them. */
@@ -191,9 +194,9 @@ export class Shutdown {
       }, SHUTDOWN_MS)
     } else if (limitMs <= TIMER_MS_MAX) {
       const leftMs = this.#startedMs + limitMs - this.#hooksMs
-      // If a scheduled method has consumed the limit, the hooks still need time to stop running work.
-      const graceMs = [...this.#calls].some((call) => call.dependsOnHook) ? limitMs : GRACE_MS
-      const ms = Math.max(leftMs, Math.min(limitMs, graceMs))
+      // If a scheduled method has consumed the limit, the hooks still need time to stop work and to use locks.
+      const hookMs = this.#initialCalls.some((call) => call.dependsOnHook) ? limitMs - GRACE_MS : 0
+      const ms = Math.max(leftMs, hookMs, Math.min(limitMs, GRACE_MS))
       this.#timer = setTimeout(this.#expire.bind(this), ms)
     }
   }
