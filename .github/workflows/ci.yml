@@ -17,7 +17,7 @@ jobs:
   test:
     name: Checks and tests
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180 # The Release workflow runs every scenario in every language.
     permissions:
       contents: read
     steps:

@@ -40,8 +40,8 @@ $(NODE_TESTS): $(NODE_COMPILED) bindings-node/tsconfig.test.json $(shell find bi
 test-node: $(NODE_TESTS) | $(SERVERS) ## Test the Node.js package (ARGS="bullmq" selects files)
 	@$(RUNNER) --suite node $(ARGS)
 
-# If not empty, `engine_only` scenarios also run in every language. This is the default when the release workflow tests a tag.
-export ALL_LANGUAGES ?= $(filter tag,$(GITHUB_REF_TYPE))
+# If not empty, `engine_only` scenarios also run in every language. This is the default in the Release workflow.
+export ALL_LANGUAGES ?= $(filter Release,$(GITHUB_WORKFLOW))
 
 .PHONY: test-scenarios
 test-scenarios: build-python build-node build-c $(PYTHON_TOOLS) ## Run the scenarios that all languages share (ALL_LANGUAGES=1, SCENARIOS="--languages rust,python wait")
