@@ -30,6 +30,7 @@ UNPUBLISHED_NOTICE = re.compile(r"^Quorlock is not published yet.*?\n\n", re.MUL
 #: The text that replaces the notice. On other pages, the notice is removed.
 PUBLISHED_NOTICES = {
     "README.md": "The Python and Node.js packages are prebuilt, so they do not need Rust.\n\n",
+    "docs/quick-start.md": "Change to an empty directory.\n\n",
     "SECURITY.md": (
         "Each file of a GitHub release has a signed attestation of the workflow that built it.\n"
         "To verify a file, run `gh attestation verify FILE --repo {slug}`.\n\n"
