@@ -288,7 +288,7 @@ test-git: ## Run the documented installation commands on a fresh clone (ARGS="np
 	bash scripts/test-from-git.sh $(ARGS)
 
 .PHONY: release
-release: build-node $(TRUST_TOOLS) ## Build the packages for all platforms into target/release-packages (ARGS="linux-x64-gnu linux-x64-musl")
+release: build-node $(TRUST_TOOLS) $(NOTICES) ## Build the packages for all platforms into target/release-packages (ARGS="linux-x64-gnu linux-x64-musl")
 	bash scripts/release/release.sh $(ARGS)
 
 .PHONY: docs

@@ -6,17 +6,6 @@ root=$PWD packages=$(realpath -m "$1")
 mkdir -p "$packages" target/node-types
 rm -f "$packages"/quorlock-*.{whl,tgz}
 
-notices() { # crate target directory
-    mkdir -p "$3"
-    "$root/.venv/bin/python3" scripts/release/notices.py "$1" "$2" >"$3/LICENSE-THIRD-PARTY"
-}
-
-target=${CARGO_BUILD_TARGET:-$(rustc --print host-tuple)}
-trap 'rm -f "$root/bindings-python/LICENSE-THIRD-PARTY"' EXIT
-notices quorlock-python "$target" bindings-python
-notices quorlock-node "$target" target/notices/native
-notices quorlock-node wasm32-wasip1 target/notices/main
-
 wheel() {
     cd bindings-python
     "$root/.venv/bin/maturin" build --quiet --release --strip --locked --target-dir "$root/target/wheel" \
@@ -34,8 +23,8 @@ npm_packages() {
     local platform
     # shellcheck disable=SC2016 # Node.js expands the template.
     platform=$(node -p '`linux-${process.arch}-${process.report.getReport().header.glibcVersionRuntime ? "gnu" : "musl"}`')
-    node scripts/pack.mjs "$packages" native "$platform" native/quorlock.node "$root/target/notices/native"
-    node scripts/pack.mjs "$packages" main --extras "$root/target/notices/main" "$platform"
+    node scripts/pack.mjs "$packages" native "$platform" native/quorlock.node
+    node scripts/pack.mjs "$packages" main "$platform"
 }
 
 # The bindings enable different features of the engine's dependencies, so they cannot share a compiled engine. Each build

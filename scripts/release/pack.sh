@@ -24,16 +24,16 @@ strip_to() { # file place
     esac
 }
 
-# contents CRATE PURL DIRECTORY writes the SBOM and the third-party notices of a package.
+# contents CRATE PURL DIRECTORY CRATE_DIRECTORY writes the SBOM and the third-party notices of a package.
 target=$(basename "$(dirname "$built")")
 contents() {
     "$python" scripts/release/sbom.py "$1" "$target" "$2" >"$3/sbom.cdx.json"
-    "$python" scripts/release/notices.py "$1" "$target" >"$3/LICENSE-THIRD-PARTY"
+    cp "target/notices/$4/LICENSE-THIRD-PARTY" "$3"
 }
 
 strip_to "$built/${prefix}quorlock_node.$ending" "$work/quorlock.node"
 mkdir "$work/extras"
-contents quorlock-node "pkg:npm/%40quorlock/native-$platform" "$work/extras"
+contents quorlock-node "pkg:npm/%40quorlock/native-$platform" "$work/extras" bindings-node
 node bindings-node/scripts/pack.mjs "$packages" native "$platform" "$work/quorlock.node" "$work/extras"
 
 archive() { # folder
@@ -44,7 +44,7 @@ archive() { # folder
 folder=libquorlock-$version-$platform
 mkdir "$work/$folder"
 cp LICENSE* "$work/$folder"
-contents quorlock-c pkg:generic/libquorlock "$work/$folder"
+contents quorlock-c pkg:generic/libquorlock "$work/$folder" bindings-c
 libraries=("$built/${prefix}quorlock.$ending")
 # None for Windows: some linkers would take it for `-lquorlock`, and ask for more libraries.
 case $platform in
@@ -72,6 +72,6 @@ if [[ $platform != *-gnu ]]; then
     mkdir "$work/$folder"
     strip_to "$command" "$work/$folder/$(basename "$command")"
     cp LICENSE* core/cli/README.md "$work/$folder"
-    contents quorlock-cli pkg:cargo/quorlock-cli "$work/$folder"
+    contents quorlock-cli pkg:cargo/quorlock-cli "$work/$folder" core/cli
     archive "$folder"
 fi

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the packages on a Linux machine, into target/release-packages: release.sh [PLATFORM…]
 # The default is every platform in platforms.sh. cargo-zigbuild builds the libraries, and maturin builds the wheels.
+# Run it through `make release`, which prepares the tools and the license notices.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 source scripts/release/platforms.sh
@@ -61,7 +62,7 @@ build() { # platform target oldest policy
     python3 scripts/release/sbom.py quorlock-python "$target" pkg:pypi/quorlock >"$sbom"
     # This function runs in a subshell, so the file is removed before the source distribution is packed.
     trap 'rm -f "$root/bindings-python/LICENSE-THIRD-PARTY"' EXIT
-    python3 scripts/release/notices.py quorlock-python "$target" >bindings-python/LICENSE-THIRD-PARTY
+    cp target/notices/bindings-python/LICENSE-THIRD-PARTY bindings-python
     local maturin=(maturin build --release --locked --target "$target" --sbom-include "$sbom" --out "$packages" "${std[@]}")
     if [[ $platform == win32-* ]]; then
         # With --zig, maturin exports a wrong symbol on Windows for a module inside a package. So cargo runs zig instead.
@@ -80,7 +81,6 @@ build() { # platform target oldest policy
     "${maturin[@]}"
 }
 
-bash scripts/release/toolchain.sh zig
 mkdir -p "$packages"
 platforms=("$@")
 [[ $# -gt 0 ]] || mapfile -t platforms < <(awk 'NF { print $1 }' <<<"$table")
@@ -107,7 +107,7 @@ natives=("${natives[@]##*/quorlock-native-}")
 extras=$root/target/wasm/extras
 mkdir -p "$extras"
 "$toolchain/python/bin/python3" scripts/release/sbom.py quorlock-node wasm32-wasip1 pkg:npm/quorlock >"$extras/sbom.cdx.json"
-"$toolchain/python/bin/python3" scripts/release/notices.py quorlock-node wasm32-wasip1 >"$extras/LICENSE-THIRD-PARTY"
+cp target/notices/bindings-node/LICENSE-THIRD-PARTY "$extras"
 node bindings-node/scripts/pack.mjs "$packages" main --extras "$extras" "${natives[@]%-"$version".tgz}"
 (cd bindings-python && "$toolchain/python/bin/maturin" sdist --out "$packages")
 

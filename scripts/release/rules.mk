@@ -5,6 +5,16 @@ TRUST_TOOLS := .venv/.trust-tools-ready
 $(TRUST_TOOLS): scripts/release/requirements.txt $(VENV)
 	@bash scripts/venv.sh install $< $@
 
+NOTICES := $(foreach crate,bindings-c bindings-node bindings-python core/cli,target/notices/$(crate)/LICENSE-THIRD-PARTY)
+
+.PHONY: release-toolchain
+release-toolchain:
+	@bash scripts/release/toolchain.sh zig about
+
+target/notices/%/LICENSE-THIRD-PARTY: Cargo.lock $(wildcard scripts/release/notices.*) | release-toolchain
+	@mkdir -p $(@D)
+	bash scripts/release/notices.sh $* >$@
+
 checks: check-dependencies check-packing check-targets
 
 # The checks that cargo-deny runs. CHECKS=advisories downloads the list of known vulnerabilities.

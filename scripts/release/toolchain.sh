@@ -2,6 +2,7 @@
 # Fetches what builds for other systems into target/release-toolchain, without root: `toolchain.sh zig` a linker and C
 # compiler, with what packs wheels; `toolchain.sh rust` a Rust from Debian's packages that can build its standard library
 # for any target, for machines where rustup has none for it. Does nothing once it is there.
+# `toolchain.sh about` builds cargo-about, which generates the license notices.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 folder=$PWD/target/release-toolchain
@@ -15,6 +16,12 @@ zig() {
     # shellcheck disable=SC2086
     "$folder/python/bin/python3" -m pip install --quiet $pins
     printf %s "$pins" >"$folder/.pins"
+}
+
+about() {
+    local version=0.9.3
+    if [[ $("$folder/bin/cargo-about" --version 2>/dev/null) == "cargo-about $version" ]]; then return; fi
+    cargo install --locked --features cli --root "$folder" "cargo-about@$version"
 }
 
 rust() {
@@ -41,7 +48,7 @@ rust() {
 
 for part in "$@"; do
     case $part in
-    zig | rust) "$part" ;;
+    zig | about | rust) "$part" ;;
     *) echo "toolchain: there is no $part" >&2 && exit 2 ;;
     esac
 done

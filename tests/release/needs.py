@@ -1,12 +1,13 @@
 """Checks finished packages without running them: ``needs.py DIRECTORY [--local]``.
 
 Checks each package's size and license files, and the system versions and libraries that its binaries
-require. ``--local`` skips the portability checks, for packages that are built only for this machine.
+require. ``--local`` skips portability and third-party notices, for packages that stay on this machine.
 """
 
 from __future__ import annotations
 
 import io
+import json
 import os
 import re
 import sys
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 PACKAGE_MB_MAX = 8
 #: This archive contains both the shared and the static library.
 C_ARCHIVE_MB_MAX = 24
-LICENSES = ("LICENSE-APACHE", "LICENSE-MIT", "LICENSE-THIRD-PARTY")
+LICENSES = ("LICENSE-APACHE", "LICENSE-MIT")
 #: The first bytes of a binary for Linux, macOS, Windows and WebAssembly.
 BINARY_MAGIC = (b"\x7fELF", mach_o.MAGIC, b"MZ", b"\0asm")
 #: The dependencies' sources. A module that names them would have other bytes on another machine.
@@ -74,6 +75,16 @@ def asked(name: str, data: bytes) -> Iterator[str] | None:
     return mach_o.complaints(data) if data.startswith(mach_o.MAGIC) else None
 
 
+def missing_notices(files: dict[str, bytes]) -> list[str]:
+    """Returns a problem for each third-party crate that is in the package's SBOM but has no notice."""
+    if "sbom.cdx.json" not in files:
+        return ["sbom.cdx.json is missing"]
+    lines = files.get("LICENSE-THIRD-PARTY", b"").decode().splitlines()
+    components = json.loads(files["sbom.cdx.json"])["components"]
+    crates = [f"{one['name']} {one['version']}" for one in components if "hashes" in one]
+    return [f"LICENSE-THIRD-PARTY lacks {crate}" for crate in crates if f"* {crate}" not in lines]
+
+
 def main(packages: Path, *, portable: bool = True) -> list[str]:
     """Prints the size of each package, and returns all problems."""
     found = []
@@ -86,8 +97,9 @@ def main(packages: Path, *, portable: bool = True) -> list[str]:
         files = dict(members(package))
         binaries = sum(data.startswith(BINARY_MAGIC) for data in files.values())
         if binaries:
-            present = {Path(name).name for name, data in files.items() if data}
+            present = {Path(name).name: data for name, data in files.items() if data}
             problems += [f"{name} is missing" for name in LICENSES if name not in present]
+            problems += missing_notices(present) if portable else []
         if portable:
             for name, data in files.items():
                 if SOURCES in data:

@@ -100,29 +100,23 @@ def wanted() -> None:
 
 
 def size_and_licenses() -> None:
-    """A package is rejected if it has the size of a debug build, or lacks a license file."""
+    """A package is rejected if it has the size of a debug build, or lacks a license or a notice."""
+    sbom = json.dumps({"components": [{"name": "tokio", "version": "1.0.0", "hashes": []}]})
 
-    def problems(size: int, licenses: tuple[str, ...]) -> str:
+    def problems(size: int, licenses: tuple[str, ...], notices: str = "* tokio 1.0.0") -> str:
         with tempfile.TemporaryDirectory() as work:
             with zipfile.ZipFile(Path(work, "example.whl"), "w") as wheel:
                 wheel.writestr("module.pyd", b"MZ" + bytes(size))
+                wheel.writestr("sbom.cdx.json", sbom)
+                wheel.writestr("licenses/LICENSE-THIRD-PARTY", notices)
                 for name in licenses:
                     wheel.writestr(f"licenses/{name}", "text")
             return "\n".join(needs.main(Path(work)))
 
     assert problems(4_500_000, needs.LICENSES) == ""
     assert "debug build" in problems(9_000_000, needs.LICENSES)
-    assert "LICENSE-THIRD-PARTY is missing" in problems(0, ("LICENSE-APACHE", "LICENSE-MIT"))
-
-
-def notices() -> None:
-    """Every third-party crate in the SBOM has a notice, and so has the code that a crate vendors."""
-    arguments = ("quorlock-cli", "x86_64-pc-windows-gnu")
-    text = subprocess.check_output([sys.executable, SCRIPTS / "notices.py", *arguments]).decode()
-    for one in described(*arguments, "pkg:cargo/quorlock-cli")["components"]:
-        assert (f"\n{one['name']} {one['version']} (" in text) == ("hashes" in one), one["name"]
-    assert "third_party/fiat/LICENSE" in text
-    assert "Tokio Contributors" in text
+    assert "LICENSE-MIT is missing" in problems(0, ("LICENSE-APACHE",))
+    assert "lacks tokio 1.0.0" in problems(0, needs.LICENSES, "* tokio 0.9.0")
 
 
 def alignment() -> None:
@@ -140,6 +134,5 @@ if __name__ == "__main__":
     contents()
     wanted()
     size_and_licenses()
-    notices()
     alignment()
     print("packing: the same files give the same bytes, and what packages contain and need is known")
