@@ -65,11 +65,15 @@ export function redeliveryMsOf(job: Job): number {
 
 /** Reads the job's data from the queue. Returns `undefined` for a removed, sandboxed or mock job. */
 export async function storedData(job: Job): Promise<unknown> {
+  return (await storedJob(job))?.data
+}
+
+async function storedJob(job: Job): Promise<Job | undefined> {
   type Queue = Parameters<typeof Job.fromId>[0]
   if (!('toKey' in (workerOf(job) ?? {}))) return undefined
   // A custom job class may decode the stored data.
   const type = 'fromId' in job.constructor ? (job.constructor as typeof Job) : Job
-  return (await type.fromId(internals(job).queue as Queue, job.id ?? ''))?.data
+  return type.fromId(internals(job).queue as Queue, job.id ?? '')
 }
 
 /**
@@ -82,7 +86,9 @@ export async function retryBackoffMs(job: Job, error: unknown): Promise<number |
   if (startsMax && startsMax <= job.attemptsStarted) return null
   // A sandboxed job has no `delay`, and a mock job may have none of these fields.
   const { delay = 0, attemptsMade = 0, opts } = job as Partial<Job>
-  if (isRequeueError(error)) return nameOf(error) === 'DelayedError' ? delay : 0
+  // In older versions of BullMQ, `moveToDelayed()` sets the delay only in Redis.
+  if (nameOf(error) === 'DelayedError') return delay || ((await storedJob(job))?.delay ?? 0)
+  if (isRequeueError(error)) return 0
   const isLast = attemptsMade + 1 >= (opts?.attempts ?? 1)
   if (isLast || discarded === true || isUnrecoverable(error)) return null
   return backoffOf(job, error)
