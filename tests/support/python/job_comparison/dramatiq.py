@@ -11,12 +11,16 @@ from dramatiq.common import q_name
 from dramatiq.middleware import Middleware, Retries
 from dramatiq.results import ResultError, Results
 from dramatiq.results.backends.stub import StubBackend
-from dramatiq.worker import ConsumerThread, WorkerThread
 from polling import wait_until
 from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked, send_locked_many
 
 from job_comparison import HOUR, Run, sent
 
+# Dramatiq 1 names these classes with an underscore.
+ConsumerThread, WorkerThread = (
+    getattr(dramatiq.worker, name, None) or getattr(dramatiq.worker, f"_{name}")
+    for name in ("ConsumerThread", "WorkerThread")
+)
 HOUR_MS = HOUR * 1000
 STEPS = ("enqueue", "process_message", "ack", "nack")
 HOOKS = ("after_skip_message", *(f"{when}_{step}" for when in ("before", "after") for step in STEPS))

@@ -8,9 +8,11 @@ from typing import Any, ClassVar
 from unittest import mock
 
 import redis
+import rq
 from quorlock.integrations.rq import enqueue_locked, enqueue_locked_many, locked_job
-from rq import Callback, Queue, RateLimit, Repeat, Retry, SimpleWorker, Webhook
+from rq import Callback, Queue, Repeat, Retry, SimpleWorker
 from rq.job import Job
+from rq.version import VERSION
 
 from job_comparison import HOUR, Run, sent
 
@@ -46,7 +48,7 @@ CASES: dict[str, dict[str, Any]] = {
     "limits": {"job_timeout": "1h", "ttl": 2 * HOUR, "result_ttl": 3 * HOUR, "failure_ttl": 4 * HOUR},
     "description": {"description": "debit", "meta": {"tenant": 7}},
     "at_front": {"at_front": True},
-    "job_id": {"job_id": lambda _: f"payment-{uuid.uuid4()}", "unique": True},
+    "job_id": {"job_id": lambda _: f"payment-{uuid.uuid4()}"},
     "depends_on": {"depends_on": lambda run: run.earlier},
     "repeat": {"repeat": Repeat(1, HOUR)},
     "callbacks": {
@@ -54,12 +56,15 @@ CASES: dict[str, dict[str, Any]] = {
         "on_failure": Callback(on_failure),
         "on_stopped": Callback(on_failure),
     },
-    "webhooks": {"webhooks": [Webhook("http://shop.invalid", "finished")]},
-    "rate_limit": {"rate_limit": RateLimit("provider", 5)},
     "pipeline": {"pipeline": lambda run: run.stack.enter_context(run.redis.pipeline())},
     "returned retry": {},
     "job class": {},
 }
+# The oldest supported RQ lacks these options.
+if not VERSION.startswith("2."):
+    CASES["job_id"]["unique"] = True
+    CASES["webhooks"] = {"webhooks": [rq.Webhook("http://shop.invalid", "finished")]}
+    CASES["rate_limit"] = {"rate_limit": rq.RateLimit("provider", 5)}
 
 
 class RqRun(Run):
@@ -78,7 +83,8 @@ class RqRun(Run):
         if self.mode != "plain":
             # The worker imports the function by its name.
             enter(mock.patch(f"{__name__}.pay", locked_job(self.client, key=self.key)(pay)))
-        enter(mock.patch.object(Webhook, "send", side_effect=lambda *_, **__: self.record("webhook")))
+        if self.case == "webhooks":
+            enter(mock.patch("rq.Webhook.send", side_effect=lambda *_, **__: self.record("webhook")))
         if self.case == "repeat":
             # A run-once job cannot repeat.
             self.locks = [f"payment:{number}" for number in range(len(self.locks))]
