@@ -111,8 +111,8 @@ const DIFFERENCES: Record<string, Difference> = {
         return !found.includes(0)
       })
       await Promise.all([nodes[0].restart(), nodes[1].restart()])
-      await waitUntil('the clients are ready', () =>
-        clients.every(({ status }) => status === 'ready'),
+      await waitUntil('the clients have reconnected', () =>
+        Promise.all(clients.map((client) => client.ping())).catch(() => false),
       )
       const second = library.create(clients, { retryCount: 3, quorlock: { label: 'second' } })
       return outcome(() => second.acquire(['a'], LONG_MS))
