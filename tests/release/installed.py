@@ -56,6 +56,8 @@ if (missing.length > 0) throw new Error(`the native module lacks ${missing.join(
 console.log('the native module has all that its types name')
 """
 ADOPT = """
+// Otherwise, the fallback to WebAssembly would hide a native module that does not load.
+process.env.QUORLOCK_ENGINE = 'native'
 const { Client } = require('quorlock')
 const [url, ticket] = process.argv.slice(2)
 const client = new Client([url])
