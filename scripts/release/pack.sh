@@ -71,7 +71,6 @@ if [[ $platform != *-gnu ]]; then
     folder=quorlock-command-$version-${platform%-musl}
     mkdir "$work/$folder"
     strip_to "$command" "$work/$folder/$(basename "$command")"
-    if [[ $platform == darwin-x64 ]]; then "$python" scripts/release/align_strings.py "$work/$folder/quorlock"; fi
     cp LICENSE* core/cli/README.md "$work/$folder"
     contents quorlock-cli pkg:cargo/quorlock-cli "$work/$folder" core/cli
     archive "$folder"
