@@ -6,6 +6,8 @@
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdatomic.h>
+#include <sys/epoll.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -15,12 +17,30 @@
 #define PAIRS 20
 #define DESCRIPTORS 1024
 
+static atomic_int sleeping_threads;
+static pthread_mutex_t wake_gate = PTHREAD_MUTEX_INITIALIZER;
+
+/* Counts the library's sleeping threads. They cannot continue while a test holds `wake_gate`. */
+int epoll_wait(int poller, struct epoll_event *events, int capacity, int timeout) {
+    if (timeout == 0) {
+        return epoll_pwait(poller, events, capacity, 0, NULL);
+    }
+    sleeping_threads++;
+    int count = epoll_pwait(poller, events, capacity, timeout, NULL);
+    pthread_mutex_lock(&wake_gate);
+    sleeping_threads--;
+    pthread_mutex_unlock(&wake_gate);
+    return count;
+}
+
 /* Runs `part` in a child, which has to end by itself. */
 static void in_child(void (*part)(void)) {
     fflush(stdout);
     pid_t child = fork();
     if (child == 0) {
         checks_failed = 0;
+        sleeping_threads = 0;
+        pthread_mutex_init(&wake_gate, NULL);
         alarm(60);
         part();
         fflush(stdout);
@@ -42,9 +62,7 @@ static void lock_once(quorlock_client *client, const char *name) {
     OK(quorlock_guard_free(guard));
 }
 
-/* Once the library's thread sleeps: nothing protects what it does at the very moment. */
 static void close_all(void) {
-    sleep_ms(500);
     for (int descriptor = 3; descriptor < DESCRIPTORS; descriptor++) {
         close(descriptor);
     }
@@ -57,6 +75,20 @@ static void open_sockets(void) {
     for (int i = 0; i < PAIRS; i++) {
         CHECK(socketpair(AF_UNIX, SOCK_STREAM, 0, pairs[i]) == 0);
     }
+}
+
+/* Replaces the descriptors while the library's thread sleeps. A running thread has already checked its descriptors, and
+ * no check can be atomic with the write that follows it. */
+static void replace_descriptors(void) {
+    /* A blocked call writes to a descriptor every 500 ms, to check that the library's thread responds. */
+    sleep_ms(750);
+    pthread_mutex_lock(&wake_gate);
+    while (sleeping_threads == 0) {
+        sleep_ms(1);
+    }
+    close_all();
+    open_sockets();
+    pthread_mutex_unlock(&wake_gate);
 }
 
 /* What is written to them arrives, and nothing else. */
@@ -140,8 +172,7 @@ static void closing_part(void) {
     OK(quorlock_guard_on_lost(guard, on_loss, NULL));
     pthread_create(&waiters[0], NULL, wait_for_lock, NULL);
     pthread_create(&waiters[1], NULL, wait_for_lock, canceller);
-    close_all();
-    open_sockets();
+    replace_descriptors();
     int64_t closed = now_ms();
     lock_once(client, "c:closed:next");
     hear_of_loss();
@@ -168,13 +199,11 @@ static void a_program_closes_all_descriptors_in_place(void) {
 static void silent_part(void) {
     quorlock_guard *guard;
     quorlock_client_options options = QUORLOCK_CLIENT_OPTIONS_INIT;
-    /* Its first renewal is not due at the moment when the descriptors are closed. */
     options.ttl_ms = 3000;
     client = connect_with(&options);
     OK(quorlock_mutex_acquire(client, "c:closed:silent", NULL, &guard));
     OK(quorlock_guard_on_lost(guard, on_loss, NULL));
-    close_all();
-    open_sockets();
+    replace_descriptors();
     hear_of_loss();
     sockets_are_the_programs_own();
 }
@@ -206,8 +235,7 @@ static void queue_part(void) {
     CHECK(quorlock_guard_is_held(done.guard));
 
     OK(quorlock_mutex_acquire_async(client, "c:queue:held", NULL, queue, &watched));
-    close_all();
-    open_sockets();
+    replace_descriptors();
     CHECK(quorlock_queue_fd(queue) == -1);
     OK(quorlock_mutex_acquire_async(client, "c:queue:next", NULL, queue, NULL));
     for (int i = 0; i < 2; i++) {
