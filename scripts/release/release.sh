@@ -37,8 +37,6 @@ build() { # platform target oldest policy
         # Rust must not strip these files (see Cargo.toml). The linker omits the debug entries, which contain local paths.
         export MACOSX_DEPLOYMENT_TARGET=$oldest CARGO_PROFILE_RELEASE_STRIP=none
         flags=('-Clink-arg=-Wl,-S')
-        # A package with its own profile settings does not inherit `strip`.
-        wanted+=(--config 'profile.release.package.quorlock-cli.strip="none"')
         # pack.sh needs rustup's rust-objcopy for the static library, which no loader reads.
         local own
         own=$(rustc --print sysroot)
@@ -52,6 +50,8 @@ build() { # platform target oldest policy
         flags=("-Lnative=$LIBNODE_PATH")
         ;;
     esac
+    # The environment cannot override the settings of a single package.
+    wanted+=(--config "profile.release.package.quorlock-cli.strip='$CARGO_PROFILE_RELEASE_STRIP'")
     rust_for "$target"
     CARGO_ENCODED_RUSTFLAGS=$(without_folders "${flags[@]}")
     export CARGO_ENCODED_RUSTFLAGS
