@@ -82,7 +82,13 @@ def missing_notices(files: dict[str, bytes]) -> list[str]:
     lines = files.get("LICENSE-THIRD-PARTY", b"").decode().splitlines()
     components = json.loads(files["sbom.cdx.json"])["components"]
     crates = [f"{one['name']} {one['version']}" for one in components if "hashes" in one]
-    return [f"LICENSE-THIRD-PARTY lacks {crate}" for crate in crates if f"* {crate}" not in lines]
+    missing = [crate for crate in crates if f"* {crate}" not in lines]
+    # This file represents the licenses of vendored code, which the SBOM does not list.
+    vendored = [
+        f"ring-{one['version']}/third_party/fiat/LICENSE" for one in components if one["name"] == "ring"
+    ]
+    missing += [path for path in vendored if f"==> {path} <==" not in lines]
+    return [f"LICENSE-THIRD-PARTY lacks {notice}" for notice in missing]
 
 
 def main(packages: Path, *, portable: bool = True) -> list[str]:

@@ -101,9 +101,10 @@ def wanted() -> None:
 
 def size_and_licenses() -> None:
     """A package is rejected if it has the size of a debug build, or lacks a license or a notice."""
-    sbom = json.dumps({"components": [{"name": "tokio", "version": "1.0.0", "hashes": []}]})
+    sbom = json.dumps({"components": [{"name": "ring", "version": "1.0.0", "hashes": []}]})
+    complete = "* ring 1.0.0\n==> ring-1.0.0/third_party/fiat/LICENSE <=="
 
-    def problems(size: int, licenses: tuple[str, ...], notices: str = "* tokio 1.0.0") -> str:
+    def problems(size: int, licenses: tuple[str, ...], notices: str = complete) -> str:
         with tempfile.TemporaryDirectory() as work:
             with zipfile.ZipFile(Path(work, "example.whl"), "w") as wheel:
                 wheel.writestr("module.pyd", b"MZ" + bytes(size))
@@ -116,7 +117,8 @@ def size_and_licenses() -> None:
     assert problems(4_500_000, needs.LICENSES) == ""
     assert "debug build" in problems(9_000_000, needs.LICENSES)
     assert "LICENSE-MIT is missing" in problems(0, ("LICENSE-APACHE",))
-    assert "lacks tokio 1.0.0" in problems(0, needs.LICENSES, "* tokio 0.9.0")
+    assert "lacks ring 1.0.0" in problems(0, needs.LICENSES, "* ring 0.9.0")
+    assert "fiat/LICENSE" in problems(0, needs.LICENSES, "* ring 1.0.0")
 
 
 def alignment() -> None:
