@@ -12,6 +12,10 @@ pub(super) const LOCK_TABLE: &str = "LOCK TABLE quorlock_fences IN ROW EXCLUSIVE
 pub(super) const SAVEPOINT: &str = "SAVEPOINT quorlock";
 pub(super) const RELEASE: &str = "RELEASE SAVEPOINT quorlock";
 pub(super) const ROLLBACK_TO: &str = "ROLLBACK TO SAVEPOINT quorlock";
+/// MySQL: marks the transaction as fenced. Unlike a variable, a savepoint ends with its transaction.
+pub(super) const MARK_FENCED: &str = "SAVEPOINT quorlock_fenced";
+/// Fails without the mark. Otherwise, it also removes the caller's later savepoints, so the fence must then fail.
+pub(super) const TEST_FENCED: &str = "RELEASE SAVEPOINT quorlock_fenced";
 
 /// MySQL: false for SERIALIZABLE, in which a read would lock the gap of a missing row and cause deadlocks. MariaDB and
 /// MySQL name the variable differently, and each runs only one of the comments.
