@@ -394,8 +394,9 @@ for (const actor of ['stopped method', 'hook', 'hook of a finished method']) {
   cases.set(`after a scheduled method delays the hooks, the ${actor} can use locks`, async () => {
     const events: string[] = []
     const hooks = new EventEmitter()
+    const finishes = actor === 'hook of a finished method'
     const lastStep = async (): Promise<void> => {
-      await later(1_500)
+      await later(finishes ? 4_000 : 1_500)
       const mutex = app.get(Client).mutex('last')
       await mutex.using(() => events.push('recorded'))
     }
@@ -404,7 +405,7 @@ for (const actor of ['stopped method', 'hook', 'hook of a finished method']) {
       @Scheduled('outbox')
       async drain(): Promise<void> {
         events.push('started')
-        await (actor === 'hook of a finished method' ? later(7_500) : once(hooks, 'stop'))
+        await (finishes ? later(4_500, 0, { signal: currentGuard().signal }) : once(hooks, 'stop'))
         if (actor === 'stopped method') await lastStep()
       }
 

@@ -61,8 +61,10 @@ interface Call {
   guard?: Guard
   /** Called when the work ends. */
   onEnd?: () => void
-  /** Whether this is a scheduled method that ignores its signal, and whose provider's `onModuleDestroy` may stop it. */
-  dependsOnHook?: boolean
+  /** Whether this is a scheduled method whose provider has `onModuleDestroy`. */
+  hasHook?: boolean
+  /** Whether such a method has used its signal during the shutdown, and so may run until it is aborted. */
+  usesSignal?: boolean
 }
 
 type Work<T> = (track: (guard: Guard) => void) => Promise<T>
@@ -162,9 +164,9 @@ export class Shutdown {
     const isRunning = (): boolean => this.#calls.has(call)
     const waitUntil = (ms: number): Promise<void> => waitWhile(isRunning, this.#startedMs + ms)
     const delayMs = hookDelayMs(limitMs)
-    call.dependsOnHook = limitMs !== undefined && 'onModuleDestroy' in provider
-    if (call.dependsOnHook && call.guard !== undefined)
-      onSignalUse(call.guard, () => (call.dependsOnHook = false))
+    call.hasHook = limitMs !== undefined && 'onModuleDestroy' in provider
+    if (call.hasHook && call.guard !== undefined)
+      onSignalUse(call.guard, () => (call.usesSignal = true))
     // A hook may stop the method, but may also close a connection that the method needs, so it must not run early.
     if (limitMs === Infinity || HOOKS.some((hook) => hook in provider)) return waitUntil(delayMs)
     // The provider has no hook. If the method uses its signal, stop the method while all modules are still open.
@@ -195,7 +197,9 @@ export class Shutdown {
     } else if (limitMs <= TIMER_MS_MAX) {
       const leftMs = this.#startedMs + limitMs - this.#hooksMs
       // If a scheduled method has consumed the limit, the hooks still need time to stop work and to use locks.
-      const hookMs = this.#initialCalls.some((call) => call.dependsOnHook) ? limitMs - GRACE_MS : 0
+      const needsTime = (call: Call): boolean =>
+        call.hasHook === true && !(call.usesSignal === true && this.#calls.has(call))
+      const hookMs = this.#initialCalls.some(needsTime) ? limitMs - GRACE_MS : 0
       const ms = Math.max(leftMs, hookMs, Math.min(limitMs, GRACE_MS))
       this.#timer = setTimeout(this.#expire.bind(this), ms)
     }
