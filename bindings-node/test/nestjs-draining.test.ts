@@ -393,8 +393,7 @@ for (const shutdownMs of [undefined, 6_000]) {
 for (const actor of ['stopped method', 'hook', 'hook of a finished method']) {
   cases.set(`after a scheduled method delays the hooks, the ${actor} can use locks`, async () => {
     const events: string[] = []
-    const hooks = new EventEmitter()
-    const finishes = actor === 'hook of a finished method'
+    const [hooks, finishes] = [new EventEmitter(), actor === 'hook of a finished method']
     const lastStep = async (): Promise<void> => {
       await later(finishes ? 4_000 : 1_500)
       const mutex = app.get(Client).mutex('last')
@@ -405,7 +404,7 @@ for (const actor of ['stopped method', 'hook', 'hook of a finished method']) {
       @Scheduled('outbox')
       async drain(): Promise<void> {
         events.push('started')
-        await (finishes ? later(4_500, 0, { signal: currentGuard().signal }) : once(hooks, 'stop'))
+        await once(hooks, 'stop', finishes ? { signal: currentGuard().signal } : {})
         if (actor === 'stopped method') await lastStep()
       }
 
@@ -418,6 +417,7 @@ for (const actor of ['stopped method', 'hook', 'hook of a finished method']) {
     const app = await start({ providers: [Outbox] }, memory(), 8_000)
     const running = app.get(Outbox).drain()
     await waitUntil('the method starts', () => events.length > 0)
+    if (finishes) setTimeout(() => hooks.emit('stop'), 5_000)
     await Promise.all([app.close(), running])
     assert.deepEqual(events, ['started', 'recorded'])
   })
