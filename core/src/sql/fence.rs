@@ -159,6 +159,7 @@ impl Fence {
                 Purpose::Run.of(SAVEPOINT),
                 Purpose::Run.of(self.sql.lock_rows()),
                 Purpose::CompareIfSecond.of(self.sql.compare_snapshot_if_second()),
+                Purpose::Run.of(self.sql.save_reader_if_second()),
                 Purpose::TestTransaction.of(RELEASE),
             ]);
         }
@@ -209,11 +210,15 @@ impl Fence {
                 Purpose::Run.of(self.sql.store_token()),
             ]),
             Purpose::CompareSnapshot if is_overflow(message) => self.reject_snapshot(),
-            // The caller can remove the mark, so first test whether an earlier check may have started the snapshot.
-            Purpose::CompareIfSecond if is_overflow(message) => self.run_next(vec![
-                Purpose::CompareSnapshot.of(Statements::test_after_strict(&self.warn_holders)),
-                Purpose::TestFenced.of(TEST_FENCED),
-            ]),
+            Purpose::CompareIfSecond if is_overflow(message) => {
+                // Skip `save_reader_if_second`, because this read did not start the snapshot.
+                self.steps.pop_front();
+                // The caller can remove the mark, so first test whether an earlier check may have started the snapshot.
+                self.run_next(vec![
+                    Purpose::CompareSnapshot.of(Statements::test_after_strict(&self.warn_holders)),
+                    Purpose::TestFenced.of(TEST_FENCED),
+                ]);
+            }
             // The next step verifies that the transaction is still open.
             Purpose::TestFenced => {}
             // The transaction's earlier writes are gone, so the caller must repeat them.
