@@ -246,36 +246,6 @@ def test_transfer_with_warn_retries_only_if_its_snapshot_is_outdated(
     assert (balances(db), paid(db)) == ([99, 98], [1])
 
 
-@pytest.mark.parametrize("rolls_back", [False, True])
-def test_warn_accepts_a_locking_read_after_the_other_fence_has_committed(
-    rolls_back: bool, innodb: Database, client: Client
-) -> None:
-    def execute(statement: str) -> None:
-        try:
-            connection.cursor().execute(statement)
-        except Exception:
-            if rolls_back:
-                connection.rollback()
-            raise
-
-    db = bank(innodb)
-    with client.mutex("batch") as batch, db.connect() as connection:
-        batch.fence(execute, dialect="mysql", snapshot="warn")
-        connection.commit()
-        withdraw(connection, 1)
-        debit(client, db, 2)
-        with client.mutex("account:2") as guard:
-            if rolls_back:
-                with pytest.raises(LockContendedError):
-                    guard.fence(execute, dialect="mysql", snapshot="warn")
-                connection.rollback()
-                withdraw(connection, 1)
-            guard.fence(execute, dialect="mysql", snapshot="warn")
-            withdraw(connection, 2, "FOR UPDATE")
-            connection.commit()
-    assert balances(db) == [99, 98]
-
-
 def test_warn_starts_no_snapshot_after_a_fence_on_another_connection(
     innodb: Database, client: Client
 ) -> None:
@@ -297,10 +267,8 @@ def test_snapshot_that_a_second_warn_fence_started_is_an_error(
 ) -> None:
     db = bank(innodb)
     with client.mutex("x") as first, client.mutex("y") as second, db.connect() as connection:
-        connection.cursor().execute("SAVEPOINT nested")
         for guard in (first, second):
             guard.fence(connection.cursor().execute, dialect="mysql", snapshot="warn")
-        connection.cursor().execute("RELEASE SAVEPOINT nested")
         debit(client, db, 2)
         with client.mutex("account:2") as third, pytest.raises(LockContendedError):
             third.fence(connection.cursor().execute, dialect="mysql", snapshot=snapshot)

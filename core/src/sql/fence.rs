@@ -13,9 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::sql::dialect::Dialect;
 use crate::sql::failure::{explain_failure, future_token, is_overflow, rejecting_token};
 use crate::sql::options::{FenceOptions, SnapshotCheck};
-use crate::sql::statements::{
-    LOCK_TABLE, MARK_FENCED, RELEASE, ROLLBACK_TO, SAVEPOINT, Statements, TEST_FENCED,
-};
+use crate::sql::statements::{LOCK_TABLE, RELEASE, ROLLBACK_TO, SAVEPOINT, Statements};
 use crate::types::FencingToken;
 
 /// A fence in progress. See [`Guard::start_fence`](crate::Guard::start_fence).
@@ -24,7 +22,6 @@ pub struct Fence {
     sql: Statements,
     options: FenceOptions,
     resource: String,
-    warn_holders: Vec<FencingToken>,
     steps: VecDeque<Step>,
     /// The step that the caller is running, and the database's message if it has failed.
     running: Option<(Step, Option<String>)>,
@@ -49,10 +46,6 @@ enum Purpose {
     StoreIfUnchanged,
     /// MySQL: fails if the snapshot is outdated.
     CompareSnapshot,
-    /// MySQL: like `CompareSnapshot`, but the first `Warn` fence of a transaction accepts an outdated snapshot.
-    CompareIfSecond,
-    /// MySQL: fails in the first `Warn` fence of a transaction.
-    TestFenced,
     /// MySQL: fails if the caller has rolled back after the previous failure.
     TestTransaction,
     /// Fails if the job ID is recorded.
@@ -73,12 +66,11 @@ impl Fence {
             sql,
             options,
             resource: resource.to_owned(),
-            warn_holders: warn_holders.to_vec(),
             steps: VecDeque::new(),
             running: None,
             error: None,
         };
-        fence.steps = fence.token_steps(strict_holders).into();
+        fence.steps = fence.token_steps(strict_holders, warn_holders).into();
         fence.steps.extend(fence.job_steps());
         fence
     }
@@ -93,12 +85,8 @@ impl Fence {
     /// * `Config` for a missing table, and `InvalidArgument` for an incorrect dialect or, except in SQLite, autocommit.
     /// * `Cancelled` if the last failure has another cause, such as a deadlock. Handle your driver's error as usual.
     pub fn next_statement(&mut self) -> Result<Option<String>> {
-        match self.running.take() {
-            Some((step, Some(message))) => self.on_failure(&step, &message),
-            Some((step, None)) if matches!(step.purpose, Purpose::TestFenced) => {
-                self.reject_snapshot()
-            }
-            _ => {}
+        if let Some((step, Some(message))) = self.running.take() {
+            self.on_failure(&step, &message);
         }
         if let Some(step) = self.steps.pop_front() {
             let statement = step.statement.clone();
@@ -122,7 +110,11 @@ impl Fence {
     }
 
     /// Returns the steps that check for a transaction and store the token.
-    fn token_steps(&self, strict_holders: &[FencingToken]) -> Vec<Step> {
+    fn token_steps(
+        &self,
+        strict_holders: &[FencingToken],
+        warn_holders: &[FencingToken],
+    ) -> Vec<Step> {
         let store = Purpose::Run.of(self.sql.store_token());
         match self.sql.dialect {
             // One savepoint checks for a transaction, and keeps it usable after a repeated job.
@@ -142,29 +134,19 @@ impl Fence {
                     steps.insert(1, Purpose::TestAfterStrict.of(test));
                 }
                 if self.options.snapshot == Some(SnapshotCheck::Warn) {
-                    steps.extend(self.warn_steps());
+                    steps.push(Purpose::Run.of(self.sql.list_holders(warn_holders)));
+                    if !warn_holders.is_empty() {
+                        // The read comes after the wait for the rows, so a snapshot that it starts is current.
+                        steps.push(Purpose::Run.of(self.sql.lock_rows()));
+                        steps.push(
+                            Purpose::CompareSnapshot.of(self.sql.compare_snapshot_if_second()),
+                        );
+                    }
                 }
                 steps.push(store);
                 steps
             }
         }
-    }
-
-    /// Returns the steps that check the MySQL snapshot if another held guard has fenced in this transaction.
-    fn warn_steps(&self) -> Vec<Step> {
-        let mut steps = vec![Purpose::Run.of(self.sql.list_holders(&self.warn_holders))];
-        if !self.warn_holders.is_empty() {
-            // The read comes after the wait for the rows, so a snapshot that it starts is current.
-            steps.extend([
-                Purpose::Run.of(SAVEPOINT),
-                Purpose::Run.of(self.sql.lock_rows()),
-                Purpose::CompareIfSecond.of(self.sql.compare_snapshot_if_second()),
-                Purpose::Run.of(self.sql.save_reader_if_second()),
-                Purpose::TestTransaction.of(RELEASE),
-            ]);
-        }
-        steps.push(Purpose::Run.of(MARK_FENCED));
-        steps
     }
 
     /// Returns the steps that store the token in MySQL unless the snapshot is outdated.
@@ -210,17 +192,6 @@ impl Fence {
                 Purpose::Run.of(self.sql.store_token()),
             ]),
             Purpose::CompareSnapshot if is_overflow(message) => self.reject_snapshot(),
-            Purpose::CompareIfSecond if is_overflow(message) => {
-                // Skip `save_reader_if_second`, because this read did not start the snapshot.
-                self.steps.pop_front();
-                // The caller can remove the mark, so first test whether an earlier check may have started the snapshot.
-                self.run_next(vec![
-                    Purpose::CompareSnapshot.of(Statements::test_after_strict(&self.warn_holders)),
-                    Purpose::TestFenced.of(TEST_FENCED),
-                ]);
-            }
-            // The next step verifies that the transaction is still open.
-            Purpose::TestFenced => {}
             // The transaction's earlier writes are gone, so the caller must repeat them.
             Purpose::TestTransaction if kind == Some(ErrorKind::InvalidArgument) => {
                 self.reject_snapshot();

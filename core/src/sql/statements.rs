@@ -12,18 +12,11 @@ pub(super) const LOCK_TABLE: &str = "LOCK TABLE quorlock_fences IN ROW EXCLUSIVE
 pub(super) const SAVEPOINT: &str = "SAVEPOINT quorlock";
 pub(super) const RELEASE: &str = "RELEASE SAVEPOINT quorlock";
 pub(super) const ROLLBACK_TO: &str = "ROLLBACK TO SAVEPOINT quorlock";
-/// MySQL: marks the transaction as fenced. Unlike a variable, a savepoint ends with its transaction.
-pub(super) const MARK_FENCED: &str = "SAVEPOINT quorlock_fenced";
-/// Fails without the mark. Otherwise, it also removes the caller's later savepoints, so the fence must then fail.
-pub(super) const TEST_FENCED: &str = "RELEASE SAVEPOINT quorlock_fenced";
 
 /// MySQL: false for SERIALIZABLE, in which a read would lock the gap of a missing row and cause deadlocks. MariaDB and
 /// MySQL name the variable differently, and each runs only one of the comments.
 const HAS_SNAPSHOT: &str = "(TRUE /*M!100000 AND @@tx_isolation <> 'SERIALIZABLE' */ \
                             /*!50720 AND @@transaction_isolation <> 'SERIALIZABLE' */)";
-
-/// MySQL: true if `list_holders` has found another holder.
-const IS_SECOND: &str = "LOCATE(',', @quorlock_holders) > 0";
 
 /// How far a stored token may be ahead of the local clock and of the holder's token, in microseconds.
 const CLOCK_SKEW_MAX: u64 = 60_000_000;
@@ -101,7 +94,9 @@ impl Statements {
 
     /// MySQL: fails if the lock's rows in the transaction's snapshot are outdated.
     pub(super) fn compare_snapshot(&self) -> String {
-        compare_versions(&self.rows())
+        let read = format!("SELECT SUM({}) FROM {}", version(), self.rows());
+        let is_current = format!("({read}) <=> ({read} FOR UPDATE)");
+        format!("SELECT (2 - ({is_current})) * {} INTO @quorlock", i64::MAX)
     }
 
     /// MySQL: saves the holder's token, and each token in `others` that this connection has saved. Uses no table.
@@ -116,18 +111,15 @@ impl Statements {
         format!("SELECT CONCAT_WS(',', {tokens}) INTO @quorlock_holders")
     }
 
-    /// Like `compare_snapshot`, but reads only if `list_holders` has found another holder.
+    /// Like `compare_snapshot`, but reads only if `list_holders` has found another holder. In that case, also saves the
+    /// holder's token for `test_after_strict`.
     pub(super) fn compare_snapshot_if_second(&self) -> String {
-        compare_versions(&format!("{} AND {IS_SECOND}", self.rows()))
-    }
-
-    /// MySQL: saves the holder's token for `test_after_strict` if `compare_snapshot_if_second` has read. This is a
-    /// separate statement because MariaDB assigns variables even in a statement that fails.
-    pub(super) fn save_reader_if_second(&self) -> String {
-        let token = self.token;
-        format!(
-            "SELECT IF({IS_SECOND}, {token}, CAST(@quorlock_strict AS SIGNED)) INTO @quorlock_strict"
-        )
+        let is_second = "LOCATE(',', @quorlock_holders) > 0";
+        let (rows, token, max) = (self.rows(), self.token, i64::MAX);
+        let read = format!("SELECT SUM({}) FROM {rows} AND {is_second}", version());
+        let is_current = format!("({read}) <=> ({read} FOR UPDATE)");
+        let reader = format!("IF({is_second}, {token}, CAST(@quorlock_strict AS SIGNED))");
+        format!("SELECT (2 - ({is_current})) * {max}, {reader} INTO @quorlock, @quorlock_strict")
     }
 
     /// Records `id` as done, and fails if it is already recorded.
@@ -222,13 +214,6 @@ impl Statements {
 /// MySQL: returns an expression whose value changes with every fence of a row.
 fn version() -> String {
     format!("CRC32(CONCAT({FENCES}.name, {FENCES}.token, {FENCES}.updated_at))")
-}
-
-/// MySQL: returns a statement that fails if a plain read and a locking read of `rows` differ.
-fn compare_versions(rows: &str) -> String {
-    let read = format!("SELECT SUM({}) FROM {rows}", version());
-    let is_current = format!("({read}) <=> ({read} FOR UPDATE)");
-    format!("SELECT (2 - ({is_current})) * {} INTO @quorlock", i64::MAX)
 }
 
 fn quoted(names: &[String]) -> String {
