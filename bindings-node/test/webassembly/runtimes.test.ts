@@ -72,7 +72,9 @@ for (const [name, flags, engine] of [
 
   test(`${name} serves a Response under the lock, and then releases it`, async () => {
     const script = join(ROOT, 'bindings-node/test/webassembly/served-results.mjs')
-    const { stdout } = await promisify(execFile)(program(name), [...flags, script], {
+    // The package itself must not need access to the environment.
+    const minimal = flags.filter((flag) => flag !== '--allow-env')
+    const { stdout } = await promisify(execFile)(program(name), [...minimal, script], {
       env: { ...env, QUORLOCK_ENGINE: engine },
       timeout: 60_000,
     })

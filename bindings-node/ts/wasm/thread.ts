@@ -211,6 +211,8 @@ export class EngineThread implements Runner {
 
 /** Returns the environment variables that name trusted CAs. The engine's thread reads them for TLS connections. */
 function caVariables(): Record<string, string> {
+  // Deno uses its own CA store, and reading a variable would require --allow-env.
+  if ('Deno' in globalThis) return {}
   const { SSL_CERT_FILE = '', SSL_CERT_DIR = '', NODE_EXTRA_CA_CERTS = '' } = process.env
   return { SSL_CERT_FILE, SSL_CERT_DIR, NODE_EXTRA_CA_CERTS }
 }
