@@ -475,7 +475,8 @@ class _Attempt(Attempt[Guard]):
         else:
             return None
         self.longest_interval = max(intervals)
-        return intervals[min(max(index, 0), len(intervals) - 1)]
+        interval: float = intervals[min(max(index, 0), len(intervals) - 1)]
+        return interval
 
     def store(self, fields: Fields) -> None:
         _save(self.job, fields)
