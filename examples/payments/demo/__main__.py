@@ -21,6 +21,7 @@ from pathlib import Path
 
 import report
 from cluster import Cluster, ClusterError
+from comparison import side_by_side
 from generate import SEED, generate
 from orders import Order, OrdersError, read
 from run import Run, Runner
@@ -155,11 +156,11 @@ def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> in
     print(report.with_locks(*audits, locked.journal, locked.retried), end="\n\n", flush=True)
     # Send the same requests twice as fast, because this run never waits for a lock to expire.
     unlocked = run_once("Without locks", arguments, orders, folder / "unlocked", pace * 2, locks=False)
-    print(report.without_locks(unlocked.outcome, unlocked.limits, unlocked.settlements))
     arguments.out.mkdir(parents=True, exist_ok=True)
     picture = arguments.out / "timeline.svg"
     Timeline(locked, unlocked).write(picture)
     print(f"\nLock timeline written to {picture}")
+    print(f"\n{side_by_side(locked, unlocked)}")
     verdict, exit_code = report.verdict(*audits)
     print(verdict)
     return exit_code

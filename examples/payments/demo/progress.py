@@ -22,7 +22,6 @@ class Progress:
         self._live = sys.stdout.isatty()
         self._drawn = 0
         self._next = 0.0
-        self._printed = 0
         if not self._live:
             print(f"{title}: {orders:,} requests for {unique:,} payments", flush=True)
 
@@ -32,21 +31,18 @@ class Progress:
             return
         self._next = time.monotonic() + (REDRAW_SECONDS if self._live else LINE_SECONDS)
         if self._live:
-            self._draw(journal, sender, servers)
+            self._draw(journal, sender, servers, last)
         else:
-            self._print_lines(journal, sender)
+            self._print_line(journal, sender)
 
-    def _print_lines(self, journal: Journal, sender: Sender) -> None:
-        for incident in journal.incidents[self._printed :]:
-            print(f"{incident.at:7.1f}s  * {incident.what}", flush=True)
-        self._printed = len(journal.incidents)
+    def _print_line(self, journal: Journal, sender: Sender) -> None:
         print(
             f"{journal.now():7.1f}s  {sender.sent:5} sent, {journal.total('duplicate'):4} already scheduled, "
             f"{len(journal.charged):5} of {self._unique} charged, {journal.in_flight:2} locks held",
             flush=True,
         )
 
-    def _draw(self, journal: Journal, sender: Sender, servers: list[Server]) -> None:
+    def _draw(self, journal: Journal, sender: Sender, servers: list[Server], last: bool) -> None:
         width = min(shutil.get_terminal_size().columns, 110)
         done = len(journal.charged) / max(1, self._unique)
         bar = "█" * int(done * 30)
@@ -65,7 +61,9 @@ class Progress:
             )
         states = [f"{server.name.removeprefix('lock ')} {server.state}" for server in servers]
         lines.append("  " + "   ".join(states))
-        lines += [f"  {incident.at:6.1f}s {incident}" for incident in journal.incidents[-6:]]
+        if not last:
+            # The last display stays on the screen, and the report already lists the failures.
+            lines += [f"  {incident.at:6.1f}s {incident}" for incident in journal.incidents[-6:]]
         if self._drawn:
             sys.stdout.write(f"\x1b[{self._drawn}A\x1b[J")
         sys.stdout.write("\n".join(line[:width] for line in lines) + "\n")

@@ -134,25 +134,6 @@ def _languages(journal: Journal) -> list[str]:
     return lines
 
 
-def without_locks(outcome: Outcome, limits: LimitAudit, settlements: SettlementAudit) -> str:
-    """Formats the report for the run without locks."""
-    too_much = f"{outcome.overcharged_cents / 100:,.2f}"
-    return "\n".join(
-        [
-            "",
-            "Results without locks",
-            f"  charged once                {outcome.charged(1):6,}",
-            f"  charged twice               {outcome.charged(2):6,}",
-            f"  charged three times or more {outcome.charged(3):6,}",
-            f"  never charged               {outcome.charged(0):6,}",
-            f"  double charges              {outcome.too_many:6,}  ({too_much} overcharged)",
-            f"  most concurrent payments    {limits.peak:6,}  (for one customer)",
-            f"  payments over the limit     {limits.over_limit:6,}",
-            f"  settlement firings repeated {settlements.repeated:6,}",
-        ]
-    )
-
-
 def verdict(outcome: Outcome, limits: LimitAudit, settlements: SettlementAudit) -> tuple[str, int]:
     """Returns the final pass or fail lines, and the demo's exit code."""
     failures = [*limits.failures, *settlements.failures]

@@ -132,7 +132,7 @@ def watch_short_run(directory: Path) -> str:
 
 
 def test_a_short_run_charges_every_payment_once(tmp_path):
-    locked, unlocked = watch_short_run(tmp_path).split("Results without locks")
+    locked, results = re.split(r"\nResults +With Quorlock +Without locks\n", watch_short_run(tmp_path))
 
     def number(text: str, name: str) -> int:
         return int(re.search(rf"{name} +([\d,]+)", text)[1].replace(",", ""))
@@ -156,6 +156,8 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
         "lost the lock: detected by the lock check before the write",
     ):
         assert what in locked, what
+    for what in ("restarted without its data", "was paused", "was killed during a settlement"):
+        assert (locked + results).count(what) == 1, what
     crash = re.search(
         r"publisher-\d was killed while publishing payment (\S+), between acquiring the lock and sending",
         locked,
@@ -172,7 +174,9 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
         assert number(locked, name) == 0, name
     # The run without locks shows that the demo can detect violations.
     for name in ("double charges", "payments over the limit", "settlement firings repeated"):
-        assert number(unlocked, name) > 0, name
+        with_locks, without_locks = re.search(rf"{name}.* (\S+) +(\S+)\n", results).groups()
+        assert with_locks == "0", name
+        assert without_locks != "0", name
     picture = ET.parse(tmp_path / "timeline.svg").getroot()
     bars = [title.text for title in picture.iter("{http://www.w3.org/2000/svg}title")]
     assert len(bars) > asked_for
