@@ -1,6 +1,6 @@
 # Linters and formatters, included by the root Makefile. They cover every file that Git does not ignore.
 
-# Not in requirements-dev.txt, because `make test` must also work on platforms without this wheel.
+# Not in requirements-tools.txt, because the other tools must also install on platforms without this wheel.
 SHELLCHECK_VERSION := 0.11.0.1
 SHELLCHECK := target/shellcheck-$(SHELLCHECK_VERSION)/bin/shellcheck
 

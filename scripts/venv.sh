@@ -2,7 +2,7 @@
 # Manages .venv. Both commands recover from an interrupted run. This script must work with bash 3.2 (macOS).
 #
 #   venv.sh create                       create .venv, or recreate its Python environment if that is broken or outdated
-#   venv.sh install REQUIREMENTS STAMP   install a requirements file, and then update the file STAMP
+#   venv.sh install REQUIREMENTS STAMP   install a requirements file with pinned dependencies, and then update the file STAMP
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -30,6 +30,9 @@ create() {
 
 install_requirements() {
     local requirements=$1 stamp=$2 metadata
+    # Concurrent installations would corrupt .venv. The lock lasts until this script exits. macOS has no flock command.
+    exec 9>.venv/.install-lock
+    .venv/bin/python3 -I -c 'import fcntl; fcntl.flock(9, fcntl.LOCK_EX)'
     if [[ -e $stamp.started ]]; then
         # pip treats a package as installed if its metadata exists. It writes INSTALLER after the package's files.
         for metadata in .venv/lib/python3*/site-packages/*.dist-info; do
@@ -39,8 +42,11 @@ install_requirements() {
     echo "setup: installing $requirements"
     rm -f "$stamp"
     touch "$stamp.started"
-    .venv/bin/python3 -m pip install --quiet --disable-pip-version-check --requirement "$requirements" || {
+    # Most modules are never imported, so compiling all of them would waste time and disk space.
+    .venv/bin/python3 -m pip install --quiet --no-compile --disable-pip-version-check \
+        --constraint bindings-python/constraints.txt --requirement "$requirements" || {
         echo "setup: pip did not install $requirements. Check your access to PyPI, and run the command again." >&2
+        echo "setup: if you changed a version in that file, run 'make python-constraints' first." >&2
         exit 1
     }
     mv "$stamp.started" "$stamp"

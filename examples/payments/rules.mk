@@ -6,11 +6,11 @@ PAYMENTS_C := target/payments
 PAYMENTS_C_FLAGS := -std=gnu11 -O2 -Wall -Wextra -Ibindings-c/include -I$(HIREDIS)
 
 # Dependencies of the Python worker.
-$(PAYMENTS_TOOLS): $(PAYMENTS)/python/requirements.txt $(VENV)
+$(PAYMENTS_TOOLS): $(PAYMENTS)/python/requirements.txt $(PYTHON_CONSTRAINTS) $(VENV)
 	@bash scripts/venv.sh install $< $@
 
-# Concurrent pip installs into .venv would conflict.
-$(PYTHON_TOOLS): | $(PAYMENTS_TOOLS)
+# Installations into .venv run one at a time. This order keeps a waiting installation from occupying a job of `make -j`.
+$(PYTHON_LIBRARIES): | $(PAYMENTS_TOOLS)
 
 $(PAYMENTS_C)/libhiredis.a: $(HIREDIS_READY)
 	@mkdir -p $(@D)/hiredis

@@ -45,14 +45,14 @@ $(MARIADB)/.ready:
 	cd $(MARIADB) && for package in *.deb; do dpkg -x "$$package" . && rm "$$package"; done
 	@touch $@
 
-$(DATABASE_DRIVERS): tests/services/requirements.txt $(VENV) | $(PYTHON_TOOLS)
+$(DATABASE_DRIVERS): tests/services/requirements.txt $(PYTHON_CONSTRAINTS) $(VENV) | $(PYTHON_LIBRARIES)
 	@bash scripts/venv.sh install $< $@
 
-$(OLD_CELERY): | $(PYTHON_TOOLS)
+$(OLD_CELERY): | $(PYTHON_LIBRARIES)
 	.venv/bin/python3 -m pip install --quiet --no-deps --target $@ celery==5.5.3 kombu==5.5.4
 
 .PHONY: run-services
-run-services: library-c build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS) $(OLD_CELERY)
+run-services: library-c build-python $(PYTHON_LIBRARIES) $(DATABASE_DRIVERS) $(OLD_CELERY)
 	CAMPAIGN_PAYMENTS=$(CAMPAIGN_PAYMENTS) CAMPAIGN_ROUNDS=$(CAMPAIGN_ROUNDS) \
 		.venv/bin/python3 -m pytest tests/services $(ARGS)
 
