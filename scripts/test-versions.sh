@@ -28,25 +28,25 @@ create() { # version package...
 
 # Installs the test libraries, and lists those that this version lacks in the file `.missing`.
 install_libraries() { # prefix
-    local prefix=$1 requirements=bindings-python/requirements-dev.txt pins pin
-    if cmp -s "$requirements" "$prefix/.requirements"; then return; fi
+    local prefix=$1 requirements=bindings-python/requirements-dev.txt constraints=bindings-python/constraints.txt pins pin
+    if cat "$requirements" "$constraints" | cmp -s - "$prefix/.requirements"; then return; fi
     echo "test-versions: installing the test libraries for ${prefix##*/}"
     local pip=("$prefix/bin/python3" -m pip install --quiet --no-compile --disable-pip-version-check --root-user-action=ignore)
     # These take many minutes to compile, so they count as missing if they have no wheel.
     local slow='^(gevent|lupa|uvloop)\b' separate
     pip+=('--only-binary=gevent,lupa,uvloop')
-    mapfile -t pins < <(grep -vE "^(#|\$|(basedpyright|import-linter|maturin|mypy|ruff)==)|$slow" "$requirements")
+    mapfile -t pins < <(grep -vE "^(#|\$)|$slow" "$requirements")
     mapfile -t separate < <(grep -E "$slow" "$requirements")
-    "${pip[@]}" "${pins[@]}" || separate+=("${pins[@]}")
+    "${pip[@]}" --constraint "$constraints" "${pins[@]}" || separate+=("${pins[@]}")
     : >"$prefix/.missing"
     for pin in "${separate[@]}"; do
-        if "${pip[@]}" "$pin"; then continue; fi
+        if "${pip[@]}" --constraint "$constraints" "$pin"; then continue; fi
         echo "test-versions: $pin is not available for ${prefix##*/}, trying another release"
         "${pip[@]}" "${pin%%==*}" || echo "$pin" >>"$prefix/.missing"
     done
     if grep -q '^pytest' "$prefix/.missing"; then fail "pip could not install pytest for ${prefix##*/}"; fi
     echo "$root/bindings-python/python" >"$("$prefix/bin/python3" -c 'import site; print(site.getsitepackages()[0])')/quorlock.pth"
-    cp "$requirements" "$prefix/.requirements"
+    cat "$requirements" "$constraints" >"$prefix/.requirements"
 }
 
 # Free-threaded Python cannot load the abi3 module. It prefers a module with its own suffix, so both can be in the package.

@@ -121,6 +121,10 @@ class PythonProject(Project):
         ]
         wanted += versions.items()
         requirements = [f"{name}{extras.get(name, '')}=={version}" for name, version in wanted]
+        # Other framework versions need other indirect packages, and old releases have no constraints.
+        constraints = self.directory / "bindings-python/constraints.txt"
+        if not versions and constraints.exists():
+            requirements.append(f"--constraint={constraints}")
 
         programs = self.directory / ".env/bin"
         subprocess.run([sys.executable, "-m", "venv", "--without-pip", programs.parent], check=True)
