@@ -62,14 +62,13 @@ check_python() {
 }
 
 check_rust() {
-    local cargo=${CARGO:-cargo} found oldest
+    local cargo=${CARGO:-cargo} found oldest hint='Install it from https://rustup.rs, and open a new shell.'
     cargo=${cargo%% *}
-    # rustup downloads the version in rust-toolchain.toml on first use. That would take too long for this check.
-    if [[ $(type -P "$cargo" || true) -ef $(type -P rustup || true) ]]; then return; fi
     oldest=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
     found=$("$cargo" --version 2>/dev/null) || found=''
+    if has rustup; then hint="Run: rustup update stable${RUSTUP_TOOLCHAIN:+ && export RUSTUP_TOOLCHAIN=stable}"; fi
     [[ $(version_number "$found") -ge $(version_number "$oldest") ]] ||
-        problem "Rust $oldest+ is required (found: ${found:-none})." 'Install it from https://rustup.rs, and open a new shell.'
+        problem "Rust $oldest+ is required (found: ${found:-none})." "$hint"
 }
 
 # These versions are the `engines` of the build tools in package-lock.json. The built package also runs on older versions.

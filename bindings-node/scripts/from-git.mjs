@@ -10,13 +10,25 @@ const root = fileURLToPath(new URL('../../', import.meta.url))
 /** npm sets this variable only while it prepares a git dependency. */
 if (process.env._PACOTE_NO_PREPARE_ === undefined) process.exit()
 
-function need(program, what) {
-  if (spawnSync(program, ['--version'], { cwd: root }).status === 0) return
-  console.error(`Building quorlock from source requires ${what}`)
+if (process.platform !== 'win32') {
+  const options = { cwd: root, encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] }
+  const installedRust = spawnSync('bash', ['scripts/select-rust.sh'], options).stdout?.trim()
+  if (installedRust) process.env.RUSTUP_TOOLCHAIN = installedRust
+}
+
+function need(program, what, remedy = '') {
+  const { status, error, stderr } = spawnSync(program, ['--version'], { cwd: root })
+  if (status === 0) return
+  const cause = error ? what : `${program}, which failed:\n${stderr}${remedy}`
+  console.error(`Building quorlock from source requires ${cause}`)
   process.exit(1)
 }
 const rustup = 'curl https://sh.rustup.rs -sSf | sh -s -- -y'
-need('cargo', `Rust, but cargo is not on PATH. To install it: ${rustup}`)
+need(
+  'cargo',
+  `Rust, but cargo is not on PATH. To install it: ${rustup}`,
+  'Run `rustup update stable`, and install again with RUSTUP_TOOLCHAIN=stable in the environment.',
+)
 if (process.platform !== 'win32') {
   need(
     'cc',

@@ -14,7 +14,7 @@ $(DOCS_PYTHON_TOOLS): scripts/docs/requirements.txt
 	@touch $@
 
 $(DOCS_NODE_TOOLS): scripts/docs/package-lock.json
-	cd $(<D) && $(NPM) ci --loglevel=error
+	cd $(<D) && $(NPM) ci --include=dev --loglevel=error
 	@touch $@
 
 # `cargo doc` has the same flags as in `check-rust`, so it does nothing after `make check`.

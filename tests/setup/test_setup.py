@@ -1,7 +1,9 @@
 """Tests the setup scripts and build rules in a path with a space, with fake programs on PATH."""
 
+import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -38,6 +40,12 @@ mkdir -p "$CARGO_TARGET_DIR/debug" && cd "$CARGO_TARGET_DIR/debug"
 touch libquorlock.a libquorlock.$SUFFIX lib_quorlock.$SUFFIX
 """
 
+# rustup's proxy, which cannot download the pinned version. Each toolchain is named after its version.
+CARGO_PROXY = """
+[ -n "$RUSTUP_TOOLCHAIN" ] || { echo 'error: could not download the pinned version' >&2; exit 1; }
+echo "cargo $RUSTUP_TOOLCHAIN"
+"""
+
 
 class Machine:
     """A copy of the build rules, and a PATH that initially has every prerequisite but no server."""
@@ -54,6 +62,7 @@ class Machine:
             "Cargo.toml",
             "scripts/*.sh",
             "scripts/*.txt",
+            "bindings-python/*.txt",
             "examples/payments/python/*.txt",
         ):
             files += ROOT.glob(pattern)
@@ -141,6 +150,78 @@ def test_minimum_versions(machine: Machine, program: str, version: str, accepted
     machine.fake(program, f"echo {version}")
     output = machine.make("prerequisites-test", succeeds=accepted)
     assert accepted or f"found: {version}" in output
+
+
+@pytest.mark.parametrize(
+    ("installed", "used"),
+    [("1.998.0\\n1.999.0 (default)", "1.999.0"), ("1.65.0 (default)\\n1.998.0", "1.998.0")],
+)
+def test_installed_rust_replaces_a_pinned_version_that_is_unavailable(
+    machine: Machine, installed: str, used: str
+) -> None:
+    machine.fake("cargo", CARGO_PROXY)
+    machine.fake("rustup", f"printf '{installed}\\n'")
+    assert f"the build uses {used}" in machine.make("prerequisites")
+    machine.fake("cargo", "echo cargo 1.997.0")
+    assert "the build uses" not in machine.make("prerequisites")
+
+
+@pytest.mark.parametrize(
+    ("installed", "selected"), [("1.65.0", {}), ("1.999.0", {"RUSTUP_TOOLCHAIN": "1.65.0"})]
+)
+def test_unusable_rust_is_reported_before_the_build(
+    machine: Machine, installed: str, selected: dict[str, str]
+) -> None:
+    machine.fake("cargo", CARGO_PROXY)
+    machine.fake("rustup", f"echo {installed}")
+    assert "rustup update stable" in machine.make("demo", succeeds=False, **selected)
+    assert not (machine.clone / "target").exists()
+
+
+@pytest.mark.parametrize("installer", ["pip", "npm"])
+@pytest.mark.parametrize(
+    ("installed", "expected"),
+    [("1.999.0", "building with 1.999.0"), ("1.65.0", "rustup update stable")],
+)
+def test_installation_from_a_clone_uses_an_installed_rust_or_names_the_remedy(
+    machine: Machine, installer: str, installed: str, expected: str
+) -> None:
+    backend, script = "bindings-python/backend", "bindings-node/scripts/from-git.mjs"
+    shutil.copytree(ROOT / backend, machine.clone / backend)
+    (machine.clone / script).parent.mkdir(parents=True)
+    shutil.copy(ROOT / script, machine.clone / script)
+    (machine.clone / backend / "maturin.py").write_text(
+        "import subprocess\ndef build_wheel(): subprocess.run(['cargo', 'build'])"
+    )
+    build = '[ "$1" = --version ] || { echo "building with $RUSTUP_TOOLCHAIN"; exit 1; }'
+    machine.fake("cargo", CARGO_PROXY + build)
+    machine.fake("rustup", f"echo {installed}")
+    command = {
+        "pip": [sys.executable, "-c", "import quorlock_backend; quorlock_backend.build_wheel()"],
+        "npm": [str(shutil.which("node")), str(machine.clone / script)],
+    }
+    result = subprocess.run(
+        command[installer],
+        cwd=machine.clone / backend,
+        env={"PATH": str(machine.bin), "_PACOTE_NO_PREPARE_": ""},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert expected in result.stdout + result.stderr
+
+
+def test_build_tools_are_installed_in_a_production_environment(tmp_path: Path) -> None:
+    command = ["make", "-n", "-B", "node_modules/.package-lock.json"]
+    recipe = subprocess.check_output(command, cwd=ROOT, text=True)
+    (install,) = (line.split() for line in recipe.splitlines() if line.startswith("npm "))
+    (tmp_path / "tool").mkdir()
+    (tmp_path / "tool/package.json").write_text('{"name": "tool", "version": "1.0.0"}')
+    (tmp_path / "package.json").write_text('{"devDependencies": {"tool": "file:tool"}}')
+    subprocess.run(["npm", "install", "--offline", "--package-lock-only"], cwd=tmp_path, check=True)
+    environment = os.environ | {"NODE_ENV": "production"}
+    subprocess.run([*install, "--offline"], cwd=tmp_path, env=environment, check=True)
+    assert (tmp_path / "node_modules/tool").exists()
 
 
 def test_macos_can_run_the_demo_but_not_the_tests(machine: Machine) -> None:

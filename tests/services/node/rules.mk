@@ -3,7 +3,7 @@
 NODE_DATABASES := tests/services/node/node_modules/.ready
 
 $(NODE_DATABASES): tests/services/node/package-lock.json tests/services/node/schema.prisma
-	cd $(<D) && $(NPM) ci --loglevel=error && $(NPM) run --silent generate
+	cd $(<D) && $(NPM) ci --include=dev --loglevel=error && $(NPM) run --silent generate
 	@touch $@
 
 # Type checking needs the database libraries, so test_node_databases.py does it.
