@@ -18,6 +18,13 @@ SHARED_SUFFIX := $(if $(MACOS),dylib,so)
 OUTPUT_SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync=target)
 
 CARGO ?= cargo
+# If rustup cannot install the pinned Rust, an installed version is used. A release always needs the pinned version.
+ifneq ($(filter-out help release,$(MAKECMDGOALS)),)
+INSTALLED_RUST := $(shell bash scripts/select-rust.sh)
+ifneq ($(INSTALLED_RUST),)
+export RUSTUP_TOOLCHAIN := $(INSTALLED_RUST)
+endif
+endif
 # The rules, the tests and the demo expect the build in target/. This overrides the user's environment and Cargo configuration.
 override CARGO_TARGET_DIR := $(CURDIR)/target
 export CARGO_TARGET_DIR
@@ -106,8 +113,8 @@ $(LONG_TARGETS): export QUORLOCK_REDIS82_SERVER := $(or $(QUORLOCK_REDIS82_SERVE
 # One cargo call builds all bindings. Separate calls would select different features, and each would rebuild the engine.
 # The bindings' tests share the engine of the Rust tests, which has test hooks. The demo's engine has none.
 # BUILT includes one test program, because cargo enables the features of dev-dependencies only if it builds a test.
-BUILT := $(TESTED) --lib --bin quorlock --bin quorlock-generator --bin scenarios --bin quorlock-driver-rust --bin quick-start --test layering
-BUILT_WITH_TESTS := $(TESTED) --lib --bins --tests --examples
+PROGRAMS := $(addprefix --bin ,quorlock quorlock-generator scenarios quorlock-driver-rust quick-start)
+BUILT := $(TESTED) --lib $(PROGRAMS) --test layering
 # Only the simulation needs an optimized engine, which takes three times as long to compile.
 BUILT_FOR_DEMO := --locked -p quorlock-python -p quorlock-node -p quorlock-c -p quorlock-cli \
 	$(foreach crate,quorlock redis tokio,--config profile.dev.package.$(crate).opt-level=0)
@@ -119,7 +126,7 @@ PYTHON_MODULE := bindings-python/python/quorlock/_quorlock.abi3.so
 languages: export NAPI_TYPE_DEF_TMP_FOLDER := $(CURDIR)/$(NODE_TYPES)
 languages:
 	@mkdir -p $(NODE_TYPES)
-	@echo 'building the engine, its bindings and the command (the first run takes several minutes)'
+	@echo 'building the engine, its bindings and the command (the first run takes 4 to 6 minutes on two cores)'
 	@$(if $(wildcard $(NODE_TYPES)/quorlock-node),,NAPI_FORCE_BUILD_QUORLOCK_NODE=1) $(CARGO) build $(BUILT)
 	@mkdir -p target/c
 	@ln -f target/debug/libquorlock.$(SHARED_SUFFIX) target/debug/libquorlock.a target/c/
@@ -127,22 +134,33 @@ languages:
 		install target/debug/lib_quorlock.$(SHARED_SUFFIX) $(PYTHON_MODULE)
 
 # The Rust lints and the other languages' type checkers run concurrently.
-.PHONY: check
+RUN_CHECKS = @$(MAKE) --no-print-directory --jobs=3 --keep-going $(OUTPUT_SYNC)
+.PHONY: check check-quick check-slow
 check: ## Check formatting, lints, types, generated files and repository rules
-	@echo 'running three checks at a time (the first run takes several minutes)'
-	@$(MAKE) --no-print-directory --jobs=3 --keep-going $(OUTPUT_SYNC) checks
+	@echo 'running three checks at a time'
+	$(RUN_CHECKS) checks slow-checks
 
-.PHONY: checks
-checks: check-rust check-api check-generated check-house check-version
+check-quick: ## Run the checks that need no further Rust build, such as the linters and type checkers of Python and Node.js
+	$(RUN_CHECKS) checks
+
+check-slow: ## Run the other checks, such as Clippy and the builds for other platforms
+	$(RUN_CHECKS) slow-checks
+
+.PHONY: checks slow-checks
+checks: check-format-rust check-generated check-house check-version
+slow-checks: check-rust check-api
 
 .PHONY: check-house
 check-house:
 	bash scripts/check-house.sh
 	bash scripts/check-commits.sh
 
-.PHONY: check-rust
-check-rust: ## Check only Rust
+.PHONY: check-format-rust
+check-format-rust:
 	$(CARGO) fmt --all --check
+
+.PHONY: check-rust
+check-rust: check-format-rust ## Check only Rust
 	$(CARGO) clippy $(EVERYTHING) -- -D warnings
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc --no-deps -p quorlock --locked
 
@@ -258,7 +276,7 @@ else
 	$(QUICK) $(ARGS)
 endif
 
-# These files add their targets as prerequisites of checks, fix, ready and package.
+# These files add their targets as prerequisites of checks, slow-checks, fix, ready and package.
 include bindings-python/rules.mk
 include bindings-node/rules.mk
 include bindings-c/rules.mk

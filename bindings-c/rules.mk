@@ -14,7 +14,7 @@ C_INTERFACE := bindings-c/include/quorlock.h bindings-c/build.rs bindings-c/rule
 header-c: ## Regenerate quorlock.h
 	$(CARGO) run -q --locked -p quorlock-c-header
 
-checks: check-c
+slow-checks: check-c
 .PHONY: check-c
 check-c: released-commit ## Check only the C header
 	$(CARGO) run -q --locked -p quorlock-c-header -- --check

@@ -6,11 +6,12 @@ IN_NODE := cd bindings-node &&
 
 checks: check-node
 
-# npm writes this file last, so an interrupted installation is repeated.
+# npm writes this file last, so an interrupted installation is repeated. Without `--include=dev`, npm omits the build
+# tools if NODE_ENV is `production`.
 $(NODE_MODULES): package-lock.json
 	@echo 'setup: installing the npm packages'
 	@rm -f $@
-	@$(NPM) ci --no-fund --no-audit --loglevel=error
+	@$(NPM) ci --include=dev --no-fund --no-audit --loglevel=error
 	@touch $@
 
 NODE_DECLARATIONS := bindings-node/native/index.d.ts
@@ -56,10 +57,14 @@ wasm: ## Build the engine as WebAssembly, for the npm package
 	bash scripts/wasm/cargo.sh build --profile wasm -p quorlock-node --lib
 	node bindings-node/scripts/wasm.mjs target/wasm/wasm32-wasip1/wasm/quorlock_node.wasm
 
+.PHONY: check-wasm
+check-wasm: ## Check that the engine compiles for WebAssembly
+	bash scripts/wasm/cargo.sh check -p quorlock-node --lib
+
 # workerd, Deno and Bun, which only `test-wasm` needs.
 RUNTIMES := tests/support/runtimes/node_modules/.package-lock.json
 $(RUNTIMES): tests/support/runtimes/package-lock.json
-	cd $(<D) && $(NPM) ci --loglevel=error
+	cd $(<D) && $(NPM) ci --include=dev --loglevel=error
 	@touch $@
 
 # Runs the package's tests on the WebAssembly engine, and then the scenarios together with Rust clients.

@@ -6,6 +6,11 @@ on:
     branches: ['**']
   pull_request:
   workflow_call:
+    inputs:
+      all:
+        description: Also test WebAssembly and the installed packages
+        type: boolean
+        default: false
 
 permissions: {}
 
@@ -38,7 +43,9 @@ jobs:
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/micromamba
-      - run: .ci/run
+      - run: .ci/run ${ALL:+--all}
+        env:
+          ALL: ${{ inputs.all && '1' || '' }}
 
   demo:
     name: Demo on ${{ matrix.system }}

@@ -19,6 +19,8 @@ jobs:
     name: CI
     # actionlint rejects the `$/` form that zizmor prefers.
     uses: ./.github/workflows/ci.yml # zizmor: ignore[self-repository]
+    with:
+      all: true
     permissions:
       contents: read
 

@@ -15,7 +15,8 @@ target/notices/%/LICENSE-THIRD-PARTY: Cargo.lock $(wildcard scripts/release/noti
 	@mkdir -p $(@D)
 	bash scripts/release/notices.sh $* >$@
 
-checks: check-dependencies check-packing check-targets
+checks: check-dependencies check-packing
+slow-checks: check-targets
 
 # The checks that cargo-deny runs. CHECKS=advisories downloads the list of known vulnerabilities.
 CHECKS ?= bans licenses sources
