@@ -8,6 +8,7 @@ import shlex
 import shutil
 import signal
 import sys
+import time
 
 import pool
 from results import Counts
@@ -18,21 +19,21 @@ COLUMNS = ("passed", "failed", "skipped", "long")
 
 
 def print_row(name: str, outcomes: list[pool.Outcome]) -> Counts:
-    """Prints the counts, and the time from the first job's start to the last job's end."""
+    """Prints and returns the counts of `outcomes`."""
     counts = sum((outcome.counts for outcome in outcomes), Counts())
-    seconds = max(one.finished for one in outcomes) - min(one.started for one in outcomes)
-    print(f"{name:12}", *(f"{counts[column]:7}" for column in COLUMNS), f"{seconds:6.0f} s")
+    print(f"{name:12}", *(f"{counts[column]:7}" for column in COLUMNS))
     return counts
 
 
-def report(outcomes: list[pool.Outcome]) -> bool:
+def report(outcomes: list[pool.Outcome], seconds: float) -> bool:
     """Prints the final table. Returns whether tests ran and none failed."""
-    print(f"\n{'Suite':12}", *(f"{column.title():>7}" for column in COLUMNS), f"{'Time':>8}")
+    print(f"\n{'Suite':12}", *(f"{column.title():>7}" for column in COLUMNS))
     for suite in SUITES:
         if of_suite := [outcome for outcome in outcomes if outcome.job.suite == suite]:
             print_row(suite, of_suite)
     total = print_row("total", outcomes)
-    print()
+    # The suites run concurrently, so only the total time is meaningful.
+    print(f"\nFinished in {seconds // 60:.0f} min {int(seconds % 60)} s.")
     if total["long"]:
         print("`make test-long` also runs the long tests.")
     for outcome in outcomes:
@@ -57,13 +58,14 @@ def main() -> int:
     if options.after_short and not LONG:
         parser.error("--after-short is an option of `make test-long`")
 
+    started = time.monotonic()
     for name in ("MAKEFLAGS", "MAKELEVEL", "FORCE_COLOR"):
         os.environ.pop(name, None)
     if not options.suite and not options.names:
         shutil.rmtree(LOGS, ignore_errors=True)
     print(f"Logs are in {LOGS.relative_to(ROOT)}.")
     if options.build:
-        print("Building. The first build takes several minutes.")
+        print("Building. The first build takes about 7 minutes on two cores.")
         job = pool.Job("build", "build", shlex.split(options.build), ROOT, timeout_seconds=float("inf"))
         (build,) = pool.run([job], 1, LOGS)
         if build.counts["failed"]:
@@ -86,8 +88,9 @@ def main() -> int:
     if options.after_short:
         jobs = list(pool.without_short_tests(jobs, LOGS.with_name("short")))
     jobs.sort(key=lambda job: not job.name.startswith(SLOW))
-    print(f"Running {len(jobs)} test files.")
-    return 0 if report(pool.run(jobs, SLOTS, LOGS)) else 1
+    print(f"Running {len(jobs)} test files, up to {SLOTS} at a time.")
+    outcomes = pool.run(jobs, SLOTS, LOGS)
+    return 0 if report(outcomes, time.monotonic() - started) else 1
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import machine
 import results
 from pool import Job
 
@@ -18,11 +19,13 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).resolve().parents[2]
 LONG = bool(os.environ.get("QUORLOCK_LONG"))
-#: Most tests wait, for example for a TTL, so each core runs several. More would make them late.
-SLOTS = int(os.environ.get("QUORLOCK_TEST_JOBS") or 3 * min(len(os.sched_getaffinity(0)), 8))
+SLOTS = int(os.environ.get("QUORLOCK_TEST_JOBS") or machine.slots())
 
 _PYTHON = os.environ.get("QUORLOCK_TEST_PYTHON") or str(ROOT / ".venv/bin/python3")
 _HALF = max(SLOTS // 2, 1)
+
+#: The Cargo packages that have a separate suite. All others belong to `rust`.
+_PACKAGE_SUITES = {ROOT / "bindings-c": "c", ROOT / "core/cli": "command"}
 
 _LONG_FORM = re.compile(
     r"\bis_long(_run)?\b|IS_LONG|ServerKind::(tested|\w+\.or_default)|QUORLOCK_(LONG|SEEDS)"
@@ -37,25 +40,30 @@ def _unless_varied(command: list[str], sources: Iterable[Path]) -> list[str] | N
     return None if any(_LONG_FORM.search(file.read_text("utf-8")) for file in sources) else command
 
 
-def _rust() -> Iterator[Job]:
+def _cargo(suite: str) -> Iterator[Job]:
     # `cargo test` runs one program at a time, so the pool runs the programs that Cargo has built.
-    cargo_test = shlex.split(os.environ["QUORLOCK_CARGO_TEST"])
-    listing = [*cargo_test, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
-    messages = map(json.loads, subprocess.check_output(listing, cwd=ROOT).splitlines())
-    programs = [one for one in messages if one.get("executable") and one["profile"]["test"]]
+    messages = map(json.loads, (ROOT / "target/rust-tests.json").read_text("utf-8").splitlines())
+    tests = (one for one in messages if one.get("executable") and one["profile"]["test"])
+    programs = {(one["target"]["src_path"], one["target"]["name"]): one for one in tests}
     options = [f"--test-threads={SLOTS}"]
     if LONG:
         unsupported = subprocess.check_output(["bash", ROOT / "tests/runner/unsupported.sh"], text=True)
         options += unsupported.split()
-    for program in sorted(programs, key=lambda one: one["target"]["src_path"], reverse=True):
+    for program in (programs[key] for key in sorted(programs, reverse=True)):
         package, target = Path(program["manifest_path"]).resolve().parent, program["target"]
+        if _PACKAGE_SUITES.get(package, "rust") != suite:
+            continue
         kind = "" if target["kind"] == ["test"] else f" ({target['kind'][0]})"
         name = f"{package.relative_to(ROOT)}/{target['name']}{kind}"
         command = [program["executable"], *options]
         long = _unless_varied([*command, "--ignored"], Path(target["src_path"]).parent.rglob("*.rs"))
         command += ["--include-ignored"] if LONG else []
-        yield Job("rust", name, command, package, results.libtest, slots=_HALF, long_command=long)
-    command = [*cargo_test, "--doc"]
+        yield Job(suite, name, command, package, results.libtest, slots=_HALF, long_command=long)
+
+
+def _rust() -> Iterator[Job]:
+    yield from _cargo("rust")
+    command = [*shlex.split(os.environ["QUORLOCK_CARGO_TEST"]), "--doc"]
     yield Job("rust", "doctests", command, ROOT, results.libtest, slots=_HALF, long_command=command)
 
 
@@ -113,6 +121,8 @@ def _tools() -> Iterator[Job]:
 SUITES: dict[str, Callable[[], Iterator[Job]]] = {
     "scenarios": _scenarios,
     "rust": _rust,
+    "command": lambda: _cargo("command"),
+    "c": lambda: _cargo("c"),
     **({"crashes": _crashes, "benchmarks": _benchmarks} if LONG else {}),
     "payments": lambda: _pytest("payments", "examples/payments/tests"),
     "quick-start": lambda: _pytest("quick-start", "tests/docs"),
