@@ -523,7 +523,7 @@ class DramatiqDriver(Driver):
         )
 
     def _deliver(self, again: bool) -> str | None:
-        broker = self._actor(self.client, **self.worker_options()).broker
+        broker = self.broker = self._actor(self.client, **self.worker_options()).broker
         encoded = self.redis.get("last") if again else self.redis.lpop("messages")
         self.redis.set("last", encoded)
         queued = self.redis.llen("messages")

@@ -82,6 +82,8 @@ class Attempt(ABC, Generic[G]):
     """The next attempt's ticket lasts as if its delay were at least this many seconds."""
     is_over = False
     """Whether the job has returned, or its queue has seen its error. It can no longer be requeued."""
+    has_requeued_itself = False
+    """Whether the job has sent its own message to the queue again. The job is then not done."""
 
     def __init__(
         self,
@@ -190,6 +192,7 @@ class Attempt(ABC, Generic[G]):
         | An error after the client was closed | Already released. The job is requeued |
         | The job has a ticket, and its queue runs it again | Passes to the next attempt |
         | Any other error | Released, so that the work can run again |
+        | A result after the job has requeued itself | Released, so that the work can run again |
         | A result | Released when its work has finished, and the job is recorded as done |
 
         Raises:
@@ -204,15 +207,17 @@ class Attempt(ABC, Generic[G]):
                 inspect_returned(result, guard, self.policy, function)
             except BaseException as unfinished:
                 error = unfinished
+        is_unfinished = self.has_requeued_itself and (self.ticket is not None or guard.is_once)
         try:
             if error is not None and await self.requeue_if_closed(error):
                 raise JobRejected(requeue=True)
             if self.ticket is not None and (delay := self.next_delay(error)) is not None:
                 await self._store_next_attempt(delay)
-            elif error is None:
+            elif error is None and not is_unfinished:
                 await self._prepare_completion()
         finally:
-            outcome = (None, None, None) if error is None else (type(error), error, error.__traceback__)
+            cause = JobRejected(requeue=True) if error is None and is_unfinished else error
+            outcome = (None, None, None) if cause is None else (type(cause), cause, cause.__traceback__)
             if isinstance(guard, AsyncGuard):
                 await guard.__aexit__(*outcome)
             else:

@@ -325,9 +325,14 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             return super().apply_async(*args, **options)
         previous = TaskApp.is_sending.set(needs_confirmation(options))
         try:
-            return super().apply_async(*args, **options)
+            sent = super().apply_async(*args, **options)
         finally:
             TaskApp.is_sending.reset(previous)
+        call = current_call(self)
+        if call is not None and call.message is not None and options.get("task_id") == call.request_id:
+            # The task has sent itself again, as `retry(throw=False)` does.
+            call.message.has_requeued_itself = True
+        return sent
 
     @classmethod
     def _get_app(cls) -> Any:
@@ -489,6 +494,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             has_delay = given.get("eta") or given.get("countdown") is not None
             delay = delay_of(self.app, given) if has_delay else self.default_retry_delay
             sent, is_raised = run_blocking(message.pass_lock(delay, send))
+        # An eager retry does not call `apply_async`.
+        message.has_requeued_itself = True
         if is_raised:
             raise sent
         return sent

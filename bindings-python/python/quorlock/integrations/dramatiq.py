@@ -400,6 +400,8 @@ class QuorlockMiddleware(Middleware):
 
     def after_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
         """Passes the lock of a failed message to its retry, which the broker now has."""
+        if (running := self._running.get((get_ident(), message.message_id))) is not None:
+            running.has_requeued_itself = True
         if (attempt := self._failed.pop((get_ident(), message.message_id), None)) is not None:
             attempt.message.failed = bool(attempt.had_failed)
             attempt.confirm_offer()

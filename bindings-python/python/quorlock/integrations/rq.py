@@ -446,12 +446,16 @@ class _Attempt(Attempt[Guard]):
             _save(self.job, {})
         if self.policy.when_held == "skip" and not self.policy.is_redelivery:
             _save(self.job, {_BEGUN: True})
+        status = self.job.get_status(refresh=False)
         result: Any = call()
         # RQ would run a coroutine without the lock, and before Python 3.12 also a generator.
         if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(inspect.unwrap(call.func)):
             result = asyncio.run(result)
         if isinstance(result, Retry):
             raise _RetryReturned(result)
+        # `enqueue_job` and `schedule_job` change the status of the object that they receive.
+        if (latest := self.job.get_status(refresh=False)) != status:
+            self.has_requeued_itself = latest in (JobStatus.QUEUED, JobStatus.SCHEDULED)
         return cast("R", result)
 
     def retries_failures(self) -> bool:
