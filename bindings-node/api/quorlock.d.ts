@@ -260,6 +260,8 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  *   repeated ID is the name of the job's run-once lock.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
+ * - If `work` moves its job, as with `job.moveToDelayed()`, the job is done only if BullMQ completes it. If the job
+ *   will run again, it keeps its lock as for a retry.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
  *
  * @throws {InvalidArgumentError} if an argument or option is unknown or invalid
@@ -1642,7 +1644,7 @@ export declare function isAwaitedBy(holders: readonly Holder[]): boolean;
 // nestjs/election.d.ts
 /** Provides leader elections through Nest's dependency injection. */
 import { type FactoryProvider } from '@nestjs/common';
-import type { Election, ElectOptions } from '../election.js';
+import { Election, type ElectOptions } from '../election.js';
 /** Options of {@link provideElection}. */
 export interface ElectionOptions extends ElectOptions {
     /** The name of the client to use. Default: the unnamed client. */

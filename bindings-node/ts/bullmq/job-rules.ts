@@ -23,6 +23,7 @@ import { TTL_MAX_MS } from '../option-types.js'
 import type { AcquireOptions } from '../options.js'
 import { Ticket } from '../ticket.js'
 import { isOutOfMemory } from './full-redis.js'
+import { JobMoves } from './job-moves.js'
 import { jobSignal } from './job-signal.js'
 import {
   EXPIRED_ADVICE,
@@ -399,21 +400,26 @@ export class JobRules<T, R> {
       const advice = (lost as Partial<Guard>).lossAdvice ?? ''
       queued.log(`the lock was lost: ${lost.loss ?? 'unknown'}${advice}`)
     })
+    const moves = new JobMoves<R | undefined>(queued.job, queued.token)
+    const call = (): Promise<R | undefined> => this.#call(work, guard, signal, second)
+    const isRecorded = published !== undefined || guard.isOnce
     const run = async (): Promise<R | undefined> => {
       try {
         // The second lock may have been lost while the worker waited for the published lock.
         if (second?.remainingMs === 0) second.check()
-        const result = await this.#call(work, guard, signal, second)
+        const result = await (isRecorded ? moves.watch(call) : call())
         if (guard.loss !== null && !guard.hasLateLoss) guard.check()
         if (second?.remainingMs === 0) second.check()
+        if (moves.error !== undefined) throw moves.error
         // Record the key first. A redelivery that finds a spent ticket would not record it.
         if (second?.isOnce === true) await second.release()
         return result
       } catch (error) {
+        const cause = moves.error ?? error
         const isClosed = guard.loss === 'closed' || second?.loss === 'closed'
         // The client was closed during the work, as in a shutdown. Another worker takes the job.
-        const requeues = isClosed && queued.isOrdinaryFailure(error) && queued.canRequeue
-        if (published !== undefined) await this.#afterFailure(guard, published, error, requeues)
+        const requeues = isClosed && queued.isOrdinaryFailure(cause) && queued.canRequeue
+        if (published !== undefined) await this.#afterFailure(guard, published, cause, requeues)
         if (requeues) await queued.requeue(this.settings.busyMs)
         throw error
       } finally {
@@ -424,7 +430,12 @@ export class JobRules<T, R> {
       queued.log(LATE_LOSS)
     }
     try {
-      return await hold(guard, run, { inspectResult: false, onLateLoss })
+      const result = await hold(guard, run, { inspectResult: false, onLateLoss })
+      return moves.hasMoved ? moves.replay() : result
+    } catch (error) {
+      // After a move, BullMQ receives the same result as it would without a lock.
+      if (moves.hasMoved && error === moves.error) return moves.replay()
+      throw error
     } finally {
       if (second !== undefined && !second.isEnded) {
         // Work that outlives a failed job keeps the job's lock, and needs the second lock for just as long.

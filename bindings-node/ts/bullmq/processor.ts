@@ -75,6 +75,8 @@ export type LockedProcessor<T, R> = (
  *   repeated ID is the name of the job's run-once lock.
  * - If `work` throws another error, the job fails. If BullMQ will retry the job, the job keeps its lock until the
  *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
+ * - If `work` moves its job, as with `job.moveToDelayed()`, the job is done only if BullMQ completes it. If the job
+ *   will run again, it keeps its lock as for a retry.
  * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
  *
  * @throws {InvalidArgumentError} if an argument or option is unknown or invalid

@@ -63,6 +63,19 @@ export function redeliveryMsOf(job: Job): number {
   return lockDuration + stalledInterval
 }
 
+/** Returns true if the delivery with `token` can still complete the job. A sandboxed or mock job counts as active. */
+export async function isStillActive(job: Job, token: string): Promise<boolean> {
+  const { queue } = internals(job)
+  if (!('toKey' in (queue ?? {}))) return true
+  try {
+    // Only a renewal of BullMQ's lock shows that no other worker has the job.
+    const lockMs = queue?.opts?.lockDuration ?? STALL_DEFAULT_MS
+    return (await job.isActive()) && Boolean(await job.extendLock(token, lockMs))
+  } catch {
+    return false
+  }
+}
+
 /** Reads the job's data from the queue. Returns `undefined` for a removed, sandboxed or mock job. */
 export async function storedData(job: Job): Promise<unknown> {
   return (await storedJob(job))?.data
