@@ -17,16 +17,17 @@ export function shareClass(name: string, kind: { readonly prototype: object }): 
   })
 }
 
+/** Returns the value of one key. An older copy of this package needs that key as the argument. */
 type Lookup<K, V> = (key: K) => V | undefined
 
 /**
  * A weak map whose entries other copies can read, through a hidden property of the key. A copy prefers its own entry,
- * because a frozen key or a proxy may reject or hide the property.
+ * because a frozen key or a proxy may reject or hide the property. Through the property, a key and its proxies share
+ * one entry.
  */
 export class SharedMap<K extends object, V> {
   readonly #property: symbol
   readonly #entries = new WeakMap<K, V>()
-  readonly #lookup: Lookup<K, V> = (key) => this.#entries.get(key)
 
   constructor(name: string) {
     this.#property = Symbol.for(`quorlock.${name}`)
@@ -41,7 +42,8 @@ export class SharedMap<K extends object, V> {
   set(key: K, value: V): void {
     this.#entries.set(key, value)
     try {
-      Object.defineProperty(key, this.#property, { value: this.#lookup, configurable: true })
+      const lookup: Lookup<K, V> = () => value
+      Object.defineProperty(key, this.#property, { value: lookup, configurable: true })
     } catch {
       // The key is read-only, so only this copy sees the entry.
     }

@@ -17,6 +17,7 @@ import { DelayedError, Job, type Worker } from 'bullmq'
 import type { Client } from '../client.js'
 import { ClientClosedError, QuorumUnavailableError } from '../errors.js'
 import type { Guard } from '../guard.js'
+import { identify } from '../identity.js'
 import type { Lock } from '../lock.js'
 import type { AcquireOptions } from '../options.js'
 import { warn } from './log.js'
@@ -122,7 +123,7 @@ class Backlogs {
 const backlogs = new WeakMap<Worker, Backlogs>()
 
 function backlogsOf(job: Job): Backlogs {
-  const worker = workerOf(job) as Worker
+  const worker = identify(workerOf(job) as Worker)
   const all = backlogs.get(worker) ?? new Backlogs(worker)
   backlogs.set(worker, all)
   return all

@@ -2,6 +2,8 @@
 
 import type { Job } from 'bullmq'
 
+import { identityOf } from '../identity.js'
+
 /** The minimum interval between two warnings with the same source and code. */
 const WARN_INTERVAL_MS = 60_000
 
@@ -10,9 +12,10 @@ const warned = new WeakMap<object, Map<string, number>>()
 /** Emits a process warning, at most once a minute for each `source` and `code`. */
 export function warn(source: object, code: string, message: string): void {
   const now = Date.now()
-  const times = warned.get(source) ?? new Map<string, number>()
+  const key = identityOf(source)
+  const times = warned.get(key) ?? new Map<string, number>()
   if (now - (times.get(code) ?? -Infinity) < WARN_INTERVAL_MS) return
-  warned.set(source, times.set(code, now))
+  warned.set(key, times.set(code, now))
   process.emitWarning(message, { type: 'QuorlockWarning', code })
 }
 

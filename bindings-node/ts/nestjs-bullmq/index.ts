@@ -18,6 +18,7 @@ import type { Client } from '../client.js'
 import { rejectGeneratorFunction } from '../deferred-results.js'
 import { ConfigError } from '../errors.js'
 import type { Guard } from '../guard.js'
+import { identify, identityOf } from '../identity.js'
 import { findClientFor } from '../nestjs/application.js'
 import { Holder } from '../nestjs/current-guard.js'
 import { isCausedByShutdown, shutdownOf } from '../nestjs/shutdown.js'
@@ -82,6 +83,8 @@ export abstract class LockedWorkerHost<T extends object, R>
    */
   constructor(client?: Client, options?: AnyProcessorOptions | UnlockedProcessorOptions) {
     super()
+    // Nest may call the methods on a proxy, which has no access to private members.
+    identify(this)
     if (client !== undefined) checkClient(client)
     this.#client = client
     this.#options = options
@@ -110,13 +113,13 @@ export abstract class LockedWorkerHost<T extends object, R>
     token?: string,
     signal?: AbortSignal,
   ): Promise<R | undefined> {
-    return underProcessor(() => this.#processor()(job, token, signal))
+    return underProcessor(() => identityOf(this).#processor()(job, token, signal))
   }
 
   /** @internal Builds the processor early, so that a missing client fails the startup instead of every job. */
   onModuleInit(): void {
     if (Reflect.hasMetadata(CLASSIC_PROCESSOR, this.constructor)) warnOfClassicBull()
-    this.#processor()
+    identityOf(this).#processor()
   }
 
   /**
@@ -124,7 +127,7 @@ export abstract class LockedWorkerHost<T extends object, R>
    * busy `key` are promoted for other workers.
    */
   async onModuleDestroy(): Promise<void> {
-    await this.#worker()?.close()
+    await identityOf(this).#worker()?.close()
   }
 
   #lockOverrides(): void {

@@ -9,6 +9,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Client } from '../client.js'
 import { NotHeldError } from '../errors.js'
 import type { Guard } from '../guard.js'
+import { identityOf } from '../identity.js'
 
 /** The locked calls that enclose the current code, innermost last. */
 const enclosingHolders = new AsyncLocalStorage<readonly Holder[]>()
@@ -84,7 +85,8 @@ export type Kind = 'mutex' | 'semaphore' | 'rwlock'
 /** Returns the enclosing calls that already hold any of `names`. */
 export function holdersOf(client: Client, kind: Kind, names: readonly string[]): Holder[] {
   return (enclosingHolders.getStore() ?? []).filter(({ guard }) => {
-    if (guard.client !== client || kindOf(guard) !== kind || guard.remainingMs === 0) return false
+    if (identityOf(guard.client) !== identityOf(client)) return false
+    if (kindOf(guard) !== kind || guard.remainingMs === 0) return false
     return guard.resources.some((name) => names.includes(name))
   })
 }

@@ -3,7 +3,8 @@
 import { Inject, type FactoryProvider } from '@nestjs/common'
 
 import type { Client } from '../client.js'
-import type { Election, ElectOptions } from '../election.js'
+import { Election, type ElectOptions } from '../election.js'
+import { bindMembers } from '../identity.js'
 import { quorlockToken } from './tokens.js'
 
 /** Options of {@link provideElection}. */
@@ -39,7 +40,11 @@ export function provideElection(
   return {
     provide: electionToken(name),
     inject: [quorlockToken(client)],
-    useFactory: (injected: Client) => injected.elect(name, electOptions),
+    useFactory: (injected: Client) => {
+      const election = injected.elect(name, electOptions)
+      // A test may have replaced the client with a mock.
+      return election instanceof Election ? bindMembers(election, Election) : election
+    },
   }
 }
 

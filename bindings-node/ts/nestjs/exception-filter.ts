@@ -14,6 +14,7 @@ import {
 import { ApplicationConfig, BaseExceptionFilter, HttpAdapterHost } from '@nestjs/core'
 
 import { invalid, LockContendedError, LockTimeoutError, QuorumUnavailableError } from '../errors.js'
+import { bindMembers } from '../identity.js'
 
 /**
  * Returns a 409 exception for a busy lock, a 503 exception for a missing quorum, and `undefined` for any other error.
@@ -51,6 +52,7 @@ export class QuorlockExceptionFilter implements ExceptionFilter {
       throw invalid('adapterHost', 'must be an HttpAdapterHost: pass app.get(HttpAdapterHost)')
     }
     this.#adapterHost = adapterHost
+    bindMembers<QuorlockExceptionFilter>(this, QuorlockExceptionFilter)
   }
 
   catch(error: Error, host: ArgumentsHost): void {

@@ -3,6 +3,7 @@ import { Inject, Injectable, type OnModuleInit } from '@nestjs/common'
 import { ModulesContainer } from '@nestjs/core'
 
 import type { Guard } from '../guard.js'
+import { bindMembers, identify } from '../identity.js'
 import type { Mode } from '../reports.js'
 import { isAwaitedBy, type MethodCall, type Holder } from './current-guard.js'
 
@@ -25,12 +26,7 @@ export async function reenterOverride(
   mode: Mode | undefined,
 ): Promise<Guard | undefined> {
   const override = holders.findLast(({ methodCall, guard }) => {
-    if (
-      methodCall === undefined ||
-      methodCall.self !== call.self ||
-      methodCall.property !== call.property
-    )
-      return false
+    if (methodCall?.property !== call.property || !hasSameObject(methodCall, call)) return false
     const isStrongEnough = guard.mode === 'write' || guard.mode === (mode ?? null)
     return isStrongEnough && names.every((name) => guard.resources.includes(name))
   })
@@ -41,6 +37,11 @@ export async function reenterOverride(
   return isAwaitedBy([override]) ? override.guard.reenter() : undefined
 }
 
+function hasSameObject({ self: one }: MethodCall, { self: other }: MethodCall): boolean {
+  // A locked method has already rejected a call without an object.
+  return one === other || identify(one as object) === identify(other as object)
+}
+
 /** Emits a warning at startup for each `@Locked()` method that a provider or controller overrides without a lock. */
 @Injectable()
 export class OverrideCheck implements OnModuleInit {
@@ -48,6 +49,7 @@ export class OverrideCheck implements OnModuleInit {
 
   constructor(@Inject(ModulesContainer) modules: ModulesContainer) {
     this.#modules = modules
+    bindMembers(this, OverrideCheck)
   }
 
   onModuleInit(): void {

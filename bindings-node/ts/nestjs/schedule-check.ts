@@ -6,6 +6,7 @@ import { ModulesContainer } from '@nestjs/core'
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 import { excerpt } from '../excerpt.js'
+import { bindMembers, identityOf } from '../identity.js'
 import { scheduledMethodsIn } from './scheduled-methods.js'
 
 /** The method of one provider or controller that uses a key. */
@@ -26,6 +27,7 @@ export class ScheduleCheck implements OnModuleInit {
 
   constructor(@Inject(ModulesContainer) modules: ModulesContainer) {
     this.#modules = modules
+    bindMembers(this, ScheduleCheck)
   }
 
   onModuleInit(): void {
@@ -34,7 +36,7 @@ export class ScheduleCheck implements OnModuleInit {
       this.#modules,
     )) {
       const { name } = scheduleOf(instance)
-      const client = clientOf(instance)
+      const client = identityOf(clientOf(instance))
       const users = usersByClient.get(client) ?? new Map<string, KeyUser>()
       const user = { instance, property }
       const other = users.get(name) ?? user

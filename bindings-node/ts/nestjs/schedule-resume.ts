@@ -9,6 +9,7 @@ import { Logger } from '@nestjs/common'
 
 import type { Client } from '../client.js'
 import { ConfigError } from '../errors.js'
+import { identityOf } from '../identity.js'
 import { resume, runFiring } from './method-schedule.js'
 import type { ScheduledMethod } from './scheduled-methods.js'
 import { cronOf } from './timers.js'
@@ -55,7 +56,7 @@ export function resumeAtStartup(
   const start = (): void => {
     if (!hasRunningTimer()) return
     resume(instance, method, run).catch((error: unknown) => {
-      if (error instanceof ConfigError) warnOnce(method.clientOf(instance), error)
+      if (error instanceof ConfigError) warnOnce(identityOf(method.clientOf(instance)), error)
       else logError(`${label} could not check for unfinished firings`, error)
     })
   }

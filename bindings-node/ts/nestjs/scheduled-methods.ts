@@ -3,6 +3,7 @@
 import type { ModulesContainer } from '@nestjs/core'
 
 import type { Client } from '../client.js'
+import { identify } from '../identity.js'
 import type { AcquireCall } from '../options.js'
 import type { Schedule } from '../schedule.js'
 
@@ -41,16 +42,17 @@ export function* scheduledMethodsOf(instance: object): Iterable<ScheduledMethod>
 export function* scheduledMethodsIn(
   modules: ModulesContainer,
 ): Iterable<[instance: object, method: ScheduledMethod]> {
-  // `useExisting` lists one instance under several tokens.
-  const instances = new Set<object>()
+  // `useExisting` lists one instance under several tokens, possibly with a different proxy for each token.
+  const seen = new Set<object>()
   for (const { providers, controllers } of modules.values()) {
     for (const wrapper of [...providers.values(), ...controllers.values()]) {
       const instance: unknown = wrapper.instance
       const isSingleton = wrapper.isDependencyTreeStatic() && !wrapper.isTransient
-      if (isSingleton && typeof instance === 'object' && instance !== null) instances.add(instance)
+      if (!isSingleton || typeof instance !== 'object' || instance === null) continue
+      const methods = [...scheduledMethodsOf(instance)]
+      if (methods.length === 0 || seen.has(identify(instance))) continue
+      seen.add(identify(instance))
+      for (const method of methods) yield [instance, method]
     }
-  }
-  for (const instance of instances) {
-    for (const method of scheduledMethodsOf(instance)) yield [instance, method]
   }
 }

@@ -6,6 +6,7 @@ import type { Client } from '../client.js'
 import { rejectGeneratorFunction } from '../deferred-results.js'
 import { AbortError, invalid, NotHeldError } from '../errors.js'
 import type { Guard } from '../guard.js'
+import { identify } from '../identity.js'
 import * as input from '../input.js'
 import type { InspectOptions } from '../lock.js'
 import { nameOf } from '../names.js'
@@ -123,7 +124,7 @@ export function Scheduled(
     let plannedTime: (() => number | undefined) | undefined
     const schedules = new WeakMap<object, Schedule>()
     const scheduleOf = (self: object): Schedule => {
-      let schedule = schedules.get(self)
+      let schedule = schedules.get(identify(self))
       if (schedule === undefined) {
         schedule = clientOf(self).schedule(name, {
           windowMs: windowOf(outermost(), label, windowMs),
@@ -131,7 +132,7 @@ export function Scheduled(
           retentionMs,
           overlap,
         })
-        schedules.set(self, schedule)
+        schedules.set(identify(self), schedule)
       }
       return schedule
     }

@@ -6,6 +6,7 @@ import type { Meter, MeterProvider, TracerProvider } from '@opentelemetry/api'
 import type { Client } from '../client.js'
 import { SharedMap } from '../copies.js'
 import { invalid } from '../errors.js'
+import { identityOf } from '../identity.js'
 import * as input from '../input.js'
 import {
   checkClient,
@@ -41,6 +42,7 @@ const registered = new SharedMap<MeterProvider, Metrics>('metrics')
  */
 export function instrument(client: Client, options?: OpenTelemetryOptions): Instrumentation {
   checkClient(client)
+  client = identityOf(client)
   const {
     meterProvider = metrics.getMeterProvider(),
     tracerProvider = trace.getTracerProvider(),

@@ -6,6 +6,7 @@ import type { Registry, RegistryContentType } from 'prom-client'
 import type { Client } from '../client.js'
 import { SharedMap } from '../copies.js'
 import { invalid } from '../errors.js'
+import { identityOf } from '../identity.js'
 import * as input from '../input.js'
 import {
   checkClient,
@@ -47,7 +48,7 @@ export function instrument(client: Client, options?: PrometheusOptions): Instrum
   const key = (): object => registry.getSingleMetric(KEY_METRIC) ?? {}
   const metrics = registered.get(key()) ?? new Metrics(backendOf(registry as Registry))
   registered.set(key(), metrics)
-  return { uninstrument: metrics.add(client, group) }
+  return { uninstrument: metrics.add(identityOf(client), group) }
 }
 
 function backendOf(registry: Registry): Backend {
