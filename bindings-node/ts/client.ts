@@ -23,6 +23,7 @@ import { Election, type ElectOptions } from './election.js'
 import { errorOf, invalid } from './errors.js'
 import { callToAcquire, unpinGuardsOf, guardOf, notifyLostGuardsOf, type Guard } from './guard.js'
 import { deliveredTicket, runJob, WORK_FIELD, type HandleOptions } from './handling.js'
+import { identify } from './identity.js'
 import * as input from './input.js'
 import { splitInspectOption, type Work } from './lock.js'
 import { Multi } from './multi.js'
@@ -54,7 +55,15 @@ import {
   type SendMany,
 } from './publishing.js'
 import type * as RedisClients from './redis-clients/client-options.js'
-import type { BreakReport, Health, Inspection, Listing, LockEvent, Stats } from './reports.js'
+import type {
+  BreakReport,
+  Health,
+  Inspection,
+  Listing,
+  LockEvent,
+  Released,
+  Stats,
+} from './reports.js'
 import { RwLock } from './rwlock.js'
 import { overlapOf, Schedule, SCHEDULE_OPTIONS, type ScheduleOptions } from './schedule.js'
 import { Semaphore } from './semaphore.js'
@@ -98,6 +107,8 @@ export class Client {
   declare onWork?: (guard: Guard) => void
   /** @internal Called when work reads `guard.isHeld` or calls `guard.check()`. */
   declare onCheck?: (guard: Guard) => void
+  /** @internal Called before a release that records a job as done. Returns a listener for the release's result. */
+  declare onRecord?: (guard: Guard) => (released: Released) => void
   /** @internal Returns the error with which a new acquisition must fail, if any. */
   declare acquireError?: (resource: string | null) => Error | undefined
   /** @internal Called before the client joins an election, which it can prevent by throwing. */
@@ -146,6 +157,7 @@ export class Client {
     if ('code' in made) throw errorOf(made)
     warnOfEmbedded(servers)
     this.#native = made
+    identify(this)
   }
 
   /** Creates a client, exactly like `new Client(nodes, options)`. */
@@ -381,7 +393,7 @@ export class Client {
       { signal, operation: 'adopt', resource: decoded.resource },
     )
     if (native === undefined) return null
-    return runJob(guardOf(native, this, decoded.resource), work, inspectResult)
+    return runJob(guardOf(native, this, decoded.resource).withTicket(), work, inspectResult)
   }
 
   /**
@@ -416,7 +428,7 @@ export class Client {
       },
       { signal, operation: 'adopt', resource: decoded.resource },
     )
-    return guardOf(guard, this, decoded.resource)
+    return guardOf(guard, this, decoded.resource).withTicket()
   }
 
   /** @internal Returns how long a copy of the run-once job `name` should wait for the job's retry, or 0. */

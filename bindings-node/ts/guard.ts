@@ -427,9 +427,14 @@ export class Guard {
   release(): Promise<Released> {
     if (this.#isLeftToHandle())
       return Promise.resolve({ result: this.loss ? 'already_expired' : 'still_held', nodes: [] })
+    const { onRecord } = this.#client
+    const onReleased = onRecord && (this.#shared.hasTicket ?? this.isOnce) ? onRecord(this) : null
     return this.#releaseBy<Released | undefined>((id) => {
       if (this.#native.release(bridge, id)) resolveNow(id)
-    }).then(releasedOf)
+    }).then((report) => {
+      onReleased?.(releasedOf(report))
+      return releasedOf(report)
+    })
   }
 
   /**
@@ -549,6 +554,12 @@ export class Guard {
   /** @internal Makes `check` and `fence` of this lock's guards also cover `other`, the second lock of a job. */
   requireAlso(other: Guard): void {
     this.#shared.other = other
+  }
+
+  /** @internal Notes that the lock belongs to a ticket, even if it was acquired again. Returns this guard. */
+  withTicket(): this {
+    this.#shared.hasTicket = true
+    return this
   }
 
   /** @internal The value of the lock's key on the nodes. It is a secret. */

@@ -10,6 +10,8 @@ export interface Shared {
   guards: number
   /** See {@link Guard.requireAlso}. */
   other?: Guard
+  /** See {@link Guard.withTicket}. */
+  hasTicket?: boolean
 }
 
 /** @internal What the finalizer needs after a guard has been garbage-collected. */

@@ -6,7 +6,7 @@
  */
 
 import type { Server } from 'node:http'
-import { isDeepStrictEqual } from 'node:util'
+import { isDeepStrictEqual, types } from 'node:util'
 
 import {
   Inject,
@@ -21,6 +21,7 @@ import { HttpAdapterHost, ModulesContainer } from '@nestjs/core'
 
 import { Client } from '../client.js'
 import { excerpt } from '../excerpt.js'
+import { bindMembers, identify, identityOf } from '../identity.js'
 import { checkPeer } from '../peers.js'
 import { logWarnings } from '../warnings.js'
 import { watchActivity } from './activity.js'
@@ -31,6 +32,7 @@ import { ScheduleCheck } from './schedule-check.js'
 import { resumeAtStartup } from './schedule-resume.js'
 import { scheduledMethodsIn } from './scheduled-methods.js'
 import { shutdownOf } from './shutdown.js'
+import { closeWorkers } from './workers.js'
 
 checkPeer('@nestjs/common')
 checkPeer('@nestjs/core')
@@ -68,6 +70,7 @@ export class ClientRegistry {
   ) {
     this.#modules = modules
     this.#adapterHost = adapterHost
+    bindMembers(this, ClientRegistry)
     applications.add(new WeakRef(this))
   }
 
@@ -77,13 +80,13 @@ export class ClientRegistry {
     const test = this.testOptions(name)
     const options = test === undefined || requested.nodes === test.nodes ? requested : test
     const same = this.#registrations.filter((entry) => entry.name === name)
-    const existing = same.find((entry) => isDeepStrictEqual(entry.options, options))
+    const existing = same.find((entry) => isDeepStrictEqual(entry.options, comparable(options)))
     if (existing !== undefined) return existing.client
     const other = same.find((entry) => entry.isGlobal)
     if (isGlobal && other !== undefined && test === undefined)
-      warnAboutDuplicate(name, other.options, options)
+      warnAboutDuplicate(name, other.options, comparable(options))
     const { nodes, shutdownMs, ...rest } = options
-    const client = new Client(nodes, rest)
+    const client = bindMembers(new Client(nodes, rest), Client)
     logWarnings(client, (message) => {
       new Logger('QuorlockModule').warn(message)
     })
@@ -92,7 +95,7 @@ export class ClientRegistry {
     shutdown.onExpired = () => {
       this.#closeIdleConnections()
     }
-    this.#registrations.push({ name, options, isGlobal, client })
+    this.#registrations.push({ name, options: comparable(options), isGlobal, client })
     return client
   }
 
@@ -117,8 +120,10 @@ export class ClientRegistry {
   }
 
   /** Returns true if `instance` is a provider of this application, including one from `useFactory` or `useValue`. */
-  provides(instance: unknown): boolean {
-    for (const each of this.#providers()) if (each === instance) return true
+  provides(instance: object): boolean {
+    const identity = identify(instance)
+    for (const each of this.#providers())
+      if (identityOf(Object(each) as object) === identity) return true
     return false
   }
 
@@ -138,7 +143,7 @@ export class ClientRegistry {
     this.#isShuttingDown = true
     // Nest closes BullMQ workers late. Jobs that start in the meantime would prolong the shutdown, and would find
     // their client closed after `shutdownMs`.
-    const closing = [...this.#providers()].flatMap((instance) => workerOf(instance)?.close() ?? [])
+    const closing = closeWorkers(this.#providers())
     const activity = watchActivity(this.#server(), closing)
     const shutdowns = this.#registrations.map(({ client }) => shutdownOf(client))
     await Promise.all(shutdowns.map((shutdown) => shutdown.begin(activity)))
@@ -188,6 +193,13 @@ export class ClientRegistry {
   }
 }
 
+/** Returns the options behind a proxy, which may return a different wrapper for a function such as `onEvent`. */
+function comparable(options: ModuleOptions): ModuleOptions {
+  if (!types.isProxy(options)) return options
+  const prototype = Object.getPrototypeOf(options) as object | null
+  return Object.create(prototype, Object.getOwnPropertyDescriptors(options)) as ModuleOptions
+}
+
 /** Warns about two global clients with the same name. Nest chooses between them by import order. */
 function warnAboutDuplicate(
   name: string | undefined,
@@ -218,22 +230,9 @@ function* running(): Iterable<ClientRegistry> {
 }
 
 /** Returns the client `name` of the application that provides `instance`. Use it if Nest injected nothing. */
-export function findClientFor(instance: unknown, name: string | undefined): Client | undefined {
+export function findClientFor(instance: object, name: string | undefined): Client | undefined {
   for (const clients of running()) if (clients.provides(instance)) return clients.named(name)
   return undefined
-}
-
-/** Returns the BullMQ worker of a `@Processor()` instance, including a request-scoped one. */
-function workerOf(instance: unknown): { close(): Promise<void> } | undefined {
-  if (typeof instance !== 'object' || instance === null) return undefined
-  // Match `WorkerHost` by its members, because @nestjs/bullmq is optional and minifiers rename classes. Its `_worker`
-  // is set when the worker starts.
-  if (!Object.hasOwn(instance, '_worker') || !('worker' in instance && 'process' in instance))
-    return undefined
-  const { _worker: worker } = instance as {
-    _worker?: { close(): Promise<void>; getNextJob?: unknown } | null
-  }
-  return typeof worker?.getNextJob === 'function' ? worker : undefined
 }
 
 @Module({
@@ -254,6 +253,7 @@ abstract class BoundaryModule
 
   constructor(clients: ClientRegistry, distance: number) {
     this.#clients = clients
+    bindMembers<BoundaryModule>(this, BoundaryModule)
     clients.setDistance(new.target, distance)
   }
 

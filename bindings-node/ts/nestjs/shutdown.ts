@@ -11,7 +11,8 @@
  * the last work has ended.
  *
  * The last hook does not wait for functions that the application passes directly to `using` or `run`. It interrupts
- * them, and then waits for one second at most.
+ * them, and then waits for one second at most. It also waits for unconfirmed records of finished jobs, but not beyond
+ * `shutdownMs` or {@link BUSY_MS}.
  */
 
 import { setTimeout as later } from 'node:timers/promises'
@@ -23,10 +24,12 @@ import { electionsEnded, type Election } from '../election.js'
 import { ClientClosedError, LeaseLostError } from '../errors.js'
 import { excerpt } from '../excerpt.js'
 import { guardsWithSignalOf, type Guard } from '../guard.js'
+import { identityOf } from '../identity.js'
 import { waitUntilFreed } from '../loss-signal.js'
 import { isJob, onSignalUse } from '../signal-use.js'
 import { Acquisitions } from './acquisitions.js'
 import type { Activity } from './activity.js'
+import { PendingRecords } from './pending-records.js'
 
 /** The default limit for elections, for schedule standbys, and for methods that use their signal. */
 const SHUTDOWN_MS = 5_000
@@ -41,7 +44,7 @@ const ADVICE =
   '. The application is shutting down. To give work more time, set shutdownMs in QuorlockModule.forRoot().'
 /** How long a call may keep running after its signal was aborted, before its promise is rejected. */
 const GRACE_MS = 1_000
-/** The timeout for closing the client, which releases the remaining locks. */
+/** The timeout for closing the client, which releases the remaining locks. A pending record extends it. */
 const CLOSE_MS = 1_000
 /** The polling interval during a shutdown. */
 const POLL_MS = 10
@@ -76,6 +79,7 @@ export class Shutdown {
   /** Called after `limitMs`, or after {@link SHUTDOWN_MS} if there is no limit. */
   onExpired: (() => void) | undefined
   readonly #client: Client
+  readonly #records: PendingRecords
   readonly #calls = new Set<Call>()
   /** The calls that were running when the shutdown began. */
   #initialCalls: Call[] = []
@@ -113,6 +117,7 @@ export class Shutdown {
 
   constructor(client: Client) {
     this.#client = client
+    this.#records = new PendingRecords(client)
     client.onWork = (guard) => {
       if (this.#working.push(new WeakRef(guard)) > this.#pruneAbove) this.#pruneWorking()
     }
@@ -210,10 +215,9 @@ export class Shutdown {
     // This includes calls that are still waiting for their lock.
     const isBusy = (): boolean => this.#calls.size > 0 || [...this.#guards].some(isHeld)
     await waitWhile(isBusy, this.#deadlineMs())
-    const running = [...this.#calls].flatMap((call) => call.guard ?? [])
-    const tracked = new Set([...this.#guards, ...running])
-    const direct = this.#pruneWorking().filter((guard) => !tracked.has(guard))
-    const inUse = [...tracked, ...direct].filter((guard) => guard.msToDeadline > 0)
+    // Closing the client waits for the records, but running work delays the close until after this hook.
+    if (this.#runningWork().inUse.length > 0) await this.#waitForRecords()
+    const { running, direct, inUse } = this.#runningWork()
     if (inUse.length === 0) {
       this.#clearTimers()
       await this.#close()
@@ -229,6 +233,30 @@ export class Shutdown {
     await waitWhile(isStopping, performance.now() + GRACE_MS)
     this.#clearTimers()
     if (inUse.every((guard) => guard.msToDeadline === 0)) await this.#close()
+  }
+
+  /** Returns the guards of running calls, the guards of direct `using` and `run` calls, and all guards in use. */
+  #runningWork(): Record<'running' | 'direct' | 'inUse', Guard[]> {
+    const running = [...this.#calls].flatMap((call) => call.guard ?? [])
+    const tracked = new Set([...this.#guards, ...running])
+    const direct = this.#pruneWorking().filter((guard) => !tracked.has(guard))
+    const inUse = [...tracked, ...direct].filter((guard) => guard.msToDeadline > 0)
+    return { running, direct, inUse }
+  }
+
+  /** Returns how many more milliseconds the shutdown may wait for pending records. */
+  #recordWaitMs(): number {
+    const endMs = this.#startedMs + (this.limitMs ?? BUSY_MS)
+    return Math.min(this.#records.deadlineMs, endMs) - performance.now()
+  }
+
+  async #waitForRecords(): Promise<void> {
+    const waitMs = this.#recordWaitMs()
+    if (waitMs <= 0) return
+    const polling = new AbortController()
+    void this.#records.poll(polling.signal)
+    await waitWhile(() => this.#recordWaitMs() > 0, performance.now() + waitMs)
+    polling.abort()
   }
 
   /** Returns the time until which the last hook waits. With `shutdownMs`, rejecting the calls ends the wait. */
@@ -394,7 +422,9 @@ export class Shutdown {
   }
 
   #close(): Promise<unknown> {
-    return (this.#closed ??= this.#client.close(CLOSE_MS).catch(() => false))
+    // The call returns as soon as a majority of the nodes has confirmed every release.
+    const timeoutMs = Math.max(CLOSE_MS, Math.ceil(this.#recordWaitMs()))
+    return (this.#closed ??= this.#client.close(timeoutMs).catch(() => false))
   }
 
   #clearTimers(): void {
@@ -442,8 +472,9 @@ async function waitWhile(condition: () => boolean, deadlineMs: number): Promise<
 
 const shutdowns = new WeakMap<Client, Shutdown>()
 
-/** Returns the shutdown tracker of `client`, and creates it on first use. */
-export function shutdownOf(client: Client): Shutdown {
+/** Returns the shutdown tracker of a client or its proxy, and creates it on first use. */
+export function shutdownOf(injected: Client): Shutdown {
+  const client = identityOf(injected)
   const existing = shutdowns.get(client)
   if (existing !== undefined) return existing
   const created = new Shutdown(client)
