@@ -116,8 +116,8 @@ $(LONG_TARGETS): export QUORLOCK_REDIS82_SERVER := $(or $(QUORLOCK_REDIS82_SERVE
 PROGRAMS := $(addprefix --bin ,quorlock quorlock-generator scenarios quorlock-driver-rust quick-start)
 BUILT := $(TESTED) --lib $(PROGRAMS) --test layering
 # Only the simulation needs an optimized engine, which takes three times as long to compile.
-BUILT_FOR_DEMO := --locked -p quorlock-python -p quorlock-node -p quorlock-c -p quorlock-cli \
-	$(foreach crate,quorlock redis tokio,--config profile.dev.package.$(crate).opt-level=0)
+UNOPTIMIZED := $(foreach crate,quorlock redis tokio,--config profile.dev.package.$(crate).opt-level=0)
+BUILT_FOR_DEMO := --locked -p quorlock-python -p quorlock-node -p quorlock-c -p quorlock-cli $(UNOPTIMIZED)
 NODE_TYPES := target/node-types
 PYTHON_MODULE := bindings-python/python/quorlock/_quorlock.abi3.so
 

@@ -9,10 +9,8 @@ RUN_ALL = $(RUNNER) --build "$(MAKE) --jobs=4 'CARGO=$(CARGO)' 'BUILT=$(BUILT_WI
 TESTED_NOW = $(TESTED) $(if $(QUORLOCK_LONG),,--exclude quorlock-campaign)
 # The engine is built as a dependency here, and its own tests follow.
 BUILT_WITH_TESTS = $(TESTED_NOW) --exclude quorlock --lib $(PROGRAMS) --tests --examples
-# Optimizing the engine's unit tests takes far longer than running them. The other packages have no library, so none of
-# their code is compiled. They select the same features of the dependencies as TESTED.
-ENGINE_UNIT_TESTS := --lib --all-features --locked --config profile.dev.package.quorlock.opt-level=0 \
-	-p quorlock $(addprefix -p quorlock-,api-tests bench campaign scenarios)
+# Optimizing the engine's unit tests takes far longer than running them.
+ENGINE_UNIT_TESTS := -p quorlock --lib --all-features --locked $(UNOPTIMIZED)
 
 # Cargo's list of the test programs, which the runner reads.
 RUST_TESTS := target/rust-tests.json
