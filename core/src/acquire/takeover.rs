@@ -96,8 +96,8 @@ pub(super) async fn until_queued(engine: &Engine, keys: &Keys, ticket: &Ticket, 
 
 /// Returns the ticket of `owner` if the worker of `own` may take it over.
 ///
-/// A note exists only after the broker has the job and the owner's guard has ended. A mutex ticket may be other work,
-/// and a retry keeps its lock until it is due, so that a second copy of the job cannot skip its backoff.
+/// A note exists only after the broker has the job and the owner's guard has ended. A mutex ticket may be other work.
+/// A retry can carry progress that a copy lacks, so only a message of the same job takes it over, once it is due.
 async fn queued_ticket(
     nodes: &NodeSet,
     keys: &Keys,
@@ -117,5 +117,8 @@ async fn queued_ticket(
     }
     let ticket = read_ticket_note(nodes, keys, owner).await?;
     let is_retry = !ticket.id.is_first_attempt() && !bugs.has(InjectedBug::TakeoverOfRetry);
-    (ticket.is_once() && (!is_retry || is_retry_due(nodes, keys, &ticket).await)).then_some(ticket)
+    let is_own_job = ticket.id.job() == own.id.job() || bugs.has(InjectedBug::CopyTakesOverRetry);
+    let is_allowed =
+        ticket.is_once() && (!is_retry || is_own_job && is_retry_due(nodes, keys, &ticket).await);
+    is_allowed.then_some(ticket)
 }

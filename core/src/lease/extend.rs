@@ -130,8 +130,7 @@ impl Lease {
     }
 
     /// Marks the other tickets of a completed run-once job as spent, because they may reach a worker after the name's
-    /// completion mark has expired. These are the ticket that this lease has taken over, and the other attempts
-    /// of both jobs.
+    /// completion mark has expired. These are the ticket that this lease has taken over, and the job's other attempts.
     pub(super) fn spend_other_tickets(&self) {
         let Some(own) = self.queued_job() else {
             return;
@@ -139,9 +138,6 @@ impl Lease {
         if let Some(queued) = self.taken_over.get() {
             let retention_ms = own.retention_ms.saturating_add(self.held.ttl.as_millis());
             self.spend(queued.clone(), retention_ms);
-            if !queued.is_first_attempt() && self.options.needs_attempts_mark() {
-                self.spend(queued.job(), retention_ms);
-            }
         }
         let is_only_attempt = own.ticket.is_first_attempt() && self.is_adopted();
         if !is_only_attempt && self.options.needs_attempts_mark() {

@@ -111,8 +111,8 @@ impl Lease {
         let doublings = doublings.unwrap_or_default().count;
         let ttl =
             options.resolve_ticket_ttl(&env.settings, (&self.options, self.ttl()), doublings)?;
-        // Other copies of a run-once job take over a retry's ticket only after its delay.
-        let is_retry = options.is_retry || once_retention_ms.is_some() && !options.delay.is_zero();
+        // A worker's ticket for a run-once lock continues the same work, so copies of the job must not take it over.
+        let is_retry = options.is_retry || once_retention_ms.is_some();
         let id = match &self.held.ticket {
             Some(spent) if is_retry && !spent.ticket.is_once() => spent
                 .ticket

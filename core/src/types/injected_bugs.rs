@@ -292,6 +292,8 @@ injected_bugs! {
     TakeoverOfAnyHolder,
     /// The worker of an expired run-once ticket also takes the lock from a retry that awaits its backoff.
     TakeoverOfRetry,
+    /// A copy of a run-once job takes the lock from another job's retry that is due, and so repeats its finished steps.
+    CopyTakesOverRetry,
     /// A run-once job waits for a queued retry even after the retry's delay has passed.
     DueRetryKept,
     /// A redelivered run-once job never takes over the retry that its own worker has queued.

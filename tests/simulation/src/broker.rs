@@ -454,7 +454,7 @@ impl Actor {
         let offer = Offer {
             payment: self.payment,
             ttl: ticket.ttl(),
-            is_retry: retry.is_some(),
+            retried_job: retry.as_ref().map(|retry| retry.previous.job),
             backoff: retry.as_ref().map_or(Duration::ZERO, |retry| retry.backoff),
             is_slow: there + back > Duration::from_millis(2 * BROKER_DELAY_MS),
             sent_at: world.now(),
@@ -531,6 +531,7 @@ impl Actor {
         if let Some((retry, message)) = retry.zip(last_copy)
             && self.user.rng.chance(self.scenario.lost_retry)
         {
+            // The previous message belongs to the same job, so it takes over a run-once retry that is due.
             let ttl = if ticket.is_once() {
                 backoff
             } else {
@@ -647,6 +648,9 @@ impl Actor {
         let (world, last_fault) = (&self.user.stage.world, self.user.stage.last_fault());
         let mut judge = world.judge();
         judge.delivery_rejected(world.now(), delivery, error, last_fault);
+        if self.head.is_some() {
+            judge.ordered_queue_blocked(world.now(), delivery.0, last_fault);
+        }
         if !relock && error.ticket_state() == Some(TicketState::Expired) {
             judge.job_failed(delivery.1, Count::DeliveryDropped);
             return Some(Response::Acknowledge);

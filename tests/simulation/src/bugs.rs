@@ -43,6 +43,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | PositionIgnoresLatency
         | HolderTtlNotCounted
         | ForgetAsOrdinaryHolder
+        | CopyTakesOverRetry
         | NoMarkBeforeStart => 6,
         WorkerLockNotRenewed => 7,
         WaitersOfHeldLockHidden
@@ -338,7 +339,7 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             unfenced: 1000,
             ..Scenario::declined_backlog()
         },
-        TakeoverOfRetry | SendingPublisherRenews => Scenario::calm_backlog(),
+        TakeoverOfRetry | CopyTakesOverRetry | SendingPublisherRenews => Scenario::calm_backlog(),
         DueRetryKept | OwnRetryKept => Scenario::ordered_backlog(),
         FullServerRejectsAdoption | FullServerRejectsRelock | FullServerRejectsNote => {
             Scenario::full_backlog()

@@ -124,17 +124,41 @@ async fn retry_that_was_taken_over_runs_if_the_other_delivery_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retry_that_a_copy_took_over_stays_spent_after_the_completion_record_expires() {
+async fn copy_waits_for_a_due_retry_until_the_retrys_ticket_expires() {
+    for delay in [Duration::ZERO, 60 * SECOND] {
+        for is_adapter in [false, true] {
+            let (client, copy) = start("once").await;
+            sleep(TICKET_TTL + SECOND).await;
+            let once = client.once("once", WEEK);
+            let first = once.publish(options(), keep).await.expect("free");
+            let guard = client.adopt(&first.expect("due")).await.expect("unused");
+            let retry = guard.publish(options().retry(is_adapter).delay(delay), keep);
+            let retry = retry.await.expect("held");
+
+            // A waiting copy must not take over either.
+            let relock = |wait| AcquireOptions::new().relock(true).wait(wait);
+            let waited = client.adopt_with(&copy, relock(delay + 10 * SECOND)).await;
+            waited.expect_err("the retry can have progress that the copy lacks");
+            sleep(TICKET_TTL - 11 * SECOND).await;
+            let early = client.adopt_with(&copy, relock(Duration::ZERO)).await;
+            assert_eq!(Verdict::of_error(&early.expect_err("held")), Verdict::Held);
+            sleep(2 * SECOND).await;
+            complete(client.adopt_with(&copy, relock(Duration::ZERO)).await).await;
+            assert_eq!(verdict(&client, &retry).await, Verdict::Done);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_that_was_taken_over_stays_spent_after_the_completion_record_expires() {
     let client = Servers::start().healthy_client();
     let once = client.once("payment", 10 * SECOND);
-    let copy = once.publish((), keep).await.expect("free").expect("due");
-    sleep(TICKET_TTL + SECOND).await;
     let first = once.publish((), keep).await.expect("free").expect("due");
-    let retry = fail_once(&client, &first).await;
-    let options = AcquireOptions::new().relock(true).wait(Duration::ZERO);
-    complete(client.adopt_with(&copy, options).await).await;
+    let second = fail_once(&client, &first).await;
+    let retry = fail_once(&client, &second).await;
+    complete(client.adopt(&second).await).await;
     sleep(60 * SECOND).await;
-    for ticket in [copy, first, retry] {
+    for ticket in [first, second, retry] {
         assert_eq!(verdict(&client, &ticket).await, Verdict::Done);
     }
 }

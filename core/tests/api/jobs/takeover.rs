@@ -191,7 +191,8 @@ async fn duplicate_job_is_rejected_during_a_backoff_and_runs_if_the_retry_fails(
 }
 
 #[tokio::test(start_paused = true)]
-async fn copy_is_delayed_until_just_after_the_retry_is_due_and_then_runs_a_lost_retry() {
+async fn copy_is_delayed_until_just_after_the_retry_is_due_and_runs_after_a_lost_retry_has_expired()
+{
     let client = Servers::start().client(|node, _| match node {
         0 => Delivery::Stalled,
         _ => Delivery::Normal,
@@ -210,7 +211,9 @@ async fn copy_is_delayed_until_just_after_the_retry_is_due_and_then_runs_a_lost_
     assert!(left > 2 * MINUTE + SECOND && left <= 2 * (MINUTE + SECOND));
     sleep(left).await;
     assert_eq!(delay().await, Duration::ZERO);
-    drop(deliver(&client, &copy).await.expect("takes over"));
+    assert_contended(deliver(&client, &copy).await);
+    sleep(TICKET_TTL).await;
+    drop(deliver(&client, &copy).await.expect("the lock is free"));
 }
 
 #[tokio::test(start_paused = true)]

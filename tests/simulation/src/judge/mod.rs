@@ -90,7 +90,7 @@ pub enum Oracle {
     Lost,
     /// A dead publisher or worker blocks a job for about one ordinary TTL, and not for the ticket's TTL.
     Stuck,
-    /// In a long queue, the first job of a payment runs, copies are few, and no copy skips the backoff of a retry.
+    /// In a long queue, the first job of a payment runs, copies are few, and no copy takes the lock from a retry.
     Backlog,
     /// After a successful `forget`, no server has the completion record.
     Forget,

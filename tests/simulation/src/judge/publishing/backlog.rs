@@ -18,7 +18,8 @@ use crate::net::micros;
 pub(crate) struct Offer {
     pub(crate) payment: usize,
     pub(crate) ttl: Duration,
-    pub(crate) is_retry: bool,
+    /// The job that a retry continues. `None` for a new job.
+    pub(crate) retried_job: Option<usize>,
     /// The delay of a retry.
     pub(crate) backoff: Duration,
     /// True if the send takes longer than a few milliseconds.
@@ -28,6 +29,10 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
+    fn is_retry(&self) -> bool {
+        self.retried_job.is_some()
+    }
+
     /// Returns a time at which the ticket has certainly not expired.
     fn valid_until(&self) -> u64 {
         self.sent_at + micros(self.ttl) * 98 / 100
@@ -63,6 +68,8 @@ pub(super) struct Backlog {
 /// One worker's handling of one message.
 struct Delivery {
     payment: usize,
+    /// The message's job. `None` for an operator's call.
+    job: Option<usize>,
     client: usize,
     began: u64,
     ended: Option<u64>,
@@ -74,6 +81,16 @@ impl Backlog {
         offers.filter(move |log| log.offer.payment == payment)
     }
 
+    /// Returns true if `retry` is due, and a later delivery of its own job can have taken its lock.
+    fn may_be_taken_over(&self, now: u64, retry: &OfferLog) -> bool {
+        let due = retry.offer.sent_at + micros(retry.offer.backoff) * 98 / 100;
+        // The delivery that has sent the retry ends with its confirmation.
+        let is_late = |ended: u64| ended >= due && Some(ended) > retry.confirmed_at;
+        let is_candidate =
+            |one: &Delivery| one.job == retry.offer.retried_job && one.ended.is_none_or(is_late);
+        now >= due && self.deliveries.iter().any(is_candidate)
+    }
+
     /// Returns when `owner` started to send its ticket.
     pub(super) fn sent_at(&self, owner: &str) -> Option<u64> {
         self.offers.get(owner).map(|log| log.offer.sent_at)
@@ -83,7 +100,7 @@ impl Backlog {
 impl Judge {
     /// Records that `owner` starts to send its ticket.
     pub(crate) fn ticket_offered(&mut self, owner: &str, offer: Offer) {
-        if !offer.is_retry && offer.ttl > self.causes.plan.ticket_ttl {
+        if !offer.is_retry() && offer.ttl > self.causes.plan.ticket_ttl {
             self.count(Count::TicketGrown);
         }
         let log = OfferLog {
@@ -109,7 +126,7 @@ impl Judge {
         }
         let offers = self.publishing.backlog.offers_of(payment);
         let is_queued =
-            |log: &&OfferLog| log.was_extended() && !log.offer.is_retry && log.deliveries == 0;
+            |log: &&OfferLog| log.was_extended() && !log.offer.is_retry() && log.deliveries == 0;
         let queued = offers.filter(is_queued).count();
         let deaths = self.processes.iter().filter(|one| one.is_dead()).count();
         let doublings = wait.div_duration_f64(plan.ticket_ttl).log2() as usize;
@@ -137,14 +154,21 @@ impl Judge {
         if let Some(log) = backlog.offers.get_mut(&message.owner) {
             log.deliveries += 1;
         }
-        self.lock_use_began(now, client, message.payment)
+        self.lock_use_began(now, client, message.payment, Some(message.job))
     }
 
     /// Records that `client` may hold the lock of `payment` until [`Judge::delivery_ended`].
-    pub(super) fn lock_use_began(&mut self, now: u64, client: usize, payment: usize) -> usize {
+    pub(super) fn lock_use_began(
+        &mut self,
+        now: u64,
+        client: usize,
+        payment: usize,
+        job: Option<usize>,
+    ) -> usize {
         let backlog = &mut self.publishing.backlog;
         backlog.deliveries.push(Delivery {
             payment,
+            job,
             client,
             began: now,
             ended: None,
@@ -164,11 +188,12 @@ impl Judge {
         plan.calm || !has_other_causes && time > last_fault + key_lifetime(plan)
     }
 
-    /// Checks that the job of `message` does not start during the backoff of a retry.
+    /// Checks that the job of `message` does not start while a retry has the lock. Only the same run-once job may take
+    /// over a retry that is due.
     pub(super) fn check_backoff(&mut self, now: u64, message: &Message, last_fault: u64) {
         let log = &mut self.publishing;
         let is_counted =
-            |log: &OfferLog| log.was_extended() && !log.offer.is_retry && log.deliveries == 1;
+            |log: &OfferLog| log.was_extended() && !log.offer.is_retry() && log.deliveries == 1;
         // If this attempt fails, it frees the lock for a new job, although no counted job has left the queue.
         if !log
             .backlog
@@ -180,12 +205,12 @@ impl Judge {
         }
         let is_once = log.payments[message.payment].is_once;
         let is_waiting_retry = |log: &OfferLog| {
-            log.offer.is_retry
+            log.offer.is_retry()
                 && !log.is_freed
                 && log.was_extended()
                 && log.deliveries == 0
                 && now < log.offer.valid_until()
-                && (!is_once || now < log.offer.sent_at + micros(log.offer.backoff) * 98 / 100)
+                && !(is_once && self.publishing.backlog.may_be_taken_over(now, log))
                 && self.is_undisturbed_since(log.offer.sent_at, last_fault)
         };
         if self
@@ -234,6 +259,43 @@ impl Judge {
         }
     }
 
+    /// Records that the rejected delivery `number` holds up an ordered queue. That is no violation while its job is a
+    /// copy, and another job's retry has the lock.
+    pub(crate) fn ordered_queue_blocked(&mut self, now: u64, number: usize, last_fault: u64) {
+        let Delivery { payment, job, .. } = self.publishing.backlog.deliveries[number];
+        let is_other_retry = |log: &OfferLog| {
+            log.offer.retried_job != job && now < self.retry_blocks_until(log, job, last_fault)
+        };
+        if self.unused_offers(payment, now).any(is_other_retry) {
+            self.expect_delay(payment, now);
+        }
+    }
+
+    /// Returns the tickets of `payment` for which no worker had received a guard before `time`.
+    fn unused_offers(&self, payment: usize, time: u64) -> impl Iterator<Item = &OfferLog> {
+        let offers = self.publishing.backlog.offers.iter();
+        offers.filter_map(move |(owner, log)| {
+            let taken_at = self
+                .publishing
+                .tickets
+                .get(owner)
+                .and_then(|ticket| ticket.taken_at);
+            (log.offer.payment == payment && taken_at.is_none_or(|at| at >= time)).then_some(log)
+        })
+    }
+
+    /// Returns the time until which the ticket of `log` can block a run-once `job` as a retry, or 0 for a new job.
+    fn retry_blocks_until(&self, log: &OfferLog, job: Option<usize>, last_fault: u64) -> u64 {
+        let duration = match log.offer.retried_job {
+            None => return 0,
+            retried if retried == job => log.offer.backoff,
+            Some(_) => log.offer.ttl,
+        };
+        // A fault can delay the confirmation or the rollback for as long as the keys exist.
+        let delayed_until = last_fault.min(log.renewed_at + key_lifetime(&self.causes.plan));
+        log.renewed_at.max(delayed_until) + micros(duration) * 102 / 100
+    }
+
     /// Returns false for an unused ticket that has time left. Its job must run even if the ticket has lost its lock.
     fn may_be_expired(&self, now: u64, began: u64, message: &Message, last_fault: u64) -> bool {
         let backlog = &self.publishing.backlog;
@@ -246,35 +308,28 @@ impl Judge {
     }
 
     /// Returns true if another worker, a retry, a slow publisher or a dead process can have had the lock during the
-    /// delivery `number`. A queued first attempt is no such cause, and neither is a retry that is due.
+    /// delivery `number`. A queued first attempt is no such cause, and neither is a due retry of the delivery's own job.
     fn may_be_held(&self, number: usize, last_fault: u64) -> bool {
         let (backlog, plan) = (&self.publishing.backlog, &self.causes.plan);
-        let Delivery { payment, began, .. } = backlog.deliveries[number];
+        let Delivery {
+            payment,
+            job,
+            began,
+            ..
+        } = backlog.deliveries[number];
         let since = began.saturating_sub(in_flight(plan));
         let is_other_worker = |(other, delivery): (usize, &Delivery)| {
             let is_alive = !self.processes[delivery.client].is_dead();
             let overlaps = delivery.ended.map_or(is_alive, |ended| ended >= since);
             other != number && delivery.payment == payment && overlaps
         };
-        let has_lock = |(owner, log): (&String, &OfferLog)| {
-            let offer = &log.offer;
-            let taken_at = self
-                .publishing
-                .tickets
-                .get(owner)
-                .and_then(|ticket| ticket.taken_at);
-            if offer.payment != payment || taken_at.is_some_and(|at| at < since) {
-                return false;
-            }
-            let lease_ends = offer.sent_at + micros(plan.ttl) * 102 / 100;
-            // A fault can delay the confirmation or the rollback for as long as the keys exist.
-            let delayed_until = last_fault.min(log.renewed_at + key_lifetime(plan));
-            let ticket_starts = log.renewed_at.max(delayed_until);
-            offer.is_retry && since < ticket_starts + micros(offer.backoff) * 102 / 100
-                || offer.is_slow && since < offer.send_ends_at.min(lease_ends)
+        let has_lock = |log: &OfferLog| {
+            let lease_ends = log.offer.sent_at + micros(plan.ttl) * 102 / 100;
+            since < self.retry_blocks_until(log, job, last_fault)
+                || log.offer.is_slow && since < log.offer.send_ends_at.min(lease_ends)
         };
         backlog.deliveries.iter().enumerate().any(is_other_worker)
-            || backlog.offers.iter().any(has_lock)
+            || self.unused_offers(payment, since).any(has_lock)
             || self.publishing.payments[payment]
                 .blocked_at
                 .is_some_and(|at| since <= at + micros(plan.tick()))

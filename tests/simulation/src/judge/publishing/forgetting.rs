@@ -112,7 +112,7 @@ impl Judge {
 
     pub(crate) fn forget_began(&mut self, now: u64, client: usize, payment: usize) -> ForgetCall {
         // Like a worker, the call is a reason for other workers to find the lock held.
-        let delivery = self.lock_use_began(now, client, payment);
+        let delivery = self.lock_use_began(now, client, payment, None);
         let holders = self.holders_of(&self.publishing.payments[payment].places);
         let removals = &mut self.publishing.payments[payment].removals;
         removals.permits.push(Some(u64::MAX));
