@@ -117,11 +117,12 @@ impl Bridge {
     }
 }
 
-/// Closes every client of `links`. Blocks until their published jobs are confirmed, and then for at most `limit`.
+/// Closes every client of `links`. Blocks until the process's published and finished jobs are confirmed, even those of
+/// a garbage-collected client, and then for at most `limit`.
 fn close_clients(links: impl Iterator<Item = Link>, limit: Duration) {
     let clients: Vec<_> = links.flat_map(|link| link.take_clients()).collect();
-    for client in &clients {
-        drop(client.start_flush().wait());
+    for flush in quorlock::start_flushing_all() {
+        drop(flush.wait());
     }
     let deadline = Instant::now() + limit;
     let closing: Vec<_> = clients

@@ -291,11 +291,6 @@ impl NativeClient {
         report_to_python(py, &stats)
     }
 
-    /// Waits for the replies to the confirmations of published jobs.
-    fn flush(&self) -> NativeCall {
-        NativeCall::new(self.client.start_flush())
-    }
-
     fn close(&self, limit: &Bound<'_, PyAny>) -> Raising<NativeCall> {
         let pending = self.client.start_close(span("limit_ms", limit)?);
         Ok(NativeCall::new(pending))

@@ -37,6 +37,13 @@ fn after_fork() {
     exit::forget_other_threads();
 }
 
+/// Starts waiting for the confirmations and job records of every client, even of a garbage-collected one.
+#[pyfunction]
+fn flush() -> Vec<call::NativeCall> {
+    let flushes = quorlock::start_flushing_all();
+    flushes.into_iter().map(call::NativeCall::new).collect()
+}
+
 /// Registers the module's classes and functions. The module needs no GIL, because all shared state is synchronized.
 #[pymodule(gil_used = false)]
 fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
@@ -61,5 +68,6 @@ fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(exit::leave, module)?)?;
     module.add_function(wrap_pyfunction!(ticket::verdict_of, module)?)?;
     module.add_function(wrap_pyfunction!(after_fork, module)?)?;
+    module.add_function(wrap_pyfunction!(flush, module)?)?;
     Ok(())
 }

@@ -30,6 +30,7 @@ ADOPT = "with client.adopt(Ticket.decode(ticket)): work()\n"
 
 ENDINGS = {
     "handle": "client.handle(ticket, work)",
+    "collected client": "client.handle(ticket, work)\ndel client\nimport gc\ngc.collect()",
     "celery": f"""
 import celery.signals, quorlock.integrations.celery
 {ADOPT}

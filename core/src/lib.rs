@@ -74,6 +74,8 @@ pub use crate::guard::Guard;
 #[doc(hidden)]
 pub use crate::jobs::{BulkPublisher, Progress, Step, Verdict};
 pub use crate::jobs::{JobLock, Once, PublishResult, Turn};
+#[doc(hidden)]
+pub use crate::lease::start_flushing_all;
 pub use crate::locks::{Election, Lock, ModeLock, Multi, Mutex, RwLock, Semaphore, kind};
 pub use crate::report::{
     BreakOutcome, BreakReport, Event, EventKind, FullInspection, Health, HeldSlot, HolderState,

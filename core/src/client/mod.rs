@@ -485,22 +485,10 @@ impl Client {
     /// Also waits for the unconfirmed records of finished jobs, until at most 5 seconds after their release.
     #[doc(hidden)]
     pub fn start_flush(&self) -> Pending<()> {
-        let Some(engine) = self.shared.engine.get() else {
-            return Pending::ready(Ok(()));
-        };
-        let running = Arc::clone(&engine.env.confirmations);
-        let context = Arc::clone(&engine.context);
-        let records = context.take_pending_records();
-        if running.is_idle() && records.is_empty() {
-            return Pending::ready(Ok(()));
+        match self.shared.engine.get() {
+            Some(engine) => engine.context.start_flush(),
+            None => Pending::ready(Ok(())),
         }
-        engine.calls.run_untracked(async move {
-            running.wait_until(|| running.is_idle()).await;
-            for record in records {
-                context.wait_for_record(&record).await;
-            }
-            Ok(())
-        })
     }
 
     /// Begins to close the client without freeing locks, for a framework whose shutdown has timed out. New and waiting

@@ -10,7 +10,8 @@
 //! wrong guess costs an extra round trip and never affects safety.
 //!
 //! A registry of the process's contexts lets an error message say that a contended lock is held in this process.
-//! Without that hint, users search for the holder on other machines. The registry has no effect on locking.
+//! Without that hint, users search for the holder on other machines. The process also finds its unrecorded jobs there
+//! when it exits.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -241,12 +242,19 @@ static CLIENTS: ProcessLocal<Clients> = ProcessLocal::empty();
 
 /// Adds `client` to this process's registry.
 pub(crate) fn register_client(client: &Arc<LeaseContext>) {
-    // A failure only makes error messages less specific.
     if let Ok(clients) = CLIENTS.get_or_try_init(|| Ok(Clients::default())) {
         let mut clients = locked(&clients);
         clients.retain(|client| client.strong_count() > 0);
         clients.push(Arc::downgrade(client));
     }
+}
+
+/// Returns the clients in this process's registry.
+pub(super) fn clients_of_process() -> Vec<Arc<LeaseContext>> {
+    let Some(clients) = CLIENTS.get() else {
+        return Vec::new();
+    };
+    locked(&clients).iter().filter_map(Weak::upgrade).collect()
 }
 
 /// Returns an explanation if a client in this process holds the lock that `client` wants, or else `None`. The lease
@@ -262,14 +270,9 @@ pub(crate) fn describe_local_holder(
              guard.reenter() for nested locking. If you need multiple locks, always acquire them in the same order",
         );
     }
-    let others: Vec<_> = {
-        let clients = CLIENTS.get()?;
-        let clients = locked(&clients);
-        clients.iter().filter_map(Weak::upgrade).collect()
-    };
     let conflicts =
         |other: &Arc<LeaseContext>| shares_nodes(client, other) && holds(other, keys, None);
-    others
+    clients_of_process()
         .iter()
         .any(conflicts)
         .then_some("the lock is held by another client in this process")

@@ -39,6 +39,7 @@ pub(crate) use local_queue::{Admission, LocalQueues, LocalWaiter, Pass, Turn};
 pub(crate) use release::{LeaveOutcome, Share};
 pub(crate) use renewal::Due;
 pub(crate) use run::Run;
+pub use unrecorded::start_flushing_all;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -360,10 +360,13 @@ impl Lease {
         let released = self.finish_release(pending_release).await;
         // The job was not recorded if it is a lost firing, or if `close` or another guard abandoned the lease.
         let was_abandoned = locked(&self.state).end == Some(End::Abandoned);
-        if let (Some(Released::Unknown(_)), Some(deadline)) = (&released, deadline)
+        if let (Some(Released::Unknown(_)), Some(_)) = (&released, &self.held.ticket)
             && !was_abandoned
         {
-            Box::pin(self.track_record(deadline)).await;
+            self.outlive_client_until_recorded();
+            if let Some(deadline) = deadline {
+                Box::pin(self.track_record(deadline)).await;
+            }
         }
         match released {
             Some(Released::Released) if was_abandoned && self.held.ticket.is_some() => {

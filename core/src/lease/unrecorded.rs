@@ -1,20 +1,43 @@
 //! Keeps a worker that exits after its job from losing the job's completion record during a brief outage.
 //!
 //! A release returns after one node timeout, so that the worker can acknowledge its message. The bindings wait for
-//! unconfirmed records when the process exits, and the command waits in its release.
+//! unconfirmed records when the process exits, and the command waits in its release. Both the release's retries and that
+//! wait also cover a client that the application has dropped.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tokio::time::Instant;
+use futures_util::FutureExt;
+use tokio::time::{Instant, timeout};
 
 use crate::config::DEFAULT_CLOSE_TIMEOUT;
 use crate::lease::Lease;
-use crate::lease::context::LeaseContext;
+use crate::lease::context::{LeaseContext, clients_of_process};
 use crate::quorum::PendingRecord;
-use crate::runtime::locked;
+use crate::runtime::{Pending, locked};
 use crate::types::Ttl;
 
+/// Starts [`crate::Client::start_flush`] for every client of this process, including dropped clients that still have a
+/// confirmation or a record to send.
+#[doc(hidden)]
+pub fn start_flushing_all() -> Vec<Pending<()>> {
+    let clients = clients_of_process();
+    clients.iter().map(LeaseContext::start_flush).collect()
+}
+
 impl Lease {
+    /// Keeps the client's connections open while an unconfirmed release is retried, even if the client is dropped.
+    pub(super) fn outlive_client_until_recorded(&self) {
+        let (context, nodes) = (Arc::clone(&self.context), self.nodes());
+        // The retries stop after this time.
+        let limit = 2 * self.held.ttl.as_duration();
+        self.context.nodes.env.spawner.spawn(Box::pin(async move {
+            let recorded = nodes.wait_idle_except(nodes.size() - nodes.quorum());
+            let waiting = timeout(limit, recorded).map(Ok);
+            drop(context.calls.unless_closed(waiting).await);
+        }));
+    }
+
     /// Makes the release wait for the job's record if too few nodes confirm the release.
     pub(crate) fn await_record_at_release(&self) {
         self.awaits_record.store(true, Ordering::Relaxed);
@@ -48,13 +71,25 @@ impl Lease {
 }
 
 impl LeaseContext {
-    /// Removes and returns the unconfirmed records that no release has waited for.
-    pub(crate) fn take_pending_records(&self) -> Vec<PendingRecord> {
-        std::mem::take(&mut *locked(&self.pending_records))
+    /// Waits for the confirmations of published jobs, and for the unconfirmed records that no release has waited for.
+    pub(crate) fn start_flush(self: &Arc<Self>) -> Pending<()> {
+        let running = Arc::clone(&self.nodes.env.confirmations);
+        let records = std::mem::take(&mut *locked(&self.pending_records));
+        if running.is_idle() && records.is_empty() {
+            return Pending::ready(Ok(()));
+        }
+        let context = Arc::clone(self);
+        self.calls.run_untracked(async move {
+            running.wait_until(|| running.is_idle()).await;
+            for record in records {
+                context.wait_for_record(&record).await;
+            }
+            Ok(())
+        })
     }
 
     /// Waits until a majority has `record`. Returns false if its deadline passes or the client closes first.
-    pub(crate) async fn wait_for_record(&self, record: &PendingRecord) -> bool {
+    async fn wait_for_record(&self, record: &PendingRecord) -> bool {
         let nodes = self.nodes.current();
         let waiting = async { Ok(record.wait(&nodes).await) };
         self.calls.unless_closed(waiting).await.unwrap_or(false)

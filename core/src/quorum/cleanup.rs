@@ -11,6 +11,7 @@
 //! outlive the lock, so undelivered marks go to the node's queue in `backlog.rs` and are sent when it reconnects.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
@@ -33,7 +34,7 @@ const SUSPEND_CHECKS_MAX: u32 = 64;
 /// The longest delay between retries on one node.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The longest delay between retries on a node that rejects all writes. That can last for hours, and every job that
-/// completes in the meantime adds a cleanup.
+/// completes in the meantime adds a cleanup. It does not apply to an urgent mark: see [`Confirmations`].
 const READ_ONLY_RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A connection that is silent for this long has been closed. A later reply shows that this process was suspended.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(2);
@@ -58,7 +59,14 @@ struct Job {
     started_at: Instant,
     deadline: Instant,
     mailbox: Mailbox,
+    /// Set if the command writes a mark.
+    confirmations: Option<Confirmations>,
 }
+
+/// The number of nodes that have confirmed a mark.
+///
+/// The mark is urgent until a majority has it or the lock expires, because the job can run again from then on.
+type Confirmations = Arc<AtomicUsize>;
 
 impl Cleanup {
     /// Sends `command` to the nodes in `asked`, with a tombstone if the original request may still arrive there.
@@ -103,6 +111,7 @@ impl Cleanup {
         }
         let job = Arc::new(Job {
             nodes: Arc::clone(nodes),
+            confirmations: command.marks_done().then(Arc::default),
             command,
             ttl,
             in_order,
@@ -183,6 +192,9 @@ impl Listener for Job {
         if is_clean && reply.result.is_err() {
             send_mark_later(&self.nodes, node, &self.command, self.started_at, None);
         }
+        if let (Some(count), true, Ok(_)) = (&self.confirmations, resolved, &reply.result) {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
         let keys = self.command.keys().filter(|_| !resolved);
         let overdue = keys.map(|keys| self.nodes.overdue[node].insert(keys));
         self.mailbox.on_response(reply);
@@ -197,11 +209,13 @@ impl Listener for Job {
         let with_tombstone = self.command.with_tombstone(self.ttl.as_millis());
         let (started_at, deadline, ttl) = (self.started_at, self.deadline, self.ttl);
         let may_run_later = overtook || self.late.iter().any(|sent| sent.node == node);
+        let confirmations = self.confirmations.clone();
         self.nodes.env.spawner.spawn(Box::pin(async move {
             let has_timed_out = retry_on_node(
                 &guard.nodes,
                 node,
                 (&with_tombstone, started_at),
+                confirmations,
                 deadline,
                 ttl,
             )
@@ -242,6 +256,7 @@ async fn retry_on_node(
     nodes: &Arc<NodeSet>,
     index: usize,
     (with_tombstone, started_at): (&Command, Instant),
+    confirmations: Option<Confirmations>,
     deadline: Instant,
     ttl: Ttl,
 ) -> bool {
@@ -277,12 +292,18 @@ async fn retry_on_node(
         // Make the mark expire at the same time as on the nodes that got it immediately.
         let with_tombstone = with_remaining_retention(with_tombstone, started_at.elapsed()).into();
         nodes.submit(index, &with_tombstone, deadline, Arc::clone(&mailbox) as _);
-        let (min_delay, max_delay) = match release_status(mailbox.next().await.result) {
+        let result = release_status(mailbox.next().await.result);
+        let is_urgent = confirmations.as_ref().is_some_and(|count| {
+            let earlier = count.fetch_add(usize::from(result.is_ok()), Ordering::Relaxed);
+            earlier < nodes.quorum() && started_at.elapsed() < ttl.as_duration()
+        });
+        let (min_delay, max_delay) = match result {
             Ok(_) => return false,
             Err(fault) if fault.class == FaultClass::Closed => return false,
-            Err(fault) if fault.class == FaultClass::Operator => {
-                (RETRY_DELAY_MAX, READ_ONLY_RETRY_DELAY_MAX)
-            }
+            Err(fault) if fault.class == FaultClass::Operator => match is_urgent {
+                true => (RETRY_DELAY_MAX, RETRY_DELAY_MAX),
+                false => (RETRY_DELAY_MAX, READ_ONLY_RETRY_DELAY_MAX),
+            },
             Err(_) => (Duration::ZERO, RETRY_DELAY_MAX),
         };
         was_suspended |= asked.elapsed() > REPLY_TIME_MAX;

@@ -197,9 +197,8 @@ def _at_exit() -> None:
 
 def wait_for_confirmations() -> None:
     """Waits for a limited time until the nodes have confirmed all published and finished jobs."""
-    for client in list(_clients):
+    for call in _quorlock.flush():
         with contextlib.suppress(QuorlockError):
-            call = client._native.flush()
             while call.wait() is ...:
                 pass
 

@@ -6,6 +6,8 @@
 //! To relock is to acquire the lock again for a ticket that has lost it, for example by expiry.
 
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorlock::{
@@ -289,6 +291,58 @@ async fn flush_waits_until_a_finished_job_is_recorded() {
         assert!(started.elapsed() < Duration::from_secs(8));
         assert_eq!(other.handle(&ticket, (), must_not_run).await.unwrap(), None);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn record_is_stored_before_the_lock_expires_if_the_nodes_reject_writes_for_a_while() {
+    for seconds in 1..=8 {
+        let servers = Servers::start();
+        let other = servers.healthy_client();
+        let ticket = publish(&other).await;
+        let start = Instant::now() + Duration::from_secs(1);
+        let outage = start..start + Duration::from_secs(seconds);
+        let end = outage.end;
+        let worker = servers.client(move |_, _| match outage.contains(&Instant::now()) {
+            true => Delivery::Rejected,
+            false => Delivery::Normal,
+        });
+        worker.handle(&ticket, (), pay_slowly).await.unwrap();
+        sleep(end + Duration::from_millis(1050) - Instant::now()).await;
+        let handled = other.handle(&ticket, (), must_not_run).await;
+        assert_eq!(handled.expect("recorded"), None, "{seconds} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn record_that_a_majority_has_is_retried_with_a_backoff() {
+    let servers = Servers::start();
+    let ticket = publish(&servers.healthy_client()).await;
+    let (start, rejected) = (Instant::now(), Arc::new(AtomicUsize::new(0)));
+    let count = Arc::clone(&rejected);
+    let worker = servers.client(move |node, _| {
+        if node > 0 || start.elapsed() < Duration::from_secs(1) {
+            return Delivery::Normal;
+        }
+        count.fetch_add(1, Ordering::Relaxed);
+        Delivery::Rejected
+    });
+    worker.handle(&ticket, (), pay_slowly).await.unwrap();
+    sleep(Duration::from_millis(4500)).await;
+    let before = rejected.load(Ordering::Relaxed);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(rejected.load(Ordering::Relaxed) - before, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn record_is_stored_after_its_client_was_dropped() {
+    let servers = Servers::start();
+    let other = servers.healthy_client();
+    let ticket = publish(&other).await;
+    let worker = client_with_outage(&servers, Duration::from_secs(7));
+    worker.handle(&ticket, (), pay_slowly).await.unwrap();
+    drop(worker);
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(other.handle(&ticket, (), must_not_run).await.unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]

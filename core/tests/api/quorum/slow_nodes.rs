@@ -66,6 +66,8 @@ pub(crate) enum Delivery {
     LostReply,
     /// The connection is stalled and rejects the request.
     Stalled,
+    /// The server rejects the request, as it does after a failed save to disk.
+    Rejected,
     /// The request never arrives, and the connection stays open.
     Lost,
     /// The client is connecting until this time. The request fails if its connect deadline is earlier.
@@ -132,6 +134,10 @@ impl Node for FaultyNode {
                     sleep_until(until).await;
                     node.submit(submission);
                 }));
+            }
+            Delivery::Rejected => {
+                let fault = Fault::refused(FaultClass::Operator, "MISCONF");
+                submission.responder.respond(Err(fault));
             }
             Delivery::Stalled => {
                 let fault = Fault::refused(FaultClass::Stalled, "stalled");
