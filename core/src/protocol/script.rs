@@ -85,7 +85,7 @@ scripts! {
     /// Reads the state of a mutex or semaphore.
     INSPECT = "scripts/inspect.lua" alone;
     /// Replaces the owner of a mutex or a semaphore slot with a placeholder.
-    BREAK = "scripts/break.lua" alone;
+    BREAK = "scripts/break.lua" without_lib;
     /// Reads how long the first waiter has waited.
     LONGEST_WAIT = "scripts/longest_wait.lua" alone;
     /// Maintains the line of requeued jobs for a lock.

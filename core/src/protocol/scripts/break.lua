@@ -3,6 +3,7 @@
 -- KEYS 1 the owner's tombstone  2 lock
 -- ARGV 1 owner token  2 placeholder  3 maximum remaining ms  4 tombstone ms
 -- -> 1 replaced | 0 unchanged
+ignore_memory_limit(KEYS[1])
 local left = redis.call('PTTL', KEYS[2])
 if left > tonumber(ARGV[3]) or left == -1 then return 0 end
 redis.call('SET', KEYS[1], '1', 'PX', ARGV[4])

@@ -3,6 +3,7 @@
 -- KEYS 1-7 see shared.lua  8 the owner's tombstone
 -- ARGV 1 owner token  2 placeholder  3 maximum remaining ms  4 tombstone ms
 -- -> 1 replaced | 0 unchanged
+ignore_memory_limit(KEYS[8])
 expire_readers()
 local mode, op = held_mode(ARGV[1])
 if mode and left_ms(ARGV[1], mode) > tonumber(ARGV[3]) then return 0 end
