@@ -73,6 +73,14 @@ impl LockRequest {
         self.rw_state
             .is_some_and(|rw_state| rw_state.mode == Mode::Read)
     }
+
+    /// Returns true for a wait that is part of normal operation, such as that of a candidate or a requeued job.
+    pub(super) fn is_routine(&self, options: &LeaseOptions) -> bool {
+        self.is_campaign
+            || options.firing_ms.is_some()
+            || options.reports_job_time
+            || options.is_background
+    }
 }
 
 /// The state of one call that acquires or upgrades a lock.
@@ -143,10 +151,7 @@ impl Acquisition {
         let started = engine.env.clock.now();
         let deadline = Instant::now() + options.wait;
         // Candidates, a schedule's standbys and jobs that await their turn also wait in a healthy system.
-        let is_routine = request.is_campaign
-            || options.firing_ms.is_some()
-            || options.reports_job_time
-            || options.is_background;
+        let is_routine = request.is_routine(&options);
         Acquisition {
             nodes: engine.membership.current(),
             _waiting: (!is_routine).then(|| engine.events.waiting()),

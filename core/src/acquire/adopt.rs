@@ -26,6 +26,7 @@ use crate::quorum::{
     is_displaced, mark_displaced, no_quorum_message, nodes_with_mark, register_worker,
     retry_on_slow_nodes,
 };
+use crate::report::REJECTION_GRACE;
 use crate::types::{BootTime, InjectedBug, Keys, OwnerToken, RwState, Ticket};
 
 /// How long an adoption without `relock` is retried at most, for example while several adopters split the votes.
@@ -299,6 +300,10 @@ impl<'a> Adopter<'a> {
             _ => false,
         };
         if is_retryable && Instant::now() < self.deadline {
+            if self.engine.env.clock.now().since(self.started) >= REJECTION_GRACE {
+                let nodes = self.engine.membership.current();
+                (self.engine.events).check_rejected_writes(&nodes, self.keys, &failure.outcomes);
+            }
             return Ok(self.deadline);
         }
         let error = rejection_error(failure.reason, &failure.outcomes);

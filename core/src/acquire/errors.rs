@@ -6,6 +6,7 @@ use crate::lease::{LocalWaiter, Share, describe_local_holder};
 use crate::quorum::{
     ClaimFailure, Evidence, FailReason, GRANTED_TOO_LATE, VoteFailure, no_quorum_message,
 };
+use crate::report::REJECTION_GRACE;
 
 impl Acquisition {
     /// Ends a call whose deadline has passed in the local queue. The call makes an attempt if the caller ahead has had
@@ -37,7 +38,15 @@ impl Acquisition {
             FailReason::Vote(VoteFailure::Permanent) => {
                 Err(self.report_failure(Self::no_quorum_error(&failure.outcomes), failure.outcomes))
             }
-            _ => Ok(failure),
+            _ => {
+                // No caller sees the errors of a routine wait, and a long wait reports its error too late.
+                let waited = self.engine.env.clock.now().since(self.started);
+                if waited >= REJECTION_GRACE || self.request.is_routine(&self.options) {
+                    let (events, keys) = (&self.engine.events, &self.request.keys);
+                    events.check_rejected_writes(&self.nodes, keys, &failure.outcomes);
+                }
+                Ok(failure)
+            }
         }
     }
 

@@ -9,11 +9,12 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::error::{Error, NodeOutcome, NodeStatus, describe_faults, words};
@@ -44,6 +45,10 @@ const UNCONFIRMED: &str = "ticket_not_confirmed";
 pub(super) const KEY_COLLISION: &str = "key_collision";
 pub(super) const OVERTAKEN: &str = "ticket_overtaken";
 pub(super) const NOT_RECORDED: &str = "job_not_recorded";
+
+// The names of the warnings about a server.
+pub(super) const SERVER_RESTARTED: &str = "server_restarted";
+pub(super) const REFUSES_WRITES: &str = "refuses_writes";
 
 /// The kind of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -78,7 +83,8 @@ pub enum EventKind {
     LeftBehind,
     /// A node has a configuration problem that makes locks less safe, such as an eviction policy that can delete them.
     /// Emitted once, after the first connection to the node. Also emitted with a `resource` if a schedule's run seems
-    /// to hang, or if a fence may not protect its transaction.
+    /// to hang, or if a fence may not protect its transaction. Later warnings report that a server has restarted or
+    /// rejects writes.
     Warned,
     /// A node is unreachable or unusable. It does not count towards a majority until the client emits
     /// [`EventKind::NodeBack`] for it.
@@ -225,6 +231,10 @@ impl Event {
             EventKind::Warned if self.detail == KEY_COLLISION => ("QUORLOCK_KEY_COLLISION", None),
             EventKind::Warned if self.detail == OVERTAKEN => ("QUORLOCK_TICKET_OVERTAKEN", None),
             EventKind::Warned if self.detail == NOT_RECORDED => ("QUORLOCK_JOB_NOT_RECORDED", None),
+            EventKind::Warned if self.detail == SERVER_RESTARTED => {
+                ("QUORLOCK_SERVER_RESTARTED", None)
+            }
+            EventKind::Warned if self.detail == REFUSES_WRITES => ("QUORLOCK_REFUSES_WRITES", None),
             EventKind::Warned if !self.resource.is_empty() => ("QUORLOCK_SCHEDULE_HUNG", None),
             EventKind::Warned => ("QUORLOCK_WEAK_LOCKS", Some(&*self.detail)),
             EventKind::Unverified => ("QUORLOCK_UNVERIFIED", Some(self.kind.name())),
@@ -308,7 +318,7 @@ impl Event {
         reasons.into_iter().find(|loss| loss.name() == self.detail)
     }
 
-    fn new(kind: EventKind) -> Self {
+    pub(super) fn new(kind: EventKind) -> Self {
         Event {
             kind,
             resource: String::new(),
@@ -354,6 +364,8 @@ pub(crate) struct EventEmitter {
     pub(super) has_overtaken_warning: AtomicBool,
     /// True once the `job_not_recorded` warning was emitted.
     pub(super) has_record_warning: AtomicBool,
+    /// When the `refuses_writes` warning was last emitted.
+    pub(super) rejection_warned_at: Mutex<Option<Instant>>,
 }
 
 impl EventEmitter {
@@ -367,6 +379,7 @@ impl EventEmitter {
             has_collision_warning: AtomicBool::new(false),
             has_overtaken_warning: AtomicBool::new(false),
             has_record_warning: AtomicBool::new(false),
+            rejection_warned_at: Mutex::default(),
         }
     }
 
@@ -720,7 +733,7 @@ impl EventEmitter {
     }
 
     /// Builds the event and passes it to the observer, if there is one. A panic in the observer is contained.
-    fn notify_observer(&self, build: impl FnOnce() -> Event) {
+    pub(super) fn notify_observer(&self, build: impl FnOnce() -> Event) {
         if let Some(observer) = &self.observer {
             let event = build();
             run_user_callback(|| observer(&event));

@@ -18,6 +18,7 @@ mod node_events;
 mod scan;
 mod schedule_run;
 mod schema;
+mod server_warnings;
 mod stats;
 mod warnings;
 
@@ -42,6 +43,7 @@ pub(crate) use matches::{find_done, find_queued};
 pub(crate) use node_events::{warn_on_first_connect, watch_nodes};
 pub use schedule_run::{RunOutcome, ScheduleRun, UnfinishedFiring};
 pub use schema::{Field, Fields, Kind, Report, Schema, Value};
+pub(crate) use server_warnings::REJECTION_GRACE;
 pub use stats::Stats;
 pub use warnings::Warning;
 pub(crate) use warnings::{hostname_warning, prefix_warning};

@@ -2,7 +2,7 @@
 //!
 //! * [`watch_nodes`] emits `NodeLost`, `NodeSlow` and `NodeBack`. It sends no commands: it only follows the connection
 //!   state that each node publishes. A [`Debouncer`] for each node ignores quick reconnects and limits the events of a
-//!   node that fails repeatedly.
+//!   node that fails repeatedly. It also emits `Warned` if a new connection shows that a server has restarted.
 //! * [`warn_on_first_connect`] emits `Warned` for missing permissions and unsafe settings, once for each node.
 
 use std::collections::BTreeSet;
@@ -19,6 +19,7 @@ use crate::node::{ConnectionState, Degradation, Node, VoteStatus};
 use crate::protocol::{Command, Reply, ServerInfo};
 use crate::quorum::{NodeSet, Round};
 use crate::report::events::{EventEmitter, EventKind};
+use crate::report::server_warnings::Restarts;
 use crate::report::warnings::{
     Warning, bypassed_sentinel_warning, can_evict, handshake_warnings, sentinel_warnings,
 };
@@ -49,7 +50,7 @@ pub(crate) async fn watch_nodes(
     let _reset = ResetNodeGauges(&events);
     let mut nodes = Arc::clone(&node_lists.borrow_and_update());
     let mut debouncers = vec![Debouncer::default(); nodes.size()];
-    let mut warned = BTreeSet::new();
+    let (mut warned, mut restarts) = (BTreeSet::new(), Restarts::default());
     loop {
         let current = Arc::clone(&node_lists.borrow_and_update());
         if !Arc::ptr_eq(&current, &nodes) {
@@ -75,6 +76,7 @@ pub(crate) async fn watch_nodes(
         {
             return;
         }
+        restarts.check(&nodes, &events);
         // A sentinel can be replaced at any time, so `warn_on_first_connect` would miss this warning.
         for node in &nodes.all {
             let capabilities = node.capabilities();

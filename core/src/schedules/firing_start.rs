@@ -448,6 +448,7 @@ impl Start {
                 Ok(history) => return Ok(history),
                 Err(failure) => failure,
             };
+            (self.engine.events).check_rejected_writes(&nodes, &self.keys, &failure.outcomes);
             if guard.is_some_and(|guard| !guard.is_held()) {
                 return Ok(RunHistory::default());
             }

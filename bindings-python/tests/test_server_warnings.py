@@ -1,0 +1,130 @@
+"""A server that restarts or rejects writes must not pass unnoticed, and its locks can be broken."""
+
+import contextlib
+import threading
+
+import pytest
+from polling import wait_until
+from quorlock import Client, QuorlockError
+from servers import Servers
+
+FAULTS = {"OOM": ("maxmemory", "1"), "NOREPLICAS": ("min-replicas-to-write", "1")}
+
+
+def open_client(servers, warnings, **options):
+    def record(event):
+        if event.kind == "warned":
+            warnings.append(event)
+
+    client = Client(servers.urls, connect_timeout=30, on_event=record, **options)
+    reconnect(client)
+    return client
+
+
+def named(warnings, name):
+    return [event.cause for event in warnings if event.detail == name]
+
+
+def reconnect(client):
+    wait_until("all nodes reply", lambda: all(node.server for node in client.health().nodes), 30)
+
+
+def restart(server, client):
+    server.kill()
+    server.start()
+    reconnect(client)
+
+
+@pytest.mark.parametrize("guard", ["auto", "on"])
+def test_each_restart_warns_once_and_a_reconnect_does_not(guard, caplog):
+    warnings = []
+    with Servers(1) as servers, open_client(servers, warnings, restart_guard=guard) as client:
+        [server] = servers.servers
+        for restarts in (1, 2):
+            server.command("CLIENT", "KILL", "SKIPME", "yes")
+            reconnect(client)
+            restart(server, client)
+            wait_until(
+                "the warning", lambda n=restarts: len(named(warnings, "server_restarted")) >= n, 30
+            )
+        server.command("CLIENT", "KILL", "SKIPME", "yes")
+        reconnect(client)
+    [first, _] = named(warnings, "server_restarted")
+    assert "may have been lost" in first
+    assert "appendfsync always" in first
+    assert first in caplog.text
+
+
+def test_three_servers_warn_when_the_others_are_no_majority():
+    warnings = []
+    with Servers(3) as servers, open_client(servers, warnings) as client:
+        for server in servers.servers[:2]:
+            restart(server, client)
+        wait_until("the warning", lambda: named(warnings, "server_restarted"), 30)
+        [warning] = named(warnings, "server_restarted")
+        assert [str(server.port) in warning for server in servers.servers] == [True, True, False]
+
+
+def elect(client):
+    with client.elect("waiting") as election:
+        election.wait_until_leader(60)
+
+
+WAITS = {
+    "schedule": lambda client: client.schedule("waiting").run(lambda *_: None),
+    "election": elect,
+    "mutex": lambda client: client.mutex("waiting").acquire(wait=60),
+    "semaphore": lambda client: client.semaphore("waiting", 2).acquire(wait=60),
+    "once": lambda client: client.once("waiting", 60).begin(wait=60),
+}
+
+
+@pytest.mark.parametrize(
+    ("wait", "reason", "size"),
+    [*((wait, "OOM", 1) for wait in WAITS), ("schedule", "NOREPLICAS", 3), ("election", "OOM", 3)],
+)
+def test_a_long_wait_warns_once_with_the_reason_of_the_server(wait, reason, size):
+    def run():
+        with contextlib.suppress(QuorlockError):
+            WAITS[wait](client)
+
+    warnings, waiting = [], threading.Thread(target=run)
+    with Servers(size) as servers, open_client(servers, warnings) as client:
+        client.mutex("start").acquire(wait=30).release()
+        for server in servers.servers:
+            server.command("CONFIG", "SET", *FAULTS[reason])
+        waiting.start()
+        try:
+            wait_until("the warning", lambda: named(warnings, "refuses_writes"), 15)
+        finally:
+            for server in servers.servers:
+                server.command("CONFIG", "SET", FAULTS[reason][0], "0")
+            waiting.join()
+    [warning] = named(warnings, "refuses_writes")
+    assert reason in warning
+    assert '"waiting"' in warning
+
+
+LOCKS = {
+    "mutex": lambda client: client.mutex("stuck"),
+    "multi": lambda client: client.multi(["stuck", "other"]),
+    "semaphore": lambda client: client.semaphore("stuck", 2),
+    "read": lambda client: client.rwlock("stuck").read(),
+    "write": lambda client: client.rwlock("stuck").write(),
+}
+
+
+@pytest.mark.parametrize("kind", LOCKS)
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_a_lock_on_a_full_server_is_broken_without_force(kind, is_queued):
+    with (
+        Servers(1) as servers,
+        open_client(servers, []) as holder,
+        open_client(servers, []) as operator,
+    ):
+        guard = LOCKS[kind](holder).acquire(ttl=3, on_lost=lambda _: guard.abandon())
+        if is_queued:
+            guard.detach(600)
+            holder.inspect("stuck")
+        servers.servers[0].command("CONFIG", "SET", "maxmemory", "1")
+        assert operator.break_lock("stuck", reason="test", wait=30).outcome == "freed"
