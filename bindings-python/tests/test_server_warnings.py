@@ -73,9 +73,9 @@ def elect(client):
 WAITS = {
     "schedule": lambda client: client.schedule("waiting").run(lambda *_: None),
     "election": elect,
-    "mutex": lambda client: client.mutex("waiting").acquire(wait=60),
-    "semaphore": lambda client: client.semaphore("waiting", 2).acquire(wait=60),
-    "once": lambda client: client.once("waiting", 60).begin(wait=60),
+    "mutex": lambda client: client.mutex("waiting").acquire(wait=60).release(),
+    "semaphore": lambda client: client.semaphore("waiting", 2).acquire(wait=60).release(),
+    "once": lambda client: client.once("waiting", 60).begin(wait=60).release(),
 }
 
 
