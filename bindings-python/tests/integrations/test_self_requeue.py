@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from celery import Celery, current_task
-from dramatiq import Message
+from dramatiq import Message, Worker, actor
+from dramatiq.brokers.stub import StubBroker
 from queue_drivers import DRIVERS, LOCK, RETENTION, Driver
 from quorlock.integrations.celery import locked_task
+from quorlock.integrations.dramatiq import QuorlockMiddleware
 from rq import Queue, get_current_job
 
 if TYPE_CHECKING:
@@ -69,6 +71,52 @@ def test_job_that_requeues_itself_runs_again(
         driver.deliver(pay)
         driver.deliver(pay, again=True)
     assert runs == ["postponed", "paid"]
+
+
+@pytest.mark.parametrize("read", ["refresh", "get_status"])
+def test_rq_job_is_recorded_if_another_caller_enqueues_its_id(
+    read: str, broker_and_node: Servers, memory: list[str]
+) -> None:
+    driver = DRIVERS["rq"](broker_and_node.urls[0], memory, {"key": LOCK, "key_is_once": True})
+    runs: list[str] = []
+
+    async def pay(_: object) -> None:
+        job: Any = get_current_job()
+        Queue(connection=driver.redis).enqueue_job(job.fetch(job.id, driver.redis))
+        getattr(job, read)()
+        runs.append("paid")
+
+    with contextlib.closing(driver):
+        assert driver.publish("none")
+        driver.deliver(pay)
+        driver.deliver(pay)
+    assert runs == ["paid"]
+
+
+def test_celery_task_that_sends_other_work_with_its_own_id_is_recorded(client: Client) -> None:
+    def export(task: Any, page: int) -> None:
+        task.apply_async((page + 1,), task_id=task.request.id)
+
+    app = Celery(broker="memory://", set_as_current=False)
+    base = locked_task(client, key=lambda page: client.once(f"page:{page}", RETENTION))
+    app.task(export, base=base, bind=True, shared=False, lazy=False).apply((1,)).get()
+    assert client.once("page:1", RETENTION).is_done()
+
+
+def test_dramatiq_actor_that_sends_other_work_with_its_own_id_is_recorded(client: Client) -> None:
+    def export(page: int) -> None:
+        if page == 1:
+            broker.enqueue(first.copy(args=(2,)))
+
+    broker = StubBroker()
+    broker.add_middleware(QuorlockMiddleware(client))
+    pages = actor(export, broker=broker, lock_key=lambda page: client.once(f"page:{page}", RETENTION))
+    first = pages.send(1)
+    worker = Worker(broker, worker_threads=1, worker_timeout=50)
+    worker.start()
+    broker.join(pages.queue_name)
+    worker.stop()
+    assert [client.once(f"page:{page}", RETENTION).is_done() for page in (1, 2)] == [True, True]
 
 
 def test_celery_retry_with_another_key_does_not_record_the_first_key(client: Client) -> None:

@@ -53,7 +53,7 @@ _RETENTION_MIN_SECONDS = 1.0
 _UNKNOWN_LOCK = (
     "the job's ticket has not expired, but the nodes have no record of its lock. Check that the worker "
     "uses the same nodes and key_prefix as the publisher. If the settings match, the lock was "
-    "released, its publisher or worker crashed, or the nodes lost their data"
+    "released, the job requeued itself, its publisher or worker crashed, or the nodes lost their data"
 )
 _EXPIRED_IN_QUEUE = (
     "the job's ticket expired before the job could run, so a duplicate of the job can be published "

@@ -330,9 +330,21 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             TaskApp.is_sending.reset(previous)
         call = current_call(self)
         if call is not None and call.message is not None and options.get("task_id") == call.request_id:
-            # The task has sent itself again, as `retry(throw=False)` does.
-            call.message.has_requeued_itself = True
+            given = {**dict(zip(("args", "kwargs"), args, strict=False)), **options}
+            call.message.has_requeued_itself |= self._is_same_work(call.message, given)
         return sent
+
+    def _is_same_work(self, message: Message, sent: dict[str, Any]) -> bool:
+        """Returns whether a task that was `sent` with the ID of `message` continues its work."""
+        if message.ticket is not None and (sent.get("headers") or {}).get(FIELD) == message.ticket:
+            return True
+        args, kwargs = tuple(sent.get("args") or ()), sent.get("kwargs") or {}
+        # The next worker reports a key that fails.
+        with contextlib.suppress(Exception):
+            if self.quorlock_key is not None:
+                return covers(message.guard, self._lock_for(args, kwargs))
+            return bool((args, kwargs) == (tuple(self.request.args), self.request.kwargs))
+        return False
 
     @classmethod
     def _get_app(cls) -> Any:

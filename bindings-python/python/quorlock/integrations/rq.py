@@ -74,7 +74,7 @@ from quorlock.once import Once
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Generator, Iterable
 
     from redis import Redis
 
@@ -446,17 +446,51 @@ class _Attempt(Attempt[Guard]):
             _save(self.job, {})
         if self.policy.when_held == "skip" and not self.policy.is_redelivery:
             _save(self.job, {_BEGUN: True})
-        status = self.job.get_status(refresh=False)
-        result: Any = call()
-        # RQ would run a coroutine without the lock, and before Python 3.12 also a generator.
-        if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(inspect.unwrap(call.func)):
-            result = asyncio.run(result)
+        with self._detecting_requeue():
+            result: Any = call()
+            # RQ would run a coroutine without the lock, and before Python 3.12 also a generator.
+            if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(
+                inspect.unwrap(call.func)
+            ):
+                result = asyncio.run(result)
         if isinstance(result, Retry):
             raise _RetryReturned(result)
-        # `enqueue_job` and `schedule_job` change the status of the object that they receive.
-        if (latest := self.job.get_status(refresh=False)) != status:
-            self.has_requeued_itself = latest in (JobStatus.QUEUED, JobStatus.SCHEDULED)
         return cast("R", result)
+
+    @contextlib.contextmanager
+    def _detecting_requeue(self) -> Generator[None]:
+        """Detects `enqueue_job` and `schedule_job`, which set the status of the job object.
+
+        A status that the object reads from Redis does not count, because another caller can enqueue
+        the same job ID.
+        """
+        job = self.job
+        if not issubclass(type(job), Job):
+            yield
+            return
+        status = functools.partial(job.get_status, refresh=False)
+        known = status()
+
+        def check() -> None:
+            if status() != known:
+                self.has_requeued_itself = status() in (JobStatus.QUEUED, JobStatus.SCHEDULED)
+
+        def reload(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+            nonlocal known
+            check()
+            try:
+                return method(*args, **kwargs)
+            finally:
+                known = status()
+
+        names = [name for name in ("get_status", "refresh") if name not in vars(job)]
+        vars(job).update({name: functools.partial(reload, getattr(job, name)) for name in names})
+        try:
+            yield
+            check()
+        finally:
+            for name in names:
+                vars(job).pop(name, None)
 
     def retries_failures(self) -> bool:
         return self.policy.has_queue and bool(self.job.retries_left)
