@@ -117,11 +117,12 @@ impl Bridge {
     }
 }
 
-/// Closes every client of `links`. Blocks until the process's published and finished jobs are confirmed, even those of
+/// Closes every client of `links`. Blocks until this thread's published and finished jobs are confirmed, even those of
 /// a garbage-collected client, and then for at most `limit`.
 fn close_clients(links: impl Iterator<Item = Link>, limit: Duration) {
     let clients: Vec<_> = links.flat_map(|link| link.take_clients()).collect();
-    for flush in quorlock::start_flushing_all() {
+    // Worker threads are still running, and may never stop publishing.
+    for flush in quorlock::start_flushing_all(Some(std::thread::current().id())) {
         drop(flush.wait());
     }
     let deadline = Instant::now() + limit;

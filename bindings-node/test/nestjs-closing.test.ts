@@ -155,6 +155,26 @@ test('a shutdown waits for the record of a finished job', { concurrency: true },
   await Promise.all(runs)
 })
 
+test('a shutdown does not wait for the records of jobs that finish later', async (t) => {
+  const app = await start({ imports: [QuorlockModule.forRoot({ nodes: memory() })] })
+  const client = app.get(Client)
+  await runInBackground(t, client)
+  // Like a busy consumer, start each release before the previous one is confirmed.
+  const { onRecord } = client as unknown as { onRecord: (job: object) => (end: object) => void }
+  const job = { resource: 'busy', isOnce: true, remainingMs: HOUR_MS }
+  let [confirm, releases] = [onRecord(job), 0]
+  const timer = setInterval(() => {
+    const next = onRecord(job)
+    confirm({ result: 'released' })
+    confirm = next
+    releases++
+  }, 100)
+  await app.close()
+  clearInterval(timer)
+  // The running work gets one second. A wait for later records would add five seconds.
+  assert.ok(releases < 30, `${releases} releases`)
+})
+
 test('the wait for a record does not exceed shutdownMs', async (t) => {
   const { app, client } = await finishDuringOutage(t, 'once', { shutdownMs: 2_000 })
   const close = t.mock.method(client, 'close', () => Promise.resolve(true))

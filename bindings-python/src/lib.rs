@@ -40,7 +40,7 @@ fn after_fork() {
 /// Starts waiting for the confirmations and job records of every client, even of a garbage-collected one.
 #[pyfunction]
 fn flush() -> Vec<call::NativeCall> {
-    let flushes = quorlock::start_flushing_all();
+    let flushes = quorlock::start_flushing_all(None);
     flushes.into_iter().map(call::NativeCall::new).collect()
 }
 

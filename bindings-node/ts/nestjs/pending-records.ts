@@ -38,10 +38,23 @@ export class PendingRecords {
     return [...this.#records].reduce((ms, record) => Math.max(ms, record.deadlineMs), 0)
   }
 
-  /** Polls the nodes and forgets each record that is stored or overdue, until none is left or `signal` is aborted. */
-  async poll(signal: AbortSignal): Promise<void> {
-    for (const record of this.#records) {
-      while (performance.now() < record.deadlineMs && !(await this.#isStored(record))) {
+  /**
+   * Polls the nodes for the records that are pending now, until `signal` is aborted. Returns a function that is true while
+   * one of those records is still pending. Later records do not count, because a busy consumer always has some.
+   */
+  watch(signal: AbortSignal): () => boolean {
+    const records = [...this.#records]
+    void this.#poll(records, signal)
+    return () => records.some((record) => this.#isPending(record))
+  }
+
+  #isPending(record: PendingRecord): boolean {
+    return this.#records.has(record) && performance.now() < record.deadlineMs
+  }
+
+  async #poll(records: PendingRecord[], signal: AbortSignal): Promise<void> {
+    for (const record of records) {
+      while (this.#isPending(record) && !(await this.#isStored(record))) {
         await later(POLL_MS)
         if (signal.aborted) return
       }

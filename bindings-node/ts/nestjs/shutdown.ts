@@ -254,8 +254,7 @@ export class Shutdown {
     const waitMs = this.#recordWaitMs()
     if (waitMs <= 0) return
     const polling = new AbortController()
-    void this.#records.poll(polling.signal)
-    await waitWhile(() => this.#recordWaitMs() > 0, performance.now() + waitMs)
+    await waitWhile(this.#records.watch(polling.signal), performance.now() + waitMs)
     polling.abort()
   }
 

@@ -15,6 +15,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -236,7 +237,8 @@ fn slot_at(position: u64, limit: u32) -> u32 {
     u32::try_from(position % u64::from(limit.max(1))).unwrap_or(0)
 }
 
-type Clients = Arc<Mutex<Vec<Weak<LeaseContext>>>>;
+/// Each client, with the thread that has started it.
+type Clients = Arc<Mutex<Vec<(Weak<LeaseContext>, ThreadId)>>>;
 
 static CLIENTS: ProcessLocal<Clients> = ProcessLocal::empty();
 
@@ -244,17 +246,21 @@ static CLIENTS: ProcessLocal<Clients> = ProcessLocal::empty();
 pub(crate) fn register_client(client: &Arc<LeaseContext>) {
     if let Ok(clients) = CLIENTS.get_or_try_init(|| Ok(Clients::default())) {
         let mut clients = locked(&clients);
-        clients.retain(|client| client.strong_count() > 0);
-        clients.push(Arc::downgrade(client));
+        clients.retain(|(client, _)| client.strong_count() > 0);
+        clients.push((Arc::downgrade(client), thread::current().id()));
     }
 }
 
-/// Returns the clients in this process's registry.
-pub(super) fn clients_of_process() -> Vec<Arc<LeaseContext>> {
+/// Returns the clients in this process's registry, or only those that `thread` has started.
+pub(super) fn clients_of_process(thread: Option<ThreadId>) -> Vec<Arc<LeaseContext>> {
     let Some(clients) = CLIENTS.get() else {
         return Vec::new();
     };
-    locked(&clients).iter().filter_map(Weak::upgrade).collect()
+    let clients = locked(&clients);
+    let selected = (clients.iter()).filter(|(_, id)| thread.is_none_or(|thread| thread == *id));
+    selected
+        .filter_map(|(client, _)| client.upgrade())
+        .collect()
 }
 
 /// Returns an explanation if a client in this process holds the lock that `client` wants, or else `None`. The lease
@@ -272,7 +278,7 @@ pub(crate) fn describe_local_holder(
     }
     let conflicts =
         |other: &Arc<LeaseContext>| shares_nodes(client, other) && holds(other, keys, None);
-    clients_of_process()
+    clients_of_process(None)
         .iter()
         .any(conflicts)
         .then_some("the lock is held by another client in this process")

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread::ThreadId;
 
 use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
@@ -18,10 +19,10 @@ use crate::runtime::{Pending, locked};
 use crate::types::Ttl;
 
 /// Starts [`crate::Client::start_flush`] for every client of this process, including dropped clients that still have a
-/// confirmation or a record to send.
+/// confirmation or a record to send. With `thread`, only the clients that this thread has created are included.
 #[doc(hidden)]
-pub fn start_flushing_all() -> Vec<Pending<()>> {
-    let clients = clients_of_process();
+pub fn start_flushing_all(thread: Option<ThreadId>) -> Vec<Pending<()>> {
+    let clients = clients_of_process(thread);
     clients.iter().map(LeaseContext::start_flush).collect()
 }
 
