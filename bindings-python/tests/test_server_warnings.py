@@ -1,6 +1,8 @@
 """A server that restarts or rejects writes must not pass unnoticed, and its locks can be broken."""
 
 import contextlib
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -103,6 +105,26 @@ def test_a_long_wait_warns_once_with_the_reason_of_the_server(wait, reason, size
     [warning] = named(warnings, "refuses_writes")
     assert reason in warning
     assert '"waiting"' in warning
+
+
+def test_a_candidate_that_only_polls_logs_the_warning():
+    program = """
+import logging, sys, time, quorlock
+handler = logging.Handler(logging.WARNING)
+handler.emit = lambda record: lines.append(record.getMessage())
+logging.getLogger("quorlock").addHandler(handler)
+lines, deadline = [], time.monotonic() + 15
+election = quorlock.Client(sys.argv[1]).elect("waiting")
+while not election.is_leader and "OOM" not in str(lines) and time.monotonic() < deadline:
+    time.sleep(0.05)
+print(lines)
+"""
+    with Servers(1) as servers:
+        servers.servers[0].command("CONFIG", "SET", *FAULTS["OOM"])
+        # In this process, another test's callback has started the thread that logs events.
+        assert b"rejects writes" in subprocess.check_output(
+            [sys.executable, "-c", program, *servers.urls]
+        )
 
 
 LOCKS = {

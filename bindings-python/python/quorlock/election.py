@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING, cast
 
+from quorlock._runtime._process import inbox
 from quorlock.errors import ForkedProcessError
 from quorlock.guard import Guard
 from quorlock.options import callback_of
@@ -90,6 +91,16 @@ class Election(Candidacy):
     def __init__(self, client: Client, native: NativeElection) -> None:
         self._client = client
         super().__init__(native)
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this candidate is the leader now. Does no I/O.
+
+        If the leadership expired while the process was paused, this is `False` immediately.
+        """
+        # A program that only polls this property must still log why it is not elected.
+        inbox().dispatch()
+        return super().is_leader
 
     def wait_until_leader(
         self,

@@ -387,7 +387,8 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
             .renewals_max(arguments.renewals_max.unwrap_or(u32::MAX))
             .fencing(arguments.lock.holder.fencing.unwrap_or_default())
             .on_event(move |event| {
-                if event.kind == EventKind::Warned && !event.resource.is_empty() {
+                let is_urgent = !event.resource.is_empty() || event.detail == "server_restarted";
+                if event.kind == EventKind::Warned && is_urgent {
                     // Print even without a terminal, because the exit code does not show that the job has not run.
                     // `--quiet` hides contention, but not a lost record or a mistake that keeps jobs from running.
                     let needs_attention = matches!(

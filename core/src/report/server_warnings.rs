@@ -77,7 +77,7 @@ impl EventEmitter {
         let cause = format!(
             "{addresses} restarted or failed over. Locks and the records of completed jobs may have been lost, so a \
              job may run again. A server with appendonly yes and appendfsync always loses nothing in a restart. To \
-             skip completed jobs after any data loss, record them in your database with the fence's done option"
+             skip completed jobs after any data loss, record them in your database with the done option of guard.fence()"
         );
         warn!(target: "quorlock::node", node = addresses, warning = SERVER_RESTARTED, "{cause}");
         self.notify_observer(|| Event {
