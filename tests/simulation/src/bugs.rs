@@ -23,6 +23,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | TimedOutRunRepeated
         | MinorityKeyIsDuplicate
         | ForgetOnMajority
+        | TakeoverResetsExpiries
         | RetireBeforeSend => 1,
         NoDrift | RenewFirstOfMulti | ClientClockForExpiry | OverdueTicketKept
         | TakeoverOfAnyHolder => 2,
