@@ -29,6 +29,7 @@ __all__ = [
     "NativeTicket",
     "__version__",
     "after_fork",
+    "flush",
     "leave",
     "run_command",
     "seconds_of",

@@ -110,7 +110,7 @@ def test_dramatiq_actor_that_sends_other_work_with_its_own_id_is_recorded(client
 
     broker = StubBroker()
     broker.add_middleware(QuorlockMiddleware(client))
-    pages = actor(export, broker=broker, lock_key=lambda page: client.once(f"page:{page}", RETENTION))
+    pages = actor(broker=broker, lock_key=lambda page: client.once(f"page:{page}", RETENTION))(export)
     first = pages.send(1)
     worker = Worker(broker, worker_threads=1, worker_timeout=50)
     worker.start()
