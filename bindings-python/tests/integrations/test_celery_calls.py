@@ -415,3 +415,50 @@ def test_lock_and_apply_names_a_misplaced_argument(client: Client, key: str | No
         with pytest.raises(InvalidArgumentError, match=f"^{field}: must be"):
             task.lock_and_apply(*arguments)
     assert task.lock_and_apply(once, ["a"]) is not None
+
+
+def forwarding(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def dropping_self(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(_: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def consuming_shop(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(self: Any, shop: str, *args: Any, **kwargs: Any) -> Any:
+        return function(self, *args, **kwargs)
+
+    return wrapper
+
+
+@pytest.mark.parametrize("options", [{}, {"autoretry_for": (OSError,)}])
+@pytest.mark.parametrize(
+    ("function", "args"),
+    [
+        (forwarding(lambda self, account, amount: held()), ("a", 5)),
+        (forwarding(lambda self, account, amount=0: held()), ("a", 5)),
+        (forwarding(forwarding(lambda task, account, amount=0: held())), ("a", 5)),
+        (forwarding(lambda job, account, amount: held()), ("a", 5)),
+        (dropping_self(lambda shop, account="b", amount=0: held()), ("north", "a")),
+        (consuming_shop(lambda self, account, amount=0: held()), ("north", "a")),
+    ],
+    ids=["required", "default", "nested", "other name", "without self", "consumed argument"],
+)
+def test_the_key_of_a_decorated_bound_task_reads_the_named_argument(
+    client: Client, function: Any, args: Any, options: dict[str, Any]
+) -> None:
+    app = Celery(broker="memory://", set_as_current=False)
+    base = locked_task(client, key=KEY)
+    function.__name__ = "debit"
+    task: Any = app.task(base=base, bind=True, shared=False, typing=False, **options)(function)
+    assert task(*args) == task.apply(args).get() == "account:a"

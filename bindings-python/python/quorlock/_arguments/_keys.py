@@ -11,6 +11,7 @@ import contextlib
 import inspect
 import re
 import string
+from types import MethodType
 from typing import TYPE_CHECKING, Any
 
 from quorlock._arguments._mistakes import warn_of_placeholder
@@ -54,6 +55,9 @@ _WITHOUT_ID = re.compile(r"\(None\)$|(?<![\w=])None$")
 
 # Matches a formatted `None`, but not words such as "Nonesuch" or "None of these".
 _NONE_WITHIN = re.compile(r"None(?! ?[a-z])")
+
+# The usual names of a method's first parameter, without underscores. Celery's tasks also use "task".
+_OWNER_NAMES = frozenset({"self", "cls", "task", ""})
 
 
 class Template:
@@ -194,10 +198,33 @@ def _names(template: str) -> list[str]:
 def _signatures(function: Any) -> Iterator[inspect.Signature]:
     """Yields the signatures of `function` and of the functions that it wraps, outermost first."""
     links = wrapped_by(function)
+    gets_self = False
     for link, is_followed in [*((link, False) for link in links), (links[-1], True)]:
         # Functions that are written in C may have no signature.
         with contextlib.suppress(TypeError, ValueError):
-            yield signature_of(link, follow_wrapped=is_followed)
+            signature = signature_of(link, follow_wrapped=is_followed)
+            is_method = type(link) is MethodType
+            found = _inside_method(signature) if gets_self and not is_method else [signature]
+            # A wrapper that names a positional argument may consume it, which shifts the other ones.
+            gets_self = (gets_self or is_method) and not _has_positional(found[0])
+            yield from found
+
+
+def _inside_method(signature: inspect.Signature) -> list[inspect.Signature]:
+    """Returns the possible signatures of a function that a bound method wraps, most likely first.
+
+    Such a function is not bound. Most decorators pass `self` on to it, but a decorator can drop `self`.
+    """
+    if not _has_positional(signature):
+        return [signature]
+    first, *others = signature.parameters.values()
+    bound = signature.replace(parameters=others)
+    return [bound, signature] if first.name.strip("_") in _OWNER_NAMES else [signature, bound]
+
+
+def _has_positional(signature: inspect.Signature) -> bool:
+    kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    return any(parameter.kind in kinds for parameter in signature.parameters.values())
 
 
 def wrapped_by(function: Any) -> Sequence[Any]:
