@@ -83,6 +83,7 @@ from quorlock.integrations._celery_messages import (
     headers_with,
     ticket_of,
 )
+from quorlock.integrations._celery_models import with_models
 from quorlock.integrations._celery_rabbitmq import ConfirmingApp, TaskApp, needs_confirmation
 from quorlock.integrations._confirms import requeue_if_unsent
 from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, JobRejected, Policy, check_client
@@ -180,7 +181,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
 
     def _key_of_call(self) -> KeyOfCall:
         run, limit = without_wrappers(self.run), self.quorlock_policy.limit
-        return key_of(self.quorlock_client, self.quorlock_key, run, limit)
+        return with_models(key_of(self.quorlock_client, self.quorlock_key, run, limit), run)
 
     def lock_and_apply(
         self,
