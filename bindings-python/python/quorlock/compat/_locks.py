@@ -12,6 +12,7 @@ import sys
 import threading
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
+from quorlock._arguments._signature import signature_of
 from quorlock._redis_py.arguments import unsupported
 from quorlock._redis_py.settings import library_of, may_change_keys
 from quorlock.compat._acquire import acquire, acquire_async, client_of, engine_name
@@ -145,6 +146,8 @@ class AsyncDropIn(_DropIn):
         blocking: bool | None = None,
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
+        *,
+        sleep: float | None = None,
     ) -> bool:
         """Acquires the lock like redis-py's `Lock.acquire`. Returns `True` on success.
 
@@ -157,7 +160,10 @@ class AsyncDropIn(_DropIn):
             except ConfigError as error:
                 self._fall_back(error)
         original: Any = super()
-        return bool(await original.acquire(blocking, blocking_timeout, token))
+        # Before redis-py 8.2, the original class has no such parameter.
+        has_sleep = sleep is not None and "sleep" in signature_of(original.acquire).parameters
+        options = {"sleep": sleep} if has_sleep else {}
+        return bool(await original.acquire(blocking, blocking_timeout, token, **options))
 
     async def owned(self) -> bool:
         """Returns `True` if the key on the server contains this lock's token."""
