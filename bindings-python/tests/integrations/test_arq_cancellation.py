@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+import sys
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -182,3 +183,92 @@ def test_a_timeout_while_the_lock_is_kept_for_a_retry_releases_the_lock(
             await queue.check_released()
 
     asyncio.run(main())
+
+
+def test_a_timeout_releases_the_lock_while_the_workers_polling_is_being_cancelled(
+    broker: str, memory: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """redis-py 5 checks a connection under `asyncio.timeout(0)`, which cancels the polling task."""
+
+    async def main() -> None:
+        has_started, is_cancelled, has_ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+        async def poll_with_timeout() -> None:
+            await poll()
+            if not worker.tasks or has_ended.is_set():
+                return
+            await has_started.wait()
+            task: Any = asyncio.current_task()
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(600)
+            is_cancelled.set()
+            await has_ended.wait()
+            if sys.version_info >= (3, 11):
+                task.uncancel()
+
+        async def on_job_start(ctx: dict[str, Any]) -> None:
+            has_started.set()
+            await is_cancelled.wait()
+
+        async def on_job_end(ctx: dict[str, Any]) -> None:
+            has_ended.set()
+
+        async with queue_of(broker, memory) as queue:
+            hooks = {"on_job_start": on_job_start, "on_job_end": on_job_end}
+            worker = queue.worker(job_that_times_out(monkeypatch), job_timeout=HOUR, **hooks)
+            poll = worker._poll_iteration
+            monkeypatch.setattr(worker, "_poll_iteration", poll_with_timeout)
+            await worker.async_run()
+            assert worker.jobs_failed == 1
+            await queue.check_released()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_timed_out", [False, True])
+def test_a_cancelled_run_keeps_the_lock_while_the_workers_polling_continues(
+    is_timed_out: bool, broker: str, memory: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If its run is cancelled, arq retries a job, even if the job's timeout has expired before."""
+    if is_timed_out and sys.version_info < (3, 12):
+        pytest.skip("after a timeout, wait_for does not pass a cancellation on to the job")
+
+    async def main() -> None:
+        has_polled = asyncio.Event()
+
+        async def poll_once() -> None:
+            await poll()
+            has_polled.set()
+
+        async def job() -> None:
+            # No Redis command may be in progress when the clock moves.
+            await has_polled.wait()
+            if is_timed_out:
+                with contextlib.suppress(asyncio.CancelledError):
+                    await job_that_times_out(monkeypatch)()
+            (run,) = worker.tasks.values()
+            run.cancel()
+            await asyncio.sleep(600)
+
+        async with queue_of(broker, memory) as queue:
+            worker = queue.worker(job, job_timeout=HOUR, max_burst_jobs=1)
+            poll = worker._poll_iteration
+            monkeypatch.setattr(worker, "_poll_iteration", poll_once)
+            await worker.async_run()
+            assert worker.jobs_retried == 1
+            await queue.check_kept()
+
+    asyncio.run(main())
+
+
+def job_that_times_out(monkeypatch: pytest.MonkeyPatch) -> Callable[[], Awaitable[None]]:
+    """Returns a job that moves the event loop's clock past a `job_timeout` of one hour."""
+
+    async def job() -> None:
+        loop = asyncio.get_running_loop()
+        real = loop.time
+        monkeypatch.setattr(loop, "time", lambda: real() + HOUR)
+        await asyncio.sleep(600)
+
+    return job

@@ -24,6 +24,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import gc
 import math
 import sys
 import time
@@ -551,26 +552,36 @@ class _Run:
             return True
         # arq does not retry a job that was aborted or that timed out.
         is_aborted = self._job_id in self._worker.aborting_tasks
-        return not is_aborted and not _has_timed_out(self._task, self._worker)
+        return not is_aborted and not _has_timed_out(self._task)
 
 
-def _has_timed_out(task: asyncio.Task[Any], worker: Worker) -> bool:
+def _has_timed_out(task: asyncio.Task[Any]) -> bool:
     """Returns True if `asyncio.wait_for`, which arq calls in `task`, has cancelled the job.
 
     A timeout and a shutdown raise the same error in the job. Clocks cannot distinguish them, because
-    arq records a rounded wall-clock time while the timeout runs on the event loop's clock.
+    arq records a rounded wall-clock time while the timeout runs on the event loop's clock. Neither can
+    the worker's main task, because redis-py's own timeouts briefly cancel that task.
     """
-    if sys.version_info >= (3, 12):
-        # A timeout cancels only this task. A shutdown also cancels the worker's main task.
-        is_stopping = worker.main_task is not None and worker.main_task.cancelling() > 0
-        return task.cancelling() > 0 and not is_stopping
-    # Here `wait_for` awaits a future, which a timeout resolves and a shutdown cancels.
     awaited: Any = task.get_coro()
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
-        if frame.f_code.co_name == "wait_for" and (waiter := frame.f_locals.get("waiter")):
-            return bool(waiter.done() and not waiter.cancelled())
+        if frame.f_code.co_name == "wait_for":
+            if sys.version_info >= (3, 12) and (timeout := _timeout_in(awaited)) is not None:
+                # The timeout cancels the task once. After a further request, arq retries the job.
+                return timeout.expired() and task.cancelling() <= getattr(timeout, "_cancelling", 0) + 1
+            # Before Python 3.12, a timeout resolves this future, and a shutdown cancels it.
+            if waiter := frame.f_locals.get("waiter"):
+                return bool(waiter.done() and not waiter.cancelled())
         awaited = awaited.cr_await
     return False
+
+
+if sys.version_info >= (3, 12):
+
+    def _timeout_in(coroutine: object) -> asyncio.Timeout | None:
+        """Returns the timeout whose `async with` block `coroutine` is in. No variable refers to it."""
+        # The coroutine's stack has the bound `__aexit__` method, or since Python 3.14 the object.
+        found = (getattr(each, "__self__", each) for each in gc.get_referents(coroutine))
+        return next((each for each in found if isinstance(each, asyncio.Timeout)), None)
 
 
 def _running_job(job_id: str) -> tuple[asyncio.Task[Any] | None, dict[str, Any]]:
