@@ -132,7 +132,7 @@ def test_a_server_that_goes_and_comes_is_told_without_a_call(
         while len(told) < 1:
             yield
         server.start()
-        while len(told) < 2:
+        while len(told) < 3:
             yield
         assert (stats().nodes_lost, stats().nodes_slow, stats().nodes_back) == (1, 0, 1)
 
@@ -154,15 +154,16 @@ def test_a_server_that_goes_and_comes_is_told_without_a_call(
     server.close()
     assert [(event.kind, event.detail) for event in told] == [
         ("node_lost", server.url),
+        ("warned", "server_restarted"),
         ("node_back", server.url),
     ]
-    lost, back = (event.cause for event in told)
+    lost, restarted, back = (event.cause for event in told)
     meaning = "0 of 1 nodes can vote and a lock needs 1, so no lock can be acquired"
     assert lost == f"{server.url} is unavailable: connection refused; {meaning}"
     assert "is back after" in back
     logged = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
     # An earlier test may have left something to say.
-    assert [line for line in logged if server.url in line] == [lost, back]
+    assert [line for line in logged if server.url in line] == [lost, restarted, back]
 
 
 def test_an_outage_is_logged_while_a_call_waits() -> None:
