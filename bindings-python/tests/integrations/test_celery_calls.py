@@ -447,9 +447,9 @@ def consuming_shop(function: Callable[..., Any]) -> Callable[..., Any]:
     [
         (forwarding(lambda self, account, amount: held()), ("a", 5)),
         (forwarding(lambda self, account, amount=0: held()), ("a", 5)),
-        (forwarding(forwarding(lambda task, account, amount=0: held())), ("a", 5)),
+        (forwarding(forwarding(lambda self, account, amount=0: held())), ("a", 5)),
         (forwarding(lambda job, account, amount: held()), ("a", 5)),
-        (dropping_self(lambda shop, account="b", amount=0: held()), ("north", "a")),
+        (dropping_self(lambda task, account="b", amount=0: held()), ("north", "a")),
         (consuming_shop(lambda self, account, amount=0: held()), ("north", "a")),
     ],
     ids=["required", "default", "nested", "other name", "without self", "consumed argument"],

@@ -56,8 +56,8 @@ _WITHOUT_ID = re.compile(r"\(None\)$|(?<![\w=])None$")
 # Matches a formatted `None`, but not words such as "Nonesuch" or "None of these".
 _NONE_WITHIN = re.compile(r"None(?! ?[a-z])")
 
-# The usual names of a method's first parameter, without underscores. Celery's tasks also use "task".
-_OWNER_NAMES = frozenset({"self", "cls", "task", ""})
+# The names that only a method's first parameter has, without underscores.
+_OWNER_NAMES = frozenset({"self", "cls"})
 
 
 class Template:
