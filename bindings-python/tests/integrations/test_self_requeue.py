@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
 import pytest
 from celery import Celery, current_task
@@ -13,7 +14,10 @@ from dramatiq.brokers.stub import StubBroker
 from queue_drivers import DRIVERS, LOCK, RETENTION, Driver
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
+from quorlock.integrations.rq import locked_job
+from redis import Redis
 from rq import Queue, get_current_job
+from rq.job import JobStatus
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -93,6 +97,22 @@ def test_rq_job_is_recorded_if_another_caller_enqueues_its_id(
     assert runs == ["paid"]
 
 
+def test_rq_job_that_enqueues_itself_with_another_key_is_recorded(
+    client: Client, broker_and_node: Servers
+) -> None:
+    def export(page: int) -> None:
+        job.args = (page + 1,)
+        queue.enqueue_job(job)
+
+    locked = locked_job(client, key=lambda page: client.once(f"page:{page}", RETENTION))(export)
+    with Redis.from_url(broker_and_node.urls[0]) as connection:
+        queue = Queue(connection=connection)
+        job = queue.create_job("reports.export", args=(1,), status=JobStatus.STARTED)
+        with mock.patch.object(type(job), "func", staticmethod(locked)):
+            job.perform()
+    assert client.once("page:1", RETENTION).is_done()
+
+
 def test_celery_task_that_sends_other_work_with_its_own_id_is_recorded(client: Client) -> None:
     def export(task: Any, page: int) -> None:
         task.apply_async((page + 1,), task_id=task.request.id)
@@ -119,7 +139,7 @@ def test_dramatiq_actor_that_sends_other_work_with_its_own_id_is_recorded(client
     assert [client.once(f"page:{page}", RETENTION).is_done() for page in (1, 2)] == [True, True]
 
 
-def test_celery_retry_with_another_key_does_not_record_the_first_key(client: Client) -> None:
+def test_celery_retry_with_another_key_is_other_work(client: Client) -> None:
     def pay(task: Any, account: str) -> Any:
         return task.retry(("spare",), countdown=0, throw=False) if account == "main" else "paid"
 
@@ -127,4 +147,4 @@ def test_celery_retry_with_another_key_does_not_record_the_first_key(client: Cli
     base = locked_task(client, key=lambda account: client.once(account, RETENTION))
     task = app.task(pay, base=base, bind=True, shared=False, lazy=False)
     assert task.apply(("main",)).get() == "paid"
-    assert [client.once(name, RETENTION).is_done() for name in ("main", "spare")] == [False, True]
+    assert [client.once(name, RETENTION).is_done() for name in ("main", "spare")] == [True, True]

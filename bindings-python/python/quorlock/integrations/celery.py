@@ -499,16 +499,17 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 # Celery reports a retry that the broker has accepted by raising it.
                 return accepted, True
 
+        keeps_lock = self._keeps_lock(message.guard, given.get("args"), given.get("kwargs"))
         if not message.guard.is_held:
             sent, is_raised = send({})
-        elif not self._keeps_lock(message.guard, given.get("args"), given.get("kwargs")):
+        elif not keeps_lock:
             sent, is_raised = send({FIELD: None, FIRST_TTL: None})
         else:
             has_delay = given.get("eta") or given.get("countdown") is not None
             delay = delay_of(self.app, given) if has_delay else self.default_retry_delay
             sent, is_raised = run_blocking(message.pass_lock(delay, send))
-        # An eager retry does not call `apply_async`.
-        message.has_requeued_itself = True
+        # An eager retry does not call `apply_async`. A retry with another key is other work.
+        message.has_requeued_itself |= keeps_lock
         if is_raised:
             raise sent
         return sent

@@ -67,6 +67,7 @@ from quorlock.integrations._jobs import (
 )
 from quorlock.integrations._keys import key_of, name_of
 from quorlock.integrations._misplaced import warn_of_misplaced_ticket
+from quorlock.integrations._pairs import covers
 from quorlock.integrations._publishing import publish
 from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
 from quorlock.integrations._requeue import BACKOFF_WHOLE_SECONDS, RETRY_TTL, stored_turn
@@ -436,7 +437,7 @@ def locked_job(
                 )
                 return _unless_done(job, function, call)
             job_key = None if lock is None else functools.partial(lock, args, kwargs)
-            return _Attempt(job, client, declared).perform(call, job_key)
+            return _Attempt(job, client, declared, lock).perform(call, job_key)
 
         setattr(under_lock, _LOCKED, function)
         setattr(under_lock, _LOCK_FOR, lock)
@@ -457,13 +458,16 @@ class _Attempt(Attempt[Guard]):
     first_requeue_delay = 1.5
     requeued: Retry | None = None
 
-    def __init__(self, job: Job, client: Client, policy: Policy) -> None:
+    def __init__(
+        self, job: Job, client: Client, policy: Policy, lock_for: KeyOfCall | None = None
+    ) -> None:
         # A queue with is_async=False runs each job inline, and cannot requeue it.
         if getattr(job, "worker_name", None) == "sync":
             policy = policy.without_queue()
         policy = policy.with_redelivery(job.meta.get(_BEGUN, False))
         super().__init__(client, policy, _delivery(job), job.id, job.meta)
         self.job = job
+        self._lock_for = lock_for
 
     def perform(self, call: functools.partial[R], key: Callable[[], Key] | None) -> R | Retry | None:
         """Runs the job under its locks, and returns the value for RQ."""
@@ -518,7 +522,8 @@ class _Attempt(Attempt[Guard]):
 
         def check() -> None:
             if status() != known:
-                self.has_requeued_itself = status() in (JobStatus.QUEUED, JobStatus.SCHEDULED)
+                is_queued = status() in (JobStatus.QUEUED, JobStatus.SCHEDULED)
+                self.has_requeued_itself = is_queued and self._is_same_work()
 
         def reload(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
             nonlocal known
@@ -536,6 +541,17 @@ class _Attempt(Attempt[Guard]):
         finally:
             for name in names:
                 vars(job).pop(name, None)
+
+    def _is_same_work(self) -> bool:
+        """Returns whether the job, which can change its arguments, still has its ticket or key."""
+        if self.ticket is not None:
+            return bool(self.job.meta.get(FIELD) == self.ticket)
+        # The next worker reports a key that fails.
+        with contextlib.suppress(Exception):
+            if self._lock_for is not None:
+                owner = () if self.job.instance is None else (self.job.instance,)
+                return covers(self.guard, self._lock_for((*owner, *self.job.args), self.job.kwargs))
+        return False
 
     def retries_failures(self) -> bool:
         return self.policy.has_queue and bool(self.job.retries_left)
