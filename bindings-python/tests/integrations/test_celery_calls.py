@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import itertools
 import threading
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -441,24 +441,84 @@ def consuming_shop(function: Callable[..., Any]) -> Callable[..., Any]:
     return wrapper
 
 
+def inserting(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(self: Any, *args: Any, **kwargs: Any) -> Any:
+        return function(self, "session", *args, **kwargs)
+
+    return wrapper
+
+
+def inserting_first(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        return function("session", *args, **kwargs)
+
+    return wrapper
+
+
+def inserting_by_slice(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        return function(args[0], "session", *args[1:], **kwargs)
+
+    return wrapper
+
+
+def unpacking_self(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        self, args = args[0], args[1:]
+        return function(self, *args, **kwargs)
+
+    return wrapper
+
+
+def delegating(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(self: Any, *args: Any, **kwargs: Any) -> Any:
+        return copy_context().run(function, self, *args, **kwargs)
+
+    return wrapper
+
+
+def debit_task(client: Client, function: Any, key: str = KEY, **options: Any) -> Any:
+    app = Celery(broker="memory://", set_as_current=False)
+    function.__name__ = "debit"
+    base = locked_task(client, key=key)
+    return app.task(base=base, bind=True, shared=False, typing=False, **options)(function)
+
+
+DECORATED = {
+    "required": (forwarding(lambda self, account, amount: held()), ("a", 5)),
+    "default": (forwarding(lambda self, account, amount=0: held()), ("a", 5)),
+    "omitted default": (forwarding(lambda self, shop, account, amount=0: held()), ("north", "a")),
+    "nested": (forwarding(forwarding(lambda self, account, amount=0: held())), ("a", 5)),
+    "other name": (forwarding(lambda job, account, amount: held()), ("a", 5)),
+    "without self": (dropping_self(lambda task, account="b", amount=0: held()), ("north", "a")),
+    "consumed argument": (consuming_shop(lambda self, account, amount=0: held()), ("north", "a")),
+    "unpacked": (unpacking_self(lambda self, shop, account, amount=0: held()), ("north", "a")),
+    "delegated": (delegating(lambda self, shop, account, amount=0: held()), ("north", "a")),
+    "inserted": (inserting(lambda self, db, account, amount=0: held()), ("a", 5)),
+    "inserted by slice": (inserting_by_slice(lambda job, db, account, amount=0: held()), ("a", 5)),
+    "inserted twice": (
+        inserting(forwarding(inserting(lambda self, db, log, account, amount=0, fee=0: held()))),
+        ("a", 5, 1),
+    ),
+    "self replaced": (dropping_self(inserting_first(lambda db, account, amount: held())), ("a", 5)),
+}
+
+
 @pytest.mark.parametrize("options", [{}, {"autoretry_for": (OSError,)}])
-@pytest.mark.parametrize(
-    ("function", "args"),
-    [
-        (forwarding(lambda self, account, amount: held()), ("a", 5)),
-        (forwarding(lambda self, account, amount=0: held()), ("a", 5)),
-        (forwarding(forwarding(lambda self, account, amount=0: held())), ("a", 5)),
-        (forwarding(lambda job, account, amount: held()), ("a", 5)),
-        (dropping_self(lambda task, account="b", amount=0: held()), ("north", "a")),
-        (consuming_shop(lambda self, account, amount=0: held()), ("north", "a")),
-    ],
-    ids=["required", "default", "nested", "other name", "without self", "consumed argument"],
-)
+@pytest.mark.parametrize(("function", "args"), DECORATED.values(), ids=DECORATED)
 def test_the_key_of_a_decorated_bound_task_reads_the_named_argument(
     client: Client, function: Any, args: Any, options: dict[str, Any]
 ) -> None:
-    app = Celery(broker="memory://", set_as_current=False)
-    base = locked_task(client, key=KEY)
-    function.__name__ = "debit"
-    task: Any = app.task(base=base, bind=True, shared=False, typing=False, **options)(function)
+    task = debit_task(client, function, **options)
     assert task(*args) == task.apply(args).get() == "account:a"
+
+
+def test_a_key_cannot_read_an_argument_that_a_decorator_inserts(client: Client) -> None:
+    task = debit_task(client, inserting(lambda self, db, account, amount=0: held()), "db:{db}")
+    with pytest.raises(TypeError, match="missing a required argument"):
+        task("a", 5)

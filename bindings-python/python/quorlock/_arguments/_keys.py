@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorlock._arguments._mistakes import warn_of_placeholder
 from quorlock._arguments._signature import signature_of
+from quorlock._arguments._wrappers import inserted_by
 from quorlock.errors import excerpt, invalid
 
 if TYPE_CHECKING:
@@ -58,6 +59,8 @@ _NONE_WITHIN = re.compile(r"None(?! ?[a-z])")
 
 # The names that only a method's first parameter has, without underscores.
 _OWNER_NAMES = frozenset({"self", "cls"})
+
+_POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
 class Template:
@@ -198,33 +201,37 @@ def _names(template: str) -> list[str]:
 def _signatures(function: Any) -> Iterator[inspect.Signature]:
     """Yields the signatures of `function` and of the functions that it wraps, outermost first."""
     links = wrapped_by(function)
-    gets_self = False
+    gets_self, inserted = False, 0
     for link, is_followed in [*((link, False) for link in links), (links[-1], True)]:
         # Functions that are written in C may have no signature.
         with contextlib.suppress(TypeError, ValueError):
             signature = signature_of(link, follow_wrapped=is_followed)
             is_method = type(link) is MethodType
-            found = _inside_method(signature) if gets_self and not is_method else [signature]
+            found = _inside_method(signature, inserted) if gets_self and not is_method else [signature]
             # A wrapper that names a positional argument may consume it, which shifts the other ones.
             gets_self = (gets_self or is_method) and not _has_positional(found[0])
+            inserted = inserted + inserted_by(link) if gets_self else 0
             yield from found
 
 
-def _inside_method(signature: inspect.Signature) -> list[inspect.Signature]:
+def _inside_method(signature: inspect.Signature, inserted: int) -> list[inspect.Signature]:
     """Returns the possible signatures of a function that a bound method wraps, most likely first.
 
     Such a function is not bound. Most decorators pass `self` on to it, but a decorator can drop `self`.
+    `inserted` is the number of positional arguments that decorators are known to pass in addition.
     """
     if not _has_positional(signature):
         return [signature]
     first, *others = signature.parameters.values()
+    if inserted > 0:
+        filled = [parameter for parameter in others[:inserted] if parameter.kind in _POSITIONAL]
+        return [signature.replace(parameters=others[len(filled) :]), signature]
     bound = signature.replace(parameters=others)
     return [bound, signature] if first.name.strip("_") in _OWNER_NAMES else [signature, bound]
 
 
 def _has_positional(signature: inspect.Signature) -> bool:
-    kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-    return any(parameter.kind in kinds for parameter in signature.parameters.values())
+    return any(parameter.kind in _POSITIONAL for parameter in signature.parameters.values())
 
 
 def wrapped_by(function: Any) -> Sequence[Any]:

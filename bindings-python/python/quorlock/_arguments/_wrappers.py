@@ -1,0 +1,77 @@
+"""Reads from a decorator's source code whether it inserts positional arguments.
+
+Signatures cannot show this. `wrapper(self, *args)` looks the same whether it calls
+`function(self, *args)` or `function(self, session, *args)`.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import functools
+import inspect
+import linecache
+import tokenize
+from types import FunctionType, MethodType
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from types import CodeType
+
+__all__: list[str] = []
+
+
+def inserted_by(wrapper: object) -> int:
+    """Returns how many positional arguments `wrapper` adds before it passes on its `*args`.
+
+    The result is negative if the wrapper drops arguments, and 0 if its source code does not show this.
+    """
+    function = wrapper.__func__ if type(wrapper) is MethodType else wrapper
+    if type(function) is not FunctionType or "__wrapped__" not in vars(function):
+        return 0
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        # A cell is empty until its variable is assigned.
+        with contextlib.suppress(ValueError):
+            if cell.cell_contents is vars(function)["__wrapped__"]:
+                return _inserted_in(function.__code__, name)
+    return 0
+
+
+@functools.lru_cache(maxsize=256)
+def _inserted_in(code: CodeType, callee: str) -> int:
+    """Returns the number of arguments that every call of `callee` in `code` inserts, or else 0."""
+    definition = _definition_of(code)
+    if definition is None or (rest := definition.args.vararg) is None:
+        return 0
+    counts: set[int | None] = set()
+    for node in ast.walk(definition):
+        match node:
+            case ast.Call(func=ast.Name(id=name)) if name == callee:
+                counts.add(_added_before(rest.arg, node))
+            case ast.Name(id=name, ctx=ast.Store()) | ast.arg(arg=name) if name == rest.arg:
+                if node is not rest:
+                    # The name no longer refers to the caller's arguments.
+                    return 0
+            case _:
+                pass
+    count = counts.pop() if len(counts) == 1 else None
+    return 0 if count is None else count - code.co_argcount
+
+
+def _added_before(rest: str, call: ast.Call) -> int | None:
+    """Returns how many positions `call` moves the items of the tuple `rest`, or `None` if unknown."""
+    for position, argument in enumerate(call.args):
+        if isinstance(argument, ast.Starred):
+            text = ast.unparse(argument.value)
+            return {rest: position, f"{rest}[1:]": position - 1}.get(text)
+    return None
+
+
+def _definition_of(code: CodeType) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
+    lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :]
+    with contextlib.suppress(SyntaxError, ValueError, tokenize.TokenError):
+        # A function with a closure is indented, so it parses only inside a block.
+        for node in ast.walk(ast.parse("".join(["if True:\n", *inspect.getblock(lines)]))):
+            if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
+                return node if node.name == code.co_name else None
+    return None
