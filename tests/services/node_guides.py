@@ -120,10 +120,10 @@ def _libraries() -> dict[str, str]:
     rows = re.findall(r"^\|(.*?)\| `await guard\.fence\((.*)\)`", section, re.MULTILINE)
 
     def function(call: re.Match[str]) -> str:
-        (found,) = (code for names, code in rows if call[1] in re.findall(r"\w+", names))
+        (found,) = (code for names, code in rows if call[1] in names.strip().split(", "))
         return str(found)
 
-    program = re.sub(r"documented\('(\w+)'\)", function, (SOURCES / "libraries.ts").read_text())
+    program = re.sub(r"documented\('([\w ]+)'\)", function, (SOURCES / "libraries.ts").read_text())
     return {"package.json": '{ "type": "commonjs" }', "main.ts": program}
 
 

@@ -206,6 +206,7 @@ def test_one_liners_report_each_error(programs: Path, postgresql: Database, mari
         "wrongDialect": "InvalidArgumentError",
         "missingTable": "ConfigError",
     }
-    libraries = [f"{name} on postgresql" for name in ("pg", "TypeORM", "Knex", "Drizzle", "Prisma")]
+    on_postgresql = ("pg", "TypeORM", "Knex", "Drizzle", "Prisma 7", "Prisma 8")
+    libraries = [f"{name} on postgresql" for name in on_postgresql]
     libraries += [f"{name} on mysql" for name in ("mysql2", "TypeORM", "Knex", "Drizzle")]
     assert json.loads(output) == dict.fromkeys(libraries, expected)

@@ -112,12 +112,27 @@ const connectDrizzleMysql: Connect = (url) => {
   )
 }
 
-const connectPrisma: Connect = (url) => {
+const connectPrisma7: Connect = (url) => {
   const db = new PrismaClient({ adapter: new PrismaPg({ connectionString: url }) })
   return library<Pick<typeof db, '$executeRawUnsafe'>>(
     db,
     (work) => db.$transaction(work, { maxWait: 60_000, timeout: 60_000 }),
-    (tx) => documented('Prisma'),
+    (tx) => documented('Prisma 7'),
+  )
+}
+
+const connectPrisma8: Connect = async (url) => {
+  // Prisma 8 has only ES modules.
+  const { defineContract, postgres17, postgresDriver } =
+    await import('@prisma/orm-postgres/contract-builder')
+  const { default: postgres } = await import('@prisma/orm-postgres/runtime')
+  const contract = defineContract({ requiredCapabilities: [...postgres17, ...postgresDriver] })
+  const db = postgres({ contract, url })
+  type Tx = Parameters<Parameters<typeof db.transaction>[0]>[0]
+  return library<Pick<Tx, 'execute' | 'raw'>>(
+    db,
+    (work) => db.transaction(work),
+    (tx) => documented('Prisma 8'),
   )
 }
 
@@ -127,7 +142,8 @@ const LIBRARIES: Record<Dialect, Record<string, Connect>> = {
     TypeORM: connectTypeorm,
     Knex: connectKnex,
     Drizzle: connectDrizzlePostgres,
-    Prisma: connectPrisma,
+    'Prisma 7': connectPrisma7,
+    'Prisma 8': connectPrisma8,
   },
   mysql: {
     mysql2: connectMysql2,
