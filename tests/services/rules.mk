@@ -3,6 +3,7 @@
 SERVICES := target/services
 # Celery 5.5 handles RabbitMQ's delayed delivery differently from the version in .venv.
 OLD_CELERY := target/celery-5.5.3
+OLD_RABBITMQ := target/rabbitmq-3.13
 MARIADB := target/mariadb
 MYSQL := target/mysql
 DATABASE_DRIVERS := .venv/.database-drivers-ready
@@ -55,5 +56,18 @@ $(OLD_CELERY): | $(PYTHON_LIBRARIES)
 run-services: library-c build-python $(PYTHON_LIBRARIES) $(DATABASE_DRIVERS) $(OLD_CELERY)
 	CAMPAIGN_PAYMENTS=$(CAMPAIGN_PAYMENTS) CAMPAIGN_ROUNDS=$(CAMPAIGN_ROUNDS) \
 		.venv/bin/python3 -m pytest tests/services $(ARGS)
+
+$(OLD_RABBITMQ)/.ready:
+	rm -rf $(OLD_RABBITMQ)
+	micromamba create --yes --quiet --prefix "$(CURDIR)/$(OLD_RABBITMQ)" --override-channels --channel conda-forge rabbitmq-server=3.13
+	@touch $@
+
+# RabbitMQ 4 ignores the dead-letter headers of a published task, so only version 3 can drop a requeued task as a cycle.
+test-oldest: test-oldest-rabbitmq
+.PHONY: test-oldest-rabbitmq
+test-oldest-rabbitmq: export QUORLOCK_LONG := 1
+test-oldest-rabbitmq: export QUORLOCK_RABBITMQ_SERVER := $(CURDIR)/$(OLD_RABBITMQ)/bin/rabbitmq-server
+test-oldest-rabbitmq: build-python $(PYTHON_LIBRARIES) $(DATABASE_DRIVERS) $(OLD_CELERY) $(OLD_RABBITMQ)/.ready
+	.venv/bin/python3 -m pytest tests/services/test_rabbitmq*.py tests/services/test_other_queues.py -k rabbitmq
 
 include tests/services/node/rules.mk

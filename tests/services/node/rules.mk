@@ -7,4 +7,4 @@ $(NODE_DATABASES): tests/services/node/package-lock.json tests/services/node/sch
 	@touch $@
 
 # Type checking needs the database libraries, so test_node_databases.py does it.
-run-services: build-node $(NODE_DATABASES)
+run-services test-oldest-rabbitmq: build-node $(NODE_DATABASES)

@@ -15,9 +15,13 @@ from servers import free_port
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+# Selects another installation. Its directory must come first in PATH, so that it uses its own Erlang.
+_SELECTED = os.environ.get("QUORLOCK_RABBITMQ_SERVER")
+_SERVER = _SELECTED or "rabbitmq-server"
+_INSTALLED = Path(__file__).resolve().parents[3] / "target/services/bin"
 _PATH = os.pathsep.join(
     [
-        str(Path(__file__).resolve().parents[3] / "target/services/bin"),
+        str(Path(_SELECTED).parent if _SELECTED else _INSTALLED),
         "/usr/lib/rabbitmq/bin",
         os.environ["PATH"],
     ]
@@ -27,7 +31,7 @@ _START_SECONDS = 180
 
 def is_installed() -> bool:
     """Returns whether `running_rabbitmq` can find its programs."""
-    return all(shutil.which(name, path=_PATH) for name in ("epmd", "rabbitmq-server"))
+    return all(shutil.which(name, path=_PATH) for name in ("epmd", _SERVER))
 
 
 @contextlib.contextmanager
@@ -58,7 +62,7 @@ def running_rabbitmq(directory: Path, log: Path | None = None) -> Iterator[int]:
     with contextlib.ExitStack() as stack:
         output = stack.enter_context(log.open("a")) if log else None
         # Erlang would otherwise start its port mapper as a daemon, which outlives the test.
-        for program, its_port in (("epmd", epmd_port), ("rabbitmq-server", port)):
+        for program, its_port in (("epmd", epmd_port), (_SERVER, port)):
             group = process_group(
                 [program], env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
             )
