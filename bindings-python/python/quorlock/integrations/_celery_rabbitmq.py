@@ -9,16 +9,24 @@ With quorum queues, a delayed task passes through a chain of queues. Each dead-l
 from __future__ import annotations
 
 import re
+import time
 from contextvars import ContextVar
 from typing import Any
+from weakref import WeakSet
 
 from celery.local import Proxy
 
+from quorlock._runtime._events import logger
 from quorlock.integrations._confirms import celery_producer
 from quorlock.integrations._jobs import FIELD, REQUEUES
 
 # Celery puts the delay in seconds before the routing key, as 28 binary digits.
 _DELAY_PREFIXES = re.compile(r"^(?:(?:[01]\.){28})+")
+
+# A shorter wait blocks little, and can result from a difference between two clocks.
+_BLOCKING_SECONDS = 1.0
+
+_warned_consumers: WeakSet[Any] = WeakSet()
 
 
 def needs_confirmation(options: dict[str, Any]) -> bool:
@@ -77,3 +85,35 @@ def source_queue(app: Any, request: Any) -> Any:
     queues = [queue for queue in queues if queue.exchange.name == info["exchange"]] or queues
     matching = [queue for queue in queues if queue.routing_key == key] or queues
     return matching[0] if len(matching) == 1 else None
+
+
+def warn_if_blocking(consumer: Any, request: Any) -> None:
+    """Logs one warning per worker if `request` waits in a prefetch slot that Celery cannot replace.
+
+    The settings alone do not show this, because any call can send a task to any queue.
+    """
+    if request.eta is None or consumer in _warned_consumers:
+        return
+    is_early = request.eta.timestamp() - time.time() > _BLOCKING_SECONDS
+    was_delayed_by_broker = _DELAY_PREFIXES.match(request.delivery_info.get("routing_key") or "")
+    if is_early and not was_delayed_by_broker and _has_fixed_prefetch(consumer):
+        _warned_consumers.add(consumer)
+        text = (
+            "task %s waits for its delay in one of this worker's %d prefetch slots, and Celery cannot "
+            "add slots on this RabbitMQ. When retries and requeued tasks fill all slots, no other task "
+            "of their queue runs. Use quorum queues with topic exchanges in workers and publishers. "
+            "See the section RabbitMQ in Quorlock's Celery guide"
+        )
+        logger.warning(text, request.name, consumer.initial_prefetch_count)
+
+
+def _has_fixed_prefetch(consumer: Any) -> bool:
+    """Returns True if RabbitMQ ignores the slot that Celery adds for each delayed task."""
+    connection = consumer.connection
+    # A prefetch count of 0 is unlimited.
+    if connection.transport.driver_type != "amqp" or not consumer.initial_prefetch_count:
+        return False
+    # Only a global prefetch count can change for a running consumer. Older versions of Celery do not
+    # store their choice. With a quorum queue and a direct exchange, they log their own warning.
+    is_global = getattr(consumer, "qos_global", not connection.qos_semantics_matches_spec)
+    return not is_global and connection.connection.server_properties.get("product") == "RabbitMQ"

@@ -84,7 +84,12 @@ from quorlock.integrations._celery_messages import (
     ticket_of,
 )
 from quorlock.integrations._celery_models import with_models
-from quorlock.integrations._celery_rabbitmq import ConfirmingApp, TaskApp, needs_confirmation
+from quorlock.integrations._celery_rabbitmq import (
+    ConfirmingApp,
+    TaskApp,
+    needs_confirmation,
+    warn_if_blocking,
+)
 from quorlock.integrations._confirms import requeue_if_unsent
 from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, JobRejected, Policy, check_client
 from quorlock.integrations._keys import key_of
@@ -613,6 +618,15 @@ def purge_locked(app: Celery, *queues: str) -> int:
                 message.ack()
                 count += 1
     return count
+
+
+@signals.task_received.connect  # type: ignore[untyped-decorator]
+def _received(sender: Any = None, request: Any = None, **_: object) -> None:
+    """Warns if delayed tasks can block the worker."""
+    # A custom strategy can send this signal with other objects, and Celery would log the error.
+    with contextlib.suppress(AttributeError, TypeError):
+        if isinstance(request.task, LockedTask):
+            warn_if_blocking(sender, request)
 
 
 @signals.task_revoked.connect  # type: ignore[untyped-decorator]
