@@ -337,6 +337,14 @@ test('a job that is done before its publisher looks is published all the same', 
 /** Of a queue that has no jobs. */
 const getJob = (): Promise<undefined> => Promise.resolve(undefined)
 
+test('the error for a mock queue names the method that it lacks', async () => {
+  const queue = { add: () => Promise.reject(new Error('must not be called')) }
+  await assert.rejects(addLocked(queue as never, client.mutex('mock'), 'charge', {}), {
+    name: 'InvalidArgumentError',
+    message: /must be a BullMQ Queue, but has no method getJob\(\)/,
+  })
+})
+
 test('where the hand-over fails nothing is published and the lock is given back', async () => {
   const queue = { add: () => Promise.reject(new Error('must not be called')), getJob }
   const mutex = client.mutex('not-handed-over')

@@ -14,9 +14,13 @@ export function checkMethods(
   expected: string,
 ): void {
   const candidate = (value ?? {}) as Record<string, unknown>
-  if (methods.every((method) => typeof candidate[method] === 'function')) return
-  const actual = value === null ? 'null' : `of type ${typeof value}`
-  throw invalid(field, `must be ${expected}, but is ${actual}`)
+  const missing = methods.filter((method) => typeof candidate[method] !== 'function')
+  if (missing.length === 0) return
+  const actual =
+    typeof value === 'object' && value !== null
+      ? `has no method ${missing.map((method) => `${method}()`).join(' or ')}`
+      : `is ${value === null ? 'null' : `of type ${typeof value}`}`
+  throw invalid(field, `must be ${expected}, but ${actual}`)
 }
 
 export function checkClient(client: Client): void {
