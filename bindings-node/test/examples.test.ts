@@ -28,10 +28,9 @@ const SAYS: Record<string, readonly RegExp[]> = {
     /^scheduler 2: free again$/,
   ],
   'node/04-handoff.mjs': [
-    /^publisher: ticket [0-9a-f]{24} for example:payment:42$/,
-    /^consumer: adopted the lock, fencing token increased: true$/,
-    /^delivered twice: adopted$/,
-    /^delivered later: spent$/,
+    /^publisher: sent ticket [0-9a-f]{24}$/,
+    /^delivery 1: paid example:payment:42$/,
+    /^delivery 2: already done$/,
   ],
   'node/05-fencing.mjs': [
     /^slow: expired$/,

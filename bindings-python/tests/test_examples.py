@@ -16,9 +16,7 @@ ENDS = {
     "01-mutex.py": "balance 100 of 100",
     "02-auto-renew.py": "held the lock for 4x its TTL, result: released",
     "03-try-lock.py": "scheduler 2: free again",
-    "04-handoff.py": (
-        "delivered later: the ticket was already used and its work is done. Skip this duplicate"
-    ),
+    "04-handoff.py": "delivery 2: already done",
     "05-fencing.py": "stored: by quick",
     "06-decorator.py": "charged True",
     "07-semaphore.py": "maintenance holds 3 printers",

@@ -1,7 +1,7 @@
-"""Handoff: a publisher acquires a lock and passes it to a consumer, which releases it.
+"""Handoff: a publisher acquires a lock and passes it to a consumer, which does the work.
 
 The lock stays held during the handoff. If the queue delivers the ticket more than once, only one
-consumer can adopt the lock.
+consumer does the work.
 
 For Celery, RQ, arq and Dramatiq, `quorlock.integrations` performs these steps for you.
 """
@@ -9,36 +9,28 @@ For Celery, RQ, arq and Dramatiq, `quorlock.integrations` performs these steps f
 from __future__ import annotations
 
 from nodes import nodes
-from quorlock import Client, NotHeldError, Ticket
+from quorlock import Client, Guard, Ticket
 
-publisher, consumer, twin = (Client(nodes()) for _ in range(3))
+publisher, consumer = Client(nodes()), Client(nodes())
 queue: list[str] = []
 
 
-def send(ticket: Ticket) -> Ticket:
+def send(ticket: Ticket) -> str:
     """Stands in for a queue."""
     # Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
     queue.append(ticket.encode())
-    return ticket
+    return ticket.id
+
+
+def pay(guard: Guard) -> str:
+    """Does the job's work. If it raises, the next delivery runs the job again."""
+    return f"paid {guard.resource}"
 
 
 # The job keeps the lock for 30 s in the queue. If `send` raises, the lock is released.
 sent = publisher.mutex("example:payment:42").publish(send, ticket_ttl=30)
-if sent is None:
-    print("publisher: the payment is already queued or running")
-    raise SystemExit
-print(f"publisher: ticket {sent.id} for {sent.resource}")
-before = sent.fencing_token or 0
+print("publisher:", f"sent ticket {sent}" if sent else "the payment is already queued or running")
 
-job = queue.pop()
-with consumer.adopt(Ticket.decode(job)) as adopted:
-    print("consumer: adopted the lock, fencing token increased:", (adopted.fencing_token or 0) > before)
-    try:
-        twin.adopt(Ticket.decode(job))
-    except NotHeldError as refused:
-        print("delivered twice:", refused.message)
-
-try:
-    twin.adopt(Ticket.decode(job))
-except NotHeldError as refused:
-    print("delivered later:", refused.message)
+for delivery, job in enumerate(queue * 2, 1):
+    # Acknowledge the job if `handle` returns. If it raises, have the job redelivered.
+    print(f"delivery {delivery}:", consumer.handle(job, pay) or "already done")

@@ -14,7 +14,7 @@ const EXAMPLES: [(&str, &str); 11] = [
     (env!("CARGO_BIN_EXE_03-try-lock"), "scheduler 2: free again"),
     (
         env!("CARGO_BIN_EXE_04-handoff"),
-        "adopted the lock, fencing token increased: true",
+        "delivery 1: paid example:payment:42\ndelivery 2: already done",
     ),
     (
         env!("CARGO_BIN_EXE_05-fencing"),

@@ -1,25 +1,26 @@
-//! Handoff: a publisher acquires a lock and passes it to a consumer, which releases it.
+//! Handoff: a publisher acquires a lock and passes it to a consumer, which does the work.
 //!
 //! The lock stays held during the handoff. If the queue delivers the ticket more than once, only
-//! one consumer can adopt the lock.
+//! one consumer does the work.
 
 use std::time::Duration;
 
-use quorlock::{Client, PublishOptions, Result, Ticket};
+use quorlock::{Client, Guard, PublishOptions, Result, Ticket};
+
+/// Does the job's work. If it fails, the next delivery runs the job again.
+async fn pay(guard: &Guard) -> Result<String> {
+    guard.check()?;
+    Ok(format!("paid {}", guard.resource()))
+}
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let connect = || Client::connect(quorlock_examples::nodes());
-    let (publisher, consumer, twin) = (connect()?, connect()?, connect()?);
+    let (publisher, consumer) = (connect()?, connect()?);
 
-    let (mut queue, mut before) = (Vec::new(), None);
+    let mut queue = Vec::new();
     let send = async |ticket: Ticket| -> Result<()> {
-        println!(
-            "publisher: ticket {} for {}",
-            ticket.id(),
-            ticket.resource()
-        );
-        before = ticket.fencing_token();
+        println!("publisher: sent ticket {}", ticket.id());
         // Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log
         // it.
         queue.push(ticket.encode());
@@ -34,18 +35,11 @@ async fn main() -> Result<()> {
     }
 
     let ticket = Ticket::decode(&queue[0])?;
-    let guard = consumer.adopt(&ticket).await?;
-    println!(
-        "consumer: adopted the lock, fencing token increased: {}",
-        guard.fencing_token() > before
-    );
-
-    let refused = twin.adopt(&ticket).await.expect_err("one adopter at most");
-    println!("delivered twice: {}", refused.message());
-
-    // Unlike `release`, this call fails if the job is not recorded as done.
-    guard.complete().await?;
-    let refused = twin.adopt(&ticket).await.expect_err("the work is done");
-    println!("delivered later: {}", refused.message());
+    for delivery in 1..=2 {
+        // Acknowledge the job after `Ok`. After an error, have the job redelivered.
+        let result = consumer.handle(&ticket, (), pay).await?;
+        let result = result.as_deref().unwrap_or("already done");
+        println!("delivery {delivery}: {result}");
+    }
     Ok(())
 }
