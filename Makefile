@@ -94,7 +94,7 @@ all-servers:
 # These targets include the tests that are marked as long. The first group needs every server version.
 ALL_SERVER_TARGETS := test-servers test-versions test-upgrade test-upgrade-packages test-breaks test-breaks-wrappers \
 	test-wasm stress-node sanitize-c address-c valgrind-c
-LONG_TARGETS := $(ALL_SERVER_TARGETS) test-packages test-oldest test-oldest-frameworks test-upgrade-rolling \
+LONG_TARGETS := $(ALL_SERVER_TARGETS) test-packages test-oldest test-oldest-frameworks test-newest test-upgrade-rolling \
 	test-schedules test-schedules-node test-schedules-python test-limits thread-c chaos \
 	run-services test-alerts test-dashboard test-publishing test-bundlers
 $(LONG_TARGETS): export QUORLOCK_LONG := 1
@@ -226,7 +226,7 @@ test-packages: build-packages ## Test threads, fork and exit with installed rele
 	$(PACKAGE_SUITES) process-python process-node worker-pools old-peers
 
 .PHONY: test-oldest
-test-oldest: test-oldest-frameworks test-oldest-rust ## Test the adapters on the oldest supported frameworks and NestJS 12, and build with the oldest Rust
+test-oldest: test-oldest-frameworks test-oldest-rust ## Test the adapters on the oldest supported frameworks, and build with the oldest Rust
 
 .PHONY: test-upgrade
 test-upgrade: test-upgrade-rolling test-upgrade-queue test-upgrade-packages ## Test a rolling upgrade from the previous release (ARGS="--rounds 100"), then run that release's tests on the current packages
@@ -286,6 +286,7 @@ include tests/bench/rules.mk
 include tests/docs/rules.mk
 include tests/release/rules.mk
 include tests/services/rules.mk
+include tests/services/charge-once.mk
 include tests/billing/rules.mk
 include tests/deployments/python.mk
 include tests/crashes/rules.mk

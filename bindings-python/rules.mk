@@ -8,7 +8,8 @@ PYTHON_TOOLS := .venv/.python-tools-ready
 # Pins the direct and indirect packages of every requirements file that is installed into .venv.
 PYTHON_CONSTRAINTS := bindings-python/constraints.txt
 PYTHON_REQUIREMENTS := bindings-python/requirements-dev.txt bindings-python/requirements-tools.txt \
-	examples/payments/python/requirements.txt scripts/release/requirements.txt tests/services/requirements.txt
+	examples/charge-once/celery/requirements.txt examples/payments/python/requirements.txt \
+	scripts/release/requirements.txt tests/services/requirements.txt
 
 # pip compiles no bytecode, so Python must be able to cache each module when it is first imported.
 unexport PYTHONDONTWRITEBYTECODE

@@ -1,4 +1,4 @@
-"""Runs the code of docs/tasks/charge-once.md under load, with and without Quorlock.
+"""Runs the projects in examples/charge-once under load, with and without Quorlock.
 
 See "The billing run" in docs/internals/testing.md.
 """
@@ -16,7 +16,7 @@ import volume_loads
 from databases import running_postgresql
 from loads import LOADS, Load, Size
 from processes import ROOT
-from programs import LANGUAGES, Packages
+from programs import QUEUES, Packages
 from run import Result, Run
 from volume_run import Setup
 
@@ -62,7 +62,6 @@ def _run_traced_loads(
         arguments.concurrency or default.concurrency,
         arguments.lifetime,
         default.lock_ttl,
-        arguments.keep_connections,
         default.standing_payments,
         arguments.unpaged,
     )
@@ -104,7 +103,7 @@ def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/billing", description=__doc__)
     add = parser.add_argument
     add("--short", action="store_true", help="run small loads concurrently, and check only counts")
-    add("--queue", type=_some_of(list(LANGUAGES)), default=list(LANGUAGES), help="bullmq,celery")
+    add("--queue", type=_some_of(QUEUES), default=QUEUES, help="bullmq,celery")
     loads = f"default: {','.join(LOADS)}; also {','.join(volume_loads.LOADS)}"
     add("--load", type=_some_of([*LOADS, *volume_loads.LOADS]), default=list(LOADS), help=loads)
     add("--payments", type=int, help=f"default: {FULL.payments}, of which some loads use a part")
@@ -114,7 +113,6 @@ def _parse() -> argparse.Namespace:
     add(
         "--lifetime", type=float, help="the first ticket's TTL in seconds; default: a tenth of the work"
     )
-    add("--keep-connections", action="store_true", help="reuse database connections in Celery")
     add("--no-plain", action="store_true", help="do not run the plain recipe")
     add("--no-drain", action="store_true", help="do not deliver the jobs that remain at the end")
     add("--python", type=Path, help="a directory that contains the Python package quorlock")

@@ -7,7 +7,7 @@ import * as bullmq from 'bullmq'
 export const IS_SCHEDULER = process.argv[1].endsWith('scheduler.mjs')
 const settings = JSON.parse(readFileSync('settings.json', 'utf8'))
 const events = openSync('events', 'a')
-const [declined, failing] = [new Set(settings.declined), new Set(settings.failing)]
+const failing = new Set(settings.failing)
 /** The start time of the scheduler's current bulk call, and the first send of that call. */
 let batch
 
@@ -90,19 +90,16 @@ export function observed(charge) {
   }
 }
 
-/** Returns whether the provider declines a payment. Throws for a failing payment. */
-export async function isDeclined(name) {
-  const id = paymentOf(name)
+/** Calls the provider, unless it is down or always fails for this payment. */
+export async function callProvider(charge, due, name) {
   if (existsSync('provider-down')) throw new Error('the provider is down')
-  if (failing.has(id) || declined.has(id)) await sleep(settings.job_seconds * 1000)
-  if (failing.has(id)) throw new Error('the provider always fails for this payment')
-  return declined.has(id)
-}
-
-/** Replaces the provider's delay. */
-export async function work(name) {
-  await sleep(settings.job_seconds * 1000)
+  if (failing.has(paymentOf(name))) {
+    await sleep(settings.job_seconds * 1000)
+    throw new Error('the provider always fails for this payment')
+  }
+  const status = await charge(due, name)
   killWorker('after-charge', paymentOf(name))
+  return status
 }
 
 function paymentOf(name) {

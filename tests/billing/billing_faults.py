@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import json
 import os
@@ -15,11 +14,10 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import psycopg
 from celery import current_app, signals
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable
+    from collections.abc import Callable, Iterable
 
     from celery import Celery
     from quorlock import PublishResult
@@ -27,9 +25,9 @@ if TYPE_CHECKING:
 IS_SCHEDULER = sys.argv[0].endswith("scheduler.py")
 _SETTINGS = json.loads(Path("settings.json").read_text())
 _EVENTS = os.open("events", os.O_WRONLY | os.O_APPEND)
-_DECLINED, _FAILING = set(_SETTINGS["declined"]), set(_SETTINGS["failing"])
+_FAILING = set(_SETTINGS["failing"])
 _CHARGE = "tasks.charge"
-#: The state of this process: its job or its batch, and its connection.
+#: The state of this process: its job or its batch.
 _current: dict[str, Any] = {}
 
 
@@ -79,15 +77,6 @@ def publish(
     return results
 
 
-@contextlib.contextmanager
-def connect(url: str, *, autocommit: bool = False) -> Generator[psycopg.Connection, None, None]:
-    """Replaces `psycopg.connect`, with a connection that this process keeps open."""
-    if "connection" not in _current:
-        _current["connection"] = psycopg.connect(url, autocommit=True)
-    with contextlib.nullcontext() if autocommit else _current["connection"].transaction():
-        yield _current["connection"]
-
-
 def observed(charge: Callable[[int, int], None]) -> Callable[[int, int], None]:
     """Wraps the worker's function."""
 
@@ -100,22 +89,16 @@ def observed(charge: Callable[[int, int], None]) -> Callable[[int, int], None]:
     return run
 
 
-def is_declined() -> bool:
-    """Returns whether the provider declines the current payment. Raises for a failing payment."""
-    payment = _current["payment"]
+def call_provider(charge: Callable[..., str], due: object, key: str) -> str:
+    """Calls the provider, unless it is down or always fails for the current payment."""
     if Path("provider-down").exists():
         raise ConnectionError("the provider is down")
-    if payment in _FAILING or payment in _DECLINED:
+    if _current["payment"] in _FAILING:
         time.sleep(_SETTINGS["job_seconds"])
-    if payment in _FAILING:
         raise RuntimeError("the provider always fails for this payment")
-    return payment in _DECLINED
-
-
-def work() -> None:
-    """Replaces the provider's delay."""
-    time.sleep(_SETTINGS["job_seconds"])
+    status = charge(due, key)
     _kill_worker("after-charge")
+    return status
 
 
 def _before_send(sender: str, body: Any, **_: object) -> None:

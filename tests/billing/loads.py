@@ -15,7 +15,7 @@ LOADS = {
     "failing": 1.0,
     "full": 2 / 3,
 }
-#: The number of rows that the page's scheduler reads with one query.
+#: The number of rows that the example's scheduler reads with one query.
 PAGE_ROWS = 1000
 WORKERS = 2
 KILL_POINTS = ("before-send", "after-send", "after-charge", "after-commit")
@@ -43,8 +43,6 @@ class Size:
     lifetime: float | None = None
     #: The TTL of the locks. Default: a quarter of the lifetime, from 1 to 10 seconds.
     lock_ttl: float | None = None
-    #: Whether each Celery process keeps a database connection, instead of one per transaction.
-    keeps_connections: bool = False
     #: The number of payments in the `standing` load, if it is lower than in the other loads.
     standing_payments: int | None = None
     #: Whether both schedulers are the unpaged scheduler of 1.2.0.

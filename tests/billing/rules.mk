@@ -3,10 +3,10 @@
 BILLING := PYTHONPATH=tests/support/python:tests/docs:tests/services .venv/bin/python3 tests/billing
 
 .PHONY: test-billing bench-billing check-billing
-test-billing: build-python build-node $(DATABASE_DRIVERS) $(NODE_DATABASES) | $(SERVERS) ## Run a billing job behind long and lost queues in BullMQ and Celery; needs PostgreSQL (ARGS=--help)
+test-billing: build-charge-once ## Run a billing job behind long and lost queues in BullMQ and Celery; needs PostgreSQL (ARGS=--help)
 	$(BILLING) --short $(ARGS)
 
-bench-billing: build-python $(DATABASE_DRIVERS) $(NODE_DATABASES) | $(SERVERS) ## Compare a billing run with the same run without Quorlock; needs PostgreSQL (ARGS=--help)
+bench-billing: build-charge-once ## Compare a billing run with the same run without Quorlock; needs PostgreSQL (ARGS=--help)
 
 # If ARGS names both packages, no release build is needed.
 ifeq ($(words $(filter --python --node,$(ARGS))),2)
@@ -20,4 +20,4 @@ endif
 
 checks: check-billing
 check-billing: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
-	$(IN_PYTHON) MYPYPATH=../tests/billing:../tests/billing/plain:../tests/services mypy --cache-dir ../target/mypy-billing ../tests/billing
+	$(IN_PYTHON) MYPYPATH=../tests/billing:../tests/billing/plain:../tests/services:../$(CHARGE_ONCE)/celery mypy --cache-dir ../target/mypy-billing ../tests/billing

@@ -13,10 +13,11 @@ import oracles
 import redis
 from history import History
 from loads import JOB_ATTEMPTS, LATE_WORKERS, PROVIDER_OUTAGE, WORKERS
+from payment_projects import Installation, Project
 from processes import ROOT, TIMEOUT
-from programs import LANGUAGES, create_payments, install
+from programs import create_payments, install
 from servers import Servers
-from task_pages import PageApplication
+from stand_in import running_provider, store_charges
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -57,7 +58,7 @@ class Run:
         self.queue, self.load, self.is_plain = queue, load, is_plain
         self.name = f"{queue}-{load.name}-{'plain' if is_plain else 'quorlock'}"
         self.directory = ROOT / "target/billing-logs" / self.name
-        self._app = PageApplication(LANGUAGES[queue], self.directory)
+        self._app = Project(Installation.in_clone(queue), self.directory)
         self._history = History(self.directory / "events")
 
     def execute(self, postgresql: Database, packages: Packages, *, drains: bool) -> Result:
@@ -71,12 +72,15 @@ class Run:
             servers = stack.enter_context(Servers(1 if is_shared else 2)).servers
             locks: Any = stack.enter_context(redis.Redis.from_url(servers[-1].url))
             broker = stack.enter_context(redis.Redis.from_url(servers[0].url))
-            lock_port = None if self.is_plain else servers[-1].port
-            install(self._app, self.load, packages, servers[0].port, lock_port)
+            self._app.environment |= {"BROKER_URL": servers[0].url, "REDIS_URL": servers[-1].url}
+            install(self._app, self.load, packages, is_plain=self.is_plain)
+            stack.enter_context(running_provider(self._app, self.load.size.job_seconds))
             database = create_payments(
                 self._app, postgresql, self.load.payments, is_plain=self.is_plain
             )
             connection = stack.enter_context(database.connect(autocommit=True))
+            decline = "UPDATE payments SET payment_method = 'pm_card_visa_chargeDeclined'"
+            connection.execute(f"{decline} WHERE id = ANY(%s)", [list(self.load.declined)])
             self._app.output = stack.enter_context((self.directory / "output").open("ab"))
             stack.callback(self._app.close)
             try:
@@ -173,7 +177,7 @@ class Run:
             return sum(min(count, ATTEMPTS) for count in counts)
 
         def queued() -> int:
-            counts = broker.pipeline().llen("celery").hlen("unacked").zcard("bull:payments:delayed")
+            counts = broker.pipeline().llen("payments").hlen("unacked").zcard("bull:payments:delayed")
             return sum(counts.llen("bull:payments:wait").llen("bull:payments:active").execute())
 
         self._wait("attempts of failing payments have run", attempts, ATTEMPTS * len(self.load.failing))
@@ -216,6 +220,7 @@ class Run:
             result.ticket_wait = history.lost_at - started_at + self.load.lifetime
 
     def _check(self, result: Result, database: Database) -> None:
+        store_charges(self._app, database)
         checks = [oracles.recorded_once(self.load, database)]
         if not self.is_plain:
             checks += [

@@ -14,9 +14,13 @@ export class Queue extends bullmq.Queue {
   }
 }
 
-/** Throws if the provider always fails for this payment. */
-export function checkProvider(payment) {
+/** Calls the provider, unless it always fails for this payment. */
+export async function callProvider(charge, due, name) {
+  const payment = Number(name.split(':')[1])
   if (payment <= failing) throw new Error('the provider always fails for this payment')
+  const status = await charge(due, name)
+  killAt('after-charge', payment)
+  return status
 }
 
 /** Kills the first process that reaches `point` with that point's payment. Saves its peak memory. */

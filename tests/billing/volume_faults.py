@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import functools
 import json
 import os
 import signal
@@ -11,21 +9,24 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import psycopg
 from celery import signals
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Callable
 
 _SETTINGS = json.loads(Path("settings.json").read_text())
 #: Receives one byte for each job that a scheduler has published.
 _EVENTS = os.open("events", os.O_WRONLY | os.O_APPEND)
 
 
-def check_provider(payment: int) -> None:
-    """Raises an error if the provider always fails for this payment."""
+def call_provider(charge: Callable[..., str], due: object, key: str) -> str:
+    """Calls the provider, unless it always fails for this payment."""
+    payment = int(key.split(":")[1])
     if payment <= _SETTINGS["failing"]:
         raise RuntimeError("the provider always fails for this payment")
+    status = charge(due, key)
+    kill_at("after-charge", payment)
+    return status
 
 
 def kill_at(point: str, payment: int) -> None:
@@ -33,18 +34,6 @@ def kill_at(point: str, payment: int) -> None:
     if payment == _SETTINGS["kills"].get(point) and not Path(point).exists():
         Path(point).write_text(Path("/proc/self/status").read_text())
         os.kill(os.getpid(), signal.SIGKILL)
-
-
-@contextlib.contextmanager
-def connect(url: str, *, autocommit: bool = False) -> Generator[psycopg.Connection, None, None]:
-    """Replaces `psycopg.connect`, with a connection that this process keeps open."""
-    with contextlib.nullcontext() if autocommit else _connection(url).transaction():
-        yield _connection(url)
-
-
-@functools.cache
-def _connection(url: str) -> psycopg.Connection:
-    return psycopg.connect(url, autocommit=True)
 
 
 def _before_send(body: Any, **_: object) -> None:

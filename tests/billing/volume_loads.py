@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import oracles
 from loads import KILL_POINTS, PAGE_ROWS
 from run import StalledError
+from stand_in import store_charges
 from volume_run import Volume, prepared
 
 if TYPE_CHECKING:
@@ -130,6 +131,7 @@ def _stored_bytes(run: VolumeRun, bounded: str) -> tuple[int, int]:
 
 def _recorded_once(run: VolumeRun) -> Iterator[str]:
     """Checks in SQL that each payable row is charged and recorded once, and that no other row is."""
+    store_charges(run.app, run.database)
     payable = f"SELECT id, amount FROM payments WHERE id > {run.volume.failing}"
     for rows in (
         "SELECT payment, amount FROM ledger",

@@ -1,11 +1,10 @@
-"""Runs many payments with the page's durations and an instant provider, without tracing the jobs."""
+"""Runs many payments with the example's durations and an instant provider, without tracing the jobs."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import json
-import re
 import shutil
 import time
 from dataclasses import dataclass, field
@@ -15,11 +14,12 @@ from typing import TYPE_CHECKING, Any
 import redis
 import usage
 from loads import KILL_POINTS
+from payment_projects import Installation, Project
 from processes import ROOT
-from programs import LANGUAGES, PAGE, create_payments, plain_files, write
+from programs import create_payments, plain_files, write
 from run import StalledError
 from servers import VALKEY, Server
-from task_pages import PageApplication, files_of
+from stand_in import running_provider
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -32,7 +32,7 @@ CONCURRENCY = {"bullmq": 50, "celery": 2}
 #: A run fails after this many seconds without progress. A lost job's ticket expires sooner.
 STALLED_SECONDS = 900
 POLL_SECONDS, PROGRESS_SECONDS = 0.2, 30
-TABLES = ("payments", "ledger", "provider_charges", "quorlock_fences", "quorlock_done")
+TABLES = ("payments", "ledger", "quorlock_fences", "quorlock_done")
 
 
 @dataclass(frozen=True)
@@ -72,13 +72,8 @@ def prepared(setup: Setup, volume: Volume) -> Generator[VolumeRun, None, None]:
     directory = ROOT / "target/billing-logs" / f"{setup.queue}-{volume.name}"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
-    app = PageApplication(LANGUAGES[setup.queue], directory)
+    app = Project(Installation.in_clone(setup.queue), directory)
     app.concurrency = setup.concurrency or CONCURRENCY[setup.queue]
-    if not volume.is_plain:
-        (options,) = re.findall(
-            r"`node ([^`]*)scheduler.mjs`", (ROOT / "docs/tasks" / PAGE).read_text()
-        )
-        app.node_options["scheduler"] = options.split()
     database = create_payments(app, setup.postgresql, volume.payments, is_plain=volume.is_plain)
     for table in TABLES:
         database.query(f"ALTER TABLE {table} SET UNLOGGED")
@@ -89,21 +84,31 @@ def prepared(setup: Setup, volume: Volume) -> Generator[VolumeRun, None, None]:
         redis.Redis.from_url(server.url) as client,
         database.connect(autocommit=True) as connection,
         (directory / "output").open("ab") as app.output,
+        running_provider(app, 0) as provider,
         contextlib.closing(app),
     ):
-        files = plain_files(app.language) if volume.is_plain else files_of(PAGE, app.language)
-        changes = {"6379": str(server.port)} | _replacements(app) | volume.changes
-        write(app, setup.packages, files, changes, "volume_faults")
+        files = plain_files(app.language) if volume.is_plain else {}
+        app.environment["REDIS_URL"] = server.url
+        write(app, setup.packages, files, _replacements(app) | volume.changes, "volume_faults")
         settings = {"failing": volume.failing, "kills": volume.kills}
         (directory / "settings.json").write_text(json.dumps(settings))
-        yield VolumeRun(volume, app, client, connection)
+        yield VolumeRun(volume, app, client, database, connection, provider)
 
 
 class VolumeRun:
     """The processes of one run, and their measurements."""
 
-    def __init__(self, volume: Volume, app: PageApplication, server: Any, connection: Any) -> None:
-        self.volume, self.app, self.server, self._connection = volume, app, server, connection
+    def __init__(
+        self,
+        volume: Volume,
+        app: Project,
+        server: Any,
+        database: Database,
+        connection: Any,
+        provider: int,
+    ) -> None:
+        self.volume, self.app, self.server, self.database = volume, app, server, database
+        self._connection, self._provider_pid = connection, provider
         #: The latest CPU time of each program by process ID, including the killed programs.
         self._cpu: dict[int, float] = {}
 
@@ -148,7 +153,7 @@ class VolumeRun:
 
     def queued(self) -> int:
         """Returns the number of waiting jobs, plus the running jobs in BullMQ."""
-        lists = self.server.pipeline().llen("celery").llen("bull:payments:wait")
+        lists = self.server.pipeline().llen("payments").llen("bull:payments:wait")
         return int(sum(lists.llen("bull:payments:active").execute()))
 
     def retrying(self) -> int:
@@ -184,6 +189,7 @@ class VolumeRun:
             "schedulers": 0.0,
             "Redis": usage.cpu_seconds(self.server.info("server")["process_id"]),
             "PostgreSQL": usage.cpu_seconds(postgresql) + usage.children_cpu_seconds(postgresql),
+            "provider": usage.cpu_seconds(self._provider_pid),
             "harness": time.process_time(),
         }
         for process in self.app.processes:
@@ -194,20 +200,15 @@ class VolumeRun:
         return seconds
 
 
-def _replacements(app: PageApplication) -> dict[str, str]:
+def _replacements(app: Project) -> dict[str, str]:
     if app.language == "python":
         return {
-            "psycopg.connect(DATABASE_URL": "faults.connect(DATABASE_URL",
-            'print(f"charging {key}")': 'faults.check_provider(payment := int(key.split(":")[1]))',
-            'key == "payment:3:1"': "False",
-            "time.sleep(3)": 'faults.kill_at("after-charge", payment)',
-            "due[0], status))": 'due[0], status))\n        faults.kill_at("after-commit", payment)',
+            "status = provider.charge(": "status = faults.call_provider(provider.charge, ",
+            "due.amount, status))": 'due.amount, status))\n    faults.kill_at("after-commit", payment)',
         }
     return {
         "new Queue(": "new faults.Queue(",
-        "{ connection })": f"{{ connection, concurrency: {app.concurrency} }})",
-        "console.log('charging', key)": "const id = +key.split(':')[1]; faults.checkProvider(id)",
-        "key === 'payment:3:1'": "false",
-        "await sleep(3_000)": "faults.killAt('after-charge', id)",
-        "due.amount, status])\n  })": "due.amount, status])\n  })\nfaults.killAt('after-commit', id)",
+        "concurrency: 10": f"concurrency: {app.concurrency}",
+        "await callProvider(": "await faults.callProvider(callProvider, ",
+        "due.amount, status })\n  })": "due.amount, status })\n  })\nfaults.killAt('after-commit', id)",
     }

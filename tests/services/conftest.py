@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pika
 import pytest
 from databases import Database, running_mariadb, running_mysql, running_postgresql
 from servers import Server, Servers
@@ -17,6 +18,16 @@ def server() -> Iterator[Server]:
     """Starts an empty server, which stores the locks and the test's records."""
     with Servers(1) as servers:
         yield servers.servers[0]
+
+
+@pytest.fixture
+def empty_rabbitmq(rabbitmq: str) -> str:
+    """Deletes the payment jobs of earlier tests, including Celery's delayed jobs. Returns the URL."""
+    with pika.BlockingConnection(pika.URLParameters(rabbitmq)) as connection:
+        channel = connection.channel()
+        for queue in (*(f"celery_delayed_{level}" for level in range(28)), "payments"):
+            channel.queue_delete(queue)
+    return rabbitmq
 
 
 @pytest.fixture(scope="session")

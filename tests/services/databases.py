@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 #: The directory into which `make install-services` unpacks Debian's MariaDB packages.
 UNPACKED_MARIADB = ROOT / "target/mariadb"
+#: The same for PgBouncer.
+UNPACKED_PGBOUNCER = ROOT / "target/pgbouncer"
 #: The directory into which `make install-services` installs MySQL.
 INSTALLED_MYSQL = ROOT / "target/mysql"
 #: The user that runs the databases if the tests run as root. PostgreSQL does not start as root.
@@ -160,6 +162,26 @@ def running_mysql(directory: Path) -> Generator[Database, None, None]:
         command += [f"--socket={data}/socket"]
         with _serving(server, command, directory / "mysql.log", signal.SIGKILL, {"cwd": data}):
             yield server.create("app")
+
+
+@contextlib.contextmanager
+def running_pgbouncer(database: Database, directory: Path) -> Generator[Database, None, None]:
+    """Starts PgBouncer in transaction mode, with two server connections. Logs to `directory`."""
+    directories = os.pathsep.join([str(UNPACKED_PGBOUNCER / "usr/sbin"), "/usr/sbin"])
+    libraries = {str(library.parent) for library in UNPACKED_PGBOUNCER.glob("**/lib*.so.*")}
+    environment = {**os.environ, "LD_LIBRARY_PATH": os.pathsep.join(sorted(libraries))}
+    pooled = replace(database, port=free_port())
+    with _data_directory() as data:
+        (data / "pgbouncer.ini").write_text(
+            f"[databases]\n* = host={database.host} port={database.port} user={database.user}\n"
+            f"[pgbouncer]\nlisten_addr = {pooled.host}\nlisten_port = {pooled.port}\n"
+            "unix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 2\n"
+        )
+        command = [program("pgbouncer", "pgbouncer", directories), str(data / "pgbouncer.ini")]
+        command += [f"--user={UNPRIVILEGED.pw_name}"] if UNPRIVILEGED else []
+        options = {"cwd": data, "env": environment}
+        with _serving(pooled, command, directory / "pgbouncer.log", signal.SIGKILL, options):
+            yield pooled
 
 
 def _as_unprivileged() -> dict[str, Any]:

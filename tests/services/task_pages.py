@@ -49,8 +49,6 @@ class PageApplication:
         self.packages = dict(PACKAGES)
         #: The number of child processes of a Celery worker.
         self.concurrency = 4
-        #: The options of `node` for each program.
-        self.node_options: dict[str, list[str]] = {}
         #: The file that receives the programs' output. Default: this process's output.
         self.output: IO[bytes] | None = None
         self.processes: list[subprocess.Popen[bytes]] = []
@@ -84,7 +82,7 @@ class PageApplication:
     def command(self, name: str) -> list[str]:
         """Returns the command that starts one of the page's programs, such as `worker`."""
         if self.language == "js":
-            return ["node", *self.node_options.get(name, []), f"{name}.mjs"]
+            return ["node", f"{name}.mjs"]
         if name == "worker":
             options = [f"-c{self.concurrency}", "--without-mingle"]
             return [sys.executable, "-m", "celery", "-A", "tasks", "worker", *options]

@@ -1,166 +1,114 @@
-"""Runs the recipe of docs/tasks/charge-once.md and docs/guides/bullmq.md.
-
-The schedulers in unpaged-schedulers.md run with the same workers.
-"""
+"""Runs the projects in examples/charge-once, and checks the excerpts in the manual."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import json
 import re
 import subprocess
+import threading
+import time
+import urllib.error
+import urllib.request
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import psycopg
 import pytest
+import redis
+import stripe
+from databases import schema
 from pages import blocks
-from processes import HERE, ROOT, TIMEOUT
+from payment_projects import COMMANDS, EXAMPLE, LANGUAGES, SECRET, Installation, add_payments
+from payment_shop import ATTEMPTS, QUICK_RETRIES, SERVER_ERROR, SHORT_TIMES, Provider, Shop
+from process_groups import kill_group
+from processes import TIMEOUT
 from quorlock import Client, LockContendedError, Once
-from task_application import Application
-from task_pages import SUFFIXES, unpaged_scheduler
+from servers import free_port
 from test_rabbitmq import rabbitmq
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
     from databases import Database
     from servers import Server
 
 __all__ = ["rabbitmq"]
 
-PAGE, NESTJS_PAGE = "docs/tasks/charge-once.md", "docs/guides/bullmq.md"
-FIRST_ATTEMPTS = [(1, 30, "paid"), (2, 45, "paid"), (3, 12, "declined")]
+PAGE = "docs/tasks/charge-once.md"
+FIRST_ATTEMPTS = [(1, 1, "paid"), (2, 1, "paid"), (3, 1, "declined")]
 ALARM = "is done, but still unpaid"
 FULL = "the payment queue has been full"
-#: The number of times that the queue runs a failing job.
-ATTEMPTS = 3
-#: The scheduler can pause after its query, and reports each result. The worker reports each commit.
-CHANGES = {
-    "python": {
-        "results = ": "faults.pause(); results = ",
-        "for row, result in": (
-            "for result in results: faults.report(result.status, result.name)\n"
-            "            faults.report('pass')\n            for row, result in"
-        ),
-        "due[0], status))": "due[0], status))\n        faults.report('finished', payment)",
-        "max_retries=20, retry_backoff=10": f"max_retries={ATTEMPTS - 1}, retry_backoff=1",
-    },
-    "js": {
-        "const results = ": "await faults.pause()\nconst results = ",
-        "const done =": (
-            "for (const result of results) faults.report(result.status, result.name)\n"
-            "faults.report('pass')\nconst done ="
-        ),
-        "due.amount, status])\n  })": "due.amount, status])\n  })\nfaults.report('finished', id)",
-        "attempts: 10": f"attempts: {ATTEMPTS}",
-        "delay: 10_000": "delay: 500",
-    },
-}
-#: Pages have two rows, a full queue is logged after three polls, and no retry is due during a test.
+#: Pages have two rows, a full queue is logged soon, and no retry is due during a test.
 SMALL_PAGES = {
-    "python": {
-        "PAGE = 1000": "PAGE = 2",
-        "% 1500": "% 3",
-        "max_retries=20, retry_backoff=10": "retry_backoff=600, retry_jitter=False",
-    },
-    "js": {"PAGE = 1000": "PAGE = 2", "% 1500": "% 3", "delay: 10_000": "delay: 600_000"},
-    "ts": {"PAGE = 1000": "PAGE = 2", "% 300": "% 2", "delay: 10_000": "delay: 600_000"},
+    "celery": {"+ 300": "+ 0.5", "retry_backoff=10": "retry_backoff=600, retry_jitter=False"},
+    "bullmq": {"% 1500": "% 3", "delay: 10_000": "delay: 600_000"},
+    "nestjs": {"% 300": "% 2", "delay: 10_000": "delay: 600_000"},
 }
-ROUTE = 'task_routes={"tasks.charge": {"queue": "payments"}}'
-QUORUM = 'task_default_queue_type="quorum", task_default_exchange_type="topic"'
-#: The language of each kind of queue, and its changes to the page.
+#: The project for each kind of queue, and its changes.
 QUEUES: dict[str, tuple[str, dict[str, str]]] = {
-    "celery": ("python", {}),
-    "route": ("python", {"conf.update(": f"conf.update({ROUTE}, "}),
-    "option": ("python", {"@app.task(": '@app.task(queue="payments", priority=6, '}),
-    "rabbitmq": ("python", {}),
-    "quorum": ("python", {"conf.update(": f"conf.update({QUORUM}, "}),
-    "bullmq": ("js", {}),
-    "priority": ("js", {"removeOnFail:": "priority: 5, removeOnFail:"}),
-    "paused": (
-        "js",
+    "celery": ("celery", {}),
+    "celery-priority": ("celery", {"autoretry_for=": "priority=6, autoretry_for="}),
+    "rabbitmq": ("celery", {}),
+    "bullmq": ("bullmq", {}),
+    "bullmq-priority": ("bullmq", {"removeOnFail:": "priority: 5, removeOnFail:"}),
+    "bullmq-paused": (
+        "bullmq",
         {
-            "for (let after": "await queue.pause()\nfor (let after",
+            "let isStopping": "await queue.pause()\nlet isStopping",
             "{ Worker }": "{ Queue, Worker }",
-            "const worker": "await new Queue('payments', { connection }).resume()\nconst worker",
+            "const worker": "await new Queue('payments', options).resume()\nconst worker",
         },
     ),
+    "nestjs": ("nestjs", {}),
+}
+#: The scheduler pauses after its query while the file `pause` exists, and reports each pass.
+PAUSES = {
+    "celery": {"    results = ": "    faults.pause(); faults.report('pass')\n    results = "},
+    "bullmq": {"const results = ": "await faults.pause(); faults.report('pass')\nconst results = "},
+    "nestjs": {"const results = ": "await faults.pause(); faults.report('pass')\nconst results = "},
 }
 
 
-class Shop(Application):
-    """The recipe's programs and tables."""
+def for_projects(*names: str) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("shop", names or LANGUAGES, indirect=True)
 
-    def __init__(self, language: str, directory: Path, server: Server, postgresql: Database) -> None:
-        super().__init__(language, directory, server)
-        self.database = self.create_tables("charge-once.md", postgresql, directory.name.lower())
-        self.output = (directory / "output").open("ab")
 
-    def write_recipe(self, changes: dict[str, str] | None = None) -> None:
-        """Writes the programs `scheduler`, `unpaged` and `worker`, which do not kill themselves."""
-        unpaged = {f"unpaged{SUFFIXES[self.language]}": unpaged_scheduler(self.language)}
-        self.write("charge-once.md", CHANGES[self.language] | (changes or {}), unpaged)
-        for point in ("during-work", "after-work"):
-            (self.directory / point).touch()
+@pytest.fixture
+def shop(
+    request: pytest.FixtureRequest, tmp_path: Path, server: Server, postgresql: Database
+) -> Iterator[Shop]:
+    installation = Installation.in_clone(request.param)
+    with contextlib.closing(Shop(installation, tmp_path, server, postgresql, Provider())) as shop:
+        shop.database.query((EXAMPLE / "sample-payments.sql").read_text())
+        yield shop
 
-    def close(self) -> None:
-        super().close()
-        assert self.output is not None
-        self.output.close()
-        print(self.log())
 
-    def log(self) -> str:
-        return (self.directory / "output").read_text()
+def write(shop: Shop, changes: dict[str, str] | None = None) -> None:
+    shop.write(SHORT_TIMES[shop.name] | (changes or {}))
 
-    def ledger(self) -> list[tuple[object, ...]]:
-        return self.database.query("SELECT * FROM ledger ORDER BY 1, 3")
 
-    def charges(self) -> list[str]:
-        return sorted(key for key, _ in self.database.query("SELECT * FROM provider_charges"))
+def count_events(shop: Shop, step: str) -> int:
+    return (shop.directory / "events").read_text().split().count(step)
 
-    def steps(self, name: str) -> list[str]:
-        return [step for _, step, job in self.events() if job == name]
 
-    def wait_for_ledger(self, rows: int) -> None:
-        self.wait_until(f"the ledger has {rows} rows", lambda: len(self.ledger()) >= rows)
+def wait_for_passes(shop: Shop, count: int) -> None:
+    total = count_events(shop, "pass") + count + 1
+    shop.wait_until("the scheduler has run", lambda: count_events(shop, "pass") >= total)
 
-    def wait_for_passes(self, count: int) -> None:
-        total = len(self.steps("pass")) + count
-        self.wait_until("the scheduler has run", lambda: len(self.steps("pass")) >= total)
 
-    def charge_declined_payment_again(self) -> None:
-        self.wait_for_ledger(3)
-        assert self.ledger() == FIRST_ATTEMPTS
-        statement = blocks(PAGE, "sql")[1]
-        # The second time, the statement must leave the paid payment unchanged.
-        for _ in range(2):
-            self.database.query(statement.code)
-            self.wait_for_ledger(4)
-        assert self.ledger() == [*FIRST_ATTEMPTS, (3, 12, "paid")]
-        assert self.database.query("SELECT DISTINCT status FROM payments WHERE id > 0") == [("paid",)]
-        assert self.charges() == ["payment:1:1", "payment:2:1", "payment:3:2"]
-
-    def pay_in_pages(self, scheduler: list[str], worker: list[str]) -> None:
-        """Puts two pages of failing payments before the other payments, and starts the worker late."""
-        self.database.query("INSERT INTO payments SELECT generate_series(-3, 0), 99")
-        self.database.query("ALTER TABLE provider_charges ADD CHECK (amount <> 99)")
-        self.database.query("ALTER TABLE payments RENAME TO unavailable")
-        self.start(scheduler)
-        self.wait_until("the error is logged", lambda: '"payments" does not exist' in self.log())
-        self.database.query("ALTER TABLE unavailable RENAME TO payments")
-        self.wait_until("the scheduler waits", lambda: FULL in self.log())
-        locked = [n for n in range(-3, 4) if self.server.command("EXISTS", f"payment:{n}:1") == b":1"]
-        assert locked == [-3, -2]
-        self.start(worker)
-        self.charge_declined_payment_again()
-
-    def reuse_a_name(self) -> None:
-        assert ALARM not in self.log()
-        with pytest.raises(psycopg.errors.CheckViolation, match="needs_a_new_attempt"):
-            self.database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
-        self.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
-        self.wait_until("the payment is logged", lambda: f"payment:1:1 {ALARM}" in self.log())
+def charge_declined_payment_again(shop: Shop) -> None:
+    shop.wait_for_ledger(3)
+    assert shop.ledger() == FIRST_ATTEMPTS
+    (statement,) = (each.code for each in blocks(PAGE, "sql") if "attempt + 1" in each.code)
+    # The second time, the statement must leave the paid payment unchanged.
+    for _ in range(2):
+        shop.database.query(statement)
+        shop.wait_for_ledger(4)
+    assert shop.ledger() == [*FIRST_ATTEMPTS, (3, 2, "paid")]
+    assert shop.database.query("SELECT DISTINCT status FROM payments WHERE id > 0") == [("paid",)]
+    assert shop.provider.charges() == ["payment:1:1", "payment:2:1", "payment:3:2"]
 
 
 def try_forget(lock: Once) -> bool:
@@ -170,217 +118,293 @@ def try_forget(lock: Once) -> bool:
     return False
 
 
-@pytest.fixture(params=["python", "js"])
-def shop(
-    request: pytest.FixtureRequest, tmp_path: Path, server: Server, postgresql: Database
-) -> Iterator[Shop]:
-    with contextlib.closing(Shop(request.param, tmp_path, server, postgresql)) as shop:
-        shop.write_recipe()
-        yield shop
-
-
-@pytest.mark.parametrize("scheduler", ["scheduler", "unpaged"])
-def test_payments_are_recorded_once_despite_kills_and_a_decline(shop: Shop, scheduler: str) -> None:
-    for point in ("during-work", "after-work"):
-        (shop.directory / point).unlink()
-    shop.serve(scheduler, scheduler, "worker")
-    shop.wait_until("a charge has started", lambda: "charging" in shop.steps("payment:1:1"))
-    shop.services[0][1].kill()
-    shop.charge_declined_payment_again()
-    assert len(shop.killed()) == 2
-    shop.reuse_a_name()
-
-
-@pytest.mark.parametrize("queue", QUEUES)
-def test_scheduler_waits_for_its_queue_but_not_for_retries(
-    queue: str, request: pytest.FixtureRequest, tmp_path: Path, server: Server, postgresql: Database
-) -> None:
-    language, changes = QUEUES[queue]
-    if queue in ("rabbitmq", "quorum"):
-        url = request.getfixturevalue("rabbitmq")
-        changes = changes | {'broker="redis://127.0.0.1:6379"': f'broker="{url}"'}
-        changes["task_acks_late"] = f'task_default_queue="{queue}", task_acks_late'
-    with contextlib.closing(Shop(language, tmp_path, server, postgresql)) as shop:
-        shop.write_recipe(SMALL_PAGES[language] | changes)
-        # Workers of the 1.2.0 recipe read only the queue `celery`.
-        reads = {"celery": ["-Qcelery"], "route": ["-Qpayments"], "option": ["-Qpayments"]}
-        shop.pay_in_pages(shop.command("scheduler"), shop.command("worker") + reads.get(queue, []))
-
-
-def test_scheduler_does_not_read_paid_rows(shop: Shop) -> None:
-    shop.database.query("INSERT INTO payments SELECT generate_series(4, 10000), 1, 'paid'")
-    shop.database.query("ANALYZE payments")
-    shop.serve("scheduler")
-    used = "SELECT 1 FROM pg_stat_user_indexes WHERE indexrelname = 'unpaid_payments' AND idx_scan > 0"
-    shop.wait_for_passes(1)
-    shop.wait_until("the index is used", lambda: shop.database.query(used))
-
-
-@pytest.mark.parametrize("shop", ["js"], indirect=True)
-def test_worker_finishes_its_job_after_sigterm(shop: Shop) -> None:
+@contextlib.contextmanager
+def during_first_charge(shop: Shop) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs the block after the provider has charged payment 1, and before it replies."""
     shop.database.query("DELETE FROM payments WHERE id > 1")
-    with shop.database.connect() as blocker:
-        blocker.execute("LOCK provider_charges")
-        shop.serve("scheduler")
-        worker = shop.start(shop.command("worker"))
-        shop.wait_until("a charge has started", lambda: "charging" in shop.steps("payment:1:1"))
+    resumed = threading.Event()
+    shop.provider.after_call = lambda key: resumed.wait(TIMEOUT)
+    shop.serve("scheduler")
+    worker = shop.start(shop.command("worker"))
+    shop.wait_until("the card is charged", shop.provider.charges)
+    try:
+        yield worker
+    finally:
+        resumed.set()
+
+
+@for_projects()
+def test_payment_is_recorded_once_after_its_worker_is_killed(shop: Shop) -> None:
+    write(shop)
+    with during_first_charge(shop) as worker:
+        kill_group(worker)
+    shop.serve("worker")
+    shop.wait_for_ledger(1)
+    assert (shop.ledger(), shop.provider.charges()) == (FIRST_ATTEMPTS[:1], ["payment:1:1"])
+    assert shop.provider.calls == ["payment:1:1"] * 2
+
+
+@for_projects()
+def test_sigterm_finishes_the_running_job_and_stops_the_scheduler(shop: Shop) -> None:
+    write(shop)
+    with during_first_charge(shop) as worker:
         worker.terminate()
+        _, scheduler = shop.services.pop()
+        scheduler.terminate()
+        assert scheduler.wait(TIMEOUT) == 0
+        assert worker.poll() is None
     assert worker.wait(TIMEOUT) == 0
     assert shop.ledger() == FIRST_ATTEMPTS[:1]
     with Client(shop.server.url) as client:
         assert client.once("payment:1:1", 60).is_done()
 
 
-def test_upgraded_tables_work_with_the_recipe(shop: Shop) -> None:
-    shop.database.query("ALTER TABLE payments DROP attempt, DROP recorded")
-    shop.database.query("ALTER TABLE ledger DROP status")
-    shop.database.query("UPDATE payments SET status = 'paid' WHERE id = 1")
-    shop.database.query("INSERT INTO ledger VALUES (1, 30)")
-    (migration,) = blocks("docs/upgrading.md", "sql")
-    shop.database.query(migration.code)
-    shop.serve("scheduler", "worker")
-    shop.wait_for_ledger(3)
-    assert (shop.ledger(), shop.charges()) == (FIRST_ATTEMPTS, ["payment:2:1"])
-    with pytest.raises(psycopg.errors.CheckViolation, match="needs_a_new_attempt"):
-        shop.database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
+@for_projects()
+def test_charge_of_a_cancelled_payment_is_recorded_and_logged(shop: Shop) -> None:
+    write(shop)
+    with during_first_charge(shop):
+        shop.database.query("UPDATE payments SET status = 'cancelled'")
+    shop.wait_until("it is logged", lambda: "payment:1:1 was charged unexpectedly" in shop.log())
+    shop.wait_for_ledger(1)
+    assert shop.ledger() == FIRST_ATTEMPTS[:1]
 
 
-def test_payment_that_is_cancelled_in_the_queue_is_not_charged(shop: Shop) -> None:
+@pytest.mark.parametrize(
+    ("shop", "queue"), [(name, queue) for queue, (name, _) in QUEUES.items()], indirect=["shop"]
+)
+def test_scheduler_waits_for_its_queue_but_not_for_retries(
+    shop: Shop, queue: str, request: pytest.FixtureRequest
+) -> None:
+    if queue == "rabbitmq":
+        shop.environment["BROKER_URL"] = request.getfixturevalue("empty_rabbitmq")
+    write(shop, {"PAGE = 1000": "PAGE = 2"} | SMALL_PAGES[shop.name] | QUEUES[queue][1])
+    # Two pages of failing payments come first, and the worker starts late.
+    add_payments(shop.database, -3, 0)
+    shop.provider.on_call = lambda key: SERVER_ERROR if int(key.split(":")[1]) <= 0 else None
+    shop.database.query("ALTER TABLE payments RENAME status TO unavailable")
     shop.serve("scheduler")
-    shop.wait_for_passes(1)
-    shop.database.query("UPDATE payments SET status = 'cancelled' WHERE id = 1")
+    shop.wait_until("the error is logged", lambda: re.search("status.? does not exist", shop.log()))
+    shop.database.query("ALTER TABLE payments RENAME unavailable TO status")
+    shop.wait_until("the scheduler waits", lambda: FULL in shop.log())
+    locked = [n for n in range(-3, 4) if shop.server.command("EXISTS", f"payment:{n}:1") == b":1"]
+    assert locked == [-3, -2]
     shop.serve("worker")
-    with Client(shop.server.url) as client:
-        shop.wait_until("the job has completed", client.once("payment:1:1", 60).is_done)
-    shop.wait_for_ledger(2)
-    assert shop.ledger() == FIRST_ATTEMPTS[1:]
-    assert shop.charges() == ["payment:2:1"]
+    charge_declined_payment_again(shop)
+    assert [shop.provider.calls.count(f"payment:{n}:1") for n in range(-3, 1)] == [1] * 4
 
 
-def test_failing_payment_is_published_again_only_after_its_retries(shop: Shop) -> None:
-    shop.database.query("ALTER TABLE provider_charges ADD CHECK (amount <> 30)")
-    shop.serve("scheduler", "worker")
-    shop.wait_until(
-        "a second job is published", lambda: shop.steps("payment:1:1").count("published") > 1
-    )
-    steps = shop.steps("payment:1:1")
-    second_job = steps.index("published", steps.index("published") + 1)
-    assert steps[:second_job].count("charging") >= ATTEMPTS
+@for_projects("celery")
+@pytest.mark.parametrize("broker", ["redis", "rabbitmq"])
+def test_beat_task_passes_failing_pages_with_one_worker_process(
+    shop: Shop, broker: str, request: pytest.FixtureRequest
+) -> None:
+    if broker == "rabbitmq":
+        shop.environment["BROKER_URL"] = request.getfixturevalue("empty_rabbitmq")
+    changes = {"PAGE = 1000": "PAGE = 10", '"schedule": 5': '"schedule": 0.3', "range(10)": "range(2)"}
+    write(shop, changes | SMALL_PAGES["celery"])
+    add_payments(shop.database, -29, 0)
+    add_payments(shop.database, 4, 60)
+    shop.provider.on_call = lambda key: SERVER_ERROR if int(key.split(":")[1]) <= 0 else None
+    shop.concurrency = 1
+    shop.serve("beat worker", "beat")
+    shop.wait_for_ledger(60)
+    assert len(shop.provider.calls) == len(set(shop.provider.calls)) == 90
 
-    shop.database.query("ALTER TABLE provider_charges DROP CONSTRAINT provider_charges_amount_check")
-    shop.wait_for_ledger(3)
-    assert shop.ledger() == FIRST_ATTEMPTS
-    assert shop.charges() == ["payment:1:1", "payment:2:1"]
+
+@for_projects()
+def test_scheduler_needs_little_memory_with_a_million_rows(shop: Shop) -> None:
+    write(shop, PAUSES[shop.name])
+    shop.database.query("ALTER TABLE payments SET UNLOGGED")
+    add_payments(shop.database, 4, 1_000_000)
+    scheduler = shop.start(shop.command("scheduler"))
+    with redis.Redis.from_url(shop.server.url) as broker:
+
+        def discard_jobs() -> bool:
+            broker.delete("payments", "bull:payments:wait")
+            return count_events(shop, "pass") > 3
+
+        shop.wait_until("three pages are published", discard_jobs)
+    (peak,) = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{scheduler.pid}/status").read_text())
+    assert int(peak) * 1024 < 200e6
 
 
-def test_reused_name_is_logged_but_a_job_that_finishes_during_a_pass_is_not(shop: Shop) -> None:
+@for_projects()
+def test_job_that_finishes_during_a_pass_is_not_logged_but_a_reused_name_is(shop: Shop) -> None:
+    write(shop, PAUSES[shop.name])
+    # The unpaid rows are few, so a pass must read them from the index.
+    add_payments(shop.database, 4, 10_000)
+    shop.database.query("UPDATE payments SET status = 'paid' WHERE id > 3")
+    shop.database.query("ANALYZE payments")
     shop.serve("scheduler")
-    shop.wait_for_passes(1)
+    wait_for_passes(shop, 1)
     (shop.directory / "pause").touch()
-    shop.wait_until("the scheduler has read the payments", lambda: shop.steps("paused"))
+    shop.wait_until("the scheduler has read the payments", lambda: count_events(shop, "paused"))
+    shop.database.query("UPDATE payments SET status = 'cancelled' WHERE id = 2")
     shop.serve("worker")
     with Client(shop.server.url) as client:
         locks = [client.once(f"payment:{payment}:1", 60) for payment in (1, 2, 3)]
         shop.wait_until("the jobs have completed", lambda: all(lock.is_done() for lock in locks))
     (shop.directory / "pause").unlink()
-    shop.wait_for_passes(3)
-    assert shop.steps("payment:1:1").count("done") == 1
-    shop.reuse_a_name()
-    assert shop.steps("payment:1:1").count("charging") == 1
+    wait_for_passes(shop, 2)
+    assert ALARM not in shop.log()
+    with pytest.raises(psycopg.errors.CheckViolation, match="needs_a_new_attempt"):
+        shop.database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
+    shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
+    shop.wait_until("the payment is logged", lambda: f"payment:1:1 {ALARM}" in shop.log())
+    # Payment 2 was cancelled in the queue.
+    assert sorted(shop.provider.calls) == ["payment:1:1", "payment:3:1"]
+    used = "SELECT 1 FROM pg_stat_user_indexes WHERE indexrelname = 'unpaid_payments' AND idx_scan > 0"
+    shop.wait_until("the index is used", lambda: shop.database.query(used))
 
 
-def test_forgotten_payment_is_recorded_again_only_after_a_restore(shop: Shop) -> None:
+@for_projects("celery", "bullmq")
+def test_failing_payment_is_published_again_only_after_its_retries(shop: Shop) -> None:
+    published = {
+        "celery": {"strict=True):": "strict=True):\n        faults.report(result.status)"},
+        "bullmq": {"(queue, jobs)": "(queue, jobs)\nfor (const r of results) faults.report(r.status)"},
+    }
+    write(shop, QUICK_RETRIES[shop.name] | published[shop.name])
+    shop.database.query("DELETE FROM payments WHERE id > 1")
+    jobs_at_each_call: list[int] = []
+    shop.provider.after_call = lambda key: jobs_at_each_call.append(count_events(shop, "published"))
+    shop.provider.on_call = lambda key: SERVER_ERROR if len(shop.provider.calls) <= ATTEMPTS else None
     shop.serve("scheduler", "worker")
-    with Client(shop.server.url) as client:
-        lock = client.once("payment:1:1", 60)
-        shop.wait_until("the job has completed", lock.is_done)
-        # Without the record in Redis and the status, only the fence stops the repeat.
-        shop.wait_until("the record is removed", lambda: try_forget(lock))
-        shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
-        shop.wait_until("the repeat has completed", lock.is_done)
-    shop.wait_for_ledger(3)
-    shop.wait_for_passes(2)
-    assert shop.steps("payment:1:1").count("charging") == 2
-    assert shop.ledger() == FIRST_ATTEMPTS
-    assert not re.search(r"already.?done|already recorded|AlreadyDone", shop.log(), re.IGNORECASE)
+    shop.wait_for_ledger(1)
+    shop.wait_until("a second job is published", lambda: count_events(shop, "published") == 2)
+    assert max(jobs_at_each_call[:ATTEMPTS]) == 1
+    assert shop.provider.calls == ["payment:1:1"] * (ATTEMPTS + 1)
 
-    # Restore the database as it was before the first job. The provider keeps its charges.
-    shop.database.query(
-        "WITH a AS (DELETE FROM ledger), b AS (DELETE FROM quorlock_done), "
-        "c AS (DELETE FROM quorlock_fences) UPDATE payments SET status = 'unpaid', recorded = 0"
-    )
+
+@for_projects()
+def test_forgotten_payment_is_recorded_again_only_after_a_restore(shop: Shop) -> None:
+    write(shop)
+    shop.serve("scheduler", "worker")
+    shop.wait_for_ledger(3)
     with Client(shop.server.url) as client:
-        for payment in (1, 2, 3):
-            lock = client.once(f"payment:{payment}:1", 60)
+        locks = [client.once(f"payment:{payment}:1", 60) for payment in (1, 2, 3)]
+        # Without the record in Redis and the payment's columns, only the fence stops the repeat.
+        shop.wait_until("the record is removed", lambda: try_forget(locks[0]))
+        shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
+        shop.wait_until("the repeat has completed", locks[0].is_done)
+        assert shop.provider.calls.count("payment:1:1") == 2
+        assert shop.ledger() == FIRST_ATTEMPTS
+        assert not re.search(r"already.?done|already recorded|AlreadyDone", shop.log(), re.IGNORECASE)
+
+        # Restore the database as it was before the first job. The provider keeps its charges.
+        shop.database.query(
+            "WITH a AS (DELETE FROM ledger), b AS (DELETE FROM quorlock_done), "
+            "c AS (DELETE FROM quorlock_fences) UPDATE payments SET status = 'unpaid', recorded = 0"
+        )
+        for lock in locks:
             shop.wait_until("the record is removed", functools.partial(try_forget, lock))
     shop.wait_for_ledger(3)
     assert shop.ledger() == FIRST_ATTEMPTS
-    assert shop.charges() == ["payment:1:1", "payment:2:1"]
+    assert shop.provider.charges() == ["payment:1:1", "payment:2:1"]
 
 
-@pytest.mark.parametrize(
-    ("page", "language", "function"),
-    [
-        (PAGE, "python", r"^def charge\(.*"),
-        (PAGE, "js", r"^async function charge\(.*?^\}"),
-        (NESTJS_PAGE, "ts", r"^  async work\(\{.*?^  \}"),
-    ],
-)
-def test_worker_function_is_short(page: str, language: str, function: str) -> None:
-    matches = (
-        re.search(function, block.code, re.DOTALL | re.MULTILINE) for block in blocks(page, language)
-    )
-    (code,) = (match[0] for match in matches if match)
-    assert len(code.splitlines()) <= 10
-    assert not re.search(r"\btry\b", code)
-    assert code.count(".fence(") == 1
+@for_projects()
+def test_worker_keeps_its_connections_and_replaces_them_after_a_cut(shop: Shop) -> None:
+    one_job = {} if shop.name == "celery" else {"concurrency: 10": "concurrency: 1"}
+    write(shop, QUICK_RETRIES[shop.name] | one_job)
+    shop.database.query("ALTER TABLE ledger ADD connection INT DEFAULT pg_backend_pid()")
+    add_payments(shop.database, 4, 20)
+    shop.concurrency = 1
+    shop.serve("scheduler", "worker")
+    shop.wait_for_ledger(20)
+    assert len(shop.database.query("SELECT DISTINCT connection FROM ledger")) <= 2
+    others = "datname = current_database() AND pid <> pg_backend_pid()"
+    shop.database.query(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {others}")
+    add_payments(shop.database, 21, 25)
+    shop.wait_for_ledger(25)
+    assert len(shop.provider.calls) == 25
 
 
-@pytest.fixture(scope="module")
-def nestjs_programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """Compiles the guide's programs and the unpaged scheduler. Returns their code by file name."""
-    directory = nestjs_project(tmp_path_factory.mktemp("compiled"))
-    sources = [block.code for block in blocks(NESTJS_PAGE, "ts") if block.test]
-    names = ("payments.ts", "scheduler.ts", "handler.ts", "unpaged.ts")
-    changes = SMALL_PAGES["ts"] | {"Interval(5_000)": "Interval(1_000)", "sleep(3_000": "sleep(100"}
-    for name, code in zip(names, [*sources, unpaged_scheduler("ts")], strict=True):
-        for old, new in changes.items():
-            code = code.replace(old, new)
-        (directory / name).write_text(code)
-    (command,) = (block.code for block in blocks(NESTJS_PAGE, "sh") if block.test)
-    command = command.replace("npx tsc", "../node_modules/.bin/tsc unpaged.ts")
-    subprocess.run(command, shell=True, cwd=directory, check=True)
-    return {path.name: path.read_text() for path in directory.glob("*.js")}
+@for_projects()
+def test_webhook_records_only_signed_results(shop: Shop) -> None:
+    write(shop)
+    endpoint = shop.start_webhook(free_port())
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+    def post(
+        name: str | None, secret: str | None = SECRET, age: int = 0, kind: str = "succeeded"
+    ) -> int:
+        metadata = {} if name is None else {"attempt": name}
+        intent = {"object": "payment_intent", "amount": 3000, "metadata": metadata, "status": kind}
+        event = {"object": "event", "type": f"payment_intent.{kind}", "data": {"object": intent}}
+        body, headers = json.dumps(event), {"Content-Type": "application/json; charset=utf-8"}
+        if secret is not None:
+            sign = stripe.WebhookSignature.generate_signature_header
+            headers["Stripe-Signature"] = sign(body, secret, int(time.time()) - age)
+        try:
+            request = urllib.request.Request(str(shop.provider.webhook_url), body.encode(), headers)
+            opener.open(request, timeout=TIMEOUT).close()
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code
+        return 200
+
+    name = "payment:1:1"
+    assert [post(name, None), post(name, "whsec_other"), post(name, age=600)] == [400] * 3
+    assert [post(None), post("order:1:1"), post(name, kind="processing")] == [200] * 3
+    assert post("payment:99:1") == 500
+    assert shop.ledger() == []
+    assert [post(name), post(name)] == [200] * 2
+    assert shop.ledger() == FIRST_ATTEMPTS[:1]
+    endpoint.terminate()
+    assert endpoint.wait(TIMEOUT) == 0
 
 
-def nestjs_project(parent: Path) -> Path:
-    """Creates a directory whose programs can import NestJS and the database libraries."""
-    directory = parent / parent.name
-    directory.mkdir()
-    (parent / "node_modules").symlink_to(ROOT / "node_modules")
-    (directory / "node_modules").symlink_to(HERE / "node/node_modules")
-    return directory
+@for_projects()
+def test_missing_setting_or_table_is_named(shop: Shop) -> None:
+    write(shop)
+
+    def assert_fails(role: str, cause: str, **settings: str) -> None:
+        bind = ["--bind=127.0.0.1:0"] if (shop.name, role) == ("celery", "webhook") else []
+        finished = subprocess.run(
+            [*shop.command(role), *bind],
+            cwd=shop.directory,
+            env=shop.environment | settings,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT,
+        )
+        assert finished.returncode != 0
+        assert cause in finished.stdout + finished.stderr
+
+    assert_fails("worker", "Set the environment variable DATABASE_URL", DATABASE_URL=" ")
+    assert_fails("webhook", "variable STRIPE_WEBHOOK_SECRET", STRIPE_WEBHOOK_SECRET="")
+    shop.database.query("DROP TABLE quorlock_done")
+    for role in ("worker", "scheduler"):
+        assert_fails(role, 'schema.sql loaded: relation "quorlock_done" does not exist')
 
 
-@pytest.fixture
-def nestjs(
-    nestjs_programs: dict[str, str], tmp_path: Path, server: Server, postgresql: Database
-) -> Iterator[Shop]:
-    directory = nestjs_project(tmp_path)
-    for name, code in nestjs_programs.items():
-        (directory / name).write_text(code.replace("6379", str(server.port)))
-    with contextlib.closing(Shop("js", directory, server, postgresql)) as shop:
-        yield shop
+@pytest.mark.parametrize("name", LANGUAGES)
+def test_unit_tests_pass_and_the_readme_has_the_tested_commands(name: str) -> None:
+    installation = Installation.in_clone(name)
+    # `npm test` would compile the NestJS project again.
+    commands = {
+        "celery": [*Installation.in_clone("celery").command("test"), "-p", "no:cacheprovider"],
+        "bullmq": ["npm", "test"],
+        "nestjs": ["node", "--test", "dist/payments.test.js"],
+    }
+    subprocess.run(commands[name], cwd=installation.directory, check=True)
+    readme = (EXAMPLE / name / "README.md").read_text()
+    assert [command for command in COMMANDS[name].values() if command not in readme] == []
 
 
-@pytest.mark.parametrize("scheduler", ["scheduler.js", "unpaged.js"])
-def test_nestjs_guide(nestjs: Shop, scheduler: str) -> None:
-    for program in (scheduler, "handler.js") * 2:
-        nestjs.start(["node", program])
-    nestjs.charge_declined_payment_again()
-    nestjs.reuse_a_name()
-    assert nestjs.log().count("charging") == 4
+def test_schema_has_the_tables_that_quorlock_prints() -> None:
+    for statement in schema("postgresql"):
+        assert statement.strip() in (EXAMPLE / "schema.sql").read_text()
 
 
-def test_nestjs_scheduler_waits_for_its_queue_but_not_for_retries(nestjs: Shop) -> None:
-    nestjs.pay_in_pages(["node", "scheduler.js"], ["node", "handler.js"])
+@pytest.mark.parametrize("page", [PAGE, "docs/guides/bullmq.md"])
+def test_excerpts_match_their_files(page: str) -> None:
+    def lines(code: str) -> str:
+        return "\n".join(line.strip() for line in code.strip().splitlines())
+
+    found = (each for language in ("python", "js", "ts") for each in blocks(page, language))
+    excerpts = [each for each in found if each.test == "tests/services/test_charge_once.py"]
+    assert excerpts
+    for excerpt in excerpts:
+        comment, code = excerpt.code.split("\n", 1)
+        assert lines(code) in lines((EXAMPLE / comment.split()[1]).read_text()), str(excerpt)

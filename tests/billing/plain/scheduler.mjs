@@ -2,10 +2,10 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Queue } from 'bullmq'
-import pg from 'pg'
+import { pool } from './database.mjs'
+import { BROKER_URL } from './settings.mjs'
 
-const connection = { host: 'localhost', port: 6379 }
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error)
+const connection = { url: BROKER_URL }
 const backoff = { type: 'exponential', delay: 10_000 }
 const defaultJobOptions = { attempts: 10, backoff, removeOnComplete: 1000, removeOnFail: 1000 }
 const queue = new Queue('payments', { connection, defaultJobOptions }).on('error', console.error)

@@ -3,8 +3,8 @@
 import logging
 import time
 
-import psycopg
-from tasks import DATABASE_URL, charge
+import database
+from tasks import charge
 
 REPUBLISH_SECONDS = 600
 CLAIM = """
@@ -17,8 +17,7 @@ CLAIM = """
 
 while True:
     try:
-        with psycopg.connect(DATABASE_URL) as db:
-            due = db.execute(CLAIM, (REPUBLISH_SECONDS,)).fetchall()
+        due = database.query(CLAIM, REPUBLISH_SECONDS)
         for job in due:
             charge.apply_async(args=job)
     except Exception:

@@ -1,50 +1,18 @@
-// The BullMQ worker without Quorlock. A conditional UPDATE records each payment once.
+// The BullMQ worker without Quorlock. It uses the example project's database and provider.
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'bullmq'
-import pg from 'pg'
+import { pool, recordResult, startAttempt } from './database.mjs'
+import { callProvider } from './provider.mjs'
+import { BROKER_URL } from './settings.mjs'
 
-const DUE = "SELECT amount FROM payments WHERE id = $1 AND attempt = $2 AND status = 'unpaid'"
-const RECORD =
-  "UPDATE payments SET status = $1 WHERE id = $2 AND attempt = $3 AND status = 'unpaid'"
-const connection = { host: 'localhost', port: 6379 }
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on('error', console.error)
-pool.on('connect', (db) => db.on('error', console.error))
-
-/** Simulates a payment provider, which charges each idempotency key at most once. */
-async function callProvider(amount, key) {
-  console.log('charging', key)
-  if (key === 'payment:3:1') return 'declined'
-  const sql = 'INSERT INTO provider_charges VALUES ($1, $2) ON CONFLICT DO NOTHING'
-  await pool.query(sql, [key, amount])
-  await sleep(3_000)
-  return 'paid'
-}
-
-async function transaction(work) {
-  const tx = await pool.connect()
-  try {
-    await tx.query('BEGIN')
-    await work(tx)
-    await tx.query('COMMIT')
-  } catch (error) {
-    await tx.query('ROLLBACK')
-    throw error
-  } finally {
-    tx.release()
-  }
-}
-
+/** Charges and records a payment. One statement records it, so no transaction is needed. */
 async function charge({ data: { id, attempt } }) {
-  const [due] = (await pool.query(DUE, [id, attempt])).rows
-  if (!due) return
-  const status = await callProvider(due.amount, `payment:${id}:${attempt}`)
-  await transaction(async (tx) => {
-    if ((await tx.query(RECORD, [status, id, attempt])).rowCount === 0) return
-    await tx.query('INSERT INTO ledger VALUES ($1, $2, $3)', [id, due.amount, status])
-  })
+  const due = await startAttempt({ id, attempt })
+  if (due === undefined) return
+  const status = await callProvider(due, `payment:${id}:${attempt}`)
+  await recordResult(pool, { id, attempt, amount: due.amount, status })
 }
 
-new Worker('payments', charge, { connection })
-  .on('failed', (job, error) => console.error(error))
+new Worker('payments', charge, { connection: { url: BROKER_URL }, concurrency: 10 })
+  .on('failed', (job, error) => console.error(`payment ${job?.data.id} failed: ${error}`))
   .on('error', console.error)

@@ -1,0 +1,21 @@
+// Charges the queued payments: `node worker.mjs`.
+
+import { Worker } from 'bullmq'
+import { Client } from 'quorlock'
+import { lockedProcessor } from 'quorlock/bullmq'
+import { checkSchema, pool } from './database.mjs'
+import { charge } from './payments.mjs'
+import { BROKER_URL, REDIS_URL } from './settings.mjs'
+
+await checkSchema()
+const client = new Client(REDIS_URL)
+const options = { connection: { url: BROKER_URL }, concurrency: 10 }
+const worker = new Worker('payments', lockedProcessor(client, charge), options)
+  .on('failed', (job, error) => console.error(`payment ${job?.data.id} failed: ${error}`))
+  .on('error', console.error)
+
+async function stop() {
+  await worker.close() // Waits for the running jobs.
+  await Promise.all([client.close(), pool.end()])
+}
+process.once('SIGTERM', stop).once('SIGINT', stop)

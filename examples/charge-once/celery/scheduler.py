@@ -1,0 +1,67 @@
+"""Publishes a job for each unpaid payment, one page at a time: `python scheduler.py`."""
+
+import logging
+import signal
+import threading
+import time
+
+import database
+from tasks import app, charge, client
+
+PAGE = 1000
+WEEK = 7 * 24 * 60 * 60
+UNPAID = "SELECT id, attempt FROM payments WHERE status = 'unpaid'"
+NEXT_PAGE = f"{UNPAID} AND (id > %s OR %s::int IS NULL) ORDER BY id LIMIT {PAGE}"
+stopping = threading.Event()
+
+
+def has_room() -> bool:
+    """Returns whether less than one page of jobs is waiting. Delayed retries are not counted."""
+    with app.connection_for_write() as broker:
+        queue = app.amqp.queues["payments"](broker.default_channel)
+        waiting: int = queue.queue_declare().message_count
+    return waiting < PAGE
+
+
+def wait_for_room() -> bool:
+    """Waits until the queue has room. Returns `False` if the scheduler must stop first."""
+    warn_at = time.monotonic() + 300
+    while not stopping.is_set() and not has_room():
+        time.sleep(0.2)
+        if time.monotonic() >= warn_at:
+            logging.warning("the payment queue has been full for 5 minutes")
+            warn_at += 300
+    return not stopping.is_set()
+
+
+def publish_page(after: int | None) -> int | None:
+    """Publishes the unpaid payments after an ID. Returns the last ID, or `None` after the last page."""
+    rows = database.query(NEXT_PAGE, after, after)
+    jobs = [(client.once(f"payment:{row[0]}:{row[1]}", WEEK), row) for row in rows]
+    # The call skips queued, running and completed jobs. It logs failures, which the next pass retries.
+    results = charge.lock_and_apply_many(jobs, threads=1)
+    for row, result in zip(rows, results, strict=True):
+        if result.status == "done" and database.query(f"{UNPAID} AND id = %s AND attempt = %s", *row):
+            logging.error("%s is done, but still unpaid", result.name)
+    return rows[-1][0] if len(rows) == PAGE else None
+
+
+def main() -> None:
+    """Repeats passes over all unpaid payments, until SIGTERM or Ctrl+C."""
+    database.check_schema()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: stopping.set())
+    after = None
+    while not stopping.is_set():
+        try:
+            if wait_for_room() and (after := publish_page(after)) is not None:
+                continue
+        except Exception:
+            logging.exception("publishing failed, and will be retried")
+        time.sleep(0 if stopping.is_set() else 5)
+    client.close()
+    database.pool.close()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,34 @@
+"""The worker: `celery -A tasks worker`."""
+
+import database
+import provider
+from celery import Celery, signals
+from quorlock import Client, Guard
+from quorlock.integrations.celery import locked_task
+from settings import BROKER_URL, REDIS_URL
+
+client = Client(REDIS_URL)
+app = Celery(broker=BROKER_URL)
+app.conf.update(
+    task_acks_late=True,
+    task_reject_on_worker_lost=True,
+    worker_prefetch_multiplier=1,
+    task_default_queue="payments",
+)
+if BROKER_URL.startswith(("amqp", "pyamqp")):
+    # With other types, RabbitMQ 4 lets a few waiting retries block all payments.
+    app.conf.update(task_default_queue_type="quorum", task_default_exchange_type="topic")
+signals.worker_init.connect(lambda **_: database.check_schema(), weak=False)
+
+
+@app.task(base=locked_task(client), autoretry_for=(Exception,), max_retries=20, retry_backoff=10)
+def charge(payment: int, attempt: int) -> None:
+    """Charges one attempt at a payment, and records the result."""
+    guard = Guard.current()
+    due = database.start_attempt(payment, attempt)
+    if due is None:
+        return
+    status = provider.charge(due, key=guard.resource)
+    with database.connection() as db, db.transaction():
+        guard.fence(db.execute, done=guard.resource)
+        database.record_result(db, database.Result(payment, attempt, due.amount, status))

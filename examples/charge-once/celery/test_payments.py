@@ -1,0 +1,64 @@
+"""Unit tests that need no server: `pytest`."""
+
+import os
+from itertools import count
+from unittest.mock import MagicMock, Mock
+
+import pytest
+from quorlock import LeaseLostError
+
+# The application reads its settings when it is imported.
+os.environ.update(
+    DATABASE_URL="postgresql://unused", REDIS_URL="memory://tests", BROKER_URL="memory://"
+)
+
+import database
+import provider
+import scheduler
+from tasks import app, charge, client
+
+IDS = count(1)
+
+
+@pytest.fixture
+def payment(monkeypatch):
+    """Mocks the database and the provider. Returns a new ID, because the client remembers its jobs."""
+    payment = next(IDS)
+    monkeypatch.setattr(database, "query", Mock(return_value=[(payment, 1)]))
+    monkeypatch.setattr(database, "connection", MagicMock())
+    monkeypatch.setattr(
+        database, "start_attempt", Mock(return_value=database.Payment(3000, "cus", "pm"))
+    )
+    monkeypatch.setattr(database, "record_result", Mock())
+    monkeypatch.setattr(provider, "charge", Mock(return_value="paid"))
+    return payment
+
+
+def deliver(payment, **options):
+    lock = client.once(f"payment:{payment}:1", scheduler.WEEK)
+    return charge.apply((payment, 1), lock_key=lock, **options)
+
+
+def test_two_passes_publish_one_job(payment):
+    scheduler.publish_page(None)
+    scheduler.publish_page(None)
+    assert app.control.purge() == 1
+
+
+def test_repeated_job_charges_once(payment):
+    deliver(payment)
+    deliver(payment)
+    provider.charge.assert_called_once_with((3000, "cus", "pm"), key=f"payment:{payment}:1")
+    assert database.record_result.call_args.args[1] == (payment, 1, 3000, "paid")
+
+
+def test_payment_that_is_not_due_is_not_charged(payment):
+    database.start_attempt.return_value = None
+    assert deliver(payment).successful()
+    provider.charge.assert_not_called()
+
+
+def test_nothing_is_recorded_after_a_lost_lock(payment):
+    provider.charge.side_effect = lambda due, key: client.simulate_loss(key)
+    assert isinstance(deliver(payment, retries=charge.max_retries).result, LeaseLostError)
+    database.record_result.assert_not_called()

@@ -1,0 +1,34 @@
+import { OnWorkerEvent, Processor } from '@nestjs/bullmq'
+import { Logger } from '@nestjs/common'
+import type { Job } from 'bullmq'
+import type { Guard } from 'quorlock'
+import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
+import type { Attempt } from './payment.entity.js'
+import { PaymentStore } from './payment.store.js'
+import { Provider } from './provider.js'
+
+/** Charges one attempt at a payment, and records the result. */
+@Processor('payments', { concurrency: 10 })
+export class PaymentsProcessor extends LockedWorkerHost<Attempt, void> {
+  constructor(
+    private readonly store: PaymentStore,
+    private readonly provider: Provider,
+  ) {
+    super()
+  }
+
+  async work({ data: { id, attempt } }: Job<Attempt>, guard: Guard): Promise<void> {
+    const due = await this.store.startAttempt({ id, attempt })
+    if (due === undefined) return
+    const status = await this.provider.charge(due, guard.resource)
+    await this.store.db.transaction(async (tx) => {
+      await guard.fence((sql) => tx.query(sql), { done: guard.resource })
+      await this.store.recordResult({ id, attempt, amount: due.amount, status }, tx)
+    })
+  }
+
+  @OnWorkerEvent('failed')
+  logFailure(job: Job<Attempt> | undefined, error: Error): void {
+    Logger.error(`payment ${job?.data.id} failed: ${error}`)
+  }
+}

@@ -1,0 +1,80 @@
+-- The tables and functions that all three projects use. Load this file into an empty PostgreSQL database.
+
+-- Quorlock's tables, for guard.fence().
+CREATE TABLE quorlock_fences (name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TIMESTAMPTZ NOT NULL);
+CREATE TABLE quorlock_done (name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TIMESTAMPTZ NOT NULL);
+
+CREATE TABLE payments (
+    id INT PRIMARY KEY,
+    amount INT NOT NULL,                   -- In cents.
+    customer TEXT NOT NULL,                -- The provider's IDs of the customer and the saved card.
+    payment_method TEXT NOT NULL,
+    status TEXT NOT NULL DEFAULT 'unpaid', -- Only 'unpaid' is charged. See also the two functions.
+    attempt INT NOT NULL DEFAULT 1,        -- Each attempt has its own idempotency key.
+    started INT NOT NULL DEFAULT 0,        -- The last attempt that a worker has started, and when.
+    started_at TIMESTAMPTZ,
+    recorded INT NOT NULL DEFAULT 0,       -- The last attempt that has a result.
+    CONSTRAINT needs_a_new_attempt CHECK (status <> 'unpaid' OR attempt > recorded)
+);
+CREATE INDEX unpaid_payments ON payments (id) WHERE status = 'unpaid';
+
+CREATE TABLE ledger (payment INT NOT NULL, amount INT NOT NULL, status TEXT NOT NULL, attempt INT);
+CREATE INDEX ledger_payments ON ledger (payment);
+
+-- The last ID that Celery's beat task has published. The other schedulers keep it in memory.
+CREATE TABLE billing_cursor (after INT);
+INSERT INTO billing_cursor VALUES (NULL);
+
+-- Returns the payment if this attempt may call the provider. Commit before you call the provider.
+-- Stripe can forget an idempotency key after 24 hours, and would then charge again. An attempt that
+-- has had no result for 20 hours therefore becomes 'unknown', and is not returned.
+CREATE FUNCTION start_attempt(payment_id INT, attempt_number INT) RETURNS SETOF payments AS $$
+BEGIN
+    RETURN QUERY WITH updated AS (
+        UPDATE payments SET
+            started = attempt,
+            started_at = CASE WHEN started = attempt THEN started_at ELSE now() END,
+            status = CASE WHEN started = attempt AND started_at < now() - interval '20 hours'
+                THEN 'unknown' ELSE status END
+        WHERE id = payment_id AND attempt = attempt_number AND status = 'unpaid'
+        RETURNING *
+    ) SELECT * FROM updated WHERE status = 'unpaid';
+END $$ LANGUAGE plpgsql;
+
+-- Records an attempt's result: 'paid', 'declined' or 'pending'. The worker, the webhook and
+-- resolve.py can report the same result in any order, and any number of times.
+-- Returns true for an unexpected charge, which you may have to refund: the payment was already
+-- paid or cancelled, or has a newer attempt.
+CREATE FUNCTION record_result(payment_id INT, attempt_number INT, cents INT, result TEXT)
+RETURNS BOOLEAN AS $$
+DECLARE
+    previous payments;
+    is_awaited BOOLEAN;
+BEGIN
+    IF result NOT IN ('paid', 'declined', 'pending') THEN
+        RAISE 'the result must be paid, declined or pending, but is %', result;
+    END IF;
+    SELECT * INTO previous FROM payments WHERE id = payment_id FOR UPDATE;
+    IF NOT FOUND THEN
+        RAISE 'payment % does not exist', payment_id;
+    END IF;
+    -- Skip a repeated result, and a decline that arrives after its attempt's charge.
+    IF attempt_number <= previous.recorded AND EXISTS (
+        SELECT FROM ledger WHERE payment = payment_id AND status IN (result, 'paid')
+            AND (attempt = attempt_number OR attempt IS NULL)
+    ) THEN
+        RETURN false;
+    END IF;
+    is_awaited := attempt_number = previous.attempt AND previous.status IN ('unpaid', 'pending', 'unknown');
+    -- A charge always sets the status, so that no newer attempt charges the payment again.
+    IF is_awaited OR result = 'paid' THEN
+        UPDATE payments SET status = result WHERE id = payment_id;
+    END IF;
+    IF result <> 'pending' THEN
+        UPDATE payments SET recorded = greatest(recorded, attempt_number) WHERE id = payment_id;
+        -- Add your own writes here, so that they also happen once.
+        INSERT INTO ledger (payment, amount, status, attempt) VALUES (payment_id, cents, result, attempt_number);
+    END IF;
+    RETURN result = 'paid' AND NOT is_awaited
+        AND (attempt_number, previous.status) <> (previous.attempt, 'declined');
+END $$ LANGUAGE plpgsql;

@@ -1,0 +1,206 @@
+"""Tests the SQL functions, resolve.py and the provider's stand-in in examples/charge-once."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any
+
+import psycopg
+import pytest
+import stripe
+from fake_stripe import KEY_SECONDS
+from payment_projects import add_payments, create_database
+from payment_shop import Provider, resolve
+from polling import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from databases import Database
+
+NEW_ATTEMPT = "UPDATE payments SET status = 'unpaid', attempt = attempt + 1"
+
+
+@pytest.fixture
+def db(postgresql: Database, tmp_path: Path) -> Database:
+    database = create_database(postgresql, tmp_path.name)
+    add_payments(database, 1, 1)
+    return database
+
+
+@pytest.fixture
+def provider(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Provider]:
+    provider = Provider()
+    settings = {"STRIPE_API_URL": provider.url, "STRIPE_API_KEY": "", "no_proxy": "127.0.0.1"}
+    for name, value in (settings | {"XDG_CONFIG_HOME": str(tmp_path)}).items():
+        monkeypatch.setenv(name, value)
+    with provider.serving():
+        yield provider
+
+
+def start(db: Database, attempt: int = 1) -> bool:
+    return bool(db.query(f"SELECT id FROM start_attempt(1, {attempt})"))
+
+
+def record(db: Database, result: str, attempt: int = 1) -> bool:
+    return bool(db.query(f"SELECT record_result(1, {attempt}, 1001, '{result}')")[0][0])
+
+
+def state(db: Database) -> tuple[str, list[tuple[Any, ...]]]:
+    ((status,),) = db.query("SELECT status FROM payments")
+    return status, db.query("SELECT attempt, status FROM ledger ORDER BY 1, 2")
+
+
+def pass_hours(db: Database, hours: float) -> None:
+    db.query(f"UPDATE payments SET started_at = started_at - interval '{hours} hours'")
+
+
+def test_retries_do_not_move_the_deadline_but_a_new_attempt_has_its_own(db: Database) -> None:
+    assert start(db)
+    pass_hours(db, 19.9)
+    assert start(db)
+    pass_hours(db, 0.2)
+    assert not start(db)
+    assert state(db) == ("unknown", [])
+    db.query("UPDATE payments SET status = 'unpaid'")
+    assert not start(db)
+    db.query(NEW_ATTEMPT)
+    assert [start(db, 1), start(db, 2), start(db, 2)] == [False, True, True]
+
+
+def test_results_of_one_attempt_in_any_order_record_one_charge(db: Database) -> None:
+    for results in itertools.permutations(["paid", "paid", "declined", "pending"]):
+        db.query("DELETE FROM ledger; UPDATE payments SET status = 'unpaid', recorded = 0")
+        assert [record(db, result) for result in results] == [False] * 4
+        declined = [(1, "declined")] * (results.index("declined") < results.index("paid"))
+        assert state(db) == ("paid", [*declined, (1, "paid")]), results
+
+
+def test_concurrent_reports_record_one_row(db: Database) -> None:
+    with db.connect() as first, ThreadPoolExecutor() as threads:
+        first.execute("SELECT record_result(1, 1, 1001, 'paid')")
+        second = threads.submit(record, db, "paid")
+        wait_until("the second report waits", db.blocked_statements)
+        first.commit()
+        assert not second.result()
+    assert state(db) == ("paid", [(1, "paid")])
+
+
+def test_late_decline_does_not_affect_a_newer_attempt(db: Database) -> None:
+    db.query(NEW_ATTEMPT)
+    assert not any([record(db, "declined"), record(db, "pending"), record(db, "declined")])
+    assert state(db) == ("unpaid", [(1, "declined")])
+    assert not record(db, "paid", 2)
+    assert state(db) == ("paid", [(1, "declined"), (2, "paid")])
+
+
+def test_late_charge_stops_a_newer_attempt_but_keeps_its_result(db: Database) -> None:
+    db.query(NEW_ATTEMPT)
+    assert [record(db, "paid"), record(db, "paid"), start(db, 2)] == [True, False, False]
+    assert [record(db, "declined", 2), state(db)[0]] == [False, "paid"]
+    assert record(db, "paid", 2)
+    assert state(db) == ("paid", [(1, "paid"), (2, "declined"), (2, "paid")])
+
+
+@pytest.mark.parametrize(
+    ("before", "result", "after", "is_unexpected"),
+    [
+        ("unknown", "paid", "paid", False),
+        ("pending", "declined", "declined", False),
+        ("cancelled", "paid", "paid", True),
+        ("cancelled", "declined", "cancelled", False),
+    ],
+)
+def test_result_after_the_status_has_changed(
+    db: Database, before: str, result: str, after: str, is_unexpected: bool
+) -> None:
+    db.query(f"UPDATE payments SET status = '{before}'")
+    assert record(db, result) == is_unexpected
+    assert state(db) == (after, [(1, result)])
+
+
+def test_invalid_result_is_rejected(db: Database) -> None:
+    with pytest.raises(psycopg.errors.RaiseException, match="but is succeeded"):
+        record(db, "succeeded")
+
+
+def test_script_records_what_the_provider_confirms_and_retries_only_with_its_flag(
+    db: Database, provider: Provider
+) -> None:
+    def add_intent(payment: int, status: str, name: str | None = "", amount: int | None = None) -> None:
+        metadata = {} if name is None else {"attempt": name or f"payment:{payment}:1"}
+        intent = {"id": f"pi_{len(provider.intents)}", "object": "payment_intent", "status": status}
+        values = {"amount": amount or 1000 + payment, "customer": f"cus_{payment}"}
+        provider.intents.append({**intent, **values, "metadata": metadata})
+
+    add_payments(db, 2, 8)
+    db.query("UPDATE payments SET started = 1, status = 'unknown'")
+    db.query("UPDATE payments SET status = 'cancelled' WHERE id IN (6, 7)")
+    db.query("UPDATE payments SET status = 'unpaid' WHERE id = 8")
+    add_intent(1, "succeeded")
+    for other in range(150):  # The charge is on the second page.
+        add_intent(1, "succeeded", f"payment:{100 + other}:1")
+    add_intent(2, "requires_payment_method")
+    add_intent(3, "requires_action")
+    add_intent(4, "succeeded", None, amount=5)
+    add_intent(5, "succeeded", None)
+    add_intent(6, "succeeded")
+    environment = os.environ | {"DATABASE_URL": db.url}
+    rows = "SELECT status || attempt FROM payments ORDER BY id"
+    expected = [
+        "paid1",
+        "declined1",
+        "pending1",
+        "unknown1",
+        "unknown1",
+        "paid1",
+        "cancelled1",
+        "unpaid1",
+    ]
+
+    finished = resolve(environment)
+    assert [status for (status,) in db.query(rows)] == expected
+    assert finished.returncode == 1
+    assert "payment:6:1: paid. This charge was unexpected" in finished.stdout
+    assert "checked 7 attempts, of which 3 need your decision" in finished.stdout
+
+    assert "payment:5:1: cus_5 has a charge" in resolve(environment, "--new-attempts").stdout
+    expected[3] = "unpaid2"
+    assert [status for (status,) in db.query(rows)] == expected
+    assert db.query("SELECT payment FROM ledger ORDER BY 1") == [(1,), (2,), (6,)]
+
+
+def test_stand_in_follows_the_documented_rules_for_idempotency_keys(provider: Provider) -> None:
+    api = stripe.StripeClient("sk_test", base_addresses={"api": provider.url}, max_network_retries=0)
+
+    def create(key: str, method: str = "pm_card_visa") -> str:
+        intent = api.v1.payment_intents.create(
+            {"amount": 50, "currency": "usd", "payment_method": method}, {"idempotency_key": key}
+        )
+        return intent.id
+
+    first = create("a")
+    assert create("a") == first
+    with pytest.raises(stripe.IdempotencyError):
+        create("a", "pm_usBankAccount_success")
+    provider.requests["a"].received_at -= KEY_SECONDS
+    assert create("a") != first
+    for _ in range(2):
+        with pytest.raises(stripe.CardError):
+            create("b", "pm_card_visa_chargeDeclined")
+    assert len(provider.intents) == 3
+
+    resumed = threading.Event()
+    with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor() as threads:
+        patch.setattr(provider, "report", lambda intent: resumed.wait(10))
+        running = threads.submit(create, "c")
+        wait_until("the first request runs", lambda: len(provider.intents) == 4)
+        with pytest.raises(stripe.APIError) as conflict:
+            create("c")
+        resumed.set()
+        assert conflict.value.http_status == 409
+        assert running.result() == create("c")
