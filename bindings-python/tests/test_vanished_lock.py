@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import redis
 from polling import wait_until
-from quorlock import AsyncClient, Client, Guard, LeaseLostError
+from quorlock import AsyncClient, Client, Guard, LeaseLostError, QuorumUnavailableError, Ticket
 from quorlock.compat._engines import _engines
 from quorlock.compat.redis import Lock
 from servers import Server, Servers
@@ -155,6 +155,36 @@ def test_finished_firing_is_recorded(client: Client, server: Server, fails: bool
     assert not schedule.run(work, due)
     assert [guard.loss for guard in runs] == ["majority"]
     wait_until("the loss is counted", lambda: client.stats().lost == 1)
+
+
+def queued_job(client: Client) -> Guard:
+    """Returns the guard of a run-once job, as a queue adapter gets it."""
+    ticket = client.once("a", 60).publish(Ticket.encode)
+    assert ticket is not None
+    guard = client.adopt(Ticket.decode(ticket))
+    guard._mark_queued_job()
+    return guard
+
+
+@pytest.mark.parametrize("fault", ["flush", "another owner", "break"])
+def test_finished_queued_job_is_recorded(client: Client, server: Server, fault: str) -> None:
+    with ThreadPoolExecutor() as pool, Client([server.url], **OPTIONS) as operator:
+        with queued_job(client) as guard:
+            value = server.command("GET", "a")
+            if fault == "break":
+                pool.submit(operator.break_lock, "a", reason="stuck", wait=240)
+            else:
+                server.command(*(["FLUSHDB"] if fault == "flush" else ["SET", "a", "another owner"]))
+            wait_until("the key has changed", lambda: server.command("GET", "a") != value)
+        assert guard.loss == ("broken" if fault == "break" else "majority")
+        assert operator.once("a", 60).is_done()
+
+
+def test_queued_job_fails_if_its_record_is_never_confirmed(server: Server) -> None:
+    with Client([server.url], ttl=2) as client:
+        guard = queued_job(client)
+        with pytest.raises(QuorumUnavailableError), guard:
+            server.kill()
 
 
 def test_release_of_the_redis_py_lock_is_no_loss(server: Server) -> None:

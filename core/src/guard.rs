@@ -208,7 +208,7 @@ impl Guard {
         }
     }
 
-    /// Makes [`Guard::complete`] record a queued job even if it finds the lock's key gone, as it does for a firing.
+    /// Makes [`Guard::complete`] record a queued job without renewing its lock first, even if the lock's key is gone.
     #[doc(hidden)]
     pub fn keep_finished_work(&self) {
         if !self.is_stale() {

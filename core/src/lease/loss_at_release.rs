@@ -64,15 +64,17 @@ impl Lease {
         locked(&self.state).is_deleted_by_holder = true;
     }
 
-    /// Makes `complete` record the job even if it finds the keys gone, as it does for a firing.
+    /// Makes `complete` record a queued job like `release`, without renewing the lease first. The job is recorded
+    /// whatever a renewal would find. A firing is still renewed, because it must not be recorded after a break.
     pub(crate) fn keep_finished_work(&self) {
-        locked(&self.state).keeps_finished_work = true;
+        locked(&self.state).keeps_finished_work = self.options.firing_ms.is_none();
     }
 
-    /// Handles a loss that `complete` found after the work had finished. Returns true if the job is still recorded.
+    /// Handles a loss that `complete` found after the work had finished. Returns true for a firing whose keys are
+    /// gone, which is still recorded.
     pub(super) fn accept_late_loss(&self) -> bool {
         let mut state = locked(&self.state);
-        state.has_late_loss = state.keeps_finished_work
+        state.has_late_loss = self.options.firing_ms.is_some()
             && self.reported_status(&state) == LeaseStatus::Lost(Loss::Majority);
         state.has_late_loss
     }
@@ -81,6 +83,7 @@ impl Lease {
     pub(crate) fn is_recorded_despite_loss(&self) -> bool {
         let state = locked(&self.state);
         let is_late = state.has_late_loss || self.loss_at_release.get() == Some(&Loss::Majority);
-        state.keeps_finished_work && is_late && state.end == Some(End::Released)
+        let is_late_firing = is_late && self.options.firing_ms.is_some();
+        (state.keeps_finished_work || is_late_firing) && state.end == Some(End::Released)
     }
 }

@@ -295,7 +295,7 @@ impl Lease {
                 passive_guards: 0,
                 released: None,
                 is_deleted_by_holder: false,
-                keeps_finished_work: options.firing_ms.is_some(),
+                keeps_finished_work: false,
                 has_late_loss: false,
                 done_ms: None,
                 run: None,

@@ -332,11 +332,12 @@ impl Lease {
     /// Releases the lock. A repeated call returns the result of the first.
     ///
     /// With `confirm_first`, a job's lease is renewed before the release, and is abandoned if it turns out to be lost.
-    /// This is needed because a completion record cannot be withdrawn once it is written. For the exception, see
-    /// [`Lease::keep_finished_work`].
+    /// This is needed because a completion record cannot be withdrawn once it is written. For the exceptions, see
+    /// [`Lease::keep_finished_work`] and [`Lease::accept_late_loss`].
     pub(crate) async fn release(self: &Arc<Self>, confirm_first: bool) -> Result<Released> {
         if confirm_first
             && self.held.ticket.is_some()
+            && !locked(&self.state).keeps_finished_work
             && let Err(lost) = confirm(self).await
             && lost.kind() == ErrorKind::LeaseLost
             && !self.accept_late_loss()

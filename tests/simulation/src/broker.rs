@@ -715,6 +715,10 @@ impl Actor {
             let ended = self.user.call("complete", world.plan.ttl, None, ending);
             return matches!(ended.await, Some(Ok(())));
         }
+        // Every second client ends its jobs like Python's queue adapters.
+        if client.is_multiple_of(2) {
+            guard.keep_finished_work();
+        }
         let completing = guard.complete();
         let completed = self.user.call("complete", world.plan.ttl, None, completing);
         if let Some(Ok(())) = completed.await {
