@@ -17,7 +17,12 @@ app.conf.update(
 )
 if BROKER_URL.startswith(("amqp", "pyamqp")):
     # With other types, RabbitMQ 4 lets a few waiting retries block all payments.
-    app.conf.update(task_default_queue_type="quorum", task_default_exchange_type="topic")
+    app.conf.update(
+        task_default_queue_type="quorum",
+        task_default_exchange_type="topic",
+        task_create_missing_queue_type="quorum",
+        task_create_missing_queue_exchange_type="topic",
+    )
 signals.worker_init.connect(lambda **_: database.check_schema(), weak=False)
 
 
