@@ -161,6 +161,26 @@ test('a mock job that delays itself keeps its mock function', async (t) => {
   assert.equal(await once.isDone(), false)
 })
 
+test('a sandboxed job of BullMQ 5.0 keeps the data that its work has stored', async () => {
+  await publish('once', () => Promise.resolve())
+  const delivered = await worker.getNextJob(TOKEN, { block: false })
+  let stored: { step?: number } = {}
+  const job = {
+    ...delivered.toJSON(),
+    queueName: queue.name,
+    returnValue: {},
+    // Unlike later versions, this does not change `job.data`.
+    updateData: (data: object) => Promise.resolve(void (stored = data)),
+  }
+  const work = async (given: Job): Promise<never> => {
+    await given.updateData({ ...given.data, step: 2 })
+    throw new Error('declined')
+  }
+  await assert.rejects(lockedProcessor(client, work)(job as never, TOKEN), /declined/)
+  assert.equal(stored.step, 2)
+  assert.notDeepEqual(stored, { ...delivered.data, step: 2 }, 'the ticket of the retry is stored')
+})
+
 test('a sandboxed job that delays itself runs again', async (t) => {
   await redis.flushall()
   process.env.QUORLOCK_SANDBOX_NODE = broker.url

@@ -43,14 +43,31 @@ export class QueuedJob<T, R> {
   #waits = 0
   /** The lock from `key`, if it was busy and the job can be woken for it. */
   #busy: KeyLock | undefined
+  /** The data that was last stored, if `job.data` does not show it. */
+  #storedData: Locked<T> | undefined
 
   constructor(
     readonly job: Job<Locked<T>, R>,
     readonly token: string | undefined,
     readonly signal: AbortSignal | undefined,
-  ) {}
+  ) {
+    // Only a sandboxed job has `returnValue`.
+    if ('returnValue' in job && workerOf(job) === undefined) this.#watchUpdates()
+  }
 
   // Where the ticket is stored.
+
+  /** In early versions of BullMQ 5, `updateData` of a sandboxed job stores the data without changing `job.data`. */
+  #watchUpdates(): void {
+    const { job } = this
+    if ((job as Partial<Job>).updateData === undefined) return
+    const updateData = job.updateData.bind(job)
+    job.updateData = async (data) => {
+      await updateData(data)
+      const canHoldLock = typeof data === 'object' && !Array.isArray(data)
+      this.#storedData = canHoldLock && job.data !== data ? data : undefined
+    }
+  }
 
   /** Whether the job's data has a lock that belongs to this job, a copy of another job's lock, or no lock. */
   get ownership(): 'own' | 'copied' | 'dropped' | 'none' {
@@ -71,7 +88,7 @@ export class QueuedJob<T, R> {
 
   /** Stores `lock` in the job's data. */
   store(lock: JobLock): Promise<void> {
-    return saveEvenIfFull(this.job, { ...this.job.data, quorlock: lock })
+    return saveEvenIfFull(this.job, { ...(this.#storedData ?? this.job.data), quorlock: lock })
   }
 
   /** Sends the `ticket` of the job's retry. */
