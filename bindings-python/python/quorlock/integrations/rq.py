@@ -30,6 +30,7 @@ import functools
 import inspect
 import math
 import os
+import sys
 import time
 from datetime import timezone
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
@@ -533,8 +534,15 @@ class _Attempt(Attempt[Guard]):
             finally:
                 known = status()
 
-        names = [name for name in ("get_status", "refresh") if name not in vars(job)]
-        vars(job).update({name: functools.partial(reload, getattr(job, name)) for name in names})
+        def save(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+            # In RQ 2.4, `schedule_job` saves the job without setting its status.
+            if sys._getframe(1).f_code.co_name == "schedule_job" and status() == known:
+                self.has_requeued_itself = self._is_same_work()
+            return method(*args, **kwargs)
+
+        hooks = {"get_status": reload, "refresh": reload, "save": save}
+        names = [name for name in hooks if name not in vars(job)]
+        vars(job).update({name: functools.partial(hooks[name], getattr(job, name)) for name in names})
         try:
             yield
             check()
