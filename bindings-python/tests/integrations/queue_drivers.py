@@ -302,7 +302,7 @@ class CeleryDriver(Driver):
 
 
 class UnsubscribedWorker(SimpleWorker):
-    """An RQ worker without the thread for remote commands, which can take a second to stop."""
+    """An RQ worker without the thread for remote commands, which can take a minute to stop."""
 
     def subscribe(self) -> None: ...
 

@@ -65,7 +65,10 @@ RQ_PAYMENTS = """
 from redis import Redis
 from rq import SimpleWorker
 
-SimpleWorker(["default"], connection=Redis.from_url("redis://127.0.0.1:6379")).work(burst=True)
+worker = SimpleWorker(["default"], connection=Redis.from_url("redis://127.0.0.1:6379"))
+# With redis-py 8.2, RQ's thread for remote commands can take a minute to stop.
+worker.subscribe = lambda: None
+worker.work(burst=True)
 """
 
 ARQ_PAYMENTS = """

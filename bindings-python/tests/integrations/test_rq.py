@@ -9,10 +9,11 @@ from unittest import mock
 
 import pytest
 from polling import wait_until
+from queue_drivers import UnsubscribedWorker
 from quorlock import Client, Guard, InvalidArgumentError, Ticket
 from quorlock.integrations._jobs import FIELD, REQUEUES, Policy
 from quorlock.integrations.rq import _Attempt, _finish_requeue, enqueue_locked, give_back
-from rq import Queue, Repeat, Retry, SimpleWorker
+from rq import Queue, Repeat, Retry
 from rq.job import Job
 from rq.scheduler import RQScheduler
 from worker_suite import WorkerSuite
@@ -50,7 +51,7 @@ def own(stage: Stage, name: str) -> Queue:
 
 def work(queue: Queue) -> None:
     """Does what is in the queue."""
-    SimpleWorker([queue], connection=queue.connection).work(burst=True, logging_level="ERROR")
+    UnsubscribedWorker([queue], connection=queue.connection).work(burst=True, logging_level="ERROR")
 
 
 @pytest.fixture
