@@ -97,6 +97,22 @@ class Project:
         """Installs the package and the pinned test libraries. `versions` replaces or adds pins."""
         raise NotImplementedError
 
+    def _prepend_path(self, programs: Path) -> None:
+        self.environment["PATH"] = f"{programs}{os.pathsep}{self.environment['PATH']}"
+
+    def _call(self, directory: Path, *command: str | Path) -> None:
+        """Runs an installation step with the project's PATH. Raises an error if the step fails."""
+        # Unlike the tests, npm may need NODE_EXTRA_CA_CERTS.
+        variables = os.environ | self.environment
+        subprocess.run(command, cwd=directory, env=variables, stdin=subprocess.DEVNULL, check=True)
+
+    def _npm_install(self, packages: Path, directory: Path, *options: str) -> None:
+        (main,) = packages.glob("quorlock-[0-9]*.tgz")
+        install = ["npm", "install", "--prefer-offline", "--loglevel=error", *options]
+        self._call(directory, *install, main, native(packages))
+        # Without this setting, the package would fall back to WebAssembly if the addon failed to load.
+        self.environment["QUORLOCK_ENGINE"] = "native"
+
     def _test_files(self) -> list[Path]:
         raise NotImplementedError
 
@@ -125,15 +141,18 @@ class PythonProject(Project):
         constraints = self.directory / "bindings-python/constraints.txt"
         if not versions and constraints.exists():
             requirements.append(f"--constraint={constraints}")
+        self._pip_install(sys.executable, packages, requirements)
 
+    def _pip_install(self, python: str, packages: Path, requirements: list[str]) -> None:
+        """Creates a virtual environment with `python`, and installs `requirements` and the wheel."""
         programs = self.directory / ".env/bin"
-        subprocess.run([sys.executable, "-m", "venv", "--without-pip", programs.parent], check=True)
-        pip = [sys.executable, "-m", "pip", "--python", str(programs / "python3"), "install", "--quiet"]
+        subprocess.run([python, "-m", "venv", "--without-pip", programs.parent], check=True)
+        pip = [python, "-m", "pip", "--python", str(programs / "python3"), "install", "--quiet"]
         pip += ["--no-compile", "--disable-pip-version-check"]
         subprocess.run([*pip, *requirements], check=True)
         wheel = ["--no-index", "--only-binary=:all:", f"--find-links={packages}", "quorlock"]
         subprocess.run([*pip, *wheel], check=True)
-        self.environment["PATH"] = f"{programs}{os.pathsep}{os.environ['PATH']}"
+        self._prepend_path(programs)
 
     def _test_files(self) -> list[Path]:
         return list(self.directory.glob("bindings-python/tests/**/test_*.py"))
@@ -169,15 +188,7 @@ class NodeProject(Project):
         # With the original manifest, `require('quorlock')` would resolve to this directory.
         peers = {field: value for field, value in manifest.items() if field.startswith("peer")}
         (binding / "package.json").write_text(json.dumps(peers))
-        # The lock file still pins indirect dependencies, but must not link to the workspaces.
-        lock_file = self.directory / "package-lock.json"
-        lock = json.loads(lock_file.read_text())
-        lock["packages"] = {
-            path: entry
-            for path, entry in lock["packages"].items()
-            if path.startswith("node_modules/") and not entry.get("link")
-        }
-        lock_file.write_text(json.dumps(lock))
+        self._prepare_lock_file(self.directory / "package-lock.json")
         # The oldest versions of two frameworks do not always accept each other as peers.
         self._npm_install(packages, self.directory, *(["--legacy-peer-deps"] if versions else []))
 
@@ -185,7 +196,17 @@ class NodeProject(Project):
         for link, target in (("dist", "dist"), ("native", "native"), ("loader", "native")):
             (binding / link).symlink_to(installed / target)
         tsc = self.directory / "node_modules/.bin/tsc"
-        subprocess.run([tsc, "-p", "tsconfig.test.json", "--noCheck"], cwd=binding, check=True)
+        self._call(binding, tsc, "-p", "tsconfig.test.json", "--noCheck")
+
+    def _prepare_lock_file(self, lock_file: Path) -> None:
+        """Keeps the pins of indirect dependencies, and removes the links to the workspaces."""
+        lock = json.loads(lock_file.read_text())
+        lock["packages"] = {
+            path: entry
+            for path, entry in lock["packages"].items()
+            if path.startswith("node_modules/") and not entry.get("link")
+        }
+        lock_file.write_text(json.dumps(lock))
 
     def run(self, file: Path, failing: list[str]) -> list[Result]:
         """Runs each test in `failing` separately if one hangs, which cancels all later tests."""
@@ -203,13 +224,6 @@ class NodeProject(Project):
             # Node.js 20 also reports the tests that it did not select, as skipped or cancelled.
             if re.search(pattern, result.name) or result.name == "(process)"
         ]
-
-    def _npm_install(self, packages: Path, directory: Path, *options: str) -> None:
-        (main,) = packages.glob("quorlock-[0-9]*.tgz")
-        install = ["npm", "install", "--prefer-offline", "--loglevel=error", *options]
-        subprocess.run([*install, main, native(packages)], cwd=directory, check=True)
-        # Without this setting, the package would fall back to WebAssembly if the addon failed to load.
-        self.environment["QUORLOCK_ENGINE"] = "native"
 
     def _test_files(self) -> list[Path]:
         return list(self.directory.glob("bindings-node/test/*.test.ts"))

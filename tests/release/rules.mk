@@ -12,7 +12,11 @@ build-packages: $(if $(PACKAGES),,$(PYTHON_TOOLS) $(NODE_MODULES)) | $(SERVERS)
 
 .PHONY: test-oldest-frameworks
 test-oldest-frameworks: all-servers build-packages
-	$(PACKAGE_SUITES) oldest-python oldest-node nestjs-12
+	$(PACKAGE_SUITES) oldest-python oldest-node
+
+.PHONY: test-newest
+test-newest: all-servers build-packages target/services/.ready ## Test the adapters and the manual's programs on the newest frameworks, Python and Node.js; needs micromamba
+	$(PACKAGE_SUITES) newest-python newest-arq-django newest-node newest-tasks nest-new $(ARGS)
 
 # The crates that users compile, with all features.
 .PHONY: test-oldest-rust

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import differences
+from newest import ANY, OMITTED, NestProject, NewestNode, NewestPython, TaskPages
 from projects import ROOT, Application, NodeProject, Project, PythonProject, Result
 
 
@@ -65,17 +66,15 @@ OLDEST_NODE = declared("bindings-node/ts/peers.ts", r"^  '?([\w@/-]+)'?: '([\d.]
     "cron": "3.1.3",
     "reflect-metadata": "0.1.14",
 }
-NESTJS_12 = {
-    "@nestjs/bullmq": "12.0.0",
-    "@nestjs/common": "12.6.3",
-    "@nestjs/core": "12.6.3",
-    "@nestjs/platform-express": "12.6.3",
-    "@nestjs/schedule": "12.0.4",
-    "@nestjs/terminus": "12.2.0",
-    "@nestjs/testing": "12.6.3",
-}
 PYTHON_ADAPTERS = r"(import|from) (arq|celery|dramatiq|rq|opentelemetry|prometheus_client)\b"
 NODE_ADAPTERS = r"from 'quorlock/(nestjs|bullmq|prometheus|opentelemetry)"
+# The tests of the adapters, of the replacements for other lock libraries, and of the guides.
+NEWEST_PYTHON = (PYTHON_ADAPTERS, *named("job_", "fleet", "compat_", "guides", "test_docs"))
+NEWEST_NODE = (NODE_ADAPTERS, *named("fleet", "redlock", "ioredis", "guide", "documents"))
+# The files in tests/services that run the programs of docs/tasks.
+TASK_PAGES = named(
+    "test_tasks",
+)
 
 SUITES = {
     "process-python": Suite(
@@ -87,7 +86,16 @@ SUITES = {
     "old-peers": Suite(Application),
     "oldest-python": Suite(PythonProject, (PYTHON_ADAPTERS, *named("fleet")), OLDEST_PYTHON),
     "oldest-node": Suite(NodeProject, (NODE_ADAPTERS,), OLDEST_NODE),
-    "nestjs-12": Suite(NodeProject, ("from 'quorlock/nestjs",), NESTJS_12),
+    # The newest arq needs redis-py 5, which Celery 5.7 rejects. django-celery-beat limits Django.
+    "newest-python": Suite(NewestPython, NEWEST_PYTHON, {"arq": ANY, "django": ANY}),
+    "newest-arq-django": Suite(
+        NewestPython,
+        (r"(import|from) arq\b", *named("arq", "test_guides")),
+        {"redis": "5.*", "celery": "5.6.*", "django-celery-beat": OMITTED},
+    ),
+    "newest-node": Suite(NewestNode, NEWEST_NODE),
+    "newest-tasks": Suite(TaskPages, TASK_PAGES),
+    "nest-new": Suite(NestProject),
     "previous-python": Suite(PythonProject, commit=PREVIOUS, expected=differences.PYTHON),
     "previous-node": Suite(NodeProject, commit=PREVIOUS, expected=differences.NODE),
 }
