@@ -4,8 +4,11 @@
 BENCH_SERVER ?=
 # A directory with packages of the current version, such as target/release-packages. Default: build the packages.
 BENCH_PACKAGES ?=
+# A release build of the program quorlock-bench. Default: build the program.
+BENCH_ENGINE ?=
 # Earlier releases in addition to the previous release. Each is a commit, or NAME=DIRECTORY for built packages.
 BENCH_EARLIER ?=
+# The previous release. An empty value leaves it out.
 BENCH_PREVIOUS ?= $(shell grep -v '^\#' tests/servers/release-before)
 
 ifneq ($(and $(BENCH_SERVER),$(filter bench bench-%,$(MAKECMDGOALS))),)
@@ -33,7 +36,8 @@ bench-servers: pinned-server
 
 .PHONY: bench-engine
 bench-engine: | $(SERVERS) ## Benchmark the Rust engine (ARGS=--help)
-	$(CARGO) run --release --locked -p quorlock-bench -- $(ARGS)
+	$(if $(BENCH_ENGINE),,$(CARGO) build --release --locked -p quorlock-bench)
+	.venv/bin/python3 tests/bench/compare/engine.py '$(or $(BENCH_ENGINE),target/release/quorlock-bench)' $(ARGS)
 
 # Compares the packages of a language with earlier releases and peers: $(call COMPARE,LANGUAGE,PACKAGES).
 COMPARE = .venv/bin/python3 tests/bench/compare/main.py $(1) --packages '$(or $(BENCH_PACKAGES),$(2))' \
@@ -70,6 +74,17 @@ bench-c: $(call UNLESS_PACKAGES,package-c) | $(SERVERS) ## Compare the C library
 bench-jobs: $(NODE_MODULES) $(PYTHON_TOOLS) $(call UNLESS_PACKAGES,package-node bench-wheel) | $(SERVERS) ## Benchmark publishing and running jobs in BullMQ and Celery (ARGS=--help)
 	.venv/bin/python3 tests/bench/compare/jobs.py --node '$(or $(BENCH_PACKAGES),target/npm)' \
 		--python '$(or $(BENCH_PACKAGES),target/bench/wheel)' $(ARGS)
+
+# Each part measures its rows of docs/internals/benchmarks.md, and stores them. ARGS="--row …" repeats one row.
+PUBLISHED_PARTS := $(addprefix bench-published-,python node c engine jobs)
+.PHONY: $(PUBLISHED_PARTS)
+$(PUBLISHED_PARTS): bench-published-%:
+	$(MAKE) --no-print-directory bench-$* BENCH_PREVIOUS= BENCH_EARLIER= \
+		ARGS="--published --json tests/bench/results/$*.json $(ARGS)"
+
+# With one server selected, the Rust benchmark does not measure Redis.
+bench-published-engine: export BENCH_SERVER := $(or $(BENCH_SERVER),$(CURDIR)/$(VALKEY)-pinned)
+bench-published-engine: $(if $(BENCH_SERVER),,pinned-server)
 
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 

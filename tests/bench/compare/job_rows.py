@@ -11,6 +11,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 QUEUED_PERCENT = 95
+#: The rows of docs/internals/benchmarks.md, as patterns for `--row`.
+PUBLISHED = [
+    "first pass, 1 server",
+    "pass, loopback",
+    "celery",
+    "publish, loopback",
+    "publish, 0.5 ms",
+    "run",
+]
 
 
 class Side(NamedTuple):

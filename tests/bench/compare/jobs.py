@@ -15,27 +15,28 @@ A missed target is only reported. Exits with status 2 if a count is wrong or the
 from __future__ import annotations
 
 import argparse
-import os
 import subprocess
 import sys
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/support/python"))
 
-from job_rows import JobRow, Side, job_rows
+from idle import BusyMachineError, check_results_can_be_stored, wait_for_idle_cores
+from job_rows import PUBLISHED, JobRow, Side, job_rows
 from main import select_rows
 from network import Network
-from packages import ROOT, VERSION, install
+from packages import ROOT, install
 from processes import BenchmarkError, Process, Program
+from storage import command_of, describe_machine, store_row
 
 WORKERS = {
     "node": ("node", str(ROOT / "tests/bench/node/jobs-worker.mjs")),
     "python": (sys.executable, str(ROOT / "tests/bench/python/jobs_worker.py")),
 }
-HEAD = ("Row", "Compared with", "Quorlock (ms)", "Other (ms)", "Ratio", "Release")
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -52,7 +53,12 @@ def parse_arguments() -> argparse.Namespace:
     )
     add("--rounds", type=int, help="number of measured rounds (default: 5 to 25, depending on the row)")
     add("--server", help="path or name of the server binary (default: the pinned Valkey)")
-    add("--short", action="store_true", help="check only the counts, in one round with tiny sizes")
+    add("--published", action="store_true", help="only the published rows")
+    output = parser.add_mutually_exclusive_group().add_argument
+    output("--short", action="store_true", help="check only the counts, in one round with tiny sizes")
+    output(
+        "--json", type=Path, help="result file for tests/bench/tables.py. Other rows in it are kept."
+    )
     options = parser.parse_args()
     if options.rounds is not None and options.rounds < 1:
         parser.error("--rounds must be at least 1")
@@ -74,17 +80,13 @@ def sample(worker: Process, row: JobRow, side: Side, queued_percent: int) -> flo
     return ms
 
 
-def measure(row: JobRow, package: Path, server: str | None) -> dict[Side, list[float]]:
-    """Returns each contender's times by round. The row gets new servers and new processes."""
+def measure(row: JobRow, package: Path, server: str | None) -> tuple[dict[Side, list[float]], str]:
+    """Returns each contender's times by round, and the version of the row's new servers."""
     with ExitStack() as stack:
         network = Network(stack, server)
         # The first server is the broker.
         urls, ping_ms = network.prepare(row.servers + 1, row.delay_ms, calibrates=False)
-        print(
-            f"{row.title} ({network.server_version}, PING takes {ping_ms:.2f} ms, "
-            f"load {os.getloadavg()[0]:.1f})",
-            flush=True,
-        )
+        print(f"{row.title} ({network.server_version}, PING takes {ping_ms:.2f} ms)", flush=True)
         workers = {}
         for side in (row.own, *(comparison.other for comparison in row.comparisons)):
             command = (*WORKERS[row.language], side.library, str(package), *urls)
@@ -99,48 +101,66 @@ def measure(row: JobRow, package: Path, server: str | None) -> dict[Side, list[f
         for number in range(row.warm_up_rounds + row.rounds):
             for side in reversed(workers) if number % 2 else workers:
                 times[side].append(sample(workers[side], row, side, row.queued_percent))
-    return {side: samples[row.warm_up_rounds :] for side, samples in times.items()}
+    return {
+        side: samples[row.warm_up_rounds :] for side, samples in times.items()
+    }, network.server_version
 
 
-def report(row: JobRow, times: dict[Side, list[float]]) -> list[tuple[str, ...]]:
-    """Prints each ratio with its confidence interval, and returns the row's lines for the table."""
-    lines: list[tuple[str, ...]] = []
+def report(row: JobRow, times: dict[Side, list[float]]) -> dict[str, Any]:
+    """Prints each ratio with its confidence interval, and returns the row for the result file."""
+    own, others = times[row.own], {}
     for comparison in row.comparisons:
-        own, other = times[row.own], times[comparison.other]
+        other = times[comparison.other]
         ratio = comparison.ratio(own, other)
         name, (target, result) = comparison.other.name, comparison.verdict(ratio.median)
         interval = f"{ratio.low:.2f} to {ratio.high:.2f}, {ratio.rounds} rounds"
         verdict = f"  target of {target} {result}" if target else ""
-        print(f"  {ratio.median:.3f} x {name} ({interval}){verdict}", flush=True)
-        figures = (f"{median(own):,.0f}", f"{median(other):,.0f}", f"{ratio.median:.2f}")
-        lines.append((row.title, name, *figures, VERSION))
-    return lines
+        medians = f"{median(own):,.0f} ms against {median(other):,.0f} ms"
+        print(f"  {ratio.median:.3f} x {name} ({interval}), {medians}{verdict}", flush=True)
+        rounded = {key: round(number, 3) for key, number in ratio._asdict().items()}
+        others[name] = {"ms": round(median(other), 1), "ratio": rounded}
+    return {
+        "title": row.title,
+        "load": row.load,
+        "servers": row.servers,
+        "delay_ms": row.delay_ms,
+        "jobs": row.jobs,
+        "ms": round(median(own), 1),
+        "others": others,
+    }
 
 
 def main() -> None:
-    """Measures the selected rows, and prints the table of docs/internals/benchmarks.md."""
+    """Measures the selected rows, and stores them if `--json` is given."""
     options = parse_arguments()
-    rows = select_rows(list(job_rows(options.short)), options.row)
+    if options.json:
+        check_results_can_be_stored()
+    all_rows = select_rows(list(job_rows(options.short)), PUBLISHED if options.published else None)
+    rows = select_rows(all_rows, options.row)
     packages = {}
     for language in {row.language for row in rows}:
         if getattr(options, language) is None:
             raise BenchmarkError(f"the selected rows need a package. Pass --{language} DIRECTORY.")
         packages[language] = install(language, getattr(options, language))
-    lines = [HEAD, ("---",) * len(HEAD)]
     for row in rows:
+        package = packages[row.language]
         if options.short:
-            measure(replace(row, warm_up_rounds=0, rounds=1), packages[row.language], options.server)
-        else:
-            sized = replace(row, rounds=options.rounds or row.rounds)
-            lines += report(row, measure(sized, packages[row.language], options.server))
+            measure(replace(row, warm_up_rounds=0, rounds=1), package, options.server)
+            continue
+        wait_for_idle_cores()
+        sized = replace(row, rounds=options.rounds or row.rounds)
+        times, server = measure(sized, package, options.server)
+        stored = report(row, times)
+        if options.json:
+            stored["command"] = command_of("jobs", row.title, options.published)
+            stored["machine"] = describe_machine(row.language, server)
+            store_row(options.json, [one.title for one in all_rows], stored)
     print("\nAll counts are correct.")
-    if not options.short:
-        print("", *(f"| {' | '.join(line)} |" for line in lines), sep="\n")
 
 
 if __name__ == "__main__":
     try:
         main()
-    except (BenchmarkError, subprocess.CalledProcessError, BrokenPipeError) as error:
+    except (BenchmarkError, BusyMachineError, subprocess.CalledProcessError, BrokenPipeError) as error:
         print(f"benchmark failed: {error}", file=sys.stderr)
         sys.exit(2)

@@ -7,34 +7,36 @@ benchmark cannot run. Empty loops are only reported.
 from __future__ import annotations
 
 import argparse
-import json
-import os
-import platform
 import re
 import subprocess
 import sys
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 sys.path.append(str(Path(__file__).resolve().parents[3] / "tests/support/python"))
 
 from contenders import CURRENT, contenders_of
+from idle import BusyMachineError, check_results_can_be_stored, wait_for_idle_cores
 from network import Network
-from packages import ROOT, VERSION, install
+from packages import ROOT, install
 from processes import BenchmarkError
-from rows import Row, rows_of
+from rows import Row, published_rounds, rows_of
 from runner import Runner
+from storage import command_of, describe_machine, store_row
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from contenders import Contender
     from job_rows import JobRow
     from results import Result
 
 _Row = TypeVar("_Row", Row, "JobRow")
 
 #: The default duration of a run with all rows.
-SECONDS = {"node": 280, "python": 260, "c": 52}
+SECONDS = {"node": 280, "python": 320, "c": 52}
 #: The share of the duration for all contenders. The rest is for unclear comparisons of releases.
 FIRST_PASS = 0.65
 EXTRA_SECONDS = 2
@@ -65,7 +67,9 @@ def parse_arguments() -> argparse.Namespace:
         action="store_true",
         help="in rows with latency, hide the client's address like a proxy",
     )
-    add("--seconds", type=float, help="approximate duration. Each row runs at least five rounds.")
+    length = parser.add_mutually_exclusive_group().add_argument
+    length("--published", action="store_true", help="only the published rows, with fixed rounds")
+    length("--seconds", type=float, help="approximate duration. Each row runs at least five rounds.")
     add("--json", type=Path, help="result file for tests/bench/tables.py. Other rows in it are kept.")
     return parser.parse_args()
 
@@ -98,24 +102,6 @@ def install_releases(options: argparse.Namespace) -> dict[str, Path]:
     return releases
 
 
-def describe_machine(language: str, server: str) -> dict[str, Any]:
-    """Returns the hardware, the software and the load before the run."""
-    processor = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())
-    cores = len(os.sched_getaffinity(0))
-    runtime = f"Python {platform.python_version()}" if language == "python" else "C"
-    if language == "node":
-        runtime = (
-            f"Node.js {subprocess.check_output(['node', '--version'], text=True).strip('v').strip()}"
-        )
-    return {
-        "processor": processor[1] if processor else "unknown",
-        "cores": cores,
-        "runtime": runtime,
-        "server": server,
-        "load_per_core": round(os.getloadavg()[0] / cores, 2),
-    }
-
-
 def show(result: Result) -> None:
     """Prints a row, with one line per contender."""
     row = result.to_json()
@@ -139,6 +125,23 @@ def show(result: Result) -> None:
         print(line.rstrip() + ("  SLOWER" if name in row["regressions"] else ""), flush=True)
 
 
+def select_contenders(row: Row, releases: dict[str, Path], has_peers: bool) -> list[Contender]:
+    """Returns the contenders of a row, or only Quorlock's native releases."""
+    return [one for one in contenders_of(row, releases) if has_peers or one.name in releases]
+
+
+def measure_published(
+    runner: Runner, rounds: dict[Row, int], releases: dict[str, Path], has_peers: bool
+) -> Iterator[Result]:
+    """Yields each row as soon as it is measured, so that a later failure does not lose it."""
+    for row, count in rounds.items():
+        contenders = select_contenders(row, releases, has_peers)
+        wait_for_idle_cores()
+        result = runner.measure_rounds(row, contenders, count)
+        show(result)
+        yield result
+
+
 def measure(
     runner: Runner, rows: list[Row], releases: dict[str, Path], seconds: float, has_peers: bool
 ) -> list[Result]:
@@ -147,9 +150,11 @@ def measure(
     # If the minimum rounds exceed a row's share of the time, the least important rows get less time.
     ordered = sorted(rows, key=lambda row: (row.target is None, -row.weight))
     for index, row in enumerate(ordered):
-        contenders = contenders_of(row, releases)
-        contenders = [one for one in contenders if has_peers or one.name in releases]
+        contenders = select_contenders(row, releases, has_peers)
+        before_wait = time.monotonic()
+        wait_for_idle_cores()
         now = time.monotonic()
+        start += now - before_wait
         share = row.weight / sum(later.weight for later in ordered[index:])
         deadline = now + (start + seconds * FIRST_PASS - now) * share
         results.append(runner.measure(row, contenders, deadline))
@@ -176,31 +181,40 @@ def measure(
     return sorted(results, key=lambda result: rows.index(result.row))
 
 
-def store(path: Path, all_rows: list[Row], results: list[Result], machine: dict[str, Any]) -> None:
-    """Writes the results to a file. Rows that were not measured keep their figures and version."""
-    rows = json.loads(path.read_text())["rows"] if path.exists() else []
-    rows += [result.to_json() | {"version": VERSION, "machine": machine} for result in results]
-    by_title = {row["title"]: row for row in rows}
-    lines = ",\n".join(json.dumps(by_title[row.title]) for row in all_rows if row.title in by_title)
-    path.write_text(f'{{\n"rows": [\n{lines}\n]\n}}\n')
+def run(options: argparse.Namespace, releases: dict[str, Path]) -> list[Result]:
+    """Measures the selected rows, and stores them if `--json` is given."""
+    published = published_rounds(options.language)
+    all_rows = list(published) if options.published else rows_of(options.language)
+    rows, results = select_rows(all_rows, options.row), []
+    with ExitStack() as stack:
+        network = Network(stack, options.server, options.proxy)
+        machine = describe_machine(options.language, network.server_version)
+        print("{runtime}, {server}, {cores} cores".format(**machine))
+        runner = stack.enter_context(closing(Runner(network)))
+        measured: Iterable[Result]
+        if options.published:
+            rounds = {row: published[row] for row in rows}
+            measured = measure_published(runner, rounds, releases, not options.no_peers)
+        else:
+            share = sum(row.weight for row in rows) / sum(row.weight for row in all_rows)
+            seconds = options.seconds or max(10, SECONDS[options.language] * share)
+            measured = measure(runner, rows, releases, seconds, not options.no_peers)
+        for result in measured:
+            results.append(result)
+            if options.json:
+                command = command_of(options.language, result.row.title, options.published)
+                stored = result.to_json() | {"command": command, "machine": machine}
+                store_row(options.json, [row.title for row in all_rows], stored)
+    return results
 
 
 def main() -> int:
     """Runs the benchmark, and returns the exit status."""
     options = parse_arguments()
-    all_rows = rows_of(options.language)
-    rows = select_rows(all_rows, options.row)
-    share = sum(row.weight for row in rows) / sum(row.weight for row in all_rows)
-    seconds = options.seconds or max(10, SECONDS[options.language] * share)
-    releases = install_releases(options)
-    with ExitStack() as stack:
-        network = Network(stack, options.server, options.proxy)
-        machine = describe_machine(options.language, network.server_version)
-        print("{runtime}, {server}, {cores} cores, load per core {load_per_core}".format(**machine))
-        runner = stack.enter_context(closing(Runner(network)))
-        results = measure(runner, rows, releases, seconds, not options.no_peers)
     if options.json:
-        store(options.json, all_rows, results, machine)
+        check_results_can_be_stored()
+    releases = install_releases(options)
+    results = run(options, releases)
     print()
     slower = [(result, name) for result in results for name in result.regressions()]
     for result, name in slower:
@@ -215,6 +229,6 @@ def main() -> int:
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except (BenchmarkError, subprocess.CalledProcessError, BrokenPipeError) as error:
+    except (BenchmarkError, BusyMachineError, subprocess.CalledProcessError, BrokenPipeError) as error:
         print(f"benchmark failed: {error}", file=sys.stderr)
         sys.exit(2)

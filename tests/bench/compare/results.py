@@ -126,7 +126,11 @@ class Result:
         return {
             "title": self.row.title,
             "workload": self.row.workload,
+            "api": self.row.api,
+            "servers": self.row.servers,
             "callers": self.row.callers,
+            "delay_ms": self.row.round_trip_ms,
+            "pace_ms": self.row.pace_ms,
             "round_trip_ms": round(self.measured_round_trip_ms, 3),
             "target": self.row.target,
             "best_peer": self.best_peer(),

@@ -90,7 +90,7 @@ def _count(count: int, singular: str, plural: str) -> str:
 
 
 def rows_of(language: str) -> list[Row]:
-    """Returns all rows of a language. Handover and renewal use the language's last API."""
+    """Returns all rows of a language. Renewal uses the language's last API."""
     apis = _APIS[language]
     rows = [
         *(
@@ -103,8 +103,8 @@ def rows_of(language: str) -> list[Row]:
             for api, servers, callers in product(apis, (1, 5), (1, 100))
         ),
         *(
-            Row(apis[-1], "handover", servers, waiters, processes=PROCESSES)
-            for servers, waiters in product((1, 3), WAITERS)
+            Row(api, "handover", servers, waiters, processes=PROCESSES)
+            for api, servers, waiters in product(apis, (1, 3), WAITERS)
         ),
         Row(apis[-1], "renew", 5, LEASES),
     ]
@@ -114,8 +114,29 @@ def rows_of(language: str) -> list[Row]:
             for api, hold_ms in product(apis, (HOLD_MS, 0))
         ]
         rows += [
-            Row(apis[-1], "handover", 1, PROCESSES, round_trip_ms, PROCESSES, pace_ms=PACE_MS)
-            for round_trip_ms in (0, 0.5)
+            Row(api, "handover", 1, PROCESSES, round_trip_ms, PROCESSES, pace_ms=PACE_MS)
+            for api, round_trip_ms in product(apis, (0, 0.5))
         ]
         rows.append(Row(apis[0], "start", 1, 1))
     return rows
+
+
+def published_rounds(language: str) -> dict[Row, int]:
+    """Returns the rows of docs/internals/benchmarks.md, each with its number of rounds.
+
+    The README's rows get the most rounds. They use the language's first API, as its examples do.
+    """
+    api, *other_apis = _APIS[language]
+    rounds = {Row(api, "cycles", 1, callers): 50 for callers in (1, 100)}
+    if language != "c":
+        rounds |= {Row(api, "cycles", 1, callers, 0.5): 30 for callers in (1, 100)}
+    rounds |= {Row(api, "cycles", 3, callers): 30 for callers in (1, 100)}
+    rounds |= {Row(other, "cycles", 1, callers): 30 for other, callers in product(other_apis, (1, 100))}
+    if language != "c":
+        for round_trip_ms, count in ((0, 15), (0.5, 7)):
+            rounds[Row(api, "handover", 1, PROCESSES, round_trip_ms, PROCESSES, pace_ms=PACE_MS)] = (
+                count
+            )
+    for servers, count in ((1, 15), (3, 7)):
+        rounds[Row(api, "handover", servers, PROCESSES, processes=PROCESSES)] = count
+    return rounds

@@ -42,6 +42,12 @@ class Runner:
                 contenders = [one for one in contenders if _needs_more_rounds(result, one)]
         return result
 
+    def measure_rounds(self, row: Row, contenders: list[Contender], rounds: int) -> Result:
+        """Measures every contender in every round, so that each ratio has a meaningful interval."""
+        result = Result(row, contenders, self._connect(row, contenders))
+        result.rounds = [self._round(row, contenders, number) for number in range(rounds)]
+        return result
+
     def add_rounds(self, result: Result, seconds: float) -> None:
         """Measures the releases again. New workers rule out effects of one process's memory layout."""
         self.close()

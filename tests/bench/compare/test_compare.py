@@ -7,7 +7,6 @@ import platform
 import random
 import re
 import socket
-import subprocess
 import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -16,12 +15,14 @@ import main
 import pytest
 import quorlock
 from contenders import CURRENT, Contender, contenders_of
+from idle import SKIP_VARIABLE, BusyMachineError
 from network import Network
 from packages import ROOT, VERSION
 from processes import BenchmarkError, Process, Program
 from results import Result, Sample
-from rows import Row, rows_of
+from rows import Row, published_rounds, rows_of
 from runner import count_handovers, handover_sample
+from storage import store_row
 
 #: A package whose locks take a fixed time on a clock that only the package advances.
 FAKE_PACKAGE = """
@@ -108,18 +109,34 @@ def test_row_patterns_match_whole_parts() -> None:
 
 def test_partial_run_keeps_the_other_rows_and_their_version(tmp_path: Path) -> None:
     """Otherwise, a table would attribute old figures to the current release."""
-    path, result = tmp_path / "c.json", result_of("cycles", [(1, 1)])
-    rows = [result.row, Row("c", "cycles", 3, 1)]
-    path.write_text(json.dumps({"rows": [{"title": row.title, "version": "old"} for row in rows]}))
-    main.store(path, rows, [result], {})
+    path = tmp_path / "c.json"
+    path.write_text(json.dumps({"rows": [{"title": title, "version": "old"} for title in "abc"]}))
+    store_row(path, ["a", "b"], {"title": "a"})
     assert [row["version"] for row in json.loads(path.read_text())["rows"]] == [VERSION, "old"]
 
 
-@pytest.mark.parametrize("language", ["node", "python"])
-def test_paced_caller_sleeps_with_and_without_the_lock(language: str) -> None:
+@pytest.mark.parametrize("language", ["node", "python", "c"])
+def test_published_rows_are_also_in_the_full_run(language: str) -> None:
+    """The full run compares each published row with the previous release."""
+    assert set(published_rounds(language)) <= set(rows_of(language))
+
+
+def test_run_without_the_idle_wait_cannot_store_results(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The run fails before it measures anything."""
+    monkeypatch.setenv(SKIP_VARIABLE, "1")
+    monkeypatch.setattr(sys, "argv", ["main.py", "c", "--packages=missing", "--json=out"])
+    with pytest.raises(BusyMachineError, match="cannot store results"):
+        main.main()
+
+
+@pytest.mark.parametrize(
+    ("language", "pattern"),
+    [("node", "paced"), ("python", "threads, paced"), ("python", "asyncio, paced")],
+)
+def test_paced_caller_sleeps_with_and_without_the_lock(language: str, pattern: str) -> None:
     """Two sleeps of 150 ms leave no time for a second lock in 250 ms, however slow the machine is."""
     package = ROOT / "bindings-node" if language == "node" else Path(quorlock.__file__).parents[1]
-    row = main.select_rows(rows_of(language), ["paced"])[0]
+    row = main.select_rows(rows_of(language), [pattern])[0]
     program = contenders_of(row, {CURRENT: package})[0].program
     with ExitStack() as stack:
         port = Network(stack, None).servers[0].port
@@ -151,26 +168,25 @@ def test_server_sees_the_clients_address_unless_the_relay_is_a_proxy(is_proxy: b
 
 
 @pytest.mark.parametrize(("seconds", "status"), [(0.00104, 0), (0.00107, 1)])
-def test_exit_status_reports_a_regression(tmp_path: Path, seconds: float, status: int) -> None:
+def test_exit_status_reports_a_regression(
+    tmp_path: Path,
+    seconds: float,
+    status: int,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+) -> None:
     """The earlier release takes 1 ms per cycle. Counting the 2 ms of work would hide the regression."""
     for name, cycle_seconds in (("new", seconds), ("old", 0.001)):
         (tmp_path / name / "quorlock").mkdir(parents=True)
         (tmp_path / name / "quorlock/__init__.py").write_text(
             FAKE_PACKAGE.format(seconds=cycle_seconds)
         )
-    command = [
-        sys.executable,
-        str(Path(main.__file__)),
-        "python",
-        "--packages=new",
-        "--earlier=old=old",
-    ]
-    command += [
-        "--no-peers",
-        "--row=threads, 1 server, 1 caller, loopback",
-        "--seconds=0.1",
-        "--json=out",
-    ]
-    run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert (run.returncode, "REGRESSION" in run.stdout) == (status, bool(status)), run.stderr
+    arguments = ["python", "--packages=new", "--earlier=old=old", "--no-peers", "--seconds=0.1"]
+    arguments += ["--row=threads, 1 server, 1 caller, loopback", "--json=out"]
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "argv", ["main.py", *arguments])
+    # The packages have a fake clock, so the machine's load does not matter.
+    monkeypatch.delenv(SKIP_VARIABLE, raising=False)
+    monkeypatch.setattr(main, "wait_for_idle_cores", lambda: None)
+    assert (main.main(), "REGRESSION" in capfd.readouterr().out) == (status, bool(status))
     assert json.loads((tmp_path / "out").read_text())["rows"][0]["regressions"] == ["old"] * status

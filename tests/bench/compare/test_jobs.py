@@ -12,7 +12,7 @@ import pytest
 import quorlock
 from job_rows import job_rows
 from main import select_rows
-from packages import ROOT, VERSION
+from packages import ROOT
 from processes import BenchmarkError, Process, Program
 
 ROWS = list(job_rows(is_short=False))
@@ -39,7 +39,8 @@ def test_report_compares_the_paired_ratio_with_the_target(
     times = {one.other: [other_ms, 4 * other_ms, other_ms] for one in row.comparisons}
     times[row.own] = [own_ms, 4 * own_ms, 9 * own_ms]
     ratio, target, result = expected
-    assert jobs.report(row, times)[0][-2:] == (ratio, VERSION)
+    stored = jobs.report(row, times)["others"][row.comparisons[0].other.name]
+    assert f"{stored['ratio']['median']:.2f}" == ratio
     assert f"target of {target} {result}" in capsys.readouterr().out
 
 

@@ -15,8 +15,10 @@ TTL = 10.0
 TIMEOUT = 600
 # redlock-ng's default of 0.1 s is too short under load.
 SOCKET_TIMEOUT = 5.0
-#: The mean interval between the attempts of a waiting asyncio peer. The defaults are 0.1 to 0.2 s.
+#: The mean interval between the attempts of a waiting peer. The defaults are 0.1 to 0.2 s.
 RETRY = 0.01
+#: pottery sleeps for a random time up to a private limit, for which it has no option.
+_POTTERY_RETRY_MAX = 2 * RETRY
 _QUORLOCK_FORMS = ("quorlock", "acquire and release")
 
 
@@ -57,7 +59,11 @@ def connect_blocking(library: str, urls: list[str]) -> Contestant:
     if library == "redlock-ng":
         import redlock
 
-        manager = redlock.Redlock(redlock.RedlockConfig(masters=urls, socket_timeout=SOCKET_TIMEOUT))
+        manager = redlock.Redlock(
+            redlock.RedlockConfig(masters=urls, socket_timeout=SOCKET_TIMEOUT),
+            retry_delay_min=RETRY / 2,
+            retry_delay_max=RETRY * 1.5,
+        )
         closers = [one.close for one in manager.client.instances]
         return Contestant(lambda name: manager.lock(name, int(TTL * 1000), blocking=True), closers)
     import redis
@@ -65,9 +71,10 @@ def connect_blocking(library: str, urls: list[str]) -> Contestant:
     servers = [redis.Redis.from_url(url) for url in urls]
     closers = [server.close for server in servers]
     if library == "redis-py":
-        return Contestant(lambda name: servers[0].lock(name, timeout=TTL), closers)
+        return Contestant(lambda name: servers[0].lock(name, timeout=TTL, sleep=RETRY), closers)
     import pottery
 
+    pottery.Redlock._RETRY_DELAY = _POTTERY_RETRY_MAX
     masters = set(servers)
     return Contestant(
         lambda name: pottery.Redlock(key=name, masters=masters, auto_release_time=TTL), closers
@@ -100,8 +107,7 @@ def connect_async(library: str, urls: list[str]) -> Contestant:
         return Contestant(lambda name: servers[0].lock(name, timeout=TTL, sleep=RETRY), closers)
     import pottery
 
-    # pottery has no option for this. It sleeps for a random time up to this limit.
-    pottery.AIORedlock._RETRY_DELAY = 2 * RETRY
+    pottery.AIORedlock._RETRY_DELAY = _POTTERY_RETRY_MAX
     masters = set(servers)
     return Contestant(
         lambda name: pottery.AIORedlock(key=name, masters=masters, auto_release_time=TTL), closers

@@ -73,6 +73,33 @@ class ThreadWorker:
 
         return watch.read_cycles(list(self._threads.map(work, range(int(callers)))))
 
+    def handover(self, key: str, waiters: str, ms: str, port: str, pace_ms: str) -> list[float]:
+        """Contends for one lock, and increments a counter while holding it."""
+        from redis import Redis
+
+        grants: list[float] = []
+        waits: list[float] = []
+        counter, pace = f"{key}:counter", int(pace_ms) / 1000
+
+        def work(waiter: int) -> None:
+            while (start := time.monotonic()) < deadline:
+                with self._client.lock(key):
+                    now = time.monotonic()
+                    waits.append(now - start)
+                    if now < deadline:
+                        grants.extend((now * 1e6, waiter))
+                    count = int(store.get(counter) or 0)
+                    if pace:
+                        time.sleep(pace)
+                    store.set(counter, count + 1)
+                if pace:
+                    time.sleep(pace)
+
+        with Redis(host="127.0.0.1", port=int(port), single_connection_client=True) as store:
+            deadline = time.monotonic() + int(ms) / 1000
+            list(self._threads.map(work, range(int(waiters))))
+        return [len(waits), max(waits, default=0) * 1e6, *grants]
+
 
 class AsyncWorker:
     """The commands for asyncio clients."""
