@@ -59,7 +59,8 @@ BEGIN
         RAISE 'payment % does not exist', payment_id;
     END IF;
     -- Skip a repeated result, and a decline that arrives after its attempt's charge.
-    IF attempt_number <= previous.recorded AND EXISTS (
+    -- Ledger rows from before an upgrade have no attempt.
+    IF (attempt_number <= previous.recorded OR previous.status IN ('paid', 'declined')) AND EXISTS (
         SELECT FROM ledger WHERE payment = payment_id AND status IN (result, 'paid')
             AND (attempt = attempt_number OR attempt IS NULL)
     ) THEN

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+import os
 import re
 import subprocess
 import threading
@@ -38,6 +39,8 @@ __all__ = ["rabbitmq"]
 
 PAGE = "docs/tasks/charge-once.md"
 FIRST_ATTEMPTS = [(1, 1, "paid"), (2, 1, "paid"), (3, 1, "declined")]
+#: The number of pages after which a scheduler's memory is checked. A whole pass has 1,000.
+PAGES = int(os.environ.get("CHARGE_ONCE_PAGES", "3"))
 ALARM = "is done, but still unpaid"
 FULL = "the payment queue has been full"
 #: Pages have two rows, a full queue is logged soon, and no retry is due during a test.
@@ -159,6 +162,18 @@ def test_sigterm_finishes_the_running_job_and_stops_the_scheduler(shop: Shop) ->
         assert client.once("payment:1:1", 60).is_done()
 
 
+@for_projects("bullmq", "nestjs")
+def test_sigterm_stops_the_programs_while_redis_is_down(shop: Shop) -> None:
+    write(shop, {"28_000": "1_000"})
+    shop.serve("scheduler", "worker")
+    shop.wait_for_ledger(3)
+    shop.server.kill()
+    shop.wait_until("the outage is logged", lambda: "ECONNREFUSED" in shop.log())
+    for _, process in shop.services:
+        process.terminate()
+    assert {process.wait(TIMEOUT) for _, process in shop.services} <= {0, 1}
+
+
 @for_projects()
 def test_charge_of_a_cancelled_payment_is_recorded_and_logged(shop: Shop) -> None:
     write(shop)
@@ -219,12 +234,14 @@ def test_scheduler_needs_little_memory_with_a_million_rows(shop: Shop) -> None:
     scheduler = shop.start(shop.command("scheduler"))
     with redis.Redis.from_url(shop.server.url) as broker:
 
-        def discard_jobs() -> bool:
+        def discard_jobs() -> int:
             broker.delete("payments", "bull:payments:wait")
-            return count_events(shop, "pass") > 3
+            return count_events(shop, "pass")
 
-        shop.wait_until("three pages are published", discard_jobs)
+        for pages in range(1, PAGES + 1):
+            shop.wait_until("a page is published", lambda: discard_jobs() > pages)  # noqa: B023
     (peak,) = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{scheduler.pid}/status").read_text())
+    print(f"{shop.name}: {int(peak) * 1024 / 1e6:.0f} MB after {PAGES} pages")
     assert int(peak) * 1024 < 200e6
 
 
@@ -370,9 +387,12 @@ def test_missing_setting_or_table_is_named(shop: Shop) -> None:
         )
         assert finished.returncode != 0
         assert cause in finished.stdout + finished.stderr
+        assert "s3cret" not in finished.stdout + finished.stderr
 
     assert_fails("worker", "Set the environment variable DATABASE_URL", DATABASE_URL=" ")
     assert_fails("webhook", "variable STRIPE_WEBHOOK_SECRET", STRIPE_WEBHOOK_SECRET="")
+    if shop.name == "celery":
+        assert_fails("scheduler", "must start with", DATABASE_URL="pg+psycopg://a:s3cret@127.0.0.1:1")
     shop.database.query("DROP TABLE quorlock_done")
     for role in ("worker", "scheduler"):
         assert_fails(role, 'schema.sql loaded: relation "quorlock_done" does not exist')

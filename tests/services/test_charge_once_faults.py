@@ -50,15 +50,15 @@ REPORTS = {
         "    after = None\n": f"    after = None\n    {_READY}\n",
         "weak=False)": f"weak=False)\nsignals.worker_ready.connect(lambda **_: {_READY}, weak=False)",
     },
-    "bullmq": {".once('SIGINT', stop)": f".once('SIGINT', stop); {_READY}"},
+    "bullmq": {".once('SIGINT', start)": f".once('SIGINT', start); {_READY}"},
     "nestjs": {_NEST_SCHEDULER: _NEST_SCHEDULER + _READY, "'127.0.0.1'));": f"'127.0.0.1')); {_READY}"},
 }
 #: Each injected bug: its change to schema.sql, and the violation that it must cause.
 BUGS = {
     "no deadline": ("'20 hours'", "'100 years'", "payments were charged twice"),
     "no condition": (
-        "IF attempt_number <= previous.recorded",
-        "IF false",
+        "AND EXISTS (",
+        "AND false AND EXISTS (",
         "ledger rows have no charge",
     ),
 }

@@ -123,6 +123,12 @@ def test_result_after_the_status_has_changed(
     assert state(db) == (after, [(1, result)])
 
 
+def test_result_that_an_earlier_webhook_has_recorded_is_not_repeated(db: Database) -> None:
+    db.query("UPDATE payments SET status = 'paid'; INSERT INTO ledger VALUES (1, 1001, 'paid')")
+    assert not record(db, "paid")
+    assert state(db) == ("paid", [(None, "paid")])
+
+
 def test_invalid_result_is_rejected(db: Database) -> None:
     with pytest.raises(psycopg.errors.RaiseException, match="but is succeeded"):
         record(db, "succeeded")
@@ -137,10 +143,13 @@ def test_script_records_what_the_provider_confirms_and_retries_only_with_its_fla
         values = {"amount": amount or 1000 + payment, "customer": f"cus_{payment}"}
         provider.intents.append({**intent, **values, "metadata": metadata})
 
-    add_payments(db, 2, 8)
+    add_payments(db, 2, 10)
     db.query("UPDATE payments SET started = 1, status = 'unknown'")
     db.query("UPDATE payments SET status = 'cancelled' WHERE id IN (6, 7)")
     db.query("UPDATE payments SET status = 'unpaid' WHERE id = 8")
+    db.query("UPDATE payments SET attempt = 2, started = 2 WHERE id > 8")
+    add_intent(9, "succeeded")
+    add_intent(10, "requires_action")
     add_intent(1, "succeeded")
     for other in range(150):  # The charge is on the second page.
         add_intent(1, "succeeded", f"payment:{100 + other}:1")
@@ -160,18 +169,30 @@ def test_script_records_what_the_provider_confirms_and_retries_only_with_its_fla
         "paid1",
         "cancelled1",
         "unpaid1",
+        "paid2",
+        "unknown2",
     ]
 
     finished = resolve(environment)
     assert [status for (status,) in db.query(rows)] == expected
     assert finished.returncode == 1
-    assert "payment:6:1: paid. This charge was unexpected" in finished.stdout
-    assert "checked 7 attempts, of which 3 need your decision" in finished.stdout
+    assert "payment:6:1: this payment has an unexpected charge" in finished.stdout
+    assert "checked 9 attempts, of which 5 need your decision" in finished.stdout
 
     assert "payment:5:1: cus_5 has a charge" in resolve(environment, "--new-attempts").stdout
     expected[3] = "unpaid2"
     assert [status for (status,) in db.query(rows)] == expected
-    assert db.query("SELECT payment FROM ledger ORDER BY 1") == [(1,), (2,), (6,)]
+    assert db.query("SELECT payment FROM ledger ORDER BY 1") == [(1,), (2,), (6,), (9,)]
+
+
+def test_script_rejects_unsafe_settings_without_printing_a_password(db: Database) -> None:
+    environment = os.environ | {"DATABASE_URL": db.url, "STRIPE_API_KEY": "", "STRIPE_API_URL": ""}
+    assert "needs STRIPE_API_KEY" in resolve(environment, "--new-attempts").stderr
+    message = resolve(
+        environment | {"DATABASE_URL": "postgresql+psycopg://a:s3cret@127.0.0.1:1"}
+    ).stderr
+    assert "must start with postgresql://" in message
+    assert "s3cret" not in message
 
 
 def test_stand_in_follows_the_documented_rules_for_idempotency_keys(provider: Provider) -> None:
@@ -179,7 +200,8 @@ def test_stand_in_follows_the_documented_rules_for_idempotency_keys(provider: Pr
 
     def create(key: str, method: str = "pm_card_visa") -> str:
         intent = api.v1.payment_intents.create(
-            {"amount": 50, "currency": "usd", "payment_method": method}, {"idempotency_key": key}
+            {"amount": 50, "currency": "usd", "payment_method": method, "confirm": True},
+            {"idempotency_key": key},
         )
         return intent.id
 

@@ -142,7 +142,9 @@ def test_old_and_upgraded_workers_run_together(
         database.query("UPDATE payments SET status = 'unpaid', attempt = 2 WHERE id = 3")
         app.wait_until("it is paid", lambda: count("payments WHERE id = 3 AND status = 'paid'"))
 
-    # A webhook reports every result again, and payment 1's result for the first time.
+    database.query(blocks(UPGRADING, "sql")[1].code)
+    assert count("payments WHERE status <> 'paid'") == 0
+    # A webhook reports every result again.
     database.query("SELECT record_result(3, 1, 12, 'declined')")
     assert database.query(
         "SELECT DISTINCT record_result(split_part(idempotency_key, ':', 2)::int, "
@@ -159,7 +161,7 @@ def test_tables_of_the_first_recipe_can_be_upgraded(postgresql: Database) -> Non
     database.query(
         "UPDATE payments SET status = 'paid' WHERE id = 1; INSERT INTO ledger VALUES (1, 30)"
     )
-    database.query(blocks(UPGRADING, "sql")[1].code)
+    database.query(blocks(UPGRADING, "sql")[2].code)
     migrate(database)
     database.query("INSERT INTO payments VALUES (4, 10)")
     assert database.query("SELECT id FROM start_attempt(4, 1)") == [(4,)]

@@ -6,6 +6,7 @@ import { Client } from 'quorlock'
 import { checkSchema, pool } from './database.mjs'
 import { PAGE, publishPage } from './payments.mjs'
 import { BROKER_URL, REDIS_URL } from './settings.mjs'
+import { onShutdown } from './shutdown.mjs'
 
 await checkSchema()
 const client = new Client(REDIS_URL)
@@ -15,8 +16,7 @@ const queue = new Queue('payments', { connection: { url: BROKER_URL }, defaultJo
 queue.on('error', console.error)
 
 let isStopping = false
-const stop = () => (isStopping = true)
-process.once('SIGTERM', stop).once('SIGINT', stop)
+onShutdown(() => (isStopping = true))
 
 /** Waits until less than one page of jobs is waiting. Returns `false` if the scheduler must stop. */
 async function waitForRoom() {

@@ -4,6 +4,7 @@ import express from 'express'
 import { checkSchema, pool, recordResult } from './database.mjs'
 import { parseEvent } from './provider.mjs'
 import { setting } from './settings.mjs'
+import { onShutdown } from './shutdown.mjs'
 
 const secret = setting('STRIPE_WEBHOOK_SECRET')
 await checkSchema()
@@ -25,5 +26,4 @@ app.post('/webhook', express.raw({ type: '*/*', limit: '1mb' }), async (request,
 })
 
 const server = app.listen(Number(setting('PORT', '8000')), setting('LISTEN_ADDRESS', '127.0.0.1'))
-const stop = () => server.close(() => pool.end()) // Waits for the running requests.
-process.once('SIGTERM', stop).once('SIGINT', stop)
+onShutdown(() => server.close(() => pool.end())) // Waits for the running requests.

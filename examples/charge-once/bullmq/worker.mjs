@@ -6,6 +6,7 @@ import { lockedProcessor } from 'quorlock/bullmq'
 import { checkSchema, pool } from './database.mjs'
 import { charge } from './payments.mjs'
 import { BROKER_URL, REDIS_URL } from './settings.mjs'
+import { onShutdown } from './shutdown.mjs'
 
 await checkSchema()
 const client = new Client(REDIS_URL)
@@ -14,8 +15,7 @@ const worker = new Worker('payments', lockedProcessor(client, charge), options)
   .on('failed', (job, error) => console.error(`payment ${job?.data.id} failed: ${error}`))
   .on('error', console.error)
 
-async function stop() {
+onShutdown(async () => {
   await worker.close() // Waits for the running jobs.
   await Promise.all([client.close(), pool.end()])
-}
-process.once('SIGTERM', stop).once('SIGINT', stop)
+})

@@ -66,6 +66,8 @@ class FakeStripe(ThreadingHTTPServer):
     def create_once(self, key: str, parameters: dict[str, str]) -> Reply:
         """Handles the first request with `key`, and replays its reply for 24 hours, even an error."""
         # An invalid request is not stored.
+        if "currency" not in parameters:
+            return error(400, "invalid_request_error", "The parameter currency is missing.")
         if parameters.get("payment_method") not in OUTCOMES or int(parameters.get("amount", 0)) < 50:
             message = f"The amount must be at least 50, and the method one of {', '.join(OUTCOMES)}."
             return error(400, "invalid_request_error", message)
@@ -84,7 +86,7 @@ class FakeStripe(ThreadingHTTPServer):
         )
 
     def create(self, parameters: dict[str, str]) -> Reply:
-        """Creates and confirms a PaymentIntent."""
+        """Creates a PaymentIntent, and charges it if the request confirms it."""
         method = parameters["payment_method"]
         is_card = method.startswith("pm_card")
         intent: Json = {
@@ -96,6 +98,9 @@ class FakeStripe(ThreadingHTTPServer):
             "status": OUTCOMES[method] if is_card else "processing",
         }
         self.intents.append(intent)
+        if parameters.get("confirm", "").lower() != "true":
+            intent["status"] = "requires_confirmation"
+            return 200, intent
         self.report(intent)
         time.sleep(self.delay)
         self.emit(dict(intent))

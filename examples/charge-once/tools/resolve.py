@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import sys
 
 import psycopg
 import stripe
+from psycopg.conninfo import conninfo_to_dict
 
 #: Includes a payment that was cancelled, or paid by an earlier attempt, after its attempt had started.
 OPEN = """SELECT id, started, amount, customer, status FROM payments
     WHERE status <> 'unpaid' AND started > recorded ORDER BY id"""
 NEW_ATTEMPT = """UPDATE payments SET status = 'unpaid', attempt = attempt + 1
     WHERE id = %s AND attempt = %s AND status = 'unknown'"""
+RECORD = "SELECT record_result(%s, %s, %s, %s)"
 RESULTS = {"succeeded": "paid", "requires_payment_method": "declined", "canceled": "declined"}
 
 
@@ -37,21 +40,23 @@ def resolve(
     """Resolves one attempt. Returns a description, and whether a person must decide."""
     payment, attempt, amount, customer, status = row
     intents = intents_of(api, customer)
-    found = [
-        (cents, result) for name, cents, result in intents if name == f"payment:{payment}:{attempt}"
-    ]
-    if found:
-        results = [result for _, result in found]
-        is_unexpected = results.count("paid") > 1
-        for cents, result in found:
-            cursor = db.execute(
-                "SELECT record_result(%s, %s, %s, %s)", (payment, attempt, cents, result)
-            )
-            is_unexpected |= cursor.fetchone() == (True,)
-        advice = ". This charge was unexpected, and may need a refund" if is_unexpected else ""
-        return f"{', '.join(results)}{advice}", is_unexpected
+    results: list[tuple[int, str]] = []
+    is_unexpected = False
+    # An earlier attempt can also have succeeded in the meantime.
+    for name, cents, result in intents:
+        if match := re.fullmatch(rf"payment:{payment}:(\d+)", name or ""):
+            values = (payment, int(match[1]), cents, result)
+            is_unexpected |= db.execute(RECORD, values).fetchone() == (True,)
+            results.append((int(match[1]), result))
+    own = [result for number, result in results if number == attempt]
+    if is_unexpected or own.count("paid") > 1:
+        return "this payment has an unexpected charge, which may need a refund", True
+    if own:
+        return ", ".join(own), False
     if status not in ("unknown", "pending"):
         return f"not charged, and {status}", False
+    if any(result == "pending" for _, result in results):
+        return "an earlier attempt can still succeed. Cancel it in Stripe first", True
     # A worker that did not store the attempt's name may have made such a charge.
     if any(
         name is None and cents == amount and result != "declined" for name, cents, result in intents
@@ -77,6 +82,15 @@ def main() -> int:
     )
     if not database_url:
         parser.error("set the environment variable DATABASE_URL")
+    try:
+        conninfo_to_dict(database_url)
+    except psycopg.Error:  # Its message can contain the password.
+        parser.error(
+            "DATABASE_URL must start with postgresql://, and percent-encode special characters"
+        )
+    # The stand-in would report every real payment as not charged.
+    if options.new_attempts and not (key or url):
+        parser.error("--new-attempts needs STRIPE_API_KEY, or the stand-in's address in STRIPE_API_URL")
     url = url or ("https://api.stripe.com" if key else "http://127.0.0.1:12111")
     api = stripe.StripeClient(
         key or "sk_test_local", base_addresses={"api": url}, max_network_retries=2

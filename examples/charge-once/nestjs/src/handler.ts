@@ -17,4 +17,6 @@ class HandlerModule {}
 
 const app = await NestFactory.create(HandlerModule, { rawBody: true })
 app.enableShutdownHooks(undefined, { useProcessExit: true })
+// BullMQ's `close()` waits forever while Redis is down.
+process.once('SIGTERM', () => setTimeout(() => process.exit(1), 28_000).unref())
 await app.listen(setting('PORT', '8000'), setting('LISTEN_ADDRESS', '127.0.0.1'))
