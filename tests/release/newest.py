@@ -106,8 +106,9 @@ class NewestNode(Newest, NodeProject):
 class TaskPages(NewestPython):
     """A project for tests/services, with the newest libraries that the task pages need."""
 
-    PYTHON_LIBRARIES = ("apscheduler", "celery[redis]", "flask", "psycopg[binary]", "redis")
-    TEST_LIBRARIES = ("pika", "pymysql", "pytest", "pytest-timeout")
+    PYTHON_LIBRARIES = ("apscheduler", "celery[redis]", "flask", "psycopg[binary,pool]", "redis")
+    PAYMENT_LIBRARIES = ("gunicorn", "stripe")
+    TEST_LIBRARIES = ("dramatiq", "pika", "pymysql", "pytest", "pytest-timeout")
     NODE_LIBRARIES = ("bullmq", "express", "ioredis", "node-cron", "pg")
 
     def install(self, packages: Path, versions: dict[str, str]) -> None:
@@ -126,9 +127,24 @@ class TaskPages(NewestPython):
         (self.directory / "tests/services/node/node_modules").symlink_to(modules)
         (self.directory / "target").mkdir()
         (self.directory / "target/services").symlink_to(ROOT / "target/services")
+        for name in ("bullmq", "nestjs"):
+            self._install_payment_project(name, packages)
+
+    def _install_payment_project(self, name: str, packages: Path) -> None:
+        """Builds a project of examples/charge-once where `make build-charge-once` would build it."""
+        project = self.directory / "target/charge-once" / name
+        shutil.copytree(self.directory / "examples/charge-once" / name, project)
+        (project / "package-lock.json").unlink()
+        manifest = json.loads((project / "package.json").read_text())
+        for pins in (manifest["dependencies"], manifest["devDependencies"]):
+            pins |= {package: "latest" for package in pins if package not in PINNED_NODE_PACKAGES}
+        (project / "package.json").write_text(json.dumps(manifest))
+        self._npm_install(packages, project, "--include=dev", "--ignore-scripts", "--no-audit")
+        self._call(project, project / "node_modules/.bin/tsc", "--noCheck")
+        self._print_node_packages(project)
 
     def _requirements(self) -> list[str]:
-        return [*self.PYTHON_LIBRARIES, *self.TEST_LIBRARIES]
+        return [*self.PYTHON_LIBRARIES, *self.PAYMENT_LIBRARIES, *self.TEST_LIBRARIES]
 
     def _test_files(self) -> list[Path]:
         return list(self.directory.glob("tests/services/test_*.py"))
