@@ -129,12 +129,9 @@ class FakeStripe(ThreadingHTTPServer):
 
     def report(self, intent: Json) -> None:
         """Prints a new or changed PaymentIntent."""
-        print(
-            intent["metadata"].get("attempt", intent["id"]),
-            intent["amount"],
-            intent["status"],
-            flush=True,
-        )
+        name = intent["metadata"].get("attempt", intent["id"])
+        with self.lock:  # Concurrent requests would mix their lines.
+            print(name, intent["amount"], intent["status"], flush=True)
 
     def emit(self, intent: Json) -> None:
         """Sends the intent's event in the background, so it can arrive before or after the reply."""
