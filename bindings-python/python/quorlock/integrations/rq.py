@@ -30,7 +30,6 @@ import functools
 import inspect
 import math
 import os
-import sys
 import time
 from datetime import timezone
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
@@ -536,7 +535,7 @@ class _Attempt(Attempt[Guard]):
 
         def save(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
             # In RQ 2.4, `schedule_job` saves the job without setting its status.
-            if sys._getframe(1).f_code.co_name == "schedule_job" and status() == known:
+            if _registers_queue(kwargs.get("pipeline")) and status() == known:
                 self.has_requeued_itself = self._is_same_work()
             return method(*args, **kwargs)
 
@@ -657,3 +656,11 @@ def _finish_requeue(job: Job) -> None:
         job.number_of_retries = job.meta.pop(_TRIES)
         job.connection.zrem(_scheduled(job).key, job.id)
         _save(job, {})
+
+
+def _registers_queue(pipeline: object) -> bool:
+    """Returns whether the pipeline's last command registers a queue, as RQ does before adding a job."""
+    commands: Any = getattr(pipeline, "command_stack", None)
+    with contextlib.suppress(IndexError, TypeError):
+        return bool(commands[-1][0][:2] == ("SADD", Queue.redis_queues_keys))
+    return False
