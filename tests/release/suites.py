@@ -74,6 +74,7 @@ NEWEST_NODE = (NODE_ADAPTERS, *named("fleet", "redlock", "ioredis", "guide", "do
 # The files in tests/services that run the programs of docs/tasks.
 TASK_PAGES = named(
     "test_tasks",
+    r"test_charge_once\.py",
 )
 
 SUITES = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import pika
 import pytest
+from celery import Celery
 from databases import Database, running_mariadb, running_mysql, running_postgresql
 from servers import Server, Servers
 
@@ -23,7 +23,7 @@ def server() -> Iterator[Server]:
 @pytest.fixture
 def empty_rabbitmq(rabbitmq: str) -> str:
     """Deletes the payment jobs of earlier tests, including Celery's delayed jobs. Returns the URL."""
-    with pika.BlockingConnection(pika.URLParameters(rabbitmq)) as connection:
+    with Celery(broker=rabbitmq, set_as_current=False).connection_for_write() as connection:
         channel = connection.channel()
         for queue in (*(f"celery_delayed_{level}" for level in range(28)), "payments"):
             channel.queue_delete(queue)
