@@ -12,8 +12,6 @@ const failing = new Set(settings.failing)
 let batch
 
 export class Queue extends bullmq.Queue {
-  #latestJobs = new Map()
-
   /** Sends one job of `addLockedBulk`. A scheduler dies only after the call has sent another job. */
   async add(name, data, options) {
     const { began, firstSend } = batch
@@ -32,20 +30,6 @@ export class Queue extends bullmq.Queue {
     const sending = send()
     batch.firstSend ??= sending
     return sending
-  }
-
-  /** Sends the plain recipe's batch, which is a single request. */
-  async addBulk(rows) {
-    const began = now()
-    if (isFirst('before-send')) die(rows[0].data.id, began)
-    const jobs = await super.addBulk(rows)
-    for (const { id, data } of jobs) {
-      // BullMQ returns the existing job's ID for a duplicate.
-      if (this.#latestJobs.get(data.id) !== id) record('queued', data.id, id, began)
-      this.#latestJobs.set(data.id, id)
-    }
-    if (isFirst('after-send')) die(rows[0].data.id, began)
-    return jobs
   }
 }
 

@@ -57,7 +57,7 @@ def observe(app: Celery) -> None:
     signals.task_postrun.connect(_ended)
 
 
-def batch(jobs: Iterable[object]) -> Iterable[object]:
+def _start_batch(jobs: Iterable[object]) -> Iterable[object]:
     """Marks the start of a scheduler's batch, and returns `jobs`."""
     if "began" not in _current:
         # Celery imports its transport during the first send, which can outlast the shortened TTL.
@@ -70,7 +70,7 @@ def publish(
     call: Callable[..., list[PublishResult[Any]]], jobs: Iterable[object], **options: object
 ) -> object:
     """Makes the scheduler's bulk call."""
-    results = call(batch(jobs), ticket_ttl=_SETTINGS["ticket_ttl"], **options)
+    results = call(_start_batch(jobs), ticket_ttl=_SETTINGS["ticket_ttl"], **options)
     for result in results:
         if result.status in ("published", "failed"):
             _record("returned", int(str(result.name).split(":")[1]), _current["began"])

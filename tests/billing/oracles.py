@@ -13,10 +13,6 @@ if TYPE_CHECKING:
     from history import Delivery, History, Payment
     from loads import Load
 
-#: The most that a run may take, as a multiple of the plain recipe's time.
-RATIO_MAX = 1.15
-#: `RATIO_MAX` applies to jobs of at least this many seconds.
-TIMED_JOB_SECONDS = 0.05
 #: A worker waits at least this many seconds for a publisher that is still sending.
 SENDER_WAIT_SECONDS = 0.4
 #: The number of times that a copy may be requeued while its payment waits for one retry.
@@ -79,13 +75,6 @@ def copies_wait_for_retries(load: Load, history: History) -> Iterator[str]:
 def no_false_alarm(output: str) -> Iterator[str]:
     """Checks that no scheduler has logged a payment as done but unpaid."""
     return (line for line in output.splitlines() if "is done, but still unpaid" in line)
-
-
-def in_time(load: Load, seconds: float, plain_seconds: float, ticket_wait: float) -> Iterator[str]:
-    """Checks the run's time. `ticket_wait` is the longest TTL that a lost job's ticket can have."""
-    limit = RATIO_MAX * plain_seconds + ticket_wait
-    if load.size.job_seconds >= TIMED_JOB_SECONDS and seconds > limit:
-        yield f"the run took {seconds:.1f} s, and the limit is {limit:.1f} s"
 
 
 def tickets_expired(history: History) -> Iterator[str]:

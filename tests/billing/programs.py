@@ -1,4 +1,4 @@
-"""Writes the programs of a run: an example project, or the plain recipe, with the same changes."""
+"""Writes the programs of a run: an example project with shortened times and injected faults."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from loads import JOB_ATTEMPTS, OTHER_SECONDS
 from task_pages import SUFFIXES, unpaged_scheduler
 
 if TYPE_CHECKING:
-    from databases import Database
     from loads import Load
     from payment_projects import Project
 
@@ -40,23 +39,13 @@ class Packages:
     node: Path | None = None
 
 
-def install(app: Project, load: Load, packages: Packages, *, is_plain: bool) -> None:
-    """Writes the project's programs, or the plain recipe."""
-    is_python = app.language == "python"
-    replacements = _for_celery(load) if is_python else _for_bullmq(load)
-    if is_plain:
-        files = plain_files(app.language)
-        if is_python:
-            replacements["for job in due:"] = "for job in faults.batch(due):"
-            replacements["REPUBLISH_SECONDS = 600"] = f"REPUBLISH_SECONDS = {load.lifetime}"
-        else:
-            replacements["'payments', charge,"] = "'payments', faults.observed(charge),"
-    else:
-        unpaged = unpaged_scheduler(app.language)
-        for old, new in _UNPAGED[app.language].items():
-            unpaged = unpaged.replace(old, new)
-        files = {f"unpaged_scheduler{SUFFIXES[app.language]}": unpaged}
-        replacements |= _for_locked_celery(load) if is_python else _for_locked_bullmq(load)
+def install(app: Project, load: Load, packages: Packages) -> None:
+    """Writes the project's programs, and the scheduler of 1.2.0."""
+    replacements = _for_celery(load) if app.language == "python" else _for_bullmq(load)
+    unpaged = unpaged_scheduler(app.language)
+    for old, new in _UNPAGED[app.language].items():
+        unpaged = unpaged.replace(old, new)
+    files = {f"unpaged_scheduler{SUFFIXES[app.language]}": unpaged}
     app.concurrency = load.size.concurrency
     write(app, packages, files, replacements, "billing_faults")
     settings = {
@@ -70,11 +59,6 @@ def install(app: Project, load: Load, packages: Packages, *, is_plain: bool) -> 
         "kills": load.kills,
     }
     (app.directory / "settings.json").write_text(json.dumps(settings))
-
-
-def plain_files(language: str) -> dict[str, str]:
-    """Returns the files that the plain recipe has instead of the project's files."""
-    return {path.name: path.read_text() for path in (HERE / "plain").glob(f"*{SUFFIXES[language]}")}
 
 
 def write(
@@ -92,28 +76,15 @@ def write(
     app.write(replacements, files, HERE / faults)
 
 
-def create_payments(app: Project, postgresql: Database, count: int, *, is_plain: bool) -> Database:
-    """Creates the example's tables with `count` unpaid payments, which are numbered from 1."""
-    database = app.create_payments(postgresql, count)
-    if is_plain and app.language == "python":
-        database.query("ALTER TABLE payments ADD due TIMESTAMPTZ NOT NULL DEFAULT now()")
-    return database
-
-
 def _for_celery(load: Load) -> dict[str, str]:
+    ttl = f"{load.scheduler_ttl} if faults.IS_SCHEDULER else {load.worker_ttl}"
+    options = f"ttl={ttl}, node_timeout={ttl}, ticket_ttl_max={_ticket_ttl_max(load)}"
+    has_jitter = load.name != "provider"
     return {
         "app = Celery(broker=BROKER_URL)": "app = Celery(broker=BROKER_URL)\nfaults.observe(app)",
         "def charge(payment: int": "@faults.observed\ndef charge(payment: int",
         "status = provider.charge(": "status = faults.call_provider(provider.charge, ",
         "time.sleep(5)": f"time.sleep({load.poll_seconds})",
-    }
-
-
-def _for_locked_celery(load: Load) -> dict[str, str]:
-    ttl = f"{load.scheduler_ttl} if faults.IS_SCHEDULER else {load.worker_ttl}"
-    options = f"ttl={ttl}, node_timeout={ttl}, ticket_ttl_max={_ticket_ttl_max(load)}"
-    has_jitter = load.name != "provider"
-    return {
         "Client(REDIS_URL)": f"Client(REDIS_URL, {options})",
         "else 5)": f"else {load.poll_seconds})",
         "charge.lock_and_apply_many(": "faults.publish(charge.lock_and_apply_many, ",
@@ -123,6 +94,8 @@ def _for_locked_celery(load: Load) -> dict[str, str]:
 
 
 def _for_bullmq(load: Load) -> dict[str, str]:
+    ttl = f"faults.IS_SCHEDULER ? {_ms(load.scheduler_ttl)} : {_ms(load.worker_ttl)}"
+    options = f"ttlMs: {ttl}, nodeTimeoutMs: {ttl}, ticketTtlMaxMs: {_ms(_ticket_ttl_max(load))}"
     return {
         "new Queue(": "new faults.Queue(",
         "new Worker(": "new faults.Worker(",
@@ -130,13 +103,6 @@ def _for_bullmq(load: Load) -> dict[str, str]:
         "sleep(5_000)": f"sleep({_ms(load.poll_seconds)})",
         "attempts: 10": f"attempts: {JOB_ATTEMPTS}",
         "delay: 10_000": f"delay: {_ms(load.retry_seconds)}",
-    }
-
-
-def _for_locked_bullmq(load: Load) -> dict[str, str]:
-    ttl = f"faults.IS_SCHEDULER ? {_ms(load.scheduler_ttl)} : {_ms(load.worker_ttl)}"
-    options = f"ttlMs: {ttl}, nodeTimeoutMs: {ttl}, ticketTtlMaxMs: {_ms(_ticket_ttl_max(load))}"
-    return {
         "Client(REDIS_URL)": f"Client(REDIS_URL, {{ {options} }})",
         "(client, charge)": "(client, faults.observed(charge))",
         "await addLockedBulk(": "await faults.publish(addLockedBulk, ",

@@ -1,23 +1,40 @@
 # Rules for the billing run, included by the root Makefile. See docs/internals/testing.md.
 
-BILLING := PYTHONPATH=tests/support/python:tests/docs:tests/services .venv/bin/python3 tests/billing
+BILLING_PYTHON := PYTHONPATH=tests/support/python:tests/docs:tests/services:$(CHARGE_ONCE)/tools .venv/bin/python3
 
 .PHONY: test-billing bench-billing check-billing
 test-billing: build-charge-once ## Run a billing job behind long and lost queues in BullMQ and Celery; needs PostgreSQL (ARGS=--help)
-	$(BILLING) --short $(ARGS)
+	$(BILLING_PYTHON) tests/billing $(ARGS)
 
-bench-billing: build-charge-once ## Compare a billing run with the same run without Quorlock; needs PostgreSQL (ARGS=--help)
+# Only the benchmark installs DBOS, pg-boss and the Node.js that pg-boss needs.
+BILLING_PEERS := $(addprefix target/billing-peers/,node/.ready python/.ready runtime/.ready)
 
-# If ARGS names both packages, no release build is needed.
-ifeq ($(words $(filter --python --node,$(ARGS))),2)
-bench-billing:
-	$(BILLING) $(ARGS)
-else
-bench-billing: bench-wheel release-node
-	$(IN_NODE) node scripts/native.mjs release
-	trap '$(IN_NODE) node scripts/native.mjs' EXIT; $(BILLING) --python target/bench/wheel/site $(ARGS)
-endif
+target/billing-peers/runtime/.ready: tests/billing/peers/runtime.txt
+	@command -v micromamba >/dev/null || \
+		{ echo 'micromamba is not on PATH. See tests/services/README.md for how to install it.' >&2; exit 1; }
+	rm -rf $(@D)
+	micromamba create --yes --quiet --prefix "$(CURDIR)/$(@D)" --override-channels --channel conda-forge --file $<
+	@touch $@
+
+target/billing-peers/node/.ready: tests/billing/peers/package-lock.json
+	mkdir -p $(@D) && cp $(<D)/package*.json $(<D)/.npmrc $(@D)
+	cd $(@D) && $(NPM) ci --loglevel=error
+	@touch $@
+
+target/billing-peers/python/.ready: tests/billing/peers/requirements.txt $(VENV) | $(PYTHON_TOOLS)
+	rm -rf $(@D)
+	.venv/bin/python3 -m pip install --quiet --no-deps --target $(@D) --requirement $<
+	@touch $@
+
+# The projects get Quorlock from packages, so this rule copies the BullMQ project without a debug build.
+bench-billing: $(BILLING_PEERS) $(DATABASE_DRIVERS) $(CHARGE_ONCE_PYTHON) target/charge-once/bullmq/.installed \
+		$(call UNLESS_PACKAGES,package-node bench-wheel) | $(SERVERS)
+bench-billing: ## Compare payments with plain queues, DBOS and pg-boss; needs PostgreSQL and micromamba (ARGS=--help)
+	@cp $(CHARGE_ONCE)/bullmq/*.mjs target/charge-once/bullmq
+	$(BILLING_PYTHON) tests/billing/benchmark.py --node '$(or $(BENCH_PACKAGES),target/npm)' \
+		--python '$(or $(BENCH_PACKAGES),target/bench/wheel)' $(ARGS)
 
 checks: check-billing
 check-billing: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
-	$(IN_PYTHON) MYPYPATH=../tests/billing:../tests/billing/plain:../tests/services:../$(CHARGE_ONCE)/celery mypy --cache-dir ../target/mypy-billing ../tests/billing
+	$(IN_PYTHON) MYPYPATH=../tests/billing:../tests/billing/plain:../tests/billing/peers:../tests/services:../$(CHARGE_ONCE)/celery:../$(CHARGE_ONCE)/tools \
+		mypy --cache-dir ../target/mypy-billing ../tests/billing

@@ -1,9 +1,8 @@
-"""Runs one load through one queue, with Quorlock or with the plain recipe."""
+"""Runs one load through one queue."""
 
 from __future__ import annotations
 
 import contextlib
-import math
 import shutil
 import time
 from dataclasses import dataclass, field
@@ -15,7 +14,7 @@ from history import History
 from loads import JOB_ATTEMPTS, LATE_WORKERS, PROVIDER_OUTAGE, WORKERS
 from payment_projects import Installation, Project
 from processes import ROOT, TIMEOUT
-from programs import create_payments, install
+from programs import install
 from servers import Servers
 from stand_in import running_provider, store_charges
 
@@ -34,16 +33,12 @@ ATTEMPTS = JOB_ATTEMPTS + 1
 class Result:
     """The measurements of a run."""
 
-    #: The time from the first job, or from the first delivery to late workers, to the last payment.
-    seconds: float = math.inf
     #: Includes one delivery for each job that is still queued.
     deliveries: int = 0
     most_queued: int = 0
     requeues: int = 0
-    #: The lock server's peak memory in bytes. `None` for the plain recipe.
-    memory: int | None = None
-    #: The longest TTL in seconds that the ticket of a lost job can have.
-    ticket_wait: float = 0.0
+    #: The lock server's peak memory in bytes.
+    memory: int = 0
     violations: list[str] = field(default_factory=list)
 
 
@@ -54,9 +49,8 @@ class StalledError(Exception):
 class Run:
     """One run, with separate servers and a separate database."""
 
-    def __init__(self, queue: str, load: Load, *, is_plain: bool) -> None:
-        self.queue, self.load, self.is_plain = queue, load, is_plain
-        self.name = f"{queue}-{load.name}-{'plain' if is_plain else 'quorlock'}"
+    def __init__(self, queue: str, load: Load) -> None:
+        self.queue, self.load, self.name = queue, load, f"{queue}-{load.name}"
         self.directory = ROOT / "target/billing-logs" / self.name
         self._app = Project(Installation.in_clone(queue), self.directory)
         self._history = History(self.directory / "events")
@@ -65,7 +59,7 @@ class Run:
         """Runs until all payments are settled. With `drains`, also delivers the remaining jobs."""
         shutil.rmtree(self.directory, ignore_errors=True)
         self.directory.mkdir(parents=True)
-        result, paid_at = Result(), math.inf
+        result = Result()
         with contextlib.ExitStack() as stack:
             # Celery writes to its broker to receive a task, so only BullMQ shares the full server.
             is_shared = (self.queue, self.load.name) == ("bullmq", "full")
@@ -73,31 +67,28 @@ class Run:
             locks: Any = stack.enter_context(redis.Redis.from_url(servers[-1].url))
             broker = stack.enter_context(redis.Redis.from_url(servers[0].url))
             self._app.environment |= {"BROKER_URL": servers[0].url, "REDIS_URL": servers[-1].url}
-            install(self._app, self.load, packages, is_plain=self.is_plain)
+            install(self._app, self.load, packages)
             stack.enter_context(running_provider(self._app, self.load.size.job_seconds))
-            database = create_payments(
-                self._app, postgresql, self.load.payments, is_plain=self.is_plain
-            )
+            database = self._app.create_payments(postgresql, self.load.payments)
             connection = stack.enter_context(database.connect(autocommit=True))
             decline = "UPDATE payments SET payment_method = 'pm_card_visa_chargeDeclined'"
             connection.execute(f"{decline} WHERE id = ANY(%s)", [list(self.load.declined)])
             self._app.output = stack.enter_context((self.directory / "output").open("ab"))
             stack.callback(self._app.close)
             try:
-                paid_at = self._pay(connection, broker, locks)
+                self._pay(connection, broker, locks)
                 self._finish(connection, broker, drains=drains)
             except StalledError as error:
                 result.violations.append(str(error))
             self._app.close()
             self._history.read().ended_at = time.monotonic()
-            if not self.is_plain:
-                result.memory = locks.info("memory")["used_memory_peak"]
-        self._measure(result, paid_at)
+            result.memory = locks.info("memory")["used_memory_peak"]
+        self._count_jobs(result)
         self._check(result, database)
         return result
 
-    def _pay(self, connection: Any, broker: Any, locks: Any) -> float:
-        """Applies the load, and returns the time at which the last payment was settled."""
+    def _pay(self, connection: Any, broker: Any, locks: Any) -> None:
+        """Applies the load, and returns when the last payment is settled."""
         load, history, workers = self.load, self._history, ["worker"] * WORKERS
 
         def settled() -> int:
@@ -110,7 +101,7 @@ class Run:
         if load.name not in LATE_WORKERS:
             self._app.serve(*workers)
             self._wait("workers have started", lambda: history.read().ready_workers, WORKERS)
-        self._app.serve(*(["scheduler"] * 2 if self.is_plain else load.schedulers))
+        self._app.serve(*load.schedulers)
         if load.name in LATE_WORKERS:
             self._wait("payments are published", lambda: len(history.read().payments), 1)
             self._idle_until(time.monotonic() + LATE_WORKERS[load.name] * load.lifetime)
@@ -131,13 +122,10 @@ class Run:
             self._wait("payments are settled", settled, load.payments // 4)
             self._lose_queue(broker)
         self._wait("payments are settled", settled, load.payments - len(load.failing))
-        return time.monotonic()
 
     def _count_queued(self, locks: Any) -> int:
         """Returns the number of published payments, without those that a killed scheduler holds."""
         numbers = [number for number, each in self._history.read().payments.items() if each.jobs]
-        if self.is_plain:
-            return len(numbers)
         return sum(int(locks.ttl(f"payment:{n}:1")) > 2 * self.load.scheduler_ttl for n in numbers)
 
     def _start_without_provider(self) -> None:
@@ -203,35 +191,26 @@ class Run:
             # Counting many rows takes CPU time from the workers.
             time.sleep(max(0.05, self.load.payments / 100_000))
 
-    def _measure(self, result: Result, paid_at: float) -> None:
+    def _count_jobs(self, result: Result) -> None:
         history, deliveries = self._history, self._history.deliveries()
         payments = history.payments.values()
         stays = [stay for payment in payments for stay in history.stays(payment)]
-        starts = [job.call_began for job, _ in stays]
-        if self.load.name in LATE_WORKERS:
-            starts = [delivery.began for delivery in deliveries]
-        started_at = min(starts, default=0.0)
-        result.seconds = paid_at - started_at
         result.deliveries = len(deliveries) + sum(left_at == history.ended_at for _, left_at in stays)
         result.most_queued = max(map(history.most_queued, payments), default=0)
         result.requeues = sum(delivery.outcome == "requeued" for delivery in deliveries)
-        if history.lost_at is not None:
-            # A ticket lasts as long as all earlier tickets of its payment, plus one lifetime.
-            result.ticket_wait = history.lost_at - started_at + self.load.lifetime
 
     def _check(self, result: Result, database: Database) -> None:
         store_charges(self._app, database)
-        checks = [oracles.recorded_once(self.load, database)]
-        if not self.is_plain:
-            checks += [
-                oracles.runs_on_arrival(self.load, self._history),
-                oracles.no_false_alarm((self.directory / "output").read_text()),
-                oracles.few_copies(self.load, self._history),
-            ]
-            if self.load.name == "provider":
-                checks.append(oracles.copies_wait_for_retries(self.load, self._history))
-            if self.load.expires_tickets:
-                checks.append(oracles.tickets_expired(self._history))
+        checks = [
+            oracles.recorded_once(self.load, database),
+            oracles.runs_on_arrival(self.load, self._history),
+            oracles.no_false_alarm((self.directory / "output").read_text()),
+            oracles.few_copies(self.load, self._history),
+        ]
+        if self.load.name == "provider":
+            checks.append(oracles.copies_wait_for_retries(self.load, self._history))
+        if self.load.expires_tickets:
+            checks.append(oracles.tickets_expired(self._history))
         for check in checks:
             found = list(check)
             result.violations += found[:3] + [f"and {len(found) - 3} more"] * (len(found) > 3)

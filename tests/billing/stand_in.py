@@ -37,6 +37,12 @@ def running_provider(app: Project, delay: float) -> Generator[int, None, None]:
         yield process.pid
 
 
+def read_charges(app: Project) -> list[str]:
+    """Returns the idempotency key of each charge that has succeeded."""
+    lines = (app.directory / "charges").read_text().splitlines()
+    return [line.split()[0] for line in lines if line.endswith(" succeeded")]
+
+
 def store_charges(app: Project, database: Database) -> None:
     """Creates the table `provider_charges` from the provider's output."""
     database.query("CREATE TABLE provider_charges (idempotency_key TEXT, amount INT)")

@@ -6,11 +6,20 @@ import contextlib
 import os
 import re
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from servers import Server
 
 
 def parent_of(pid: int) -> int:
     """Returns the ID of a process's parent."""
     return int(_stat(pid)[1])
+
+
+def server_pid(server: Server) -> int:
+    """Returns the process ID of a Redis server."""
+    return int(re.findall(rb"process_id:(\d+)", server.command("INFO", "server"))[0])
 
 
 def cpu_seconds(pid: int) -> float:

@@ -1,11 +1,13 @@
-"""The loads that measure memory and CPU time. Each prints its figures and yields its violations."""
+"""The loads that measure memory and CPU time. Each prints and returns its figures."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 import oracles
+from bench_tools import idle
 from loads import KILL_POINTS, PAGE_ROWS
+from report import Report, print_table
 from run import StalledError
 from stand_in import store_charges
 from volume_run import Volume, prepared
@@ -17,10 +19,10 @@ if TYPE_CHECKING:
 
 #: The default numbers of payments.
 LARGE = {"bullmq": 1_000_000, "celery": 50_000}
-INSTANT = {"bullmq": 20_000, "celery": 5_000}
 MEMORY = 2_000
 #: The number of failing payments in `large`. A smaller run has proportionally fewer.
 FAILING = 2_000
+LARGE_COLUMNS = ("Failing", "Seconds", "Per second", "Jobs per row", "Scheduler's MB", "Redis's MB")
 SCHEDULER_BYTES_MAX = 200e6
 JOBS_PER_ROW_MAX = 1.05
 DAY_SECONDS = 24 * 3600
@@ -30,65 +32,53 @@ LATE_RETRIES = {
 }
 
 
-def run(name: str, setup: Setup) -> Iterator[str]:
-    """Runs the load `name`, and yields its violations."""
+def run(name: str, setup: Setup) -> Report:
+    """Runs the load `name`."""
     try:
-        yield from LOADS[name](setup)
+        entries, violations = LOADS[name](setup)
     except StalledError as error:
-        yield str(error)
+        entries, violations = [], [str(error)]
+    return Report(entries, [f"{setup.queue}-{name}: {violation}" for violation in violations])
 
 
-def _large(setup: Setup) -> Iterator[str]:
+def _large(setup: Setup) -> Report:
     """Pays a large backlog behind failing payments, while schedulers and workers are killed."""
     payments = setup.payments or LARGE[setup.queue]
     failing = min(FAILING, FAILING * payments // LARGE[setup.queue])
     kills = {point: payments * index // 7 for index, point in enumerate(KILL_POINTS, 1)}
     volume = Volume("large", payments, failing, kills)
     with prepared(setup, volume) as run:
+        idle.wait_for_idle_cores()
         seconds, cpu = run.pay(replicas=2)
         peak, jobs = run.scheduler_peak(), run.published() / volume.payable
-        figures = {
-            "Failing": f"{failing:,}",
-            "Time": f"{seconds:,.0f} s",
-            "Jobs per payable row": f"{jobs:.3f}",
-            "Scheduler's peak": f"{peak / 1e6:.0f} MB",
-            "Redis's peak": f"{run.server.info('memory')['used_memory_peak'] / 1e6:.0f} MB",
-        }
-        _print_table(setup, payments, figures)
-        _print_cpu("Quorlock", cpu)
-        yield from _recorded_once(run)
-        yield from list(oracles.no_false_alarm((run.app.directory / "output").read_text()))[:3]
-        if peak >= SCHEDULER_BYTES_MAX:
-            yield f"a scheduler used {peak / 1e6:.0f} MB"
-        if jobs > JOBS_PER_ROW_MAX:
-            yield f"the schedulers published {jobs:.3f} jobs per payable row"
-        for point in kills:
-            if not (run.app.directory / point).exists():
-                yield f"no process was killed at {point}"
-
-
-def _instant(setup: Setup) -> Iterator[str]:
-    """Compares the rate and the worker's CPU time with the plain recipe, without faults."""
-    payments = setup.payments or INSTANT[setup.queue]
-    rates, cpu_ms = [], []
-    for recipe in ("plain", "Quorlock"):
-        volume = Volume(f"instant-{recipe.lower()}", payments, is_plain=recipe == "plain")
-        with prepared(setup, volume) as run:
-            seconds, cpu = run.pay(replicas=1)
-            _print_cpu(recipe, cpu)
-            rates.append(payments / seconds)
-            cpu_ms.append(cpu["workers"] * 1000)
-            yield from _recorded_once(run)
+        redis_peak = run.server.info("memory")["used_memory_peak"]
+        violations = [*_recorded_once(run), *_within_limits(run, peak, jobs)]
     figures = {
-        "Payments per second, plain/Quorlock": f"{rates[0]:,.0f}/{rates[1]:,.0f}",
-        "Rate ratio": f"{rates[1] / rates[0]:.2f}",
-        "Worker's CPU per payment, plain/Quorlock": f"{cpu_ms[0]:.2f}/{cpu_ms[1]:.2f} ms",
-        "CPU ratio": f"{cpu_ms[1] / cpu_ms[0]:.2f}",
+        "failing": failing,
+        "seconds": round(seconds, 1),
+        "per_second": round(volume.payable / seconds, 1),
+        "jobs_per_row": round(jobs, 3),
+        "scheduler_mb": round(peak / 1e6),
+        "redis_mb": round(redis_peak / 1e6),
     }
-    _print_table(setup, payments, figures)
+    _print_table(setup, payments, dict(zip(LARGE_COLUMNS, figures.values(), strict=True)))
+    roles = ", ".join(f"{role} {seconds * 1000:.2f}" for role, seconds in cpu.items())
+    print(f"CPU ms per payment: {roles}", flush=True)
+    return Report([{"queue": setup.queue, "payments": payments, **figures}], violations)
 
 
-def _memory(setup: Setup) -> Iterator[str]:
+def _within_limits(run: VolumeRun, scheduler_peak: int, jobs_per_row: float) -> Iterator[str]:
+    yield from list(oracles.no_false_alarm((run.app.directory / "output").read_text()))[:3]
+    if scheduler_peak >= SCHEDULER_BYTES_MAX:
+        yield f"a scheduler used {scheduler_peak / 1e6:.0f} MB"
+    if jobs_per_row > JOBS_PER_ROW_MAX:
+        yield f"the schedulers published {jobs_per_row:.3f} jobs per payable row"
+    for point in run.volume.kills:
+        if not (run.app.directory / point).exists():
+            yield f"no process was killed at {point}"
+
+
+def _memory(setup: Setup) -> Report:
     """Measures the server's memory per queued, retrying and completed payment."""
     payments = setup.payments or MEMORY
     sizes: dict[str, int] = {}
@@ -104,8 +94,10 @@ def _memory(setup: Setup) -> Iterator[str]:
     with prepared(setup, Volume("completed", payments)) as run:
         run.pay(replicas=1)
         sizes["Completed"], sizes["Completed, a day later"] = _stored_bytes(run, "bull:*")
-        yield from _recorded_once(run)
-    _print_table(setup, payments, {state: f"{size / payments:,.0f} B" for state, size in sizes.items()})
+        violations = list(_recorded_once(run))
+    each = {state: round(size / payments) for state, size in sizes.items()}
+    _print_table(setup, payments, {f"{state} (B)": size for state, size in each.items()})
+    return Report([{"queue": setup.queue, "payments": payments, "bytes": each}], violations)
 
 
 def _stored_bytes(run: VolumeRun, bounded: str) -> tuple[int, int]:
@@ -144,15 +136,9 @@ def _recorded_once(run: VolumeRun) -> Iterator[str]:
             yield f"{rows} returns {count} rows, and lacks {missing} of {run.volume.payable} payments"
 
 
-def _print_table(setup: Setup, payments: int, figures: dict[str, str]) -> None:
-    cells = {"Queue": setup.queue, "Payments": f"{payments:,}"} | figures
-    print(f"| {' | '.join(cells)} |\n{'|---' * len(cells)}|")
-    print(f"| {' | '.join(cells.values())} |", flush=True)
+def _print_table(setup: Setup, payments: int, figures: dict[str, float]) -> None:
+    cells = {column: f"{value:,}" for column, value in ({"Payments": payments} | figures).items()}
+    print_table([{"Queue": setup.queue} | cells])
 
 
-def _print_cpu(recipe: str, cpu: dict[str, float]) -> None:
-    roles = ", ".join(f"{role} {seconds * 1000:.2f}" for role, seconds in cpu.items())
-    print(f"CPU ms per payment, {recipe}: {roles}", flush=True)
-
-
-LOADS = {"large": _large, "instant": _instant, "memory": _memory}
+LOADS = {"large": _large, "memory": _memory}

@@ -16,7 +16,7 @@ import usage
 from loads import KILL_POINTS
 from payment_projects import Installation, Project
 from processes import ROOT
-from programs import create_payments, plain_files, write
+from programs import write
 from run import StalledError
 from servers import VALKEY, Server
 from stand_in import running_provider
@@ -56,7 +56,6 @@ class Volume:
     failing: int = 0
     #: The payment at which a process is killed, for each point.
     kills: dict[str, int] = field(default_factory=dict)
-    is_plain: bool = False
     #: Additional replacements in the programs.
     changes: dict[str, str] = field(default_factory=dict)
 
@@ -74,7 +73,7 @@ def prepared(setup: Setup, volume: Volume) -> Generator[VolumeRun, None, None]:
     directory.mkdir(parents=True)
     app = Project(Installation.in_clone(setup.queue), directory)
     app.concurrency = setup.concurrency or CONCURRENCY[setup.queue]
-    database = create_payments(app, setup.postgresql, volume.payments, is_plain=volume.is_plain)
+    database = app.create_payments(setup.postgresql, volume.payments)
     for table in TABLES:
         database.query(f"ALTER TABLE {table} SET UNLOGGED")
     # Reading a sequence is much cheaper than counting a million rows.
@@ -87,9 +86,8 @@ def prepared(setup: Setup, volume: Volume) -> Generator[VolumeRun, None, None]:
         running_provider(app, 0) as provider,
         contextlib.closing(app),
     ):
-        files = plain_files(app.language) if volume.is_plain else {}
         app.environment["REDIS_URL"] = server.url
-        write(app, setup.packages, files, _replacements(app) | volume.changes, "volume_faults")
+        write(app, setup.packages, {}, _replacements(app) | volume.changes, "volume_faults")
         settings = {"failing": volume.failing, "kills": volume.kills}
         (directory / "settings.json").write_text(json.dumps(settings))
         yield VolumeRun(volume, app, client, database, connection, provider)
