@@ -45,7 +45,7 @@ run-services: build-charge-once
 .PHONY: test-charge-once
 test-charge-once: build-charge-once build-packages ## Install each project of examples/charge-once from packages, and bill 2,000 payments under faults (PACKAGES=DIRECTORY skips the build)
 	QUORLOCK_LONG=1 CHARGE_ONCE_PACKAGES="$(abspath $(TESTED_PACKAGES))" \
-		.venv/bin/python3 -m pytest --capture=tee-sys tests/services/test_charge_once_faults.py $(ARGS)
+		.venv/bin/python3 -m pytest tests/services/test_charge_once_faults.py $(ARGS)
 
 checks: check-charge-once
 check-services check-billing: $(CHARGE_ONCE_PYTHON)

@@ -391,11 +391,20 @@ def test_missing_setting_or_table_is_named(shop: Shop) -> None:
 
     assert_fails("worker", "Set the environment variable DATABASE_URL", DATABASE_URL=" ")
     assert_fails("webhook", "variable STRIPE_WEBHOOK_SECRET", STRIPE_WEBHOOK_SECRET="")
-    if shop.name == "celery":
-        assert_fails("scheduler", "must start with", DATABASE_URL="pg+psycopg://a:s3cret@127.0.0.1:1")
+    assert_fails("worker", "BROKER_URL must be a URL", BROKER_URL="redis://:s3cret/a@127.0.0.1:1")
     shop.database.query("DROP TABLE quorlock_done")
     for role in ("worker", "scheduler"):
         assert_fails(role, 'schema.sql loaded: relation "quorlock_done" does not exist')
+
+
+@for_projects("bullmq", "nestjs")
+def test_rejected_password_is_not_logged(shop: Shop) -> None:
+    write(shop)
+    shop.server.command("CONFIG", "SET", "requirepass", "another")
+    shop.environment["REDIS_URL"] = shop.server.url.replace("//", "//:s3cret@")
+    shop.serve("worker")
+    shop.wait_until("the errors are logged", lambda: shop.log().count("WRONGPASS") >= 4)
+    assert "s3cret" not in shop.log()
 
 
 @pytest.mark.parametrize("name", LANGUAGES)

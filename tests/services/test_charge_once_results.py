@@ -191,7 +191,7 @@ def test_script_rejects_unsafe_settings_without_printing_a_password(db: Database
     message = resolve(
         environment | {"DATABASE_URL": "postgresql+psycopg://a:s3cret@127.0.0.1:1"}
     ).stderr
-    assert "must start with postgresql://" in message
+    assert "to a postgresql:// URL" in message
     assert "s3cret" not in message
 
 

@@ -5,7 +5,7 @@ import { Queue } from 'bullmq'
 import { Client } from 'quorlock'
 import { checkSchema, pool } from './database.mjs'
 import { PAGE, publishPage } from './payments.mjs'
-import { BROKER_URL, REDIS_URL } from './settings.mjs'
+import { BROKER_URL, logError, REDIS_URL } from './settings.mjs'
 import { onShutdown } from './shutdown.mjs'
 
 await checkSchema()
@@ -13,7 +13,8 @@ const client = new Client(REDIS_URL)
 const backoff = { type: 'exponential', delay: 10_000 }
 const defaultJobOptions = { attempts: 10, backoff, removeOnComplete: 1000, removeOnFail: 1000 }
 const queue = new Queue('payments', { connection: { url: BROKER_URL }, defaultJobOptions })
-queue.on('error', console.error)
+queue.on('error', logError)
+console.log('the scheduler has started')
 
 let isStopping = false
 onShutdown(() => (isStopping = true))
@@ -35,7 +36,7 @@ while (!isStopping) {
     if (await waitForRoom()) after = await publishPage(client, queue, after)
     if (after !== null) continue
   } catch (error) {
-    console.error('publishing failed, and will be retried', error)
+    console.error(`publishing failed, and will be retried: ${error}`)
   }
   if (!isStopping) await sleep(5_000)
 }

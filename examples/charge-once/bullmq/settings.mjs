@@ -1,4 +1,4 @@
-// Reads the settings from the environment.
+// Reads the settings from the environment, and keeps their passwords out of the log.
 
 /**
  * Returns an environment variable. Exits if the variable is empty and has no default.
@@ -12,9 +12,30 @@ export function setting(name, fallback) {
   process.exit(1)
 }
 
-export const DATABASE_URL = setting('DATABASE_URL')
-export const REDIS_URL = setting('REDIS_URL')
-export const BROKER_URL = setting('BROKER_URL', REDIS_URL)
+/**
+ * Returns a URL. Exits if it is invalid, because a library's error could print the password.
+ * @param {string} name
+ * @param {string} [fallback]
+ */
+function urlSetting(name, fallback) {
+  const value = setting(name, fallback)
+  if (/^[a-z]+:\/\/(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*$/.test(value)) return value
+  console.error(`${name} must be a URL without quotes, with a percent-encoded password.`)
+  process.exit(1)
+}
+
+/**
+ * Logs only an error's message, because the properties of a Redis error can contain the password.
+ * @param {unknown} error
+ */
+export function logError(error) {
+  const { message, code } = /** @type {NodeJS.ErrnoException} */ (error)
+  console.error(message || code)
+}
+
+export const DATABASE_URL = urlSetting('DATABASE_URL')
+export const REDIS_URL = urlSetting('REDIS_URL')
+export const BROKER_URL = urlSetting('BROKER_URL', REDIS_URL)
 export const STRIPE_API_KEY = setting('STRIPE_API_KEY', '')
 // Without a key, the provider is the local stand-in.
 export const STRIPE_API_URL = setting(

@@ -26,4 +26,5 @@ app.post('/webhook', express.raw({ type: '*/*', limit: '1mb' }), async (request,
 })
 
 const server = app.listen(Number(setting('PORT', '8000')), setting('LISTEN_ADDRESS', '127.0.0.1'))
+server.once('listening', () => console.log('the endpoint listens at', server.address()))
 onShutdown(() => server.close(() => pool.end())) // Waits for the running requests.

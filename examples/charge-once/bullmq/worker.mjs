@@ -5,7 +5,7 @@ import { Client } from 'quorlock'
 import { lockedProcessor } from 'quorlock/bullmq'
 import { checkSchema, pool } from './database.mjs'
 import { charge } from './payments.mjs'
-import { BROKER_URL, REDIS_URL } from './settings.mjs'
+import { BROKER_URL, logError, REDIS_URL } from './settings.mjs'
 import { onShutdown } from './shutdown.mjs'
 
 await checkSchema()
@@ -13,7 +13,8 @@ const client = new Client(REDIS_URL)
 const options = { connection: { url: BROKER_URL }, concurrency: 10 }
 const worker = new Worker('payments', lockedProcessor(client, charge), options)
   .on('failed', (job, error) => console.error(`payment ${job?.data.id} failed: ${error}`))
-  .on('error', console.error)
+  .on('error', logError)
+  .once('ready', () => console.log('the worker has started'))
 
 onShutdown(async () => {
   await worker.close() // Waits for the running jobs.

@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 import psycopg
-from psycopg.conninfo import conninfo_to_dict
 from psycopg_pool import ConnectionPool
 from settings import DATABASE_URL
 
@@ -37,10 +36,6 @@ class Result(NamedTuple):
 
 def check_schema() -> None:
     """Exits unless the database is ready. It avoids the pool, so the process can fork afterwards."""
-    try:
-        conninfo_to_dict(DATABASE_URL)
-    except psycopg.Error:  # Its message can contain the password.
-        sys.exit("DATABASE_URL must start with postgresql://, and percent-encode special characters.")
     try:
         with psycopg.connect(DATABASE_URL, **OPTIONS) as db:
             db.execute(SCHEMA)

@@ -51,6 +51,7 @@ def main() -> None:
     database.check_schema()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stopping.set())
+    print("the scheduler has started", flush=True)
     after = None
     while not stopping.is_set():
         try:

@@ -1,7 +1,10 @@
 """Reads the settings from the environment."""
 
 import os
+import re
 import sys
+
+AFTER_SCHEME = r"://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
 
 
 def setting(name: str, default: str | None = None) -> str:
@@ -12,9 +15,17 @@ def setting(name: str, default: str | None = None) -> str:
     return value
 
 
-DATABASE_URL = setting("DATABASE_URL")
-REDIS_URL = setting("REDIS_URL")
-BROKER_URL = setting("BROKER_URL", REDIS_URL)
+def url_setting(name: str, schemes: str, default: str | None = None) -> str:
+    """Returns a URL. Exits if it is invalid, because a library's error could print the password."""
+    value = setting(name, default)
+    if not re.fullmatch(f"({schemes}){AFTER_SCHEME}", value):
+        sys.exit(f"{name} must be a URL ({schemes}) without quotes, with a percent-encoded password.")
+    return value
+
+
+DATABASE_URL = url_setting("DATABASE_URL", "postgresql|postgres")
+REDIS_URL = url_setting("REDIS_URL", "redis|rediss|memory")
+BROKER_URL = url_setting("BROKER_URL", "redis|rediss|amqp|amqps|memory", REDIS_URL)
 STRIPE_API_KEY = setting("STRIPE_API_KEY", "")
 # Without a key, the provider is the local stand-in.
 STRIPE_API_URL = setting(

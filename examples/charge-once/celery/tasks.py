@@ -15,7 +15,7 @@ app.conf.update(
     worker_prefetch_multiplier=1,
     task_default_queue="payments",
 )
-if BROKER_URL.startswith(("amqp", "pyamqp")):
+if BROKER_URL.startswith("amqp"):
     # With other types, RabbitMQ 4 lets a few waiting retries block all payments.
     app.conf.update(
         task_default_queue_type="quorum",

@@ -210,8 +210,9 @@ def main() -> None:
     secret = os.environ.get("STRIPE_WEBHOOK_SECRET", "").strip()
     if options.webhook_url and not secret:
         parser.error("--webhook-url needs the environment variable STRIPE_WEBHOOK_SECRET")
+    server = FakeStripe(options.port, options.delay, options.webhook_url, secret)
     print(f"listening on http://127.0.0.1:{options.port}", flush=True)
-    FakeStripe(options.port, options.delay, options.webhook_url, secret).serve_forever()
+    server.serve_forever()
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 """Asks Stripe about each attempt that has no result, and that no worker will retry.
 
 Records the results that Stripe confirms, and lists the other payments. Exits with 1 if a payment
-needs your decision. Needs the packages `stripe` and `psycopg`, and the projects' settings.
+needs your decision, and with 2 after an error.
+Needs the packages `stripe` and `psycopg`, and the projects' settings.
 """
 
 from __future__ import annotations
@@ -13,7 +14,6 @@ import sys
 
 import psycopg
 import stripe
-from psycopg.conninfo import conninfo_to_dict
 
 #: Includes a payment that was cancelled, or paid by an earlier attempt, after its attempt had started.
 OPEN = """SELECT id, started, amount, customer, status FROM payments
@@ -21,6 +21,7 @@ OPEN = """SELECT id, started, amount, customer, status FROM payments
 NEW_ATTEMPT = """UPDATE payments SET status = 'unpaid', attempt = attempt + 1
     WHERE id = %s AND attempt = %s AND status = 'unknown'"""
 RECORD = "SELECT record_result(%s, %s, %s, %s)"
+DATABASE_URL = r"postgres(ql)?://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
 RESULTS = {"succeeded": "paid", "requires_payment_method": "declined", "canceled": "declined"}
 
 
@@ -53,7 +54,9 @@ def resolve(
         return "this payment has an unexpected charge, which may need a refund", True
     if own:
         return ", ".join(own), False
-    if status not in ("unknown", "pending"):
+    if status == "pending":
+        return "pending, but Stripe has no such charge. Check STRIPE_API_KEY and the customer", True
+    if status != "unknown":
         return f"not charged, and {status}", False
     if any(result == "pending" for _, result in results):
         return "an earlier attempt can still succeed. Cancel it in Stripe first", True
@@ -80,14 +83,9 @@ def main() -> int:
         os.environ.get(name, "").strip()
         for name in ("DATABASE_URL", "STRIPE_API_KEY", "STRIPE_API_URL")
     )
-    if not database_url:
-        parser.error("set the environment variable DATABASE_URL")
-    try:
-        conninfo_to_dict(database_url)
-    except psycopg.Error:  # Its message can contain the password.
-        parser.error(
-            "DATABASE_URL must start with postgresql://, and percent-encode special characters"
-        )
+    # psycopg's error for an invalid URL can contain the password.
+    if not re.fullmatch(DATABASE_URL, database_url):
+        parser.error("set DATABASE_URL to a postgresql:// URL with a percent-encoded password")
     # The stand-in would report every real payment as not charged.
     if options.new_attempts and not (key or url):
         parser.error("--new-attempts needs STRIPE_API_KEY, or the stand-in's address in STRIPE_API_URL")
@@ -110,4 +108,8 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except (psycopg.Error, stripe.StripeError) as failure:
+        print(f"check the settings, and that schema.sql is loaded: {failure}", file=sys.stderr)
+        sys.exit(2)

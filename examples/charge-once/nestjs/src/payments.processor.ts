@@ -6,6 +6,7 @@ import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import type { Attempt } from './payment.entity.js'
 import { PaymentStore } from './payment.store.js'
 import { Provider } from './provider.js'
+import { logError } from './settings.js'
 
 /** Charges one attempt at a payment, and records the result. */
 @Processor('payments', { concurrency: 10 })
@@ -25,6 +26,11 @@ export class PaymentsProcessor extends LockedWorkerHost<Attempt, void> {
       await guard.fence((sql) => tx.query(sql), { done: guard.resource })
       await this.store.recordResult({ id, attempt, amount: due.amount, status }, tx)
     })
+  }
+
+  @OnWorkerEvent('error')
+  logError(error: Error): void {
+    logError(error)
   }
 
   @OnWorkerEvent('failed')
