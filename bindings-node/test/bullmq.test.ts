@@ -343,6 +343,11 @@ test('the error for a mock queue names the method that it lacks', async () => {
     name: 'InvalidArgumentError',
     message: /must be a BullMQ Queue, but has no method getJob\(\)/,
   })
+  const empty = { add: getJob, getJob }
+  await assert.rejects(
+    addLocked(empty as never, client.mutex('mock'), 'charge', {}),
+    /add\(\) must resolve to the job/,
+  )
 })
 
 test('where the hand-over fails nothing is published and the lock is given back', async () => {

@@ -229,6 +229,8 @@ async function add<T extends object>(
   const jobOptions =
     queueField === undefined ? options.job : markedOptions(options.job, publication)
   const job = await queue.add(name, withLock(data, lock), jobOptions)
+  if ((job as typeof job | undefined) === undefined)
+    throw invalid('queue', 'add() must resolve to the job, such as { id: "1" } for a mock queue')
   if (mayBeIgnored(job)) {
     // `add` also returns a job if it ignored a duplicate, so read the job back. Classic Bull returns `null` for none.
     const stored = (await queue.getJob(job.id ?? '')) ?? undefined
