@@ -107,6 +107,11 @@ class Shop(Project):
         self.output.close()
         print(self.log()[-5000:])
 
+    def start(self, command: list[str]) -> subprocess.Popen[bytes]:
+        """Gives each Celery worker a distinct name, which RabbitMQ requires."""
+        name = [f"--hostname=worker{len(self.processes)}"] if "--without-mingle" in command else []
+        return super().start([*command, *name])
+
     def log(self) -> str:
         """Returns the output of all programs."""
         return (self.directory / "output").read_text()
