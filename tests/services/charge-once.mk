@@ -4,7 +4,7 @@ CHARGE_ONCE := examples/charge-once
 CHARGE_ONCE_PYTHON := .venv/.charge-once-ready
 CHARGE_ONCE_NODE := $(addprefix target/charge-once/,bullmq/.built nestjs/.built)
 
-$(CHARGE_ONCE_PYTHON): $(CHARGE_ONCE)/celery/requirements.txt $(PYTHON_CONSTRAINTS) $(VENV) | $(PYTHON_LIBRARIES)
+$(CHARGE_ONCE_PYTHON): examples/charge-once/celery/requirements.txt $(PYTHON_CONSTRAINTS) $(VENV) | $(PYTHON_LIBRARIES)
 	@bash scripts/venv.sh install $< $@
 
 .PRECIOUS: target/charge-once/%/.installed

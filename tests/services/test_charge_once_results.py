@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
@@ -12,7 +13,8 @@ import psycopg
 import pytest
 import stripe
 from fake_stripe import KEY_SECONDS
-from payment_projects import add_payments, create_database
+from pages import blocks
+from payment_projects import EXAMPLE, add_payments, create_database
 from payment_shop import Provider, resolve
 from polling import wait_until
 
@@ -127,6 +129,16 @@ def test_result_that_an_earlier_webhook_has_recorded_is_not_repeated(db: Databas
     db.query("UPDATE payments SET status = 'paid'; INSERT INTO ledger VALUES (1, 1001, 'paid')")
     assert not record(db, "paid")
     assert state(db) == ("paid", [(None, "paid")])
+
+
+def test_readme_names_existing_files_and_has_valid_statements(db: Database) -> None:
+    commands = "".join(block.code for block in blocks("examples/charge-once/README.md", "sh"))
+    files = re.findall(r"\S+\.(?:py|sql|txt)\b", commands)
+    assert files
+    assert [name for name in files if not (EXAMPLE / name).is_file()] == []
+    for _, statement in re.findall(r"""^psql .* -c (['"])(.*)\1$""", commands, re.MULTILINE):
+        db.query(statement)
+    assert db.query("SELECT id FROM payments ORDER BY 1") == [(1,), (4,), (5,)]
 
 
 def test_invalid_result_is_rejected(db: Database) -> None:
