@@ -86,6 +86,19 @@ $(PUBLISHED_PARTS): bench-published-%:
 bench-published-engine: export BENCH_SERVER := $(or $(BENCH_SERVER),$(CURDIR)/$(VALKEY)-pinned)
 bench-published-engine: $(if $(BENCH_SERVER),,pinned-server)
 
+# The parts run one after another, even with `make -j`.
+.PHONY: bench-published bench-tables check-bench-tables
+bench-published: ## Measure and store the published lock benchmarks, and update the pages
+	for part in $(PUBLISHED_PARTS) bench-tables; do $(MAKE) --no-print-directory $$part; done
+
+bench-tables: ## Write the stored benchmark results into the pages
+	python3 tests/bench/tables.py
+
+checks: check-bench-tables
+check-bench-tables: $(PYTHON_TOOLS)
+	.venv/bin/python3 tests/bench/tables.py --check
+	$(IN_PYTHON) mypy --cache-dir ../target/mypy-bench-tables ../tests/bench/tables.py
+
 LIMITS_BENCH := .venv/bin/python3 tests/bench/python/limits.py
 
 # Limits per key in BullMQ and Celery, e.g. make bench-limits ARGS="Celery uneven".

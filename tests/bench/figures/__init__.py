@@ -1,0 +1,1 @@
+"""Formats the stored results for the manual and the README. tables.py writes them into the pages."""
