@@ -12,7 +12,8 @@ exceptions=(
 )
 
 # With --no-index, this also works in a source archive.
-sources=$(git grep --no-index --exclude-standard -l '' -- '*.py' '*.pyi' ':!tests/' ':!*/tests/*' "${exceptions[@]/#/:!}")
+sources=$(git grep --no-index --exclude-standard -l '' -- '*.py' '*.pyi' ':!tests/' ':!*/tests/*' ':!examples/*/test_*.py' \
+    "${exceptions[@]/#/:!}")
 declare -A groups
 while IFS= read -r file; do
     directory=$(dirname "$root/$file")
@@ -27,6 +28,8 @@ for directory in "${!groups[@]}"; do
     mapfile -t arguments < <(printf %s "${groups[$directory]}")
     # The documentation tools need a newer Python than the package.
     if [[ $directory == "$root/scripts/docs" ]]; then arguments+=(--python-version 3.11); fi
+    # Celery's decorators have no types.
+    if [[ $directory == "$root/examples/charge-once/celery" ]]; then arguments+=(--allow-untyped-decorators); fi
     MYPYPATH=$directory "$root/.venv/bin/mypy" --cache-dir "$root/target/mypy-sources" \
         --follow-imports=silent "${arguments[@]}" || status=1
 done

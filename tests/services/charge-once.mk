@@ -47,10 +47,7 @@ test-charge-once: build-charge-once build-packages ## Install each project of ex
 	QUORLOCK_LONG=1 CHARGE_ONCE_PACKAGES="$(abspath $(TESTED_PACKAGES))" \
 		.venv/bin/python3 -m pytest tests/services/test_charge_once_faults.py $(ARGS)
 
-checks: check-charge-once
-check-services check-billing: $(CHARGE_ONCE_PYTHON)
+# Building the Node.js projects checks their types. check-python checks the Python files.
+checks: build-charge-once
+check-python check-services check-billing: $(CHARGE_ONCE_PYTHON)
 check-services: export MYPYPATH := ../$(CHARGE_ONCE)/tools
-.PHONY: check-charge-once
-check-charge-once: build-charge-once $(PYTHON_TOOLS)
-	$(IN_PYTHON) MYPYPATH=../$(CHARGE_ONCE)/tools:../$(CHARGE_ONCE)/celery mypy --cache-dir ../target/mypy-charge-once \
-		--allow-untyped-decorators $(addprefix ../,$(filter-out %/test_payments.py,$(wildcard $(CHARGE_ONCE)/*/*.py)))

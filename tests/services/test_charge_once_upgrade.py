@@ -13,8 +13,7 @@ import psycopg
 import pytest
 from pages import blocks
 from payment_projects import EXAMPLE
-from process_groups import kill_group
-from processes import HERE, ROOT
+from processes import HERE, ROOT, TIMEOUT
 from task_application import REPLACEMENTS, Application
 from task_pages import SUFFIXES, unpaged_scheduler
 
@@ -136,7 +135,9 @@ def test_old_and_upgraded_workers_run_together(
             return by_new > 0 and count("ledger") - by_new > recorded_alone
 
         app.wait_until("both workers have recorded payments", both_have_recorded)
-        kill_group(old_worker)
+        # A killed Celery worker would keep payment 1's retry until its ticket expires.
+        old_worker.terminate()
+        old_worker.wait(TIMEOUT)
         # The payment that was already failing gets no further 20 hours.
         app.wait_until("payment 1 is unknown", lambda: count("payments WHERE status = 'unknown'"))
         database.query("UPDATE payments SET status = 'unpaid', attempt = 2 WHERE id = 3")
