@@ -35,7 +35,7 @@ COMMANDS = {
         "test": "npm test",
     },
     "nestjs": {
-        "scheduler": "node --max-old-space-size=100 dist/scheduler.js",
+        "scheduler": "node --max-old-space-size=100 --max-semi-space-size=4 dist/scheduler.js",
         "worker": "node dist/handler.js",
         "webhook": "node dist/handler.js",
         "test": "npm test",
