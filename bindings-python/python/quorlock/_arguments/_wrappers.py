@@ -16,6 +16,7 @@ from types import FunctionType, MethodType
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from types import CodeType
 
 __all__: list[str] = []
@@ -37,8 +38,7 @@ def inserted_by(wrapper: object) -> int:
     return 0
 
 
-@functools.lru_cache(maxsize=256)
-def _inserted_in(code: CodeType, callee: str) -> int:
+def _count_inserted(code: CodeType, callee: str) -> int:
     """Returns the number of arguments that every call of `callee` in `code` inserts, or else 0."""
     definition = _definition_of(code)
     if definition is None or (rest := definition.args.vararg) is None:
@@ -56,6 +56,9 @@ def _inserted_in(code: CodeType, callee: str) -> int:
                 pass
     count = counts.pop() if len(counts) == 1 else None
     return 0 if count is None else count - code.co_argcount
+
+
+_inserted_in: Callable[[CodeType, str], int] = functools.lru_cache(maxsize=256)(_count_inserted)
 
 
 def _added_before(rest: str, call: ast.Call) -> int | None:
