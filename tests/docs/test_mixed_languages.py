@@ -1,4 +1,4 @@
-"""Runs the cross-language programs of `job-queues.md` against the BullMQ and Celery adapters."""
+"""Runs the cross-language programs of `other-queues.md` against the BullMQ and Celery adapters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-PAGE = "docs/reference/job-queues.md"
+PAGE = "docs/guides/other-queues.md"
 BULLMQ_SETUP = """
 import { Queue, Worker } from 'bullmq'
 import { Client } from 'quorlock'

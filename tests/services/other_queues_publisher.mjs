@@ -1,4 +1,4 @@
-// Calls a publisher of docs/guides/tickets.md, with short tickets. Arguments: the recipe, and one of these modes.
+// Calls a publisher of docs/guides/other-queues.md, with short tickets. Arguments: the recipe, and one of these modes.
 //
 // - `crash`: publishes the invoices 0 to 5, and is killed. Invoice 0 gets an invalid ticket. The kill comes before the
 //   send of invoice 1, and between the send of invoice 2 and its confirmation.

@@ -1,4 +1,4 @@
-"""Runs the recipes of tickets.md with a killed publisher, a killed worker and a backlog.
+"""Runs the recipes of other-queues.md with a killed publisher, a killed worker and a backlog.
 
 The first publisher is killed, and its jobs wait until their tickets have expired. The second publisher
 therefore sends copies. The worker is killed when it starts the last invoice, which has no copy.
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 __all__ = ["rabbitmq"]
 
-PAGE = "tickets.md"
+PAGE = "other-queues.md"
 INVOICES = ["1", "2", "3", "4", "5", "6"]
 # The text that identifies the publisher's block and the worker's block of each NestJS recipe.
 BLOCKS = {"bull": ("InjectQueue", "@Process()"), "rabbitmq": ("ClientProxy", "@EventPattern")}

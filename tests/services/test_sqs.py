@@ -1,4 +1,4 @@
-"""Runs the SQS recipe of tickets.md through a provider outage, against moto on a loopback port."""
+"""Runs the SQS recipe of other-queues.md through a provider outage, against moto on a loopback port."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def count_messages(queue: Any) -> int:
 def test_an_outage_adds_no_messages(
     queue: Any, server: Server, monkeypatch: pytest.MonkeyPatch, is_control: bool
 ) -> None:
-    code = block("tickets.md", "python", "boto3").replace("redis://127.0.0.1:6379", server.url)
+    code = block("other-queues.md", "python", "boto3").replace("redis://127.0.0.1:6379", server.url)
     assert server.url in code
     charge = Mock(side_effect=ConnectionError("the provider is down"))
     monkeypatch.setitem(sys.modules, "billing", SimpleNamespace(charge=charge))
