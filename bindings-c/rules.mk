@@ -78,13 +78,14 @@ INSTALL_AND_USE = PREFIX="$(1)" bash bindings-c/install/install.sh target/releas
 # The shell splits pkg-config's output at spaces. If the clone's path has a space, the test uses a temporary prefix.
 package: package-c
 .PHONY: package-c
-package-c: release-c ## Build and test the C library
+package-c: release-c target/notices/bindings-c/LICENSE-THIRD-PARTY ## Build and test the C library
 	rm -rf $(C_BUILT)/prefix && mkdir -p $(C_BUILT)
 ifeq ($(words $(CURDIR)),1)
 	$(call INSTALL_AND_USE,$(CURDIR)/$(C_BUILT)/prefix)
 else
 	prefix=$$(mktemp -d); $(call INSTALL_AND_USE,$$prefix); mv "$$prefix" $(C_BUILT)/prefix
 endif
+	cp LICENSE* target/notices/bindings-c/LICENSE-THIRD-PARTY $(C_BUILT)/prefix/share/quorlock
 
 # `make sanitize-c` runs the C tests with an instrumented library. The tests split their options at spaces, so paths in
 # options are relative to bindings-c. C_HOST is evaluated on use, because rustc may first download a toolchain.

@@ -85,7 +85,7 @@ release-node: build-node
 
 # Writes the npm packages to target/npm, and tests them in an empty directory.
 .PHONY: package-node
-package-node: release-node wasm ## Build and test the npm packages
+package-node: release-node wasm target/notices/bindings-node/LICENSE-THIRD-PARTY ## Build and test the npm packages
 	$(IN_NODE) node scripts/package.mjs
 	$(IN_NODE) node scripts/native.mjs
 

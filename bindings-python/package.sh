@@ -10,12 +10,21 @@ rm -rf "$dist"
 build=(maturin build --release --locked --quiet --out "$dist")
 # The root Cargo.toml explains why Rust must not strip for macOS.
 if [[ $(uname -s) != Darwin ]]; then build+=(--strip); fi
-"${build[@]}"
-maturin sdist --out "$dist"
+# The source distribution contains no third-party code, so only the wheel gets the notices.
+(
+    trap 'rm -f LICENSE-THIRD-PARTY' EXIT
+    cp "$root/target/notices/bindings-python/LICENSE-THIRD-PARTY" .
+    "${build[@]}"
+)
+bash "$root/scripts/release/sdist.sh" "$dist"
 wheel=$(echo "$dist"/quorlock-*-abi3-*.whl)
 sdist=$(echo "$dist"/quorlock-*.tar.gz)
 if [[ $(python3 -m zipfile --list "$wheel") == *__pycache__* ]]; then
     echo "package-python: $wheel contains bytecode" >&2
+    exit 1
+fi
+if [[ $(python3 -m zipfile --list "$wheel") != *LICENSE-THIRD-PARTY* ]]; then
+    echo "package-python: $wheel lacks LICENSE-THIRD-PARTY" >&2
     exit 1
 fi
 
@@ -44,6 +53,6 @@ done
 
 # Builds the whole engine: a Rust compiler and crates.io are needed, as for any user of it.
 unset CARGO_TARGET_DIR
-said=$(use python3 "$sdist")
+said=$(MATURIN_PEP517_ARGS=--locked use python3 "$sdist")
 echo "package-python: source distribution: $said"
 ls -l "$dist"

@@ -64,7 +64,7 @@ check-python: released-commit lint-python build-python $(PYTHON_TOOLS) ## Check 
 
 # Writes the wheel and the source distribution to target/python-dist, and tests each in an empty directory.
 .PHONY: package-python
-package-python: $(PYTHON_TOOLS) ## Build and test the wheel
+package-python: $(PYTHON_TOOLS) target/notices/bindings-python/LICENSE-THIRD-PARTY ## Build and test the wheel
 	$(IN_PYTHON) bash package.sh
 
 # Four replicas each of APScheduler and Celery beat, with 100 firings and random kills.

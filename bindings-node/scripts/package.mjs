@@ -3,7 +3,7 @@
 // It uses them from an ES module, CommonJS and TypeScript. It then removes the native package, and checks that the
 // WebAssembly fallback works and that its warning names the missing package.
 import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { accessSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,6 +14,7 @@ import { nativeName } from './stage.mjs'
 const binding = fileURLToPath(new URL('../', import.meta.url))
 const root = join(binding, '..')
 const tarballs = join(root, 'target/npm')
+const notices = join(root, 'target/notices/bindings-node')
 const require = createRequire(import.meta.url)
 
 const run = (command, args, cwd) => execFileSync(command, args, { cwd, stdio: 'inherit' })
@@ -26,9 +27,9 @@ const host = `${platform}-${arch}${platform === 'linux' ? abi : ''}`
 rmSync(tarballs, { recursive: true, force: true })
 const addon = join(binding, 'native/quorlock.node')
 if (platform === 'linux') run('strip', ['--strip-unneeded', addon], binding)
-pack('native', host, addon)
+pack('native', host, addon, notices)
 // List only the platforms in this release. An attacker could publish a package under any unclaimed name.
-pack('main', host)
+pack('main', '--extras', notices, host)
 
 const packed = readdirSync(tarballs).map((file) => join(tarballs, file))
 const clean = mkdtempSync(join(tmpdir(), 'quorlock-npm-'))
@@ -37,6 +38,9 @@ try {
   const types = `@types/node@${require('@types/node/package.json').version}`
   const install = ['install', '--no-audit', '--no-fund', '--prefer-offline']
   run('npm', [...install, ...packed, types], clean)
+  for (const directory of ['quorlock/native', nativeName(host)]) {
+    accessSync(join(clean, 'node_modules', directory, 'LICENSE-THIRD-PARTY'))
+  }
   const work = `
     const client = new Client(['memory://clean'])
     const sum = await client.mutex('a').using((guard) => (guard.isHeld ? 2 : 0))

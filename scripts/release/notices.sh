@@ -4,6 +4,15 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 toolchain=target/release-toolchain
 
+# Prints each file that standard input names, below a heading.
+print_files() {
+    local file
+    while read -r file; do
+        printf '\n==> %s <==\n' "$file"
+        cat "$file"
+    done
+}
+
 # With --frozen, the output depends only on the downloaded crates.
 cargo fetch --quiet --locked
 "$toolchain/bin/cargo-about" generate --frozen --fail --config scripts/release/notices.toml \
@@ -14,9 +23,9 @@ cargo tree --frozen --manifest-path "$1/Cargo.toml" --target all --edges normal 
     sed -n 's/^\([^ ]*\) v\([^ ]*\)$/\1-\2/p' | LC_ALL=C sort --unique | while read -r crate; do
     sources=("${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate")
     cd "${sources[0]}/.."
-    find "$crate" -mindepth 2 -type f -iname 'licen[cs]e*' | LC_ALL=C sort | xargs --no-run-if-empty tail --verbose --lines=+1
+    find "$crate" -mindepth 2 -type f -iname 'licen[cs]e*' | LC_ALL=C sort | print_files
 done
 
 # The static command for Linux, the Windows binaries and the WebAssembly module contain parts of a C library.
 cd "$toolchain"/python/lib/python*/site-packages/ziglang/lib/libc
-tail --lines=+1 musl/COPYRIGHT mingw/COPYING wasi/LICENSE
+printf '%s\n' musl/COPYRIGHT mingw/COPYING wasi/LICENSE | print_files

@@ -111,7 +111,7 @@ mkdir -p "$extras"
 "$toolchain/python/bin/python3" scripts/release/sbom.py quorlock-node wasm32-wasip1 pkg:npm/quorlock >"$extras/sbom.cdx.json"
 cp target/notices/bindings-node/LICENSE-THIRD-PARTY "$extras"
 node bindings-node/scripts/pack.mjs "$packages" main --extras "$extras" "${natives[@]%-"$version".tgz}"
-(cd bindings-python && "$toolchain/python/bin/maturin" sdist --out "$packages")
+PATH=$toolchain/python/bin:$PATH bash scripts/release/sdist.sh "$packages"
 
 "$root/.venv/bin/python3" tests/release/needs.py "$packages"
 cd "$packages"

@@ -21,7 +21,8 @@ zig() {
 about() {
     local version=0.9.3
     if [[ $("$folder/bin/cargo-about" --version 2>/dev/null) == "cargo-about $version" ]]; then return; fi
-    cargo install --locked --features cli --root "$folder" "cargo-about@$version"
+    # The program runs only briefly, so optimizing it would take longer than it saves.
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --features cli --root "$folder" "cargo-about@$version"
 }
 
 rust() {
