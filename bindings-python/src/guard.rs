@@ -104,6 +104,10 @@ impl NativeGuard {
         self.guard.keep_finished_work();
     }
 
+    fn skip_final_renewal(&self) {
+        self.guard.skip_final_renewal();
+    }
+
     fn expect_missing_keys(&self) {
         self.guard.expect_missing_keys();
     }

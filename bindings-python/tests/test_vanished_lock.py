@@ -180,6 +180,17 @@ def test_finished_queued_job_is_recorded(client: Client, server: Server, fault: 
         assert operator.once("a", 60).is_done()
 
 
+def test_explicit_complete_of_a_queued_job_finds_a_break(client: Client, server: Server) -> None:
+    with ThreadPoolExecutor() as pool, Client([server.url], **OPTIONS) as operator:
+        guard = queued_job(client)
+        value = server.command("GET", "a")
+        pool.submit(operator.break_lock, "a", reason="stuck", wait=240)
+        wait_until("the key has changed", lambda: server.command("GET", "a") != value)
+        with pytest.raises(LeaseLostError):
+            guard.complete()
+        assert not operator.once("a", 60).is_done()
+
+
 def test_queued_job_fails_if_its_record_is_never_confirmed(server: Server) -> None:
     with Client([server.url], ttl=2) as client:
         guard = queued_job(client)

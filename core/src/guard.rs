@@ -208,11 +208,19 @@ impl Guard {
         }
     }
 
-    /// Makes [`Guard::complete`] record a queued job without renewing its lock first, even if the lock's key is gone.
+    /// Makes [`Guard::complete`] record a queued job even if it finds the lock's key gone, as it does for a firing.
     #[doc(hidden)]
     pub fn keep_finished_work(&self) {
         if !self.is_stale() {
             self.lease().keep_finished_work();
+        }
+    }
+
+    /// Makes [`Guard::complete`] record a run-once job whose work has returned, without renewing its lock first.
+    #[doc(hidden)]
+    pub fn skip_final_renewal(&self) {
+        if !self.is_stale() {
+            self.lease().skip_final_renewal();
         }
     }
 

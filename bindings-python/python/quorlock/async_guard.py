@@ -383,6 +383,8 @@ class AsyncGuard(Holding):
             ending = native.abandon()
         else:
             self._ended_before_loss = True
+            if self._is_queued_job:
+                native.skip_final_renewal()
             ending = native.complete() if native.is_once else native.release()
         try:  # noqa: SIM105 - `contextlib.suppress` would add three calls to every block.
             await self._end_by(ending)

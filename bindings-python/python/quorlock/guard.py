@@ -335,6 +335,8 @@ class Guard(Holding):
                 raise lost_in_block(self)
             return
         native, self._ended_before_loss = self._native, True
+        if self._is_queued_job:
+            native.skip_final_renewal()
         try:
             self._release_by(native.complete if native.is_once else native.release)
         except ForkedProcessError:

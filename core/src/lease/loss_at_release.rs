@@ -64,17 +64,24 @@ impl Lease {
         locked(&self.state).is_deleted_by_holder = true;
     }
 
-    /// Makes `complete` record a queued job like `release`, without renewing the lease first. The job is recorded
-    /// whatever a renewal would find. A firing is still renewed, because it must not be recorded after a break.
+    /// Makes `complete` record the job even if it finds the keys gone, as it does for a firing.
     pub(crate) fn keep_finished_work(&self) {
-        locked(&self.state).keeps_finished_work = self.options.firing_ms.is_none();
+        locked(&self.state).keeps_finished_work = true;
     }
 
-    /// Handles a loss that `complete` found after the work had finished. Returns true for a firing whose keys are
-    /// gone, which is still recorded.
+    /// Makes `complete` record a run-once job like `release`, and then wait for the record.
+    ///
+    /// A firing is still renewed, because it must not be recorded after a break. So is any other ticket, because only
+    /// the renewal carries its `complete` through a brief outage.
+    pub(crate) fn skip_final_renewal(&self) {
+        locked(&self.state).skips_final_renewal =
+            self.options.once_retention_ms.is_some() && self.options.firing_ms.is_none();
+    }
+
+    /// Handles a loss that `complete` found after the work had finished. Returns true if the job is still recorded.
     pub(super) fn accept_late_loss(&self) -> bool {
         let mut state = locked(&self.state);
-        state.has_late_loss = self.options.firing_ms.is_some()
+        state.has_late_loss = state.keeps_finished_work
             && self.reported_status(&state) == LeaseStatus::Lost(Loss::Majority);
         state.has_late_loss
     }
@@ -83,7 +90,7 @@ impl Lease {
     pub(crate) fn is_recorded_despite_loss(&self) -> bool {
         let state = locked(&self.state);
         let is_late = state.has_late_loss || self.loss_at_release.get() == Some(&Loss::Majority);
-        let is_late_firing = is_late && self.options.firing_ms.is_some();
-        (state.keeps_finished_work || is_late_firing) && state.end == Some(End::Released)
+        let is_kept = state.skips_final_renewal || state.keeps_finished_work && is_late;
+        is_kept && state.end == Some(End::Released)
     }
 }

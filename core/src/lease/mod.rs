@@ -147,6 +147,8 @@ struct State {
     is_deleted_by_holder: bool,
     /// See [`Lease::keep_finished_work`].
     keeps_finished_work: bool,
+    /// See [`Lease::skip_final_renewal`].
+    skips_final_renewal: bool,
     /// See [`Lease::accept_late_loss`].
     has_late_loss: bool,
     /// The retention of a run-once job's completion record, if `complete_for` has overridden it.
@@ -295,7 +297,8 @@ impl Lease {
                 passive_guards: 0,
                 released: None,
                 is_deleted_by_holder: false,
-                keeps_finished_work: false,
+                keeps_finished_work: options.firing_ms.is_some(),
+                skips_final_renewal: false,
                 has_late_loss: false,
                 done_ms: None,
                 run: None,

@@ -333,11 +333,11 @@ impl Lease {
     ///
     /// With `confirm_first`, a job's lease is renewed before the release, and is abandoned if it turns out to be lost.
     /// This is needed because a completion record cannot be withdrawn once it is written. For the exceptions, see
-    /// [`Lease::keep_finished_work`] and [`Lease::accept_late_loss`].
+    /// [`Lease::keep_finished_work`] and [`Lease::skip_final_renewal`].
     pub(crate) async fn release(self: &Arc<Self>, confirm_first: bool) -> Result<Released> {
         if confirm_first
             && self.held.ticket.is_some()
-            && !locked(&self.state).keeps_finished_work
+            && !locked(&self.state).skips_final_renewal
             && let Err(lost) = confirm(self).await
             && lost.kind() == ErrorKind::LeaseLost
             && !self.accept_late_loss()

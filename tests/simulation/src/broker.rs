@@ -718,6 +718,7 @@ impl Actor {
         // Every second client ends its jobs like Python's queue adapters.
         if client.is_multiple_of(2) {
             guard.keep_finished_work();
+            guard.skip_final_renewal();
         }
         let completing = guard.complete();
         let completed = self.user.call("complete", world.plan.ttl, None, completing);

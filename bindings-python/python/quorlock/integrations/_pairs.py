@@ -133,6 +133,10 @@ class _NativePair:
         for native in self.parts:
             native.keep_finished_work()
 
+    def skip_final_renewal(self) -> None:
+        for native in self.parts:
+            native.skip_final_renewal()
+
     def reenter(self) -> _NativePair:
         self.check()
         return _NativePair(self.adopted.reenter(), self.keyed.reenter())
