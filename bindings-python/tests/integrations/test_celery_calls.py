@@ -465,11 +465,19 @@ def inserting_by_slice(function: Callable[..., Any]) -> Callable[..., Any]:
     return wrapper
 
 
-def unpacking_self(function: Callable[..., Any]) -> Callable[..., Any]:
+def consuming_by_slice(function: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(function)
-    def wrapper(*args: Any, **kwargs: Any) -> Any:
-        self, args = args[0], args[1:]
-        return function(self, *args, **kwargs)
+    def wrapper(self: Any, *args: Any, **kwargs: Any) -> Any:
+        return function(self, *args[1:], **kwargs)
+
+    return wrapper
+
+
+def consuming_by_unpacking(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(self: Any, *args: Any, **kwargs: Any) -> Any:
+        _, *rest = args
+        return function(self, *rest, **kwargs)
 
     return wrapper
 
@@ -494,10 +502,12 @@ DECORATED = {
     "default": (forwarding(lambda self, account, amount=0: held()), ("a", 5)),
     "omitted default": (forwarding(lambda self, shop, account, amount=0: held()), ("north", "a")),
     "nested": (forwarding(forwarding(lambda self, account, amount=0: held())), ("a", 5)),
-    "other name": (forwarding(lambda job, account, amount: held()), ("a", 5)),
+    "other name": (forwarding(lambda job, account, amount=0: held()), ("a", 5)),
     "without self": (dropping_self(lambda task, account="b", amount=0: held()), ("north", "a")),
     "consumed argument": (consuming_shop(lambda self, account, amount=0: held()), ("north", "a")),
-    "unpacked": (unpacking_self(lambda self, shop, account, amount=0: held()), ("north", "a")),
+    "consumed by slice": (consuming_by_slice(lambda self, account, amount=0: held()), ("north", "a")),
+    "unpacked": (consuming_by_unpacking(lambda self, account, amount=0: held()), ("north", "a")),
+    "argument named cls": (dropping_self(lambda cls, account, amount=0: held()), ("Card", "a")),
     "delegated": (delegating(lambda self, shop, account, amount=0: held()), ("north", "a")),
     "inserted": (inserting(lambda self, db, account, amount=0: held()), ("a", 5)),
     "inserted by slice": (inserting_by_slice(lambda job, db, account, amount=0: held()), ("a", 5)),
@@ -516,6 +526,13 @@ def test_the_key_of_a_decorated_bound_task_reads_the_named_argument(
 ) -> None:
     task = debit_task(client, function, **options)
     assert task(*args) == task.apply(args).get() == "account:a"
+
+
+def test_a_key_does_not_guess_what_a_decorator_without_source_passes(client: Client) -> None:
+    function = inserting(lambda self, db, account, amount=0: held())
+    function.__code__ = function.__code__.replace(co_filename="absent.py", co_firstlineno=1)
+    with pytest.raises(TypeError, match="missing a required argument"):
+        debit_task(client, function)("a", 5)
 
 
 def test_a_key_cannot_read_an_argument_that_a_decorator_inserts(client: Client) -> None:

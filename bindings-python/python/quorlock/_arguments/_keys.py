@@ -57,9 +57,6 @@ _WITHOUT_ID = re.compile(r"\(None\)$|(?<![\w=])None$")
 # Matches a formatted `None`, but not words such as "Nonesuch" or "None of these".
 _NONE_WITHIN = re.compile(r"None(?! ?[a-z])")
 
-# The names that only a method's first parameter has, without underscores.
-_OWNER_NAMES = frozenset({"self", "cls"})
-
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
@@ -210,24 +207,22 @@ def _signatures(function: Any) -> Iterator[inspect.Signature]:
             found = _inside_method(signature, inserted) if gets_self and not is_method else [signature]
             # A wrapper that names a positional argument may consume it, which shifts the other ones.
             gets_self = (gets_self or is_method) and not _has_positional(found[0])
-            inserted = inserted + inserted_by(link) if gets_self else 0
+            count = inserted_by(link) if gets_self else None
+            gets_self, inserted = (False, 0) if count is None else (True, inserted + count)
             yield from found
 
 
 def _inside_method(signature: inspect.Signature, inserted: int) -> list[inspect.Signature]:
     """Returns the possible signatures of a function that a bound method wraps, most likely first.
 
-    Such a function is not bound. Most decorators pass `self` on to it, but a decorator can drop `self`.
-    `inserted` is the number of positional arguments that decorators are known to pass in addition.
+    Such a function is not bound, so it receives `self` and the `inserted` arguments of its decorators
+    before the caller's arguments. `inserted` is negative if the decorators drop arguments.
     """
-    if not _has_positional(signature):
+    if inserted < 0 or not _has_positional(signature):
         return [signature]
-    first, *others = signature.parameters.values()
-    if inserted > 0:
-        filled = [parameter for parameter in others[:inserted] if parameter.kind in _POSITIONAL]
-        return [signature.replace(parameters=others[len(filled) :]), signature]
-    bound = signature.replace(parameters=others)
-    return [bound, signature] if first.name.strip("_") in _OWNER_NAMES else [signature, bound]
+    parameters = list(signature.parameters.values())
+    filled = sum(parameter.kind in _POSITIONAL for parameter in parameters[: inserted + 1])
+    return [signature.replace(parameters=parameters[filled:]), signature]
 
 
 def _has_positional(signature: inspect.Signature) -> bool:
