@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 from unittest import mock
@@ -95,6 +96,40 @@ def test_rq_job_is_recorded_if_another_caller_enqueues_its_id(
         driver.deliver(pay)
         driver.deliver(pay)
     assert runs == ["paid"]
+
+
+def test_rq_job_is_recorded_if_it_saves_itself_in_the_pipeline_of_other_jobs(
+    broker_and_node: Servers, memory: list[str]
+) -> None:
+    driver = DRIVERS["rq"](broker_and_node.urls[0], memory, {"key": LOCK, "key_is_once": True})
+    runs: list[str] = []
+
+    async def pay(_: object) -> None:
+        job: Any = get_current_job()
+        with driver.redis.pipeline() as pipeline:
+            Queue(connection=driver.redis).enqueue_many([], pipeline=pipeline)
+            job.save(pipeline=pipeline)
+            pipeline.execute()
+        runs.append("paid")
+
+    with contextlib.closing(driver):
+        assert driver.publish("none")
+        driver.deliver(pay)
+        driver.deliver(pay, again=True)
+    assert runs == ["paid"]
+
+
+def test_copy_of_a_running_rq_job_saves_its_own_data(client: Client, broker_and_node: Servers) -> None:
+    def export() -> None:
+        duplicate = copy.copy(job)
+        duplicate.description = "changed"
+        duplicate.save()
+
+    with Redis.from_url(broker_and_node.urls[0]) as connection:
+        job = Queue(connection=connection).create_job("reports.export", status=JobStatus.STARTED)
+        with mock.patch.object(type(job), "func", staticmethod(locked_job(client, key=LOCK)(export))):
+            job.perform()
+        assert job.fetch(job.id, connection).description == "changed"
 
 
 def test_rq_job_that_enqueues_itself_with_another_key_is_recorded(

@@ -71,6 +71,7 @@ from quorlock.integrations._pairs import covers
 from quorlock.integrations._publishing import publish
 from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
 from quorlock.integrations._requeue import BACKOFF_WHOLE_SECONDS, RETRY_TTL, stored_turn
+from quorlock.integrations._rq_status import detecting_requeue
 from quorlock.once import Once
 from quorlock.ticket import Ticket
 
@@ -495,7 +496,7 @@ class _Attempt(Attempt[Guard]):
             _save(self.job, {})
         if self.policy.when_held == "skip" and not self.policy.is_redelivery:
             _save(self.job, {_BEGUN: True})
-        with self._detecting_requeue():
+        with detecting_requeue(self.job, self._on_status_change):
             result: Any = call()
             # RQ would run a coroutine without the lock, and before Python 3.12 also a generator.
             if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(
@@ -506,48 +507,9 @@ class _Attempt(Attempt[Guard]):
             raise _RetryReturned(result)
         return cast("R", result)
 
-    @contextlib.contextmanager
-    def _detecting_requeue(self) -> Generator[None]:
-        """Detects `enqueue_job` and `schedule_job`, which set the status of the job object.
-
-        A status that the object reads from Redis does not count, because another caller can enqueue
-        the same job ID.
-        """
-        job = self.job
-        if not issubclass(type(job), Job):
-            yield
-            return
-        status = functools.partial(job.get_status, refresh=False)
-        known = status()
-
-        def check() -> None:
-            if status() != known:
-                is_queued = status() in (JobStatus.QUEUED, JobStatus.SCHEDULED)
-                self.has_requeued_itself = is_queued and self._is_same_work()
-
-        def reload(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-            nonlocal known
-            check()
-            try:
-                return method(*args, **kwargs)
-            finally:
-                known = status()
-
-        def save(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-            # In RQ 2.4, `schedule_job` saves the job without setting its status.
-            if _registers_queue(kwargs.get("pipeline")) and status() == known:
-                self.has_requeued_itself = self._is_same_work()
-            return method(*args, **kwargs)
-
-        hooks = {"get_status": reload, "refresh": reload, "save": save}
-        names = [name for name in hooks if name not in vars(job)]
-        vars(job).update({name: functools.partial(hooks[name], getattr(job, name)) for name in names})
-        try:
-            yield
-            check()
-        finally:
-            for name in names:
-                vars(job).pop(name, None)
+    def _on_status_change(self, status: JobStatus | None) -> None:
+        is_queued = status in (JobStatus.QUEUED, JobStatus.SCHEDULED)
+        self.has_requeued_itself = is_queued and self._is_same_work()
 
     def _is_same_work(self) -> bool:
         """Returns whether the job, which can change its arguments, still has its ticket or key."""
@@ -656,11 +618,3 @@ def _finish_requeue(job: Job) -> None:
         job.number_of_retries = job.meta.pop(_TRIES)
         job.connection.zrem(_scheduled(job).key, job.id)
         _save(job, {})
-
-
-def _registers_queue(pipeline: object) -> bool:
-    """Returns whether the pipeline's last command registers a queue, as RQ does before adding a job."""
-    commands: Any = getattr(pipeline, "command_stack", None)
-    with contextlib.suppress(IndexError, TypeError):
-        return bool(commands[-1][0][:2] == ("SADD", Queue.redis_queues_keys))
-    return False
