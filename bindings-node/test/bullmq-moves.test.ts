@@ -181,6 +181,24 @@ test('a sandboxed job of BullMQ 5.0 keeps the data that its work has stored', as
   assert.notDeepEqual(stored, { ...delivered.data, step: 2 }, 'the ticket of the retry is stored')
 })
 
+test('the retry of a sandboxed job of BullMQ 5.0 locks the key of its new data', async (t) => {
+  await redis.flushall()
+  await addLocked(queue, client.mutex('north'), 'pay', { shop: 'north' }, { job: { attempts: 2 } })
+  const delivered = await worker.getNextJob(TOKEN, { block: false })
+  const updateData = t.mock.fn<(data: object) => Promise<void>>(() => Promise.resolve())
+  const fields = { ...delivered.toJSON(), queueName: queue.name, returnValue: {}, updateData }
+  const work = async (given: Job<{ shop: string }>): Promise<string> => {
+    if (given.data.shop === 'south') return (await client.inspect('south')).state
+    await given.updateData({ ...given.data, shop: 'south' })
+    throw new Error('declined')
+  }
+  const processor = lockedProcessor(client, work, { key: (job) => job.data.shop })
+  const first = { ...fields }
+  await assert.rejects(processor(first as never, TOKEN), /declined/)
+  const data = first.updateData.mock.calls.at(-1)?.arguments[0]
+  assert.equal(await processor({ ...fields, data, attemptsMade: 1 } as never, TOKEN), 'held')
+})
+
 test('a sandboxed job that delays itself runs again', async (t) => {
   await redis.flushall()
   process.env.QUORLOCK_SANDBOX_NODE = broker.url

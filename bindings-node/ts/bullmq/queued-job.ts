@@ -43,8 +43,6 @@ export class QueuedJob<T, R> {
   #waits = 0
   /** The lock from `key`, if it was busy and the job can be woken for it. */
   #busy: KeyLock | undefined
-  /** The data that was last stored, if `job.data` does not show it. */
-  #storedData: Locked<T> | undefined
 
   constructor(
     readonly job: Job<Locked<T>, R>,
@@ -60,13 +58,19 @@ export class QueuedJob<T, R> {
   /** In early versions of BullMQ 5, `updateData` of a sandboxed job stores the data without changing `job.data`. */
   #watchUpdates(): void {
     const { job } = this
-    if ((job as Partial<Job>).updateData === undefined) return
-    const updateData = job.updateData.bind(job)
-    job.updateData = async (data) => {
-      await updateData(data)
-      const canHoldLock = typeof data === 'object' && !Array.isArray(data)
-      this.#storedData = canHoldLock && job.data !== data ? data : undefined
-    }
+    const method: unknown = Reflect.get(job, 'updateData')
+    if (typeof method !== 'function') return
+    // The proxy keeps the properties of a mock function.
+    const watched = new Proxy(method, {
+      apply: async (target, self, args: unknown[]) => {
+        const result: unknown = await Reflect.apply(target, self, args)
+        const [data] = args
+        const canHoldLock = typeof data === 'object' && data !== null && !Array.isArray(data)
+        if (canHoldLock) Reflect.set(job, 'data', data)
+        return result
+      },
+    })
+    Reflect.set(job, 'updateData', watched)
   }
 
   /** Whether the job's data has a lock that belongs to this job, a copy of another job's lock, or no lock. */
@@ -88,7 +92,7 @@ export class QueuedJob<T, R> {
 
   /** Stores `lock` in the job's data. */
   store(lock: JobLock): Promise<void> {
-    return saveEvenIfFull(this.job, { ...(this.#storedData ?? this.job.data), quorlock: lock })
+    return saveEvenIfFull(this.job, { ...this.job.data, quorlock: lock })
   }
 
   /** Sends the `ticket` of the job's retry. */
