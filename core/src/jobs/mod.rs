@@ -9,6 +9,7 @@
 //! | The same for many rows | `jobs/bulk.rs`, `quorum/duplicates.rs` | `publish_many.rs` |
 //! | Being sent to queued or free | `lease/offer.rs`, `jobs/publish.rs` | `publish.rs` |
 //! | Queued to running | `jobs/delivery.rs`, `acquire/adopt.rs`, `quorum/adopt.rs` | `delivery.rs`, `tickets.rs` |
+//! | Queued to free | `acquire/break_lock.rs`, `quorum/breaking.rs`, `Relock::Never` in `acquire/adopt.rs` | `../acquire/break_lock.rs`, `delivery.rs` |
 //! | Queued to expired | The key's TTL. `quorum/queued.rs` counts expiries | `takeover.rs` |
 //! | Expired to running | `acquire/adopt.rs`, `acquire/takeover.rs` | `takeover.rs` |
 //! | Running to queued, for a retry | `lease/offer.rs` | `retries.rs` |
