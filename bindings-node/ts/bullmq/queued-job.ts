@@ -43,6 +43,8 @@ export class QueuedJob<T, R> {
   #waits = 0
   /** The lock from `key`, if it was busy and the job can be woken for it. */
   #busy: KeyLock | undefined
+  /** The data that a sandboxed job stored last, and the JSON of `job.data` at that time. */
+  #update: { data: object; previous: string | undefined } | undefined
 
   constructor(
     readonly job: Job<Locked<T>, R>,
@@ -63,14 +65,22 @@ export class QueuedJob<T, R> {
     // The proxy keeps the properties of a mock function.
     const watched = new Proxy(method, {
       apply: async (target, self, args: unknown[]) => {
+        const previous = jsonOf(job.data)
         const result: unknown = await Reflect.apply(target, self, args)
         const [data] = args
         const canHoldLock = typeof data === 'object' && data !== null && !Array.isArray(data)
-        if (canHoldLock) Reflect.set(job, 'data', data)
+        if (canHoldLock) this.#update = { data, previous }
         return result
       },
     })
     Reflect.set(job, 'updateData', watched)
+  }
+
+  /** Copies the last update into `job.data`, unless BullMQ or the work has changed `job.data` since then. */
+  #applyUpdate(): void {
+    if (this.#update !== undefined && this.#update.previous === jsonOf(this.job.data))
+      this.job.data = this.#update.data as Locked<T>
+    this.#update = undefined
   }
 
   /** Whether the job's data has a lock that belongs to this job, a copy of another job's lock, or no lock. */
@@ -91,8 +101,9 @@ export class QueuedJob<T, R> {
   }
 
   /** Stores `lock` in the job's data. */
-  store(lock: JobLock): Promise<void> {
-    return saveEvenIfFull(this.job, { ...this.job.data, quorlock: lock })
+  async store(lock: JobLock): Promise<void> {
+    await saveEvenIfFull(this.job, { ...this.job.data, quorlock: lock })
+    this.#applyUpdate()
   }
 
   /** Sends the `ticket` of the job's retry. */
@@ -105,6 +116,7 @@ export class QueuedJob<T, R> {
 
   /** Puts `lock` back if the work has replaced the job's data. Returns false if the new data cannot contain a lock. */
   restore(lock: JobLock): boolean {
+    this.#applyUpdate()
     if (isWellFormed(this.job.data) && !isCopied(this.job)) return true
     if (typeof this.job.data !== 'object' || Array.isArray(this.job.data)) return false
     this.lock = lock
@@ -266,4 +278,12 @@ export class QueuedJob<T, R> {
 
 function isWellFormed(data: unknown): data is Locked<object> {
   return isLocked(data) && typeof (data.quorlock as Partial<JobLock> | null)?.resource === 'string'
+}
+
+function jsonOf(data: unknown): string | undefined {
+  try {
+    return JSON.stringify(data)
+  } catch {
+    return undefined
+  }
 }
