@@ -31,7 +31,7 @@ impl Group {
         eventually(LONG, "sentinels that know each other", || {
             sentinels
                 .iter()
-                .all(|one| info(one, "slaves=1,sentinels=3"))
+                .all(|one| info(one, "slaves=1,sentinels=3") && is_connected_to_peers(one))
         });
         Group {
             primary,
@@ -48,6 +48,15 @@ impl Group {
             .collect();
         format!("redis+sentinel://{}/main{options}", sentinels.join(","))
     }
+}
+
+/// A sentinel connects to a peer shortly after discovering it. A coordinated failover in between gets no votes.
+fn is_connected_to_peers(sentinel: &Server) -> bool {
+    let peers = sentinel.command(&["SENTINEL", "SENTINELS", "main"]);
+    let fields = peers.items().iter().flat_map(|peer| peer.items());
+    // A disconnected peer has the flags "sentinel,disconnected".
+    let connected = fields.filter(|field| field.text().as_deref() == Some("sentinel"));
+    connected.count() == 2
 }
 
 pub(crate) fn info(server: &Server, what: &str) -> bool {
