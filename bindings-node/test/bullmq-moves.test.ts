@@ -193,7 +193,8 @@ test('the retry of a sandboxed job of BullMQ 5.0 locks the key of its new data',
     await given.updateData({ ...given.data, shop: 'south' })
     throw new Error('declined')
   }
-  const processor = lockedProcessor(client, work, { key: (job) => job.data.shop })
+  const key = (job: Job<{ shop: string }>): string => job.data.shop
+  const processor = lockedProcessor(client, work, { key })
   const first = { ...fields }
   await assert.rejects(processor(first as never, TOKEN), /declined/)
   const data = first.updateData.mock.calls.at(-1)?.arguments[0]
