@@ -29,7 +29,7 @@ COMMANDS = {
         "test": "pytest",
     },
     "bullmq": {
-        "scheduler": "node --max-old-space-size=100 scheduler.mjs",
+        "scheduler": "node --max-old-space-size=100 --max-semi-space-size=4 scheduler.mjs",
         "worker": "node worker.mjs",
         "webhook": "node webhook.mjs",
         "test": "npm test",
