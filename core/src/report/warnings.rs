@@ -256,8 +256,8 @@ impl fmt::Display for Warning {
                 "{node} votes without waiting for replicas, so a failover can lose a lock that was not yet replicated. \
                  If each primary has two or more replicas, add ?min_replicas=1 to the URL. With one replica, do not: \
                  a failover leaves no replica, so held locks expire. Keep restart_guard on instead (it is off by \
-                 default for 1 or 2 nodes), and turn assume_fresh off. After a failover and at its first use, the node \
-                 then cannot vote for the maximum TTL in use"
+                 default for 1 or 2 nodes), turn assume_fresh off, and use the same ttl in every client. After a \
+                 failover and at its first use, the node then cannot vote for the maximum TTL in use"
             ),
             Warning::SlowFailover(node, setting, value, ttl_needed) => write!(
                 f,
@@ -320,8 +320,9 @@ impl fmt::Display for Warning {
             Warning::SentinelAcl(node) => write!(
                 f,
                 "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
-                 holders. Allow +sentinel|master for the sentinel user, or turn restart_guard on and assume_fresh off. \
-                 These options pause locking for one TTL after a failover and at the first use"
+                 holders. Allow +sentinel|master for the sentinel user, or turn restart_guard on and assume_fresh off, \
+                 with the same ttl in every client. These options pause locking for one TTL after a failover and at \
+                 the first use"
             ),
             Warning::SentinelBypassed(node, true) => write!(
                 f,
