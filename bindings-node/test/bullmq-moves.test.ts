@@ -201,6 +201,30 @@ test('the retry of a sandboxed job of BullMQ 5.0 locks the key of its new data',
   assert.equal(await processor({ ...fields, data, attemptsMade: 1 } as never, TOKEN), 'held')
 })
 
+test('a sandboxed job keeps the data that its work restores after an update', async () => {
+  await redis.flushall()
+  await addLocked(queue, client.mutex('restored'), 'pay', { step: 1 }, { job: { attempts: 2 } })
+  const delivered = await worker.getNextJob(TOKEN, { block: false })
+  const job = {
+    ...delivered.toJSON(),
+    queueName: queue.name,
+    returnValue: {},
+    data: delivered.data as { step: number },
+    updateData(data: { step: number }): Promise<void> {
+      job.data = data
+      return Promise.resolve()
+    },
+  }
+  const work = async (given: Job<{ step: number }>): Promise<never> => {
+    const original = given.data
+    await given.updateData({ ...original, step: 2 })
+    given.data = original
+    throw new Error('declined')
+  }
+  await assert.rejects(lockedProcessor(client, work)(job as never, TOKEN), /declined/)
+  assert.equal(job.data.step, 1)
+})
+
 test('a sandboxed job that delays itself runs again', async (t) => {
   await redis.flushall()
   process.env.QUORLOCK_SANDBOX_NODE = broker.url

@@ -69,7 +69,7 @@ export class QueuedJob<T, R> {
         const result: unknown = await Reflect.apply(target, self, args)
         const [data] = args
         const canHoldLock = typeof data === 'object' && data !== null && !Array.isArray(data)
-        if (canHoldLock) this.#update = { data, previous }
+        if (canHoldLock) this.#update = job.data === data ? undefined : { data, previous }
         return result
       },
     })
