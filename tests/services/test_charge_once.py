@@ -7,6 +7,7 @@ import functools
 import json
 import os
 import re
+import signal
 import subprocess
 import threading
 import time
@@ -72,6 +73,12 @@ PAUSES = {
     "bullmq": {"const results = ": "await faults.pause(); faults.report('pass')\nconst results = "},
     "nestjs": {"const results = ": "await faults.pause(); faults.report('pass')\nconst results = "},
 }
+#: Fetches a job and dies, while the job's ticket still holds the lock.
+DYING_WORKER = """
+const { Worker } = require('bullmq')
+const options = { connection: { url: process.env.REDIS_URL }, lockDuration: 500, stalledInterval: 250 }
+new Worker('payments', () => process.kill(process.pid, 'SIGKILL'), options)
+"""
 
 
 def for_projects(*names: str) -> pytest.MarkDecorator:
@@ -145,6 +152,18 @@ def test_payment_is_recorded_once_after_its_worker_is_killed(shop: Shop) -> None
     shop.wait_for_ledger(1)
     assert (shop.ledger(), shop.provider.charges()) == (FIRST_ATTEMPTS[:1], ["payment:1:1"])
     assert shop.provider.calls == ["payment:1:1"] * 2
+
+
+@for_projects("bullmq", "nestjs")
+def test_payment_is_charged_after_two_workers_die_before_adopting_its_lock(shop: Shop) -> None:
+    write(shop)
+    shop.database.query("DELETE FROM payments WHERE id > 1")
+    shop.serve("scheduler")
+    for _ in range(2):
+        assert shop.start(["node", "--eval", DYING_WORKER]).wait(TIMEOUT) == -signal.SIGKILL
+    shop.serve("worker")
+    shop.wait_for_ledger(1)
+    assert shop.provider.charges() == ["payment:1:1"]
 
 
 @for_projects()

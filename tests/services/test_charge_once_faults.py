@@ -22,6 +22,7 @@ from payment_projects import EXAMPLE, Installation, add_payments
 from payment_shop import QUICK_RETRIES, SHORT_TIMES, Shop, resolve
 from process_groups import kill_group
 from processes import TIMEOUT
+from quorlock import Client
 from servers import free_port
 from test_rabbitmq import rabbitmq
 
@@ -192,8 +193,16 @@ class Billing:
             self.shop.restart_killed()
             if current > most:
                 most, deadline = current, time.monotonic() + TIMEOUT
-            assert time.monotonic() < deadline, f"stalled: {most} of {total} {what}"
+            assert time.monotonic() < deadline, f"stalled: {most} of {total} {what}. {self._unpaid()}"
             time.sleep(0.1)
+
+    def _unpaid(self) -> str:
+        """Describes the locks of the first unpaid payments."""
+        sql = (
+            "SELECT format('payment:%s:%s', id, attempt) FROM payments WHERE status = 'unpaid' LIMIT 3"
+        )
+        with Client(self.shop.server.url) as client:
+            return f"Unpaid: {[client.inspect(name) for (name,) in self.database.query(sql)]}"
 
 
 def _payment_method() -> str:
