@@ -58,7 +58,7 @@ impl User {
             self.had_turn(resource, want, wait, acquired.as_ref());
             acquired.and_then(Result::ok)
         };
-        self.departs(arrival, guard.is_some());
+        self.departs(arrival, guard.as_ref());
         if let Some(guard) = guard {
             self.work(guard, 0).await;
         }

@@ -16,7 +16,7 @@ use crate::judge::Oracle;
 use crate::judge::causes::Demand;
 use crate::judge::order::Subject;
 use crate::rng::Rng;
-use crate::wanted::{Wanted, places_of};
+use crate::wanted::{Wanted, permit_of, places_of};
 use crate::world::World;
 
 /// The maximum number of times that one lock is passed on with a ticket.
@@ -172,7 +172,7 @@ impl User {
             let acquired = self.demand(wanted.demand(&stage.names, wait), |_| false, acquired);
             acquired.await.and_then(Result::ok)
         };
-        self.departs(arrival, guard.is_some());
+        self.departs(arrival, guard.as_ref());
         if let Some(guard) = guard {
             if let Some(what) = wanted.objection(&guard) {
                 let world = &self.stage.world;
@@ -200,10 +200,18 @@ impl User {
     }
 
     /// Reports the end of that call.
-    pub(crate) fn departs(&self, arrival: Option<u64>, acquired: bool) {
+    pub(crate) fn departs(&self, arrival: Option<u64>, guard: Option<&Guard>) {
         let world = &self.stage.world;
         if let Some(number) = arrival {
-            world.judge().departs(world.now(), number, acquired);
+            let client = &self.stage.clients[self.client];
+            let permit = guard.and_then(|guard| permit_of(client, world.plan.permits, guard));
+            let slots = &mut world.net().slots;
+            if let Some(permit) = &permit {
+                slots.record_permit(permit);
+            }
+            world
+                .judge()
+                .departs(world.now(), number, guard.is_some(), permit.as_ref(), slots);
         }
     }
 

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use quorlock::testing::types::Keys;
+use quorlock::testing::{nodes_of, owner_of};
 use quorlock::{AcquireOptions, Client, Guard, Multi, Mutex, Result, Semaphore};
 
 use crate::judge::causes::Demand;
 use crate::judge::order::Subject;
+use crate::judge::slots::Permit;
 use crate::plan::Plan;
 use crate::rng::Rng;
+use crate::sockets::node_of_url;
 
 /// The semaphore of every run.
 pub(crate) const POOL: &str = "pool";
@@ -144,6 +147,20 @@ pub(crate) fn places(names: &[String], permits: u32) -> Vec<String> {
     });
     let keys = keys.expect("drawn within bounds");
     names.iter().cloned().chain(keys).collect()
+}
+
+/// Returns the permit that `guard` holds, or `None` for another lock type or if `client` has no queue node.
+pub(crate) fn permit_of(client: &Client, permits: u32, guard: &Guard) -> Option<Permit> {
+    if guard.slots().is_empty() {
+        return None;
+    }
+    let pool = Keys::semaphore("", POOL, permits, 1).expect("drawn within bounds");
+    let nodes = nodes_of(client)?;
+    let index = nodes.queue_node(&pool, |_| false)?;
+    Some(Permit {
+        owner: owner_of(guard),
+        queue_node: node_of_url(nodes.all[index].address()),
+    })
 }
 
 /// Returns the indexes of the resources that `guard` holds.

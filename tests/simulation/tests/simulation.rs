@@ -246,6 +246,19 @@ fn regression_seeds_from_longer_campaigns_pass() {
     }
 }
 
+/// In this run client 3 acquires slot 1 without the queue node, which then assigns the same slot to client 2. Client 0
+/// takes slot 0 before client 2 returns to its position. The manual lists this exception to the order.
+#[test]
+fn waiter_may_be_overtaken_while_its_slot_is_held_without_the_queue_node() {
+    let outcome = run(&Order {
+        seed: 91_001_000,
+        scenario: Scenario::queueing_permits(),
+        bug: None,
+        verbose: false,
+    });
+    assert_eq!(outcome.violation, None);
+}
+
 /// In this run a client closes while its candidate is rejected because of `waiters_max`. A busy loop never ends the run.
 #[test]
 fn candidate_beyond_waiters_max_stops_when_its_client_closes() {

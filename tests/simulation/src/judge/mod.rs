@@ -13,6 +13,7 @@ pub(crate) mod order;
 pub(crate) mod publishing;
 pub(crate) mod returns;
 pub(crate) mod sharing;
+pub(crate) mod slots;
 pub(crate) mod store;
 pub(crate) mod tickets;
 

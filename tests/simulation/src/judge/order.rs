@@ -1,11 +1,12 @@
 //! First in, first out: a call never acquires a lock ahead of a waiter that was already queued when the call began.
 //!
-//! The check sees only when calls begin and end. It runs without faults and with one caller per client, because the
-//! callers of one client share a position in the queue.
+//! The check compares when calls begin and end. It runs without faults and with one caller per client, because the
+//! callers of one client share a position in the queue. [`SlotHistory`] recognizes an exception for semaphores.
 
 use std::collections::BTreeMap;
 
 use crate::counts::Count;
+use crate::judge::slots::{Permit, SlotHistory};
 use crate::judge::{Judge, Oracle};
 
 /// A waiter is certainly queued this long after its call began. That covers connecting, one attempt and one poll.
@@ -29,8 +30,9 @@ struct Arrival {
     client: usize,
     subject: Subject,
     since: u64,
-    /// When a later call acquired a permit first. Both may be served concurrently, so this call gets a moment more.
-    passed_at: Option<u64>,
+    /// The permits that later calls acquired first, each with its time. Two calls may be served concurrently, so this
+    /// call gets a moment more.
+    passed_by: Vec<(u64, Option<Permit>)>,
 }
 
 impl Subject {
@@ -55,14 +57,21 @@ impl Judge {
             subject,
             // Connecting and opening the restart markers takes up to eight round trips.
             since: now.max(16 * self.causes.plan.scenario.delay_micros.0),
-            passed_at: None,
+            passed_by: Vec::new(),
         };
         self.arrivals.0.insert(number, arrival);
         number
     }
 
     /// Records the end of a call, and reports a violation if it acquired the lock out of order.
-    pub(crate) fn departs(&mut self, now: u64, number: u64, acquired: bool) {
+    pub(crate) fn departs(
+        &mut self,
+        now: u64,
+        number: u64,
+        acquired: bool,
+        permit: Option<&Permit>,
+        slots: &SlotHistory,
+    ) {
         let Some(call) = self.arrivals.0.remove(&number) else {
             return;
         };
@@ -71,7 +80,11 @@ impl Judge {
         }
         let queued_after = QUEUED_AFTER_MICROS.max(8 * self.causes.plan.scenario.delay_micros.1);
         let mut objection = None;
-        if let Some(at) = call.passed_at.filter(|at| now > at + queued_after) {
+        let is_allowed = |permit| slots.allows_overtaking(call.client, permit);
+        let overtaken = call.passed_by.iter().find(|(at, permit)| {
+            now > at + queued_after && !permit.as_ref().is_some_and(is_allowed)
+        });
+        if let Some((at, _)) = overtaken {
             let client = call.client;
             objection = Some(format!("client {client} was overtaken at {at} µs"));
         }
@@ -83,7 +96,7 @@ impl Judge {
                 continue;
             }
             if call.subject == Subject::Permit {
-                other.passed_at.get_or_insert(now);
+                other.passed_by.push((now, permit.cloned()));
                 continue;
             }
             objection = Some(format!(

@@ -30,6 +30,7 @@ use crate::judge::breaks::BrokenOwners;
 use crate::judge::causes::Displaced;
 use crate::judge::marks::LostMarks;
 use crate::judge::publishing::RecordWrite;
+use crate::judge::slots::SlotHistory;
 use crate::judge::tickets::OldOwners;
 use crate::net::calendar::{Arrival, Calendar, Event};
 use crate::net::disturbances::Disturbances;
@@ -62,6 +63,7 @@ pub(crate) struct Net {
     pub(crate) old_owners: OldOwners,
     pub(crate) broken_owners: BrokenOwners,
     pub(crate) displaced: Displaced,
+    pub(crate) slots: SlotHistory,
     /// Describes a command of a queued job that a full server has rejected.
     pub(crate) rejected_write: Option<String>,
     /// The losses that the judge has not received yet.
@@ -123,6 +125,7 @@ impl Net {
             old_owners: OldOwners::new(plan.servers()),
             broken_owners: BrokenOwners::default(),
             displaced: Displaced::default(),
+            slots: SlotHistory::default(),
             rejected_write: None,
             lost_marks: LostMarks::default(),
             record_writes: Vec::new(),
@@ -251,6 +254,14 @@ impl Net {
         }
     }
 
+    /// Records the keys on `node` after a command of `client`, if the run checks the order of a semaphore's waiters.
+    fn record_slots(&mut self, at: u64, client: usize, node: usize) {
+        if self.plan.scenario.ordered && self.plan.scenario.semaphore > 0 {
+            let locks = self.servers[node].locks(at);
+            self.slots.record_keys(at, client, node, locks);
+        }
+    }
+
     fn run(&mut self, at: u64, arrival: &Arrival, is_stale: bool) {
         let (index, request) = (arrival.wire, arrival.request);
         let (client, node) = (self.wires[index].client, self.wires[index].node);
@@ -283,6 +294,7 @@ impl Net {
             .add(if is_stale { Count::Late } else { Count::Ran });
         self.record_writes
             .extend(RecordWrite::of((at, is_stale), arrival, result.as_ref()));
+        self.record_slots(at, client, node);
         let sum = result.as_ref().map_or(0, reply_summary);
         let numbers = [client as u64, node as u64, request, sum];
         self.trace.note(at, "run", &numbers, || {
