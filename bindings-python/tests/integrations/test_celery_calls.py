@@ -16,6 +16,7 @@ from celery.contrib.testing.worker import start_worker
 from holders import held_elsewhere
 from polling import wait_until
 from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
+from quorlock._arguments import _mistakes
 from quorlock.integrations.celery import locked_task
 
 if TYPE_CHECKING:
@@ -539,3 +540,61 @@ def test_a_key_cannot_read_an_argument_that_a_decorator_inserts(client: Client) 
     task = debit_task(client, inserting(lambda self, db, account, amount=0: held()), "db:{db}")
     with pytest.raises(TypeError, match="missing a required argument"):
         task("a", 5)
+
+
+def hiding(function: Callable[..., Any]) -> Callable[..., Any]:
+    def call(args: Any, kwargs: Any) -> Any:
+        return function(*args, **kwargs)
+
+    @functools.wraps(function)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        return call(args, kwargs)
+
+    return wrapper
+
+
+def naming_shop(function: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def wrapper(self: Any, shop: str, *args: Any, **kwargs: Any) -> Any:
+        return function(self, shop, *args, **kwargs)
+
+    return wrapper
+
+
+UNCERTAIN = {
+    "hidden": (hiding(lambda self, account, amount=0: None), (7, 30)),
+    "other name": (hiding(lambda job, account, amount=0: None), (7, 30)),
+    "default": (hiding(lambda self, account=1: None), (7,)),
+    "inner": (forwarding(hiding(lambda self, account, amount=0: None)), (7, 30)),
+    "outer": (hiding(forwarding(lambda self, account, amount=0: None)), (7, 30)),
+    "named argument": (naming_shop(lambda self, shop, account, amount=0: None), ("north", 7, 30)),
+}
+
+
+@pytest.mark.parametrize("options", [{}, {"autoretry_for": (OSError,)}])
+@pytest.mark.parametrize(("function", "args"), UNCERTAIN.values(), ids=UNCERTAIN)
+def test_a_key_warns_once_if_it_may_read_the_wrong_argument(
+    client: Client, function: Any, args: Any, options: dict[str, Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    _mistakes._logged.clear()
+    caplog.set_level("WARNING", "quorlock")
+    task = debit_task(client, function, **options)
+    task(*args)
+    task.apply(args).get()
+    (warning,) = (text for text in caplog.messages if KEY in text)
+    assert "Use a key function" in warning
+
+
+def test_a_key_does_not_warn_if_its_argument_is_certain(
+    client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    _mistakes._logged.clear()
+    caplog.set_level("WARNING", "quorlock")
+    for name, (function, args) in DECORATED.items():
+        if name != "unpacked":
+            debit_task(client, function, autoretry_for=(OSError,))(*args)
+    assert (
+        debit_task(client, hiding(lambda self, shop, account: held()))("north", account=7)
+        == "account:7"
+    )
+    assert KEY not in caplog.text

@@ -14,7 +14,7 @@ import string
 from types import MethodType
 from typing import TYPE_CHECKING, Any
 
-from quorlock._arguments._mistakes import warn_of_placeholder
+from quorlock._arguments._mistakes import warn_of_placeholder, warn_of_shifted_arguments
 from quorlock._arguments._signature import signature_of
 from quorlock._arguments._wrappers import inserted_by
 from quorlock.errors import excerpt, invalid
@@ -66,7 +66,9 @@ class Template:
     def __init__(self, template: str, function: Callable[..., Any]) -> None:
         self._template = template
         self._names = _names(template)
-        self._signatures = list(_signatures(function))
+        self._function = function
+        self._readings = list(_signatures(function))
+        self._signatures = [signature for signature, _ in self._readings]
         parameters = {name for signature in self._signatures for name in signature.parameters}
         warn_of_placeholder(template, parameters.difference(self._names))
         inner = self._signatures[-1] if self._signatures else None
@@ -87,7 +89,7 @@ class Template:
     def _arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Returns the arguments by name, using the first signature that provides all needed names."""
         error: TypeError | None = None
-        for signature in self._signatures:
+        for signature, is_aligned in self._readings:
             try:
                 bound = signature.bind(*args, **kwargs)
             except TypeError as unbound:
@@ -100,6 +102,8 @@ class Template:
                     # Sort, so that the order of keyword arguments does not change the key.
                     arguments[name] = dict(sorted(bound.arguments[name].items()))
             if all(name in arguments for name in self._names):
+                if not is_aligned and _reads_position(signature, set(self._names) - set(kwargs)):
+                    warn_of_shifted_arguments(self._template, self._function)
                 return arguments
         if error is not None:
             raise error
@@ -114,7 +118,7 @@ class Template:
 def names_parameter(text: str, function: Callable[..., Any]) -> bool:
     """Returns whether `text` has a placeholder for a parameter of `function`."""
     names = re.findall(r"\{(\w+)[.\[!:}]", text.replace("{{", ""))
-    return any(name in signature.parameters for name in names for signature in _signatures(function))
+    return any(name in signature.parameters for name in names for signature, _ in _signatures(function))
 
 
 def call_key_function(key: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
@@ -195,10 +199,16 @@ def _names(template: str) -> list[str]:
     return found
 
 
-def _signatures(function: Any) -> Iterator[inspect.Signature]:
-    """Yields the signatures of `function` and of the functions that it wraps, outermost first."""
+def _signatures(function: Any) -> Iterator[tuple[inspect.Signature, bool]]:
+    """Yields the signatures of `function` and of the functions that it wraps, outermost first.
+
+    The flag is false if a bound method's decorator may pass arguments at other positions.
+    """
     links = wrapped_by(function)
     gets_self, inserted = False, 0
+    # How many arguments precede the caller's arguments, or `None` if that is unknown.
+    shift: int | None = 0
+    is_inside_method = False
     for link, is_followed in [*((link, False) for link in links), (links[-1], True)]:
         # Functions that are written in C may have no signature.
         with contextlib.suppress(TypeError, ValueError):
@@ -207,9 +217,14 @@ def _signatures(function: Any) -> Iterator[inspect.Signature]:
             found = _inside_method(signature, inserted) if gets_self and not is_method else [signature]
             # A wrapper that names a positional argument may consume it, which shifts the other ones.
             gets_self = (gets_self or is_method) and not _has_positional(found[0])
-            count = inserted_by(link) if gets_self else None
-            gets_self, inserted = (False, 0) if count is None else (True, inserted + count)
-            yield from found
+            is_inside_method |= is_method
+            count = inserted_by(link) if is_inside_method else 0
+            gets_self = gets_self and count is not None
+            inserted = inserted + (count or 0) if gets_self else 0
+            for each in found:
+                yield each, is_method or shift == len(signature.parameters) - len(each.parameters)
+            shift = 1 if is_method else shift
+            shift = None if shift is None or count is None else shift + count
 
 
 def _inside_method(signature: inspect.Signature, inserted: int) -> list[inspect.Signature]:
@@ -223,6 +238,10 @@ def _inside_method(signature: inspect.Signature, inserted: int) -> list[inspect.
     parameters = list(signature.parameters.values())
     filled = sum(parameter.kind in _POSITIONAL for parameter in parameters[: inserted + 1])
     return [signature.replace(parameters=parameters[filled:]), signature]
+
+
+def _reads_position(signature: inspect.Signature, names: set[str]) -> bool:
+    return any(signature.parameters[name].kind in _POSITIONAL for name in names)
 
 
 def _has_positional(signature: inspect.Signature) -> bool:

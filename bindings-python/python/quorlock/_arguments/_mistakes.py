@@ -48,6 +48,16 @@ def warn_of_placeholder(template: str, unused_parameters: Iterable[str]) -> None
         )
 
 
+def warn_of_shifted_arguments(template: str, function: object) -> None:
+    """Warns once per function that its key reads an argument whose position is uncertain."""
+    name = getattr(function, "__qualname__", type(function).__name__)
+    _warn_once(
+        f"the key {excerpt(template)!r} of {name} may read the wrong argument and lock the wrong name, "
+        "because Quorlock cannot determine how a decorator passes positional arguments. Use a key "
+        "function instead of a template, or pass the arguments by keyword"
+    )
+
+
 def warn_of_bare_guard(guard: Any) -> None:
     """Warns once per process that a direct call shares a guard that no block has entered."""
     statement = "async with" if hasattr(guard, "__aenter__") else "with"
