@@ -100,6 +100,12 @@ impl NativeGuard {
         self.guard.repeat_after_hold_max();
     }
 
+    /// Returns the seconds for which the job's completion record would last.
+    #[pyo3(signature = (with_ticket, /))]
+    fn record_time(&self, with_ticket: bool) -> f64 {
+        self.guard.record_time(with_ticket).as_secs_f64()
+    }
+
     fn keep_finished_work(&self) {
         self.guard.keep_finished_work();
     }

@@ -12,7 +12,7 @@ import inspect
 import json
 import time
 from abc import ABC, abstractmethod
-from datetime import datetime
+from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -23,14 +23,14 @@ from arq.constants import job_key_prefix, result_key_prefix, retry_key_prefix
 from arq.worker import Retry as ArqRetry
 from arq.worker import Worker as ArqWorker
 from arq.worker import func
-from celery import Celery, Task, signals
+from celery import Celery, Task, current_task, signals
 from celery.worker.request import Request
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import Pipelines, Retries
 from quorlock import AsyncClient, AsyncGuard, Client, Guard
 from quorlock.integrations import arq, celery, rq
 from quorlock.integrations.dramatiq import QuorlockMiddleware, give_back, send_locked
-from rq import Queue, Retry, SimpleWorker
+from rq import Queue, Retry, SimpleWorker, get_current_job
 from rq.job import Job
 
 if TYPE_CHECKING:
@@ -255,6 +255,14 @@ class CeleryDriver(Driver):
     def _sender(self) -> tuple[Any, str]:
         return Task, "apply_async"
 
+    def send_own_message(self, delay: int, *, with_ticket: bool = True) -> None:
+        """Sends the running job to its queue again, without a retry."""
+        request = current_task.request
+        if with_ticket:
+            current_task.signature_from_request().apply_async(countdown=delay)
+        else:
+            current_task.apply_async(request.args, countdown=delay, task_id=request.id)
+
     def give_back(self) -> bool:
         return bool(self._task(self.client).give_back(self.sent))
 
@@ -318,6 +326,17 @@ class RqDriver(Driver):
 
     def _sender(self) -> tuple[Any, str]:
         return Queue, "enqueue"
+
+    def send_own_message(self, delay: int, *, with_ticket: bool = True) -> None:
+        """Sends the running job to its queue again, without a retry."""
+        job: Any = get_current_job()
+        queue = Queue(connection=self.redis)
+        if not with_ticket:
+            job.meta = {"step": 2}
+        if delay:
+            queue.schedule_job(job, datetime.now(timezone.utc) + timedelta(seconds=delay))
+        else:
+            queue.enqueue_job(job)
 
     def give_back(self) -> bool:
         return rq.give_back(Queue(connection=self.redis), self.client, self.sent)
@@ -472,6 +491,8 @@ class _ListBroker(StubBroker):
 class DramatiqDriver(Driver):
     """Starts a Dramatiq worker for each message."""
 
+    broker: Any
+
     def _actor(self, client: Client, **options: Any) -> Any:
         names = ("expired", "retry_ttl", "busy_delay")
         shared = {name: options.pop(name) for name in names if name in options}
@@ -493,6 +514,13 @@ class DramatiqDriver(Driver):
 
     def _sender(self) -> tuple[Any, str]:
         return _ListBroker, "push"
+
+    def send_own_message(self, delay: int, *, with_ticket: bool = True) -> None:
+        """Sends the running job to its queue again, without a retry."""
+        message = dramatiq.Message.decode(self.redis.get("last"))
+        if not with_ticket:
+            message.options.clear()
+        self.broker.enqueue(message, delay=delay * 1000)
 
     def give_back(self) -> bool:
         return give_back(self.client, self.sent)

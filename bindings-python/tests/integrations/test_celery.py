@@ -320,3 +320,25 @@ def test_a_task_whose_work_would_run_later_fails(client: Client) -> None:
     app = Celery(broker="memory://", set_as_current=False)
     task = app.task(later, base=locked_task(client, key="a"))
     assert "never awaited" in str(task.apply().result)
+
+
+@pytest.mark.parametrize("is_once", [False, True])
+@pytest.mark.parametrize("fault", ["unknown", "invalid"])
+def test_a_discarded_task_releases_its_lock(
+    fault: str, is_once: bool, client: Client, name: str
+) -> None:
+    def work() -> None: ...
+
+    def define(app: Celery, task: str, owner: Client) -> Any:
+        app.conf.update(task_default_queue=name, broker_transport_options={"polling_interval": 0.01})
+        return app.task(name=task, base=locked_task(owner), shared=False, lazy=False)(work)
+
+    new, old = (Celery(broker="memory://", set_as_current=False) for _ in range(2))
+    refund, lock = define(new, "refund", client), client.once(name, 3600) if is_once else name
+    headers = {"eta": "soon"} if fault == "invalid" else {}
+    assert refund.lock_and_apply(lock, ticket_ttl=600, headers=headers)
+    with Client("memory://other-nodes") as other:
+        define(old, "report", other)
+        define(old, "refund" if fault == "invalid" else "charge", client)
+        with start_worker(old, perform_ping_check=False, shutdown_timeout=60):
+            wait_until("the task is published again", lambda: refund.lock_and_apply(lock), 30)

@@ -1,15 +1,17 @@
-"""A job that sends itself to its queue again and then returns is not recorded as done."""
+"""A job that sends its own message again is recorded as done, unless the record would skip it."""
 
 from __future__ import annotations
 
 import contextlib
 import copy
+from concurrent.futures import Future
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
 import pytest
 from celery import Celery, current_task
+from celery.exceptions import Ignore
 from dramatiq import Message, Worker, actor
 from dramatiq.brokers.stub import StubBroker
 from queue_drivers import DRIVERS, LOCK, RETENTION, Driver
@@ -21,7 +23,7 @@ from rq import Queue, get_current_job
 from rq.job import JobStatus
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from quorlock import Client
     from servers import Servers
@@ -183,3 +185,132 @@ def test_celery_retry_with_another_key_is_other_work(client: Client) -> None:
     task = app.task(pay, base=base, bind=True, shared=False, lazy=False)
     assert task.apply(("main",)).get() == "paid"
     assert [client.once(name, RETENTION).is_done() for name in ("main", "spare")] == [True, True]
+
+
+QUEUES = ["celery", "rq", "dramatiq"]
+ONCE_KEY = {"key": LOCK, "key_is_once": True}
+
+
+@pytest.fixture
+def driver_of(broker_and_node: Servers, memory: list[str]) -> Iterator[Callable[..., Any]]:
+    with contextlib.ExitStack() as stack:
+        yield lambda queue, **options: stack.enter_context(
+            contextlib.closing(DRIVERS[queue](broker_and_node.urls[0], memory, options))
+        )
+
+
+def postponing(driver: Any, delay: int, *, with_ticket: bool = True) -> Any:
+    async def work(_: object) -> None:
+        driver.send_own_message(delay, with_ticket=with_ticket)
+
+    return work
+
+
+async def succeed(_: object) -> None: ...
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_job_is_recorded_if_its_message_has_only_a_mutex_key(queue: str, driver_of: Any) -> None:
+    driver = driver_of(queue, key="account")
+    assert driver.publish("once")
+    driver.deliver(postponing(driver, 60, with_ticket=False))
+    assert driver.client.once(LOCK, RETENTION).is_done()
+    assert driver.deliver(succeed) == "completed"
+
+
+@pytest.mark.parametrize("kind", ["none", "mutex", "once"])
+@pytest.mark.parametrize(("delay", "is_done"), [(RETENTION, False), (RETENTION + 60, True)])
+@pytest.mark.parametrize("queue", QUEUES)
+def test_job_is_recorded_if_its_message_is_due_after_the_retention(
+    queue: str, delay: int, is_done: bool, kind: str, driver_of: Any
+) -> None:
+    driver = driver_of(queue, **ONCE_KEY)
+    assert driver.publish(kind)
+    driver.deliver(postponing(driver, delay))
+    assert driver.client.once(LOCK, RETENTION).is_done() == is_done
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"key": "account"}, ONCE_KEY, {"when_held": "skip", "expired": "fail"}, {"when_held": "wait"}],
+    ids=str,
+)
+@pytest.mark.parametrize("queue", QUEUES)
+def test_postponed_job_gets_no_copy(queue: str, options: dict[str, Any], driver_of: Any) -> None:
+    driver = driver_of(queue, **options)
+    assert driver.publish("once")
+    for _ in range(2):
+        driver.deliver(postponing(driver, 3600))
+        assert not driver.publish("once")
+        assert driver.client.inspect(LOCK).nodes[0].remaining > 3600
+    assert driver.deliver(succeed) == "completed"
+    assert driver.client.once(LOCK, RETENTION).is_done()
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+@pytest.mark.parametrize("when_held", ["retry", "wait"])
+def test_undelayed_message_keeps_the_lock_unless_a_worker_may_wait_for_it(
+    queue: str, when_held: str, driver_of: Any
+) -> None:
+    driver = driver_of(queue, when_held=when_held)
+    assert driver.publish("once")
+    driver.deliver(postponing(driver, 0))
+    assert driver.publish("once") == (when_held == "wait")
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_message_with_the_run_once_key_but_no_ticket_runs(queue: str, driver_of: Any) -> None:
+    driver = driver_of(queue, **ONCE_KEY)
+    assert driver.publish("once")
+    driver.deliver(postponing(driver, 60, with_ticket=False))
+    if queue == "celery":
+        assert not driver.publish("once")
+    assert driver.deliver(succeed) == "completed"
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_completed_job_skips_its_safety_copy(queue: str, driver_of: Any) -> None:
+    async def pay(guard: Any) -> None:
+        driver.send_own_message(60)
+        guard.complete()
+
+    driver = driver_of(queue)
+    assert driver.publish("once")
+    driver.deliver(pay)
+    assert driver.deliver(succeed) == "skipped"
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_background_work_of_a_postponed_job_keeps_its_guard(queue: str, driver_of: Any) -> None:
+    async def start(guard: Any) -> None:
+        guards.append(guard)
+        guard.keep_until(background)
+        driver.send_own_message(60)
+
+    guards: list[Any] = []
+    background: Future[None] = Future()
+    driver = driver_of(queue)
+    assert driver.publish("once")
+    driver.deliver(start)
+    assert guards[0].is_held
+    background.set_result(None)
+
+
+def test_postponed_celery_task_that_raises_ignore_gets_no_copy(driver_of: Any) -> None:
+    async def postpone(_: object) -> None:
+        driver.send_own_message(60)
+        raise Ignore
+
+    driver = driver_of("celery")
+    assert driver.publish("once")
+    driver.deliver(postpone)
+    assert not driver.publish("once")
+    assert driver.deliver(succeed) == "completed"
+
+
+def test_deleted_rq_job_is_published_again_after_it_was_postponed(driver_of: Any) -> None:
+    driver = driver_of("rq")
+    assert driver.publish("once")
+    driver.deliver(postponing(driver, 60))
+    driver.remove()
+    assert driver.publish("once")

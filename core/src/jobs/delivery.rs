@@ -181,6 +181,16 @@ impl Client {
 }
 
 impl Guard {
+    /// Returns how long this job's completion would make workers skip a message for the same run-once lock.
+    /// `with_ticket` also includes the record of the job's ticket, for a message that carries that ticket.
+    #[doc(hidden)]
+    pub fn record_time(&self, with_ticket: bool) -> Duration {
+        let lease = self.lease();
+        let ticket = lease.held.ticket.as_ref().filter(|_| with_ticket);
+        let ms = ticket.map(|spent| spent.retention_ms);
+        Duration::from_millis(ms.max(lease.options.once_retention_ms).unwrap_or(0))
+    }
+
     /// Makes the release wait for the job's record, until the lock expires. For a process that exits after its job.
     #[doc(hidden)]
     pub fn await_record_at_release(&self) {

@@ -9,7 +9,7 @@ import contextlib
 import json
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import quorlock
 from queue_drivers import DRIVERS, Declined, Driver
@@ -18,7 +18,8 @@ from queue_drivers import DRIVERS, Declined, Driver
 def act(driver: Driver, action: str) -> bool | str:
     """Publishes with a `mutex` or `once` lock, or delivers a job: `succeed`, `fail` or `redeliver`.
 
-    `expiring` publishes a run-once job whose ticket lasts for one second.
+    `expiring` publishes a run-once job whose ticket lasts for one second. `postpone` delivers a job
+    that sends its own message again.
     """
     if action == "expiring":
         return driver.publish("once", ticket_ttl=1)
@@ -30,6 +31,8 @@ def act(driver: Driver, action: str) -> bool | str:
         nonlocal is_adopted
         if action == "fail":
             raise Declined
+        if action == "postpone":
+            cast("Any", driver).send_own_message(60)
         is_adopted = guard.is_adopted
 
     outcome = driver.deliver(work, again=action == "redeliver")

@@ -24,7 +24,10 @@ HERE = Path(__file__).parent
 BINDING = HERE.parents[2] / "bindings-python"
 RELEASES = ("previous", "current")
 
-pytestmark = pytest.mark.parametrize("queue", ["celery", "rq", "arq", "dramatiq"])
+
+@pytest.fixture(params=["celery", "rq", "arq", "dramatiq"])
+def queue(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
 
 
 class Fleet:
@@ -145,3 +148,17 @@ def test_a_backlog_completes_once_if_a_previous_worker_gets_the_expired_job(
     publish_backlog(fleet, queue, publishers)
     assert fleet.ask("previous", queue, "succeed") == "completed"
     assert fleet.ask("current", queue, "succeed") == "skipped"
+
+
+@pytest.mark.parametrize("queue", ["celery", "rq", "dramatiq"])
+@pytest.mark.parametrize("workers", list(itertools.product(RELEASES, repeat=3)), ids="-".join)
+def test_a_postponed_job_completes_once(queue: str, workers: tuple[str, ...], fleet: Fleet) -> None:
+    assert fleet.ask("previous", queue, "once")
+    for worker in workers[:2]:
+        fleet.ask(worker, queue, "postpone")
+        if worker == "current":
+            # An RQ publisher of 1.4.0 releases the lock, because RQ reports the job as finished.
+            publishers = ["current"] if queue == "rq" else RELEASES
+            assert not any(fleet.ask(release, queue, "once") for release in publishers)
+    assert fleet.ask(workers[2], queue, "succeed") == "completed"
+    assert [fleet.ask(release, queue, "redeliver") for release in RELEASES] == ["skipped"] * 2

@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 import itertools
 import math
+import time
 from abc import ABC, abstractmethod
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar, cast
 
 from quorlock._option_types import TTL_MAX_SECONDS
 from quorlock._runtime._events import logger
@@ -33,7 +34,7 @@ from quorlock.integrations._jobs import (
     inspect_returned,
     job_scope,
 )
-from quorlock.integrations._pairs import abandon_key_lock
+from quorlock.integrations._pairs import abandon_key_lock, once_record_time
 from quorlock.integrations._requeue import (
     FIRST_SECONDS,
     first_step,
@@ -54,6 +55,25 @@ if TYPE_CHECKING:
 
 G = TypeVar("G", Guard, AsyncGuard)
 T = TypeVar("T")
+
+# Allows for the time that a write takes, and for a difference between two clocks.
+_MARGIN_SECONDS = 1.0
+
+
+class OwnMessage(NamedTuple):
+    """A message that a running job sends with its own ID."""
+
+    has_ticket: bool
+    """Whether the message carries the job's ticket."""
+    due: float
+    """The `time.monotonic()` at which the message's delay ends."""
+    record_time: float
+    """The seconds for which the job's completion record would make a worker skip the message."""
+
+    def would_be_skipped(self, record_delay: float = 0.0) -> bool:
+        """Returns whether a record that is stored in `record_delay` seconds would skip the message."""
+        expiry = time.monotonic() + record_delay + self.record_time
+        return self.record_time > 0 and self.due < expiry + _MARGIN_SECONDS
 
 
 class Attempt(ABC, Generic[G]):
@@ -82,8 +102,6 @@ class Attempt(ABC, Generic[G]):
     """The next attempt's ticket lasts as if its delay were at least this many seconds."""
     is_over = False
     """Whether the job has returned, or its queue has seen its error. It can no longer be requeued."""
-    has_requeued_itself = False
-    """Whether the job has sent its own message to the queue again. The job is then not done."""
 
     def __init__(
         self,
@@ -98,6 +116,7 @@ class Attempt(ABC, Generic[G]):
         self.ticket: str | None = fields.get(FIELD)
         self.first_ttl: object = fields.get(FIRST_TTL)
         self.requeues = requeue_count(fields.get(REQUEUES))
+        self.own_messages: list[OwnMessage] = []
 
     @abstractmethod
     def requeue(self, fields: Fields, delay: float) -> Awaitable[None] | None:
@@ -130,6 +149,24 @@ class Attempt(ABC, Generic[G]):
     def store(self, fields: Fields) -> Awaitable[object] | object:
         """Stores the `fields` for the attempt that `next_delay` has announced."""
         return None
+
+    def remember_ticket(self, fields: Fields) -> object:
+        """Lets `give_back` find the ticket that keeps the lock for one of `own_messages`."""
+        return None
+
+    def own_message(self, ticket: object, key: Callable[[], Key] | None, delay: float) -> OwnMessage:
+        """Describes a message with this job's ID. Add the result to `own_messages` once it is sent."""
+        has_ticket = self.ticket is not None and ticket == self.ticket
+        seconds = self.guard._native.record_time(True) if has_ticket else 0.0
+        if key is not None:
+            # The next worker reports a key that fails.
+            with contextlib.suppress(Exception):
+                seconds = max(seconds, once_record_time(self.guard, key()))
+        return OwnMessage(has_ticket, time.monotonic() + delay, seconds)
+
+    def has_once_ticket(self) -> bool:
+        """Returns whether the job was published with a run-once lock."""
+        return self.ticket is not None and Ticket.decode(self.ticket).is_once
 
     async def start(self, key: Callable[[], Key] | None) -> G:
         """Returns the guard under which the job runs. `key` computes the job's key, if it has one.
@@ -191,8 +228,8 @@ class Attempt(ABC, Generic[G]):
         |---|---|
         | An error after the client was closed | Already released. The job is requeued |
         | The job has a ticket, and its queue runs it again | Passes to the next attempt |
+        | Its record would skip a message with its ID | Stays queued (run-once ticket), or is released |
         | Any other error | Released, so that the work can run again |
-        | A result after the job has requeued itself | Released, so that the work can run again |
         | A result | Released when its work has finished, and the job is recorded as done |
 
         Raises:
@@ -207,16 +244,21 @@ class Attempt(ABC, Generic[G]):
                 inspect_returned(result, guard, self.policy, function)
             except BaseException as unfinished:
                 error = unfinished
-        is_unfinished = self.has_requeued_itself and (self.ticket is not None or guard.is_once)
+        # Unfinished work in the result stores the record at an unknown time.
+        is_pending = guard._retention is not None and guard._retention.is_pending()
+        record_delay = math.inf if is_pending else 0.0
+        postponed = [sent for sent in self.own_messages if sent.would_be_skipped(record_delay)]
         try:
             if error is not None and await self.requeue_if_closed(error):
                 raise JobRejected(requeue=True)
             if self.ticket is not None and (delay := self.next_delay(error)) is not None:
                 await self._store_next_attempt(delay)
-            elif error is None and not is_unfinished:
+            elif error is None and not postponed:
                 await self._prepare_completion()
+            elif not is_pending and (error is None or isinstance(error, self.decisions)):
+                await self._keep_queued(postponed)
         finally:
-            cause = JobRejected(requeue=True) if error is None and is_unfinished else error
+            cause = JobRejected(requeue=True) if error is None and postponed else error
             outcome = (None, None, None) if cause is None else (type(cause), cause, cause.__traceback__)
             if isinstance(guard, AsyncGuard):
                 await guard.__aexit__(*outcome)
@@ -271,6 +313,18 @@ class Attempt(ABC, Generic[G]):
             return False
         self.policy = self.policy.after_attempts(1)
         return await self._requeue(None, is_closed=True)
+
+    async def _keep_queued(self, postponed: list[OwnMessage]) -> None:
+        """Passes a run-once lock to a retry's ticket, which the job's own message takes over."""
+        delays = [sent.due - time.monotonic() for sent in postponed if sent.has_ticket]
+        if not delays or not self.guard.is_held or not self.has_once_ticket():
+            return
+        # A worker may already wait with that message until the lock is free.
+        if self.policy.when_held == "wait" and min(delays) < _MARGIN_SECONDS:
+            return
+        # The retry is due immediately, because the queue's clock decides when the message runs.
+        self.longest_interval = min(delays)
+        await self.pass_lock(0, self.remember_ticket)
 
     async def _prepare_completion(self) -> None:
         guard, work = self.guard, self.guard._retention

@@ -93,6 +93,9 @@ class Message(Attempt[Guard]):
         )
         same.apply_async()
 
+    def remember_ticket(self, fields: Fields) -> None:
+        self.task._store_ticket(self.request, fields[FIELD])
+
     def longest_delay(self) -> float:
         return min(_visibility_timeout(self.task.app) / 2, UNACKNOWLEDGED_MAX_SECONDS)
 

@@ -43,6 +43,14 @@ def once_names(guard: Holding) -> list[str]:
     return [each.resource for each in ([guard._native] if both is None else both.parts) if each.is_once]
 
 
+def once_record_time(guard: Holding, key: Key) -> float:
+    """Returns the seconds for which completing `guard` would make a worker skip a job with `key`."""
+    both, wanted = _pair_of(guard), Extent.of_key(key)
+    parts = [guard._native] if both is None else both.parts
+    same = (each for each in parts if Extent.of_guard(each) == wanted)
+    return max((each.record_time(False) for each in same), default=0.0)
+
+
 def is_pair(guard: Holding) -> bool:
     """Returns whether `guard` holds a job's key in addition to the lock of its ticket."""
     return _pair_of(guard) is not None

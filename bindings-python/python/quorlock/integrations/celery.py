@@ -34,6 +34,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
+import math
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
@@ -54,6 +55,7 @@ from quorlock.errors import AlreadyDoneError, invalid
 from quorlock.guard import Guard
 from quorlock.integrations._acquiring import abandon, release_unrun, run_blocking
 from quorlock.integrations._already_done import SkipIfDone
+from quorlock.integrations._attempts import OwnMessage
 from quorlock.integrations._calls import (
     allow_blocking,
     call_locked,
@@ -91,7 +93,15 @@ from quorlock.integrations._celery_rabbitmq import (
     warn_if_blocking,
 )
 from quorlock.integrations._confirms import requeue_if_unsent
-from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, JobRejected, Policy, check_client
+from quorlock.integrations._jobs import (
+    FIELD,
+    FIRST_TTL,
+    REQUEUES,
+    TRIED,
+    JobRejected,
+    Policy,
+    check_client,
+)
 from quorlock.integrations._keys import key_of
 from quorlock.integrations._misplaced import warn_of_misplaced_ticket
 from quorlock.integrations._pairs import covers, is_pair
@@ -329,28 +339,29 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if self.app.conf.task_always_eager:
             options["headers"] = {**(options.get("headers") or {}), _SENT: True}
             return super().apply_async(*args, **options)
-        previous = TaskApp.is_sending.set(needs_confirmation(options))
-        try:
-            sent = super().apply_async(*args, **options)
-        finally:
-            TaskApp.is_sending.reset(previous)
         call = current_call(self)
-        if call is not None and call.message is not None and options.get("task_id") == call.request_id:
-            given = {**dict(zip(("args", "kwargs"), args, strict=False)), **options}
-            call.message.has_requeued_itself |= self._is_same_work(call.message, given)
+        if call is None or call.message is None or options.get("task_id") != call.request_id:
+            return self._quorlock_send(args, options)
+        message: Message = call.message
+        given = {**dict(zip(("args", "kwargs"), args, strict=False)), **options}
+        arguments = given.get("args") or (), given.get("kwargs") or {}
+        key = None if self.quorlock_key is None else functools.partial(self._lock_for, *arguments)
+        headers, delay = options.get("headers") or {}, delay_of(self.app, options)
+        own = message.own_message(headers.get(FIELD), key, delay)
+        if FIELD not in headers and own.would_be_skipped() and message.has_once_ticket():
+            # The task has the same run-once key, and needs the ticket to take over the queued lock.
+            options["headers"] = {**headers, FIELD: message.ticket, TRIED: True}
+            own = message.own_message(message.ticket, key, delay)
+        sent = self._quorlock_send(args, options)
+        message.own_messages.append(own)
         return sent
 
-    def _is_same_work(self, message: Message, sent: dict[str, Any]) -> bool:
-        """Returns whether a task that was `sent` with the ID of `message` continues its work."""
-        if message.ticket is not None and (sent.get("headers") or {}).get(FIELD) == message.ticket:
-            return True
-        args, kwargs = tuple(sent.get("args") or ()), sent.get("kwargs") or {}
-        # The next worker reports a key that fails.
-        with contextlib.suppress(Exception):
-            if self.quorlock_key is not None:
-                return covers(message.guard, self._lock_for(args, kwargs))
-            return bool((args, kwargs) == (tuple(self.request.args), self.request.kwargs))
-        return False
+    def _quorlock_send(self, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        previous = TaskApp.is_sending.set(needs_confirmation(options))
+        try:
+            return super().apply_async(*args, **options)
+        finally:
+            TaskApp.is_sending.reset(previous)
 
     @classmethod
     def _get_app(cls) -> Any:
@@ -514,7 +525,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             delay = delay_of(self.app, given) if has_delay else self.default_retry_delay
             sent, is_raised = run_blocking(message.pass_lock(delay, send))
         # An eager retry does not call `apply_async`. A retry with another key is other work.
-        message.has_requeued_itself |= keeps_lock
+        if keeps_lock and (message.ticket is not None or message.guard.is_once):
+            message.own_messages.append(OwnMessage(has_ticket=False, due=0.0, record_time=math.inf))
         if is_raised:
             raise sent
         return sent
@@ -633,6 +645,18 @@ def _received(sender: Any = None, request: Any = None, **_: object) -> None:
 def _revoked(sender: Any = None, request: Any = None, **_: object) -> None:
     """Releases the lock of a revoked or expired task that a worker has discarded."""
     _release_unrun(sender, ticket_of(request))
+
+
+@signals.task_unknown.connect  # type: ignore[untyped-decorator]
+@signals.task_rejected.connect  # type: ignore[untyped-decorator]
+def _discarded(sender: Any = None, message: Any = None, **_: object) -> None:
+    """Releases the lock of a message that this worker has discarded as unknown or invalid."""
+    if not isinstance(ticket := (getattr(message, "headers", None) or {}).get(FIELD), str):
+        return
+    # The task's client is unknown. Only a client with the publisher's nodes finds the ticket's lock.
+    tasks = [task for task in sender.app.tasks.values() if isinstance(task, LockedTask)]
+    for task in {id(task.quorlock_client): task for task in tasks}.values():
+        _release_unrun(task, ticket)
 
 
 @signals.task_failure.connect  # type: ignore[untyped-decorator]

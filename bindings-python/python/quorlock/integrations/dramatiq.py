@@ -31,7 +31,6 @@ Examples:
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import gc
 import inspect
@@ -402,21 +401,14 @@ class QuorlockMiddleware(Middleware):
     def after_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
         """Passes the lock of a failed message to its retry, which the broker now has."""
         if (running := self._running.get((get_ident(), message.message_id))) is not None:
-            running.has_requeued_itself |= self._is_same_work(broker, running, message)
+            actor = broker.actors.get(message.actor_name)
+            lock_for = _key_of(self._client, actor, self._policy_of(actor).limit)
+            key = lock_for and functools.partial(lock_for, message.args, message.kwargs)
+            own = running.own_message(message.options.get(FIELD), key, (delay or 0) / 1000)
+            running.own_messages.append(own)
         if (attempt := self._failed.pop((get_ident(), message.message_id), None)) is not None:
             attempt.message.failed = bool(attempt.had_failed)
             attempt.confirm_offer()
-
-    def _is_same_work(self, broker: Broker, running: _Attempt, sent: Message[Any]) -> bool:
-        """Returns whether a message that was `sent` with the ID of `running` continues its work."""
-        if running.ticket is not None:
-            return bool(sent.options.get(FIELD) == running.ticket)
-        # The next worker reports a key that fails.
-        with contextlib.suppress(Exception):
-            actor = broker.get_actor(sent.actor_name)
-            lock_for = _key_of(self._client, actor, self._policy_of(actor).limit)
-            return lock_for is not None and covers(running.guard, lock_for(sent.args, sent.kwargs))
-        return False
 
     def before_process_message(self, broker: Broker, message: MessageProxy) -> None:
         """Adopts or acquires the message's lock. Requeues or skips the message if it must not run."""

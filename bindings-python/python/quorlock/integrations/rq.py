@@ -67,7 +67,6 @@ from quorlock.integrations._jobs import (
 )
 from quorlock.integrations._keys import key_of, name_of
 from quorlock.integrations._misplaced import warn_of_misplaced_ticket
-from quorlock.integrations._pairs import covers
 from quorlock.integrations._publishing import publish
 from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
 from quorlock.integrations._requeue import BACKOFF_WHOLE_SECONDS, RETRY_TTL, stored_turn
@@ -346,6 +345,10 @@ def _release_if_ended(queue: Queue, client: Client, job_id: str) -> bool:
         job = queue.job_class.fetch(job_id, connection=queue.connection, serializer=queue.serializer)
         if job.get_status(refresh=False) not in _ENDED:
             return False
+        # RQ marks a job that has queued itself as finished, and still runs it.
+        is_finished = job.get_status(refresh=False) == JobStatus.FINISHED
+        if is_finished and (job.id in _scheduled(job) or job.get_position() is not None):
+            return False
     # A ticket from a newer version cannot be decoded. Only that version can release its lock.
     with contextlib.suppress(InvalidArgumentError):
         return give_back(queue, client, job_id)
@@ -508,19 +511,23 @@ class _Attempt(Attempt[Guard]):
         return cast("R", result)
 
     def _on_status_change(self, status: JobStatus | None) -> None:
-        is_queued = status in (JobStatus.QUEUED, JobStatus.SCHEDULED)
-        self.has_requeued_itself = is_queued and self._is_same_work()
+        job, delay = self.job, 0.0
+        self.own_messages.clear()
+        if status not in (JobStatus.QUEUED, JobStatus.SCHEDULED):
+            return
+        if status == JobStatus.SCHEDULED:
+            # An error must not fail the job. A message without a known delay counts as due.
+            with contextlib.suppress(RedisError):
+                due: Any = job.connection.zscore(_scheduled(job).key, job.id)
+                delay = max((due or 0) - time.time(), 0)
+        # The job can change its arguments and its ticket.
+        args = job.args if job.instance is None else (job.instance, *job.args)
+        key = self._lock_for and functools.partial(self._lock_for, args, job.kwargs)
+        self.own_messages.append(self.own_message(job.meta.get(FIELD), key, delay))
 
-    def _is_same_work(self) -> bool:
-        """Returns whether the job, which can change its arguments, still has its ticket or key."""
-        if self.ticket is not None:
-            return bool(self.job.meta.get(FIELD) == self.ticket)
-        # The next worker reports a key that fails.
-        with contextlib.suppress(Exception):
-            if self._lock_for is not None:
-                owner = () if self.job.instance is None else (self.job.instance,)
-                return covers(self.guard, self._lock_for((*owner, *self.job.args), self.job.kwargs))
-        return False
+    def remember_ticket(self, fields: Fields) -> None:
+        with contextlib.suppress(RedisError):
+            _store_ticket(self.job.connection, self.job.id, fields[FIELD])
 
     def retries_failures(self) -> bool:
         return self.policy.has_queue and bool(self.job.retries_left)
