@@ -25,7 +25,8 @@ export function markedOptions(options: JobsOptions | undefined, publication: str
   return marked
 }
 
-function markOf({ opts }: Partial<Job>): string | undefined {
+/** Returns the publication id in the job's options. */
+export function markOf({ opts }: Partial<Job>): string | undefined {
   const marked: MarkedOptions | undefined = opts
   return marked?.quorlock
 }

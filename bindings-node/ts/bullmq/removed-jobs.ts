@@ -13,6 +13,7 @@ import type { Ticket } from '../ticket.js'
 import { checkMethods, checkClient } from './arguments.js'
 import { isLocked, type JobLock } from './locked-data.js'
 import { isCopied } from './ownership.js'
+import { RecentJobs, type PublishedJob } from './recent-jobs.js'
 import { workerOf } from './retry.js'
 import { loadRetryTicket } from './retry-tickets.js'
 import { verdictOf } from './verdict.js'
@@ -66,29 +67,14 @@ interface QueueEmitter {
   on(event: string, listener: (...args: never[]) => void): unknown
 }
 
-/** A job that this process published. */
-interface Publication {
-  readonly client: Client
-  readonly ticket: Ticket
-  /** The value of `job.data.quorlock.publication`. */
-  readonly publication: string
-}
-
-/** The maximum number of jobs tracked per queue. Removal is rare, so older jobs are left to expire. */
-const PUBLICATIONS_MAX = 10_000
-
-/** The latest jobs that this process published to one queue, oldest first. A retry can outlast the first ticket. */
+/** Releases the locks of one queue's removed jobs. Other copies of this package call `add` and `onRemoved`. */
 class Publications {
-  readonly #jobs = new Map<string, Publication>()
+  readonly jobs = new RecentJobs()
 
   constructor(private readonly queue: object) {}
 
-  add(id: string, job: Publication): void {
-    this.#jobs.delete(id)
-    this.#jobs.set(id, job)
-    if (this.#jobs.size <= PUBLICATIONS_MAX) return
-    const [oldest = id] = this.#jobs.keys()
-    this.#jobs.delete(oldest)
+  add(id: string, job: Omit<PublishedJob, 'id'>): void {
+    this.jobs.add({ ...job, id })
   }
 
   /** Releases the lock of a removed job. If that fails, the lock expires with its ticket. */
@@ -97,10 +83,10 @@ class Publications {
   }
 
   async #release(id: string, data: unknown): Promise<void> {
-    const job = this.#jobs.get(id)
+    const job = this.jobs.withId(id)
     if (job === undefined) return
     const { client, ticket: first, publication } = job
-    this.#jobs.delete(id)
+    this.jobs.delete(job)
     const ticket = isLocked(data) ? data.quorlock.ticket : first
     // Start without awaiting the queue, because the caller may close the client right after the removal.
     if (ticket !== null && (await releaseTicket(client, ticket))) return
@@ -134,8 +120,13 @@ function publicationsOf(queue: object): Publications {
 }
 
 /** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
-export function trackPublished(queue: object, id: string, job: Publication): void {
-  publicationsOf(queue).add(id, job)
+export function trackPublished(queue: object, job: PublishedJob): void {
+  publicationsOf(queue).add(job.id, job)
+}
+
+/** Returns the tracked jobs of `queue`, unless there are none or an older copy of this package tracks them. */
+export function recentJobsOf(queue: object): RecentJobs | undefined {
+  return published.get(queue)?.jobs
 }
 
 /**

@@ -16,8 +16,10 @@ const SAVE: Script = {
 const LOAD: Script = { name: 'quorlockLoadRetryTicket', lua: "return redis.call('GET', KEYS[1])" }
 
 /** Other versions read this key, so it must not change. */
+export const RETRY_TICKET_KEY = 'quorlock_ticket:'
+
 function keyOf(publication: string): string {
-  return `quorlock_ticket:${publication}`
+  return RETRY_TICKET_KEY + publication
 }
 
 /** Stores `ticket` until it expires. Ignores errors, because the lock of a removed job then expires with its ticket. */

@@ -8,6 +8,7 @@ export interface Script {
 
 /** A Redis client. Older versions of BullMQ expose ioredis, which has no `runCommand`. */
 interface Connection {
+  readonly status?: string
   defineCommand(name: string, definition: { numberOfKeys: number; lua: string }): void
   runCommand?(name: string, args: string[]): Promise<unknown>
   [name: Script['name']]: ((args: string[]) => Promise<unknown>) | undefined
@@ -21,6 +22,16 @@ interface QueueInternals {
 
 const defined = new WeakMap<Connection, Set<Script>>()
 
+function connectionOf(queue: QueueInternals | undefined): Promise<Connection> | undefined {
+  return (queue?.getBackend?.() ?? queue)?.client
+}
+
+/** Returns true if the connection of `queue` is known to be down. Waits until BullMQ has connected for the first time. */
+export async function isDisconnected(queue: object): Promise<boolean> {
+  const status = (await connectionOf(queue as QueueInternals))?.status
+  return status === 'reconnecting' || status === 'close' || status === 'end'
+}
+
 /**
  * Runs `script`, and returns its reply. `keys` get the queue's prefix. Returns `undefined` if `owner` has no Redis
  * connection, as with a mock or in a sandboxed processor.
@@ -32,7 +43,7 @@ export async function runScript(
   args: readonly (string | number)[] = [],
 ): Promise<unknown> {
   const queue = owner as QueueInternals | undefined
-  const connection = await (queue?.getBackend?.() ?? queue)?.client
+  const connection = await connectionOf(queue)
   if (queue === undefined || connection === undefined) return undefined
   const scripts = defined.get(connection) ?? new Set()
   if (!scripts.has(script))
