@@ -598,3 +598,16 @@ def test_a_key_does_not_warn_if_its_argument_is_certain(
         == "account:7"
     )
     assert KEY not in caplog.text
+
+
+def test_the_key_of_an_unbound_task_warns_only_if_a_decorator_visibly_inserts(
+    client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    def debit(db: str, account: int, amount: int = 0) -> None: ...
+
+    _mistakes._logged.clear()
+    caplog.set_level("WARNING", "quorlock")
+    for decorator in (hiding, inserting_first):
+        app = Celery(broker="memory://", set_as_current=False)
+        app.task(base=locked_task(client, key=KEY), shared=False)(decorator(debit))(7, 30)
+        assert (KEY in caplog.text) == (decorator is inserting_first)

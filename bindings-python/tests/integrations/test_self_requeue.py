@@ -248,14 +248,14 @@ def test_postponed_job_gets_no_copy(queue: str, options: dict[str, Any], driver_
 
 
 @pytest.mark.parametrize("queue", QUEUES)
-@pytest.mark.parametrize("when_held", ["retry", "wait"])
-def test_undelayed_message_keeps_the_lock_unless_a_worker_may_wait_for_it(
+@pytest.mark.parametrize("when_held", ["retry", "wait", "skip", "fail"])
+def test_undelayed_message_keeps_the_lock_only_if_a_worker_would_requeue_it(
     queue: str, when_held: str, driver_of: Any
 ) -> None:
     driver = driver_of(queue, when_held=when_held)
     assert driver.publish("once")
     driver.deliver(postponing(driver, 0))
-    assert driver.publish("once") == (when_held == "wait")
+    assert driver.publish("once") == (when_held != "retry")
 
 
 @pytest.mark.parametrize("queue", QUEUES)
@@ -308,9 +308,35 @@ def test_postponed_celery_task_that_raises_ignore_gets_no_copy(driver_of: Any) -
     assert driver.deliver(succeed) == "completed"
 
 
-def test_deleted_rq_job_is_published_again_after_it_was_postponed(driver_of: Any) -> None:
-    driver = driver_of("rq")
+@pytest.mark.parametrize("queue", QUEUES)
+def test_postponed_job_is_published_again_after_its_removal(queue: str, driver_of: Any) -> None:
+    driver = driver_of(queue)
     assert driver.publish("once")
     driver.deliver(postponing(driver, 60))
-    driver.remove()
+    if queue == "dramatiq":
+        driver.broker.emit_after("skip_message", Message.decode(driver.redis.lpop("messages")))
+    else:
+        driver.remove()
     assert driver.publish("once")
+
+
+@pytest.mark.parametrize("kind", ["mutex", "once"])
+def test_celery_task_without_a_key_passes_its_ticket_to_its_own_id(kind: str, driver_of: Any) -> None:
+    async def postpone(_: object) -> None:
+        current_task.apply_async(current_task.request.args, {}, current_task.request.id, countdown=60)
+
+    driver = driver_of("celery")
+    assert driver.publish(kind)
+    driver.deliver(postpone)
+    assert driver.deliver(succeed) == "completed"
+
+
+def test_rq_job_that_is_postponed_in_another_queue_gets_no_copy(driver_of: Any) -> None:
+    async def postpone(_: object) -> None:
+        job: Any = get_current_job()
+        Queue("slow", connection=driver.redis).schedule_job(job, datetime.now(timezone.utc))
+
+    driver = driver_of("rq")
+    assert driver.publish("once")
+    driver.deliver(postpone)
+    assert not driver.publish("once")

@@ -202,7 +202,7 @@ def _names(template: str) -> list[str]:
 def _signatures(function: Any) -> Iterator[tuple[inspect.Signature, bool]]:
     """Yields the signatures of `function` and of the functions that it wraps, outermost first.
 
-    The flag is false if a bound method's decorator may pass arguments at other positions.
+    The flag is false if a decorator may pass arguments at other positions.
     """
     links = wrapped_by(function)
     gets_self, inserted = False, 0
@@ -218,7 +218,8 @@ def _signatures(function: Any) -> Iterator[tuple[inspect.Signature, bool]]:
             # A wrapper that names a positional argument may consume it, which shifts the other ones.
             gets_self = (gets_self or is_method) and not _has_positional(found[0])
             is_inside_method |= is_method
-            count = inserted_by(link) if is_inside_method else 0
+            # Most decorators keep the positions, which is only ambiguous if `self` comes first.
+            count = inserted_by(link) if is_inside_method else inserted_by(link) or 0
             gets_self = gets_self and count is not None
             inserted = inserted + (count or 0) if gets_self else 0
             for each in found:

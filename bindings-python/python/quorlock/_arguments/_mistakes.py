@@ -53,8 +53,8 @@ def warn_of_shifted_arguments(template: str, function: object) -> None:
     name = getattr(function, "__qualname__", type(function).__name__)
     _warn_once(
         f"the key {excerpt(template)!r} of {name} may read the wrong argument and lock the wrong name, "
-        "because Quorlock cannot determine how a decorator passes positional arguments. Use a key "
-        "function instead of a template, or pass the arguments by keyword"
+        "because a decorator may change the positions of the arguments. Use a key function that takes "
+        "the caller's arguments, without self, or pass the arguments by keyword"
     )
 
 

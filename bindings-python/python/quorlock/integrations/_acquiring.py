@@ -23,7 +23,7 @@ from quorlock.async_lock import AsyncLock
 from quorlock.async_once import AsyncOnce
 from quorlock.errors import ClientClosedError, LockContendedError, NotHeldError, QuorlockError
 from quorlock.guard import Guard
-from quorlock.integrations._jobs import FIELD, JobDone, JobRejected, JobSkipped, LockHeld
+from quorlock.integrations._jobs import FIELD, POSTPONED, JobDone, JobRejected, JobSkipped, LockHeld
 from quorlock.integrations._keys import Extent
 from quorlock.integrations._pairs import pair
 from quorlock.integrations._requeue import Turn
@@ -31,7 +31,7 @@ from quorlock.once import Once
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Generator
+    from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 
     from quorlock._quorlock import NativeGuard
     from quorlock.client import Client
@@ -140,7 +140,9 @@ async def copy_delay(client: AnyClient, ticket: str | None, key: Key | None, hel
         return 0.0
 
 
-async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = False) -> bool:
+async def abandon_ticket(
+    client: AnyClient, text: str, *, is_given_back: bool = False, is_postponed: bool = False
+) -> bool:
     """Releases the lock of a job that will not run. Returns `False` if the ticket does not hold it.
 
     A worker that has adopted the ticket keeps the lock, and a consumed ticket stays consumed. With
@@ -148,7 +150,7 @@ async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = 
     """
     ticket = Ticket.decode(text)
     try:
-        guard = await _reclaim(client, ticket)
+        guard = await _reclaim(client, ticket, is_postponed=is_postponed)
     except QuorlockError as error:
         if _verdict(error) in ("done", "held", "expired"):
             return False
@@ -161,13 +163,28 @@ async def abandon_ticket(client: AnyClient, text: str, *, is_given_back: bool = 
     return True
 
 
-async def _reclaim(client: AnyClient, ticket: Ticket) -> AnyGuard:
-    """Adopts `ticket` only if it still has its lock. `adopt` could take the lock from another job."""
+async def _reclaim(client: AnyClient, ticket: Ticket, *, is_postponed: bool = False) -> AnyGuard:
+    """Adopts `ticket` only if its job still has the lock. `adopt` could take it from another job."""
+    if is_postponed:
+        try:
+            return await _reclaim(client, ticket)
+        except NotHeldError as error:
+            if error.ticket_state != "adopted":
+                raise
+        # This takes over the ticket that keeps the job's lock, and fails if the job is running.
+        return await settled(client.adopt(ticket, wait=0))
     begin = client._native.reclaim
     if isinstance(client, AsyncClient):
         bridge = client._ready()
         return AsyncGuard(client, await bridge.run(begin(ticket._native), client._tracer, ticket))
     return Guard(client, client._run(begin, ticket._native, subject=ticket))
+
+
+async def release_discarded(client: AnyClient, fields: Mapping[str, Any]) -> None:
+    """Works like `release_unrun` for the message with `fields`, also if its job has postponed it."""
+    if ticket := fields.get(FIELD):
+        with contextlib.suppress(QuorlockError):
+            await abandon_ticket(client, ticket, is_postponed=bool(fields.get(POSTPONED)))
 
 
 async def release_unrun(client: AnyClient, ticket: str | None) -> None:

@@ -319,8 +319,8 @@ class Attempt(ABC, Generic[G]):
         delays = [sent.due - time.monotonic() for sent in postponed if sent.has_ticket]
         if not delays or not self.guard.is_held or not self.has_once_ticket():
             return
-        # A worker may already wait with that message until the lock is free.
-        if self.policy.when_held == "wait" and min(delays) < _MARGIN_SECONDS:
+        # A worker may already have dropped that message, or may be waiting until the lock is free.
+        if self.policy.when_held != "retry" and min(delays) < _MARGIN_SECONDS:
             return
         # The retry is due immediately, because the queue's clock decides when the message runs.
         self.longest_interval = min(delays)

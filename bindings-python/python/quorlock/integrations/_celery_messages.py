@@ -21,13 +21,23 @@ from quorlock.guard import Guard
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._celery_rabbitmq import has_quorum_queue, is_dead_letter_header, source_queue
 from quorlock.integrations._follow_ups import FollowUp
-from quorlock.integrations._jobs import FIELD, FIRST_TTL, REQUEUES, TRIED, TURN, Delivery, JobDone
+from quorlock.integrations._jobs import (
+    FIELD,
+    FIRST_TTL,
+    POSTPONED,
+    REQUEUES,
+    TRIED,
+    TURN,
+    Delivery,
+    JobDone,
+)
 from quorlock.integrations._requeue import UNACKNOWLEDGED_MAX_SECONDS, stored_turn
 
 if TYPE_CHECKING:
     from celery import Celery
     from celery.app.task import Context
 
+    from quorlock.integrations._attempts import OwnMessage
     from quorlock.integrations._jobs import Fields, JobRejected
     from quorlock.integrations.celery import LockedTask
 
@@ -92,6 +102,29 @@ class Message(Attempt[Guard]):
             queue=queue, countdown=delay, retries=request.retries, headers=headers_with(request, fields)
         )
         same.apply_async()
+
+    def prepare_own_message(self, options: dict[str, Any]) -> tuple[OwnMessage, Fields]:
+        """Describes a task that is sent with this message's ID, and returns the headers to add."""
+        task, headers = self.task, options.get("headers") or {}
+        arguments = tuple(options.get("args") or ()), options.get("kwargs") or {}
+        key = None if task.quorlock_key is None else functools.partial(task._lock_for, *arguments)
+        delay = delay_of(task.app, options)
+        own = self.own_message(headers.get(FIELD), key, delay)
+        added: Fields = {}
+        # Celery copies no headers. The same work needs the ticket to run, or to take over its lock.
+        is_unlocked = self.policy.unlocked == "fail" and self._has_arguments(*arguments)
+        needs_ticket = is_unlocked or (own.would_be_skipped() and self.has_once_ticket())
+        if FIELD not in headers and needs_ticket:
+            own, added = self.own_message(self.ticket, key, delay), {FIELD: self.ticket, TRIED: True}
+        if own.has_ticket and self.guard.is_held and self.has_once_ticket():
+            added[POSTPONED] = True
+        return own, added
+
+    def _has_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        # An argument's `__eq__` can raise.
+        with contextlib.suppress(Exception):
+            return bool((args, kwargs) == (tuple(self.request.args), self.request.kwargs))
+        return False
 
     def remember_ticket(self, fields: Fields) -> None:
         self.task._store_ticket(self.request, fields[FIELD])

@@ -44,6 +44,9 @@ FIELD = "quorlock_ticket"
 TRIED = f"{FIELD}_tried"
 """The job field that records that an attempt has held the lock. A queue's retry count may not."""
 
+POSTPONED = f"{FIELD}_postponed"
+"""The field of a message that its own run-once job has sent. A retry's ticket keeps the lock for it."""
+
 FIRST_TTL = f"{FIELD}_ttl"
 """The field of a retry or a delayed job that contains the publisher's `ticket_ttl` in seconds."""
 

@@ -59,6 +59,14 @@ def detecting_requeue(job: Job, on_change: Callable[[JobStatus | None], None]) -
     check()
 
 
+def due_time(job: Job) -> float | None:
+    """Returns the Unix time for which a queue has scheduled the job, which keeps its `origin`."""
+    with job.connection.pipeline(transaction=False) as pipe:
+        for queue in Queue.all(job.connection):
+            pipe.zscore(queue.scheduled_job_registry.key, job.id)
+        return min((float(due) for due in pipe.execute() if due is not None), default=None)
+
+
 @contextlib.contextmanager
 def _intercepting(job: Job, hooks: dict[str, Callable[..., Any]]) -> Generator[None]:
     """Replaces methods of this object only. Each hook's first argument is the original method."""

@@ -53,7 +53,7 @@ from quorlock._runtime._process import wait_for_confirmations
 from quorlock.client import Client
 from quorlock.errors import AlreadyDoneError, invalid
 from quorlock.guard import Guard
-from quorlock.integrations._acquiring import abandon, release_unrun, run_blocking
+from quorlock.integrations._acquiring import abandon, release_discarded, run_blocking
 from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._attempts import OwnMessage
 from quorlock.integrations._calls import (
@@ -82,6 +82,7 @@ from quorlock.integrations._celery_messages import (
     delay_of,
     delivery_of,
     expires_after,
+    header,
     headers_with,
     ticket_of,
 )
@@ -96,8 +97,8 @@ from quorlock.integrations._confirms import requeue_if_unsent
 from quorlock.integrations._jobs import (
     FIELD,
     FIRST_TTL,
+    POSTPONED,
     REQUEUES,
-    TRIED,
     JobRejected,
     Policy,
     check_client,
@@ -340,20 +341,14 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             options["headers"] = {**(options.get("headers") or {}), _SENT: True}
             return super().apply_async(*args, **options)
         call = current_call(self)
-        if call is None or call.message is None or options.get("task_id") != call.request_id:
+        given = {**dict(zip(("args", "kwargs", "task_id"), args, strict=False)), **options}
+        if call is None or call.message is None or given.get("task_id") != call.request_id:
             return self._quorlock_send(args, options)
-        message: Message = call.message
-        given = {**dict(zip(("args", "kwargs"), args, strict=False)), **options}
-        arguments = given.get("args") or (), given.get("kwargs") or {}
-        key = None if self.quorlock_key is None else functools.partial(self._lock_for, *arguments)
-        headers, delay = options.get("headers") or {}, delay_of(self.app, options)
-        own = message.own_message(headers.get(FIELD), key, delay)
-        if FIELD not in headers and own.would_be_skipped() and message.has_once_ticket():
-            # The task has the same run-once key, and needs the ticket to take over the queued lock.
-            options["headers"] = {**headers, FIELD: message.ticket, TRIED: True}
-            own = message.own_message(message.ticket, key, delay)
+        own, added = call.message.prepare_own_message(given)
+        if added:
+            options["headers"] = {**(options.get("headers") or {}), **added}
         sent = self._quorlock_send(args, options)
-        message.own_messages.append(own)
+        call.message.own_messages.append(own)
         return sent
 
     def _quorlock_send(self, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
@@ -477,7 +472,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             if not request.is_eager or _SENT in (request.headers or {}):
                 self.quorlock_policy.check_unlocked(
                     "this task has no lock: publish it with lock_and_apply(), not delay(), "
-                    "or give locked_task() a key"
+                    "or give locked_task() a key. To postpone a running task, call self.retry()"
                 )
         elif self._is_called_by_celery():
             self.quorlock_policy.check_unlocked(
@@ -626,7 +621,7 @@ def purge_locked(app: Celery, *queues: str) -> int:
             queue = app.amqp.queues[name](connection.default_channel)
             queue.declare()
             while (message := queue.get()) is not None:
-                _release_unrun(app.tasks.get(message.headers.get("task")), message.headers.get(FIELD))
+                _release_unrun(app.tasks.get(message.headers.get("task")), message.headers)
                 message.ack()
                 count += 1
     return count
@@ -644,26 +639,26 @@ def _received(sender: Any = None, request: Any = None, **_: object) -> None:
 @signals.task_revoked.connect  # type: ignore[untyped-decorator]
 def _revoked(sender: Any = None, request: Any = None, **_: object) -> None:
     """Releases the lock of a revoked or expired task that a worker has discarded."""
-    _release_unrun(sender, ticket_of(request))
+    _release_unrun(sender, _fields_of(request))
 
 
 @signals.task_unknown.connect  # type: ignore[untyped-decorator]
 @signals.task_rejected.connect  # type: ignore[untyped-decorator]
 def _discarded(sender: Any = None, message: Any = None, **_: object) -> None:
     """Releases the lock of a message that this worker has discarded as unknown or invalid."""
-    if not isinstance(ticket := (getattr(message, "headers", None) or {}).get(FIELD), str):
+    if not isinstance((getattr(message, "headers", None) or {}).get(FIELD), str):
         return
     # The task's client is unknown. Only a client with the publisher's nodes finds the ticket's lock.
     tasks = [task for task in sender.app.tasks.values() if isinstance(task, LockedTask)]
     for task in {id(task.quorlock_client): task for task in tasks}.values():
-        _release_unrun(task, ticket)
+        _release_unrun(task, message.headers)
 
 
 @signals.task_failure.connect  # type: ignore[untyped-decorator]
 def _failed(sender: Any = None, **_: object) -> None:
     """Releases the lock of a task that failed before it adopted its ticket, as in `before_start`."""
     if isinstance(sender, LockedTask) and sender.request not in _started:
-        _release_unrun(sender, ticket_of(sender.request))
+        _release_unrun(sender, _fields_of(sender.request))
 
 
 @signals.worker_process_shutdown.connect  # type: ignore[untyped-decorator]
@@ -672,6 +667,10 @@ def _exiting(**_: object) -> None:
     wait_for_confirmations()
 
 
-def _release_unrun(task: Any, ticket: str | None) -> None:
+def _fields_of(request: Any) -> Fields:
+    return {name: header(request, name) for name in (FIELD, POSTPONED)}
+
+
+def _release_unrun(task: Any, fields: Fields) -> None:
     if isinstance(task, LockedTask):
-        run_blocking(release_unrun(task.quorlock_client, ticket))
+        run_blocking(release_discarded(task.quorlock_client, fields))

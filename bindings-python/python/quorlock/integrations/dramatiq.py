@@ -53,7 +53,7 @@ from quorlock._runtime._events import logger
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, invalid
 from quorlock.guard import Guard
-from quorlock.integrations._acquiring import abandon, release_unrun, run_blocking
+from quorlock.integrations._acquiring import abandon, release_discarded, run_blocking
 from quorlock.integrations._already_done import SkipIfDone
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._calls import call_locked
@@ -61,6 +61,7 @@ from quorlock.integrations._confirms import confirm_pika_channel
 from quorlock.integrations._dramatiq_follow_ups import follow_up_of, send_follow_up
 from quorlock.integrations._jobs import (
     FIELD,
+    POSTPONED,
     REQUEUES,
     TRIED,
     TURN,
@@ -241,7 +242,7 @@ def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:
         consumer = broker.consume(name, timeout=100)
         try:
             while (message := next(consumer)) is not None:
-                run_blocking(release_unrun(client, message.options.get(FIELD)))
+                run_blocking(release_discarded(client, message.options))
                 consumer.ack(message)
                 count += 1
         finally:
@@ -387,6 +388,9 @@ class QuorlockMiddleware(Middleware):
         # Dramatiq enqueues a delayed message again when its delay has ended.
         if TURN in message.options and delay is None:
             message.options[_READY_AT] = time.time()
+        running = self._running.get((get_ident(), message.message_id))
+        if running is not None and running.guard.is_held and running.has_once_ticket():
+            message.options[POSTPONED] = True
         attempt = self._failed.get((get_ident(), message.message_id))
         # The RabbitMQ broker calls this hook again if it has to reconnect.
         if attempt is not None and attempt.had_failed is None:
@@ -489,7 +493,7 @@ class QuorlockMiddleware(Middleware):
         if (attempt := self._end_scope(message)) is not None:
             run_blocking(attempt.end(SkipMessage()))
         elif _SKIPPED not in message.options:
-            run_blocking(release_unrun(self._client, message.options.get(FIELD)))
+            run_blocking(release_discarded(self._client, message.options))
 
     def _end_scope(self, message: MessageProxy) -> _Attempt | None:
         """Ends the message's scope on this thread. Returns its attempt, if it had one."""
@@ -512,7 +516,7 @@ class QuorlockMiddleware(Middleware):
 
     def after_nack(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a message that has failed permanently before it could run."""
-        run_blocking(release_unrun(self._client, message.options.get(FIELD)))
+        run_blocking(release_discarded(self._client, message.options))
 
 
 class _Attempt(Attempt[Guard]):

@@ -70,7 +70,7 @@ from quorlock.integrations._misplaced import warn_of_misplaced_ticket
 from quorlock.integrations._publishing import publish
 from quorlock.integrations._publishing_many import publish_many, reject_row_options, with_arguments
 from quorlock.integrations._requeue import BACKOFF_WHOLE_SECONDS, RETRY_TTL, stored_turn
-from quorlock.integrations._rq_status import detecting_requeue
+from quorlock.integrations._rq_status import detecting_requeue, due_time
 from quorlock.once import Once
 from quorlock.ticket import Ticket
 
@@ -347,7 +347,7 @@ def _release_if_ended(queue: Queue, client: Client, job_id: str) -> bool:
             return False
         # RQ marks a job that has queued itself as finished, and still runs it.
         is_finished = job.get_status(refresh=False) == JobStatus.FINISHED
-        if is_finished and (job.id in _scheduled(job) or job.get_position() is not None):
+        if is_finished and (due_time(job) is not None or job.get_position() is not None):
             return False
     # A ticket from a newer version cannot be decoded. Only that version can release its lock.
     with contextlib.suppress(InvalidArgumentError):
@@ -518,8 +518,7 @@ class _Attempt(Attempt[Guard]):
         if status == JobStatus.SCHEDULED:
             # An error must not fail the job. A message without a known delay counts as due.
             with contextlib.suppress(RedisError):
-                due: Any = job.connection.zscore(_scheduled(job).key, job.id)
-                delay = max((due or 0) - time.time(), 0)
+                delay = max((due_time(job) or 0) - time.time(), 0)
         # The job can change its arguments and its ticket.
         args = job.args if job.instance is None else (job.instance, *job.args)
         key = self._lock_for and functools.partial(self._lock_for, args, job.kwargs)
