@@ -10,7 +10,7 @@ use crate::report_fields::{FieldReader, ReportStruct};
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 36;
+pub(crate) const ABI_VERSION: u32 = 38;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -86,6 +86,9 @@ pub struct CStats {
     pub jobs_skipped_queued: u64,
     /// The number of run-once jobs that publishing skipped because they were done.
     pub jobs_skipped_done: u64,
+    /// The number of times that a run-once job was requeued or not published, because it was paused after
+    /// its worker had died twice in a row.
+    pub jobs_paused: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -127,6 +130,7 @@ impl ReportStruct for CStats {
             jobs_published: fields.integer("jobs_published"),
             jobs_skipped_queued: fields.integer("jobs_skipped_queued"),
             jobs_skipped_done: fields.integer("jobs_skipped_done"),
+            jobs_paused: fields.integer("jobs_paused"),
         }
     }
 }
@@ -411,6 +415,9 @@ pub struct CInspectionInfo {
     /// The time until the job's lease, ticket or completion record expires, in microseconds. A running job
     /// renews its lease. `QUORLOCK_UNSET` if that time is unknown.
     pub job_remaining_us: u64,
+    /// The rest of the pause of a run-once job whose worker has died twice in a row, in microseconds.
+    /// `QUORLOCK_UNSET` if the job is not paused.
+    pub job_pause_us: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -433,6 +440,7 @@ impl ReportStruct for CInspectionInfo {
             job_state: fields.text("job_state"),
             job_age_us: fields.micros("job_age"),
             job_remaining_us: fields.micros("job_remaining"),
+            job_pause_us: fields.micros("job_pause"),
         }
     }
 }
@@ -788,7 +796,8 @@ pub struct CBreakInfo {
     pub resource: *const c_char,
     /// What happened:
     ///
-    /// - `freed`: the holders no longer block the lock. A waiter may already have acquired it.
+    /// - `freed`: the holders, or a job's pause, no longer block the lock. A waiter may already have
+    ///   acquired it.
     /// - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
     /// - `not_held`: no holder matched, and nothing was changed.
     ///

@@ -321,9 +321,10 @@ export interface LockedQueue<T> {
  * if (job === null) console.log('already queued, running or done')
  * ```
  *
- * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. For other ways of
- * removing jobs, see {@link giveBack}. If the publisher crashes during this call, the lock expires after its ordinary
- * TTL, and the job can be published again. A run-once lock also expires if `queue.add` hangs.
+ * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. If the job of a
+ * run-once lock has failed or was removed in any other way, this call publishes the job again. For a mutex, see
+ * {@link giveBack}. If the publisher crashes during this call, the lock expires after its ordinary TTL, and the job can
+ * be published again. A run-once lock also expires if `queue.add` hangs.
  *
  * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
  *
@@ -381,6 +382,29 @@ export declare function addLockedBulk<T extends object>(queue: LockedQueue<T>, j
  */
 export declare function addWithGuard<T extends object>(queue: LockedQueue<T>, guard: Guard, name: string, data: T, options?: PublishOptions): Promise<Job<Locked<T>> | null>;
 
+// bullmq/recent-jobs.d.ts
+/** Remembers the latest jobs that this process published to one queue. Every operation takes constant time. */
+import type { Client } from '../client.js';
+import type { Ticket } from '../ticket.js';
+/** A job that this process published. */
+export interface PublishedJob {
+    readonly id: string;
+    readonly client: Client;
+    readonly ticket: Ticket;
+    /** The value of `job.data.quorlock.publication`. */
+    readonly publication: string;
+    /** True if the job has a record in the queue's Redis. Only such a job can be found by its lock's name. */
+    readonly isRecorded?: boolean;
+}
+/** A job stays after its ticket has expired, because a retry can outlast the first ticket. */
+export declare class RecentJobs {
+    #private;
+    add(job: PublishedJob): void;
+    withId(id: string): PublishedJob | undefined;
+    withLock(name: string): PublishedJob | undefined;
+    delete(job: PublishedJob): void;
+}
+
 // bullmq/removed-jobs.d.ts
 /**
  * Releases the locks of jobs that are removed from a queue before they run.
@@ -391,6 +415,7 @@ export declare function addWithGuard<T extends object>(queue: LockedQueue<T>, gu
 import type { QueueEvents } from 'bullmq';
 import type { Client } from '../client.js';
 import type { Ticket } from '../ticket.js';
+import { RecentJobs, type PublishedJob } from './recent-jobs.js';
 /**
  * Releases the lock of a published job that will not run. Call it from any process, for example before you drain a
  * queue. If the job runs anyway, it acquires its lock again.
@@ -415,15 +440,10 @@ export declare function giveBack(client: Client, job: {
  * Releases a ticket's lock without marking its work as complete. Returns false if the ticket no longer holds the lock.
  */
 export declare function releaseTicket(client: Client, ticket: Ticket | string): Promise<boolean>;
-/** A job that this process published. */
-interface Publication {
-    readonly client: Client;
-    readonly ticket: Ticket;
-    /** The value of `job.data.quorlock.publication`. */
-    readonly publication: string;
-}
 /** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
-export declare function trackPublished(queue: object, id: string, job: Publication): void;
+export declare function trackPublished(queue: object, job: PublishedJob): void;
+/** Returns the tracked jobs of `queue`, unless there are none or an older copy of this package tracks them. */
+export declare function recentJobsOf(queue: object): RecentJobs | undefined;
 /**
  * Watches the jobs that this process publishes to `queue`, and releases a job's lock when any process removes the job.
  * For example, a user can remove a job in a dashboard. BullMQ also removes jobs when it removes their flow.
@@ -435,7 +455,6 @@ export declare function trackPublished(queue: object, id: string, job: Publicati
  * @throws {InvalidArgumentError} if `queue` or `events` is not a BullMQ object of that type
  */
 export declare function giveBackRemoved(queue: object, events: QueueEvents): void;
-export {};
 
 // client.d.ts
 /**
@@ -2893,6 +2912,11 @@ export interface Inspection {
      * running job renews its lease. `null` if that time is unknown.
      */
     readonly jobRemainingMs: number | null;
+    /**
+     * The rest of the pause of a run-once job whose worker has died twice in a row, in
+     * milliseconds. `null` if the job is not paused.
+     */
+    readonly jobPauseMs: number | null;
 }
 /** A semaphore permit that is held. Each permit is stored in a numbered slot. */
 export interface HeldSlot {
@@ -3108,6 +3132,11 @@ export interface Stats {
     readonly jobsSkippedQueued: number;
     /** The number of run-once jobs that publishing skipped because they were done. */
     readonly jobsSkippedDone: number;
+    /**
+     * The number of times that a run-once job was requeued or not published, because it was
+     * paused after its worker had died twice in a row.
+     */
+    readonly jobsPaused: number;
     /** An alias of `renewalMarginMinMs`, with the same value. */
     readonly renewalMarginMsMin: number | null;
 }
@@ -3288,7 +3317,8 @@ export interface BreakReport {
     /**
      * What happened:
      *
-     * - `freed`: the holders no longer block the lock. A waiter may already have acquired it.
+     * - `freed`: the holders, or a job's pause, no longer block the lock. A waiter may already
+     *   have acquired it.
      * - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
      * - `not_held`: no holder matched, and nothing was changed.
      */

@@ -128,7 +128,7 @@ fn close_clients(links: impl Iterator<Item = Link>, limit: Duration) {
     let deadline = Instant::now() + limit;
     let closing: Vec<_> = clients
         .iter()
-        .map(|client| client.start_close(limit))
+        .map(|client| client.start_close_at_exit(limit))
         .collect();
     for mut pending in closing {
         loop {

@@ -191,9 +191,17 @@ impl NativeClient {
     }
 
     #[napi]
-    pub fn adopt(&self, env: Env, id: i64, ticket: String, terms: Option<NativeTerms>) {
+    pub fn adopt(
+        &self,
+        env: Env,
+        id: i64,
+        ticket: String,
+        terms: Option<NativeTerms>,
+        obeys_pause: Option<bool>,
+    ) {
         let begin = || -> Result<_> {
             let (ticket, options) = (Ticket::decode(&ticket)?, acquire_options(terms)?);
+            let options = options.obeying_pause(obeys_pause == Some(true));
             Ok(self.client.start_adopt(&ticket, &options))
         };
         self.link.begin_checked(&env, id, begin(), Answer::Guard);
@@ -216,10 +224,11 @@ impl NativeClient {
         self.link.begin_checked(&env, id, begun, Answer::Guard);
     }
 
-    /// Reads how many milliseconds a copy of the run-once job `name` should wait for the job's retry.
+    /// Reads how many milliseconds a copy of the run-once job `name` should wait for the job's retry or pause.
     #[napi]
-    pub fn copy_delay(&self, env: Env, id: i64, name: String) {
-        let pending = self.client.start_copy_delay(&name);
+    pub fn copy_delay(&self, env: Env, id: i64, name: String, ticket: Option<String>) {
+        let ticket = ticket.and_then(|text| Ticket::decode(&text).ok());
+        let pending = self.client.start_copy_delay(&name, ticket.as_ref());
         self.link.begin(&env, id, pending, Answer::Delay);
     }
 

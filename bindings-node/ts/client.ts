@@ -43,6 +43,7 @@ import {
   CLIENT_OPTIONS,
   ELECT_OPTIONS,
   engineOptions,
+  OBEYS_PAUSE,
   HANDLE_OPTIONS,
   type AdoptOptions,
   type ClientOptions,
@@ -424,17 +425,17 @@ export class Client {
     const guard = await callToAcquire<NativeGuard>(
       this,
       (id) => {
-        this.#native.adopt(id, decoded.encode(), terms)
+        this.#native.adopt(id, decoded.encode(), terms, OBEYS_PAUSE in (options ?? {}))
       },
       { signal, operation: 'adopt', resource: decoded.resource },
     )
     return guardOf(guard, this, decoded.resource).withTicket()
   }
 
-  /** @internal Returns how long a copy of the run-once job `name` should wait for the job's retry, or 0. */
-  async copyDelayMs(name: string): Promise<number> {
+  /** @internal Returns how long a copy of the run-once job `name` should wait for its retry or pause, or 0. */
+  async copyDelayMs(name: string, ticket?: string): Promise<number> {
     return call((id) => {
-      this.#native.copyDelay(id, name)
+      this.#native.copyDelay(id, name, ticket)
     })
   }
 

@@ -91,6 +91,11 @@ const STATS_COUNTERS = [
     'jobs_skipped_done',
     'Run-once jobs that were not published because they were done',
   ],
+  [
+    'jobsPaused',
+    'jobs_paused',
+    'Run-once jobs that were requeued or not published because their workers keep dying',
+  ],
 ] as const
 type StatsCounts = Record<(typeof STATS_COUNTERS)[number][0], number>
 const NO_COUNTS = Object.fromEntries(

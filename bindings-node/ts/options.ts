@@ -76,6 +76,9 @@ export const ELECT_OPTIONS = optionSet(
   ACQUIRE_SPECS.filter(({ name }) => name === 'ttlMs' || name === 'holdMaxMs'),
 )
 
+/** @internal Makes `adopt` reject a paused job as contended. Older copies of this package ignore the symbol. */
+export const OBEYS_PAUSE = Symbol.for('quorlock.obeysPause')
+
 const CHECKS = { number: input.number, boolean: input.optionalBoolean, string: input.string }
 
 /**

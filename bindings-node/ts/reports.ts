@@ -175,6 +175,11 @@ export interface Inspection {
    * running job renews its lease. `null` if that time is unknown.
    */
   readonly jobRemainingMs: number | null
+  /**
+   * The rest of the pause of a run-once job whose worker has died twice in a row, in
+   * milliseconds. `null` if the job is not paused.
+   */
+  readonly jobPauseMs: number | null
 }
 
 /** A semaphore permit that is held. Each permit is stored in a numbered slot. */
@@ -426,6 +431,11 @@ export interface Stats {
   readonly jobsSkippedQueued: number
   /** The number of run-once jobs that publishing skipped because they were done. */
   readonly jobsSkippedDone: number
+  /**
+   * The number of times that a run-once job was requeued or not published, because it was
+   * paused after its worker had died twice in a row.
+   */
+  readonly jobsPaused: number
   /** An alias of `renewalMarginMinMs`, with the same value. */
   readonly renewalMarginMsMin: number | null
 }
@@ -629,7 +639,8 @@ export interface BreakReport {
   /**
    * What happened:
    *
-   * - `freed`: the holders no longer block the lock. A waiter may already have acquired it.
+   * - `freed`: the holders, or a job's pause, no longer block the lock. A waiter may already
+   *   have acquired it.
    * - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
    * - `not_held`: no holder matched, and nothing was changed.
    */

@@ -178,7 +178,7 @@ impl NativeClient {
         ticket: &NativeTicket,
         options: Option<&Bound<'_, PyDict>>,
     ) -> Raising<NativeCall> {
-        let options = acquire_options(options)?;
+        let options = acquire_options(options)?.obeying_pause(ticket.obeys_pause);
         let pending = self.client.start_adopt(&ticket.ticket, &options);
         Ok(NativeCall::new(pending))
     }
@@ -202,8 +202,10 @@ impl NativeClient {
     }
 
     /// Starts to read how many seconds a copy of the run-once job `name` should wait for the job's retry.
-    fn copy_delay(&self, name: &str) -> NativeCall {
-        NativeCall::new(self.client.start_copy_delay(name))
+    #[pyo3(signature = (name, ticket=None))]
+    fn copy_delay(&self, name: &str, ticket: Option<&NativeTicket>) -> NativeCall {
+        let ticket = ticket.map(|native| &native.ticket);
+        NativeCall::new(self.client.start_copy_delay(name, ticket))
     }
 
     /// Starts to inspect the lock `name`, or the semaphore of that name if `limit` is given.

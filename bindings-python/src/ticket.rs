@@ -10,11 +10,16 @@ use crate::errors::Raising;
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeTicket {
     pub(crate) ticket: Ticket,
+    /// Whether `adopt` rejects this ticket while its job is paused.
+    pub(crate) obeys_pause: bool,
 }
 
 impl NativeTicket {
     pub(crate) fn new(ticket: Ticket) -> Self {
-        NativeTicket { ticket }
+        NativeTicket {
+            ticket,
+            obeys_pause: false,
+        }
     }
 }
 
@@ -24,6 +29,15 @@ impl NativeTicket {
     fn decode(encoded: &Bound<'_, PyAny>) -> Raising<Self> {
         let encoded = text("ticket", encoded)?;
         Ok(NativeTicket::new(Ticket::decode(&encoded)?))
+    }
+
+    /// Returns a copy for an adapter that can requeue a paused job. Applications can override `Client.adopt`, so that
+    /// method cannot gain an argument.
+    fn obeying_pause(&self) -> Self {
+        NativeTicket {
+            ticket: self.ticket.clone(),
+            obeys_pause: true,
+        }
     }
 
     fn encode(&self) -> String {

@@ -152,6 +152,11 @@ pub(super) fn families() -> Vec<Family> {
             "Run-once jobs that were not published because they were done.",
         ),
         Family::new(
+            "quorlock_jobs_paused_total",
+            Kind::Counter,
+            "Run-once jobs that were requeued or not published because their workers keep dying.",
+        ),
+        Family::new(
             "quorlock_left_behind_total",
             Kind::Counter,
             "Nodes that had not confirmed every release when a client closed.",

@@ -50,7 +50,7 @@ impl Bridge {
         let limit = Duration::from_secs_f64(limit_ms / 1e3);
         let mut count = 0;
         for client in self.link.take_clients() {
-            let closing = client.start_close(limit);
+            let closing = client.start_close_at_exit(limit);
             self.link
                 .begin(&env, id - i64::from(count), closing, Answer::Yes);
             count += 1;

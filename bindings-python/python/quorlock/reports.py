@@ -223,6 +223,10 @@ class Inspection:
     """The time until the job's lease, ticket or completion record expires, in seconds. A running job
     renews its lease. ``None`` if that time is unknown.
     """
+    job_pause: float | None = None
+    """The rest of the pause of a run-once job whose worker has died twice in a row, in seconds.
+    ``None`` if the job is not paused.
+    """
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> Inspection:
@@ -236,6 +240,7 @@ class Inspection:
             job_state=fields["job_state"],
             job_age=fields["job_age"],
             job_remaining=fields["job_remaining"],
+            job_pause=fields["job_pause"],
         )
 
 
@@ -437,6 +442,10 @@ class Stats:
     """
     jobs_skipped_done: int = 0
     """The number of run-once jobs that publishing skipped because they were done."""
+    jobs_paused: int = 0
+    """The number of times that a run-once job was requeued or not published, because it was paused
+    after its worker had died twice in a row.
+    """
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> Stats:
@@ -469,6 +478,7 @@ class Stats:
             jobs_published=fields["jobs_published"],
             jobs_skipped_queued=fields["jobs_skipped_queued"],
             jobs_skipped_done=fields["jobs_skipped_done"],
+            jobs_paused=fields["jobs_paused"],
         )
 
 
@@ -738,7 +748,8 @@ class BreakReport:
     outcome: Literal["freed", "expiring", "not_held"]
     """What happened:
 
-    - ``freed``: the holders no longer block the lock. A waiter may already have acquired it.
+    - ``freed``: the holders, or a job's pause, no longer block the lock. A waiter may already
+      have acquired it.
     - ``expiring``: the holders have lost the lock, but it was not free when the wait ended.
     - ``not_held``: no holder matched, and nothing was changed.
     """

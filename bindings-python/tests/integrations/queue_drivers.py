@@ -10,6 +10,9 @@ import asyncio
 import contextlib
 import inspect
 import json
+import signal
+import subprocess
+import sys
 import time
 from abc import ABC, abstractmethod
 from datetime import datetime, timedelta, timezone
@@ -54,6 +57,33 @@ class BrokerDown(redis.ConnectionError):
 async def settled(value: Any) -> Any:
     """Returns the result of a call on a blocking or an asyncio object."""
     return await value if inspect.isawaitable(value) else value
+
+
+_CRASH = """
+import os, sys, quorlock
+ticket, kept, *nodes = sys.argv[1:]
+client = quorlock.Client(nodes, ttl=60, connect_timeout=30)
+
+def work(guard):
+    try:
+        # Let the lock expire early.
+        guard.extend(0.1)
+    finally:
+        os.kill(os.getpid(), 9)
+
+client.handle(ticket, work, keep_queued=int(kept))
+"""
+
+
+def crash_worker(nodes: list[str], keep_queued: int = 0) -> str:
+    """Publishes a run-once job that kills its worker. Returns its ticket once the lock is free."""
+    with Client(nodes) as client:
+        ticket = client.once(LOCK, RETENTION).publish(lambda ticket: ticket.encode())
+        assert ticket is not None
+        command = [sys.executable, "-c", _CRASH, ticket, str(keep_queued), *nodes]
+        assert subprocess.run(command, check=False).returncode == -signal.SIGKILL
+        client.mutex(LOCK).acquire(wait=90).release()
+    return ticket
 
 
 class Driver(ABC):

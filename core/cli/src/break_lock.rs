@@ -78,6 +78,9 @@ fn render(report: &BreakReport, arguments: &Break) -> String {
             "not held, so nothing was changed. Check the name and --key-prefix with `quorlock ls`"
                 .to_owned()
         }
+        (BreakOutcome::Freed, _) if report.holders.is_empty() => {
+            "the job is no longer paused".to_owned()
+        }
         (BreakOutcome::Freed, _) if arguments.force => "deleted".to_owned(),
         (BreakOutcome::Freed, _) => "broken and freed".to_owned(),
         (_, Some(remaining)) => format!(

@@ -169,6 +169,7 @@ pub(crate) struct InspectionJson<'a> {
     job_state: Option<&'static str>,
     job_age_ms: Option<u64>,
     job_remaining_ms: Option<u64>,
+    job_pause_ms: Option<u64>,
 }
 
 /// An unfinished firing of the schedule.
@@ -260,6 +261,7 @@ impl<'a> From<&'a FullInspection> for InspectionJson<'a> {
             job_state: all.job.job_state.map(JobState::name),
             job_age_ms: all.job.job_age.map(as_millis),
             job_remaining_ms: all.job.job_remaining.map(as_millis),
+            job_pause_ms: all.job.job_pause.map(as_millis),
             slots: slots.collect(),
             semaphore_waiters: waiters(&all.semaphore),
             done_for_ms: all.done_for.map(as_millis),

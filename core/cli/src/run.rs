@@ -393,7 +393,7 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
                     // `--quiet` hides contention, but not a lost record or a mistake that keeps jobs from running.
                     let needs_attention = matches!(
                         &*event.detail,
-                        "job_not_recorded" | "key_collision" | "ticket_overtaken"
+                        "job_not_recorded" | "job_paused" | "key_collision" | "ticket_overtaken"
                     );
                     if needs_attention || !quiet {
                         let cause = with_flags(&event.cause).replace("with once()", "with --once");

@@ -37,7 +37,13 @@ pub(crate) fn state(all: &FullInspection) -> &'static str {
 pub(crate) fn summary(all: &FullInspection) -> String {
     let lock = &all.lock;
     let mutex = open_job(all).or_else(|| mutex(all));
-    let uses = [done_job(all), mutex, rwlock(lock), semaphore(all)];
+    let uses = [
+        done_job(all),
+        paused_job(all),
+        mutex,
+        rwlock(lock),
+        semaphore(all),
+    ];
     let mut parts: Vec<String> = uses.into_iter().flatten().collect();
     if lock.state() == LockState::Unknown {
         parts.insert(0, unknown(lock));
@@ -201,6 +207,14 @@ fn open_job(all: &FullInspection) -> Option<String> {
     let (since, owner) = (since(all), all.lock.holder.as_ref()?);
     Some(format!(
         "{state} since {since}, {limit} valid until {until}; held by {holder} {owner}"
+    ))
+}
+
+fn paused_job(all: &FullInspection) -> Option<String> {
+    let left = format_short(all.job.job_pause?);
+    Some(format!(
+        "paused for another {left}, because the job's worker died during its last two runs (`quorlock break` ends \
+         the pause)"
     ))
 }
 

@@ -22,7 +22,7 @@ use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
 use crate::lease::{Lease, Share};
 use crate::quorum::{
     Acquired, AdoptFailReason, AdoptFailure, FailReason, GRANTED_TOO_LATE, HeldLock, NodeSet,
-    VoteFailure, adopt as try_once, clear_displaced, clear_expiries, completion_marks,
+    PauseCheck, VoteFailure, adopt as try_once, clear_displaced, clear_expiries, completion_marks,
     is_displaced, mark_displaced, no_quorum_message, nodes_with_mark, register_worker,
     retry_on_slow_nodes,
 };
@@ -54,6 +54,7 @@ pub(crate) async fn adopt(
     mode: Relock,
 ) -> Result<Share> {
     options.is_worker = mode != Relock::Never;
+    options.obeys_pause &= ticket.is_once();
     let mut adopter = Adopter::connect(&engine, (&keys, options), &ticket, mode).await;
     loop {
         adopter.wait_for_majority().await;
@@ -61,7 +62,11 @@ pub(crate) async fn adopt(
         // Step 1: adopt the ticket's keys.
         let (list, vote) = adopter.vote().await;
         let mut failure = match vote {
-            Ok(acquired) => return adopter.begin_lease(&list, acquired),
+            Ok(acquired) => {
+                let share = adopter.begin_lease(&list, acquired)?;
+                share.lease.write_crash_record().await;
+                return Ok(share);
+            }
             Err(failure) => failure,
         };
         if let Err(closed) = engine.calls.check_open() {
@@ -191,7 +196,8 @@ impl<'a> Adopter<'a> {
             let error = Error::new(ErrorKind::QuorumUnavailable, GRANTED_TOO_LATE);
             return Err(self.report(error, Vec::new()));
         }
-        if self.ticket.is_once() {
+        // A worker clears the record when it starts its run.
+        if self.ticket.is_once() && !self.options.is_worker {
             clear_expiries(list, self.keys);
         }
         let waited = self.engine.env.clock.now().since(self.started);
@@ -306,6 +312,9 @@ impl<'a> Adopter<'a> {
             }
             return Ok(self.deadline);
         }
+        if matches!(failure.reason, AdoptFailReason::Paused) {
+            self.engine.events.job_paused(self.keys);
+        }
         let error = rejection_error(failure.reason, &failure.outcomes);
         Err(self.report(error, failure.outcomes))
     }
@@ -410,6 +419,8 @@ async fn become_worker(
         ttl: share.lease.options.ttl,
         ..share.lease.held.clone()
     };
+    // The previous worker may have died while this call waited for the lock.
+    let pause = (share.lease.options.obeys_pause).then(|| PauseCheck::start(&list, &held.keys));
     let round = || register_worker(&list, held);
     let is_done = async {
         share.lease.options.needs_attempts_mark()
@@ -418,10 +429,12 @@ async fn become_worker(
     let registering = retry_on_slow_nodes(&list, held.ttl, round, unanswered);
     let (registered, is_done) = join(registering, is_done).await;
     registered?;
-    if is_done || !share.lease.is_held() {
+    let is_paused = pause.is_some_and(PauseCheck::is_paused);
+    if is_done || is_paused || !share.lease.is_held() {
         return Err(AdoptFailure {
             reason: match is_done {
                 true => AdoptFailReason::Spent,
+                false if is_paused => AdoptFailReason::Paused,
                 false => AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
             },
             outcomes: Vec::new(),
@@ -431,6 +444,9 @@ async fn become_worker(
     clear_displaced(&list, &held.keys, &ticket.id);
     if engine.env.bugs.has(InjectedBug::TakeoverResetsExpiries) {
         clear_expiries(&list, &held.keys);
+    }
+    if !engine.env.bugs.has(InjectedBug::RelockedRunNotCounted) {
+        share.lease.write_crash_record().await;
     }
     Ok(())
 }
@@ -448,6 +464,10 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
             TicketState::Adopted,
             "another worker has already adopted this ticket, and that worker or its retry holds the lock. Do not run the \
              job now",
+        ),
+        AdoptFailReason::Paused => Error::new(
+            ErrorKind::Contended,
+            "the job is paused, because its worker died during its last two runs",
         ),
         AdoptFailReason::NewerFormat => not_held(
             TicketState::Adopted,

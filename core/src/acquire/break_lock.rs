@@ -2,7 +2,8 @@
 //!
 //! The call first reads the lock and chooses its *targets*. It then repeats two steps until each target is gone from a
 //! majority of the nodes: break the targets that still have their token on a node, and read the lock again. Holders
-//! that acquire the lock after the first read are not affected. `quorum/breaking.rs` has the steps.
+//! that acquire the lock after the first read are not affected. `quorum/breaking.rs` has the steps. The call also
+//! ends the pause of a job that keeps killing its workers.
 //!
 //! A node lists at most 1,000 readers. If there are more, each read adds targets until one read has listed all readers.
 //! Those targets can include readers that arrived after the first read.
@@ -18,8 +19,8 @@ use crate::config::{AcquireOptions, BreakOptions};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result};
 use crate::quorum::{
-    Holder, LockReading, NodeSet, delete_holder, failures, free_ticket, no_quorum_message,
-    read_lock, swap_owner,
+    Holder, LockReading, NodeSet, PauseCheck, delete_holder, end_pause, failures, free_ticket,
+    no_quorum_message, read_lock, swap_owner,
 };
 use crate::report::{BreakOutcome, BreakReport, ListedHolder};
 use crate::types::{BreakNotice, Keys, Mode, PERMITS_MAX, Ticket};
@@ -59,6 +60,9 @@ pub(crate) async fn break_lock(
         nodes: &nodes,
         options: &options,
     };
+    let mutex = locks[0].clone();
+    let is_narrowed = options.holder.is_some() || options.slot.is_some();
+    let pause = (!is_narrowed).then(|| PauseCheck::start(&nodes, &mutex));
     let readings = join_all(locks.iter().map(|keys| breaker.read(keys))).await;
     if let Some(reading) = readings
         .iter()
@@ -99,6 +103,13 @@ pub(crate) async fn break_lock(
         let message = "belongs to a key that another program or a newer version of Quorlock wrote, so this client \
                        does not change it";
         return Err(Error::invalid("name", message));
+    }
+    if pause.is_some_and(PauseCheck::is_paused) {
+        let ended = end_pause(&nodes, &mutex).await;
+        ended.map_err(|outcomes| {
+            breaker.no_quorum_error(&outcomes, "The job may still be paused")
+        })?;
+        report.outcome = BreakOutcome::Freed;
     }
     if targets.is_empty() {
         return Ok(report);

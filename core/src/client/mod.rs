@@ -267,15 +267,27 @@ impl Client {
     }
 
     /// Returns how long a queue adapter should delay a copy of the run-once job `name`, whose lock is held. The result
-    /// is zero unless the holder is a retry that is not due.
+    /// is zero unless the holder is a retry that is not due, or the copy has a `ticket` and its job is paused.
     #[doc(hidden)]
-    pub fn start_copy_delay(&self, name: &str) -> Pending<Duration> {
+    pub fn start_copy_delay(&self, name: &str, ticket: Option<&Ticket>) -> Pending<Duration> {
+        let ticket = ticket.filter(|ticket| ticket.resource() == name);
+        let retention_ms = ticket.and_then(Ticket::once_retention_ms);
         let keys = Keys::new(&self.settings().key_prefix, name);
         self.start_call(("inspect", Some(name)), keys, |engine, keys| {
             let nodes = engine.membership.current();
-            let read = async move { Ok(crate::quorum::copy_delay(&nodes, &keys).await) };
+            let read =
+                async move { Ok(crate::quorum::copy_delay(&nodes, &keys, retention_ms).await) };
             engine.calls.run(read)
         })
+    }
+
+    /// Starts [`Client::close`] for a process that is exiting. The jobs that are still running count as crashed.
+    #[doc(hidden)]
+    pub fn start_close_at_exit(&self, limit: Duration) -> Pending<bool> {
+        if let Some(engine) = self.shared.engine.get() {
+            engine.context.keep_crash_records();
+        }
+        self.start_close(limit)
     }
 
     /// Inspects everything that can use `name`: the mutex, the read/write lock, the semaphore and the job.

@@ -488,6 +488,7 @@ macro_rules! options {
             $(pub(super) $a_name: Option<$a_type>,)*
             pub(super) aliases: $crate::config::naming::UsedAliases,
             pub(super) is_background: bool,
+            pub(super) obeys_pause: bool,
         }
 
         impl AcquireOptions {

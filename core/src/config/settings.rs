@@ -203,6 +203,14 @@ impl AcquireOptions {
         self
     }
 
+    /// Makes the adoption of a paused job fail as contended. For adapters that requeue without counting an attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn obeying_pause(mut self, obeys: bool) -> Self {
+        self.obeys_pause = obeys;
+        self
+    }
+
     /// Removes `permits` from the options and returns it separately.
     pub(crate) fn split_permits(mut self) -> (Self, u32) {
         let permits = self.permits.take().unwrap_or(1);
@@ -321,6 +329,7 @@ impl AcquireOptions {
             reports_job_time: false,
             queue_score: None,
             is_background: self.is_background,
+            obeys_pause: self.obeys_pause,
             ticket_retention_ms: settings.ticket_retention_ms(),
             local_handover: settings.local_handover,
         })
@@ -377,6 +386,8 @@ pub struct LeaseOptions {
     pub queue_score: Option<std::num::NonZeroU64>,
     /// Whether a job queue adapter waits on behalf of requeued jobs.
     pub is_background: bool,
+    /// Whether an adoption fails while its run-once job is paused.
+    pub obeys_pause: bool,
     /// For an adopted ticket, how long the nodes remember that its job has completed.
     pub ticket_retention_ms: u64,
     /// Whether the lock can pass to another call of this client without contacting the servers.

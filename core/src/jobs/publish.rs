@@ -324,8 +324,13 @@ pub(super) async fn acquire_and_offer(
         None if job.lease.once_retention_ms.is_none() => JobState::Due(None),
         None => Box::pin(read_job_state(engine, &guard)).await?,
     };
-    let JobState::Due(expiries) = state else {
-        return guard.start_abandon().await.map(|()| skip(Duplicate::Done));
+    let expiries = match state {
+        JobState::Due(expiries) => expiries,
+        JobState::Done => return guard.start_abandon().await.map(|()| skip(Duplicate::Done)),
+        JobState::Paused => {
+            engine.events.job_paused(&keys);
+            return guard.start_abandon().await.map(|()| skip(Duplicate::Held));
+        }
     };
     if !guard.is_held() {
         engine.calls.check_open()?;
@@ -340,9 +345,9 @@ async fn read_job_state(engine: &Engine, guard: &Guard) -> Result<JobState> {
     let (nodes, keys) = (engine.membership.current(), &guard.lease().held.keys);
     let (mark, call) = (TicketId::once(), ("publish", Instant::now()));
     let checking = is_done(engine, keys, &mark, Some(guard), call);
-    let (expiries, is_done) = join(read_expiries(&nodes, keys), checking).await;
+    let (state, is_done) = join(read_expiries(&nodes, keys), checking).await;
     match is_done? {
-        Some(false) => Ok(JobState::Due(expiries)),
+        Some(false) => Ok(state),
         Some(true) => Ok(JobState::Done),
         None => Err(granted_too_late(engine, keys)),
     }

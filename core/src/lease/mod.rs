@@ -18,6 +18,7 @@
 
 mod broken;
 mod context;
+mod crash_record;
 mod extend;
 mod keep_queued;
 mod local_handover;
@@ -89,6 +90,8 @@ pub(crate) struct Lease {
     pub(crate) kept_owner: OnceLock<OwnerToken>,
     /// True if the release waits for the job's record. See `unrecorded.rs`.
     awaits_record: AtomicBool,
+    /// True while the end of this lease must delete its job's crash record. See `crash_record.rs`.
+    has_crash_record: AtomicBool,
     state: Mutex<State>,
     /// Notified when the lease is lost, ends or migrates, and when its release finishes.
     pub(super) changed: Notify,
@@ -270,6 +273,7 @@ impl Lease {
             taken_over: OnceLock::new(),
             kept_owner: OnceLock::new(),
             awaits_record: AtomicBool::new(false),
+            has_crash_record: AtomicBool::new(false),
             state: Mutex::new(State {
                 lease: LeaseState::held_until(acquired.deadline),
                 mode: acquired.held.rw_state.map(HeldMode::new),

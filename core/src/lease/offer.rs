@@ -1,6 +1,6 @@
 //! Passes a lease to a job in two steps, so that the nodes never show a queued job that the broker does not have.
 //!
-//! 1. *Offering* creates the ticket, without I/O. The lease keeps its own TTL, so it expires soon if the publisher dies.
+//! 1. *Offering* creates the ticket immediately. The lease keeps its own TTL, so it expires soon if the publisher dies.
 //!    A run-once lease is no longer renewed, so it also expires if the send hangs. A worker may adopt the ticket at any
 //!    time, so the guard no longer holds the lock, and a loss is not reported.
 //! 2. *Confirming* follows the send. It ends the lease, stores the ticket note, gives the keys the ticket's TTL, and
@@ -142,6 +142,7 @@ impl Lease {
         // Dropping a callback can run user code, so the state must be unlocked.
         drop(callbacks);
         self.changed.notify_waiters();
+        self.clear_crash_record();
         if env.bugs.has(InjectedBug::RetireBeforeSend)
             && let Some(previous) = &self.held.ticket
         {

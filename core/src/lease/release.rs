@@ -17,6 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::lease::extend::confirm;
 use crate::lease::local_queue::LocalWaiter;
 use crate::lease::{Lease, State};
+use crate::node::Batch;
 use crate::protocol::TurnAction;
 use crate::quorum::{
     Cleanup, LeaseStatus, Loss, Released, clear_expiries, release_outcome, report_turn,
@@ -434,9 +435,16 @@ impl Lease {
             clear_expiries(&nodes, &held.keys);
         }
         let kept = (end == End::Abandoned).then(|| self.kept_ticket(was_held));
-        let step = match kept.flatten() {
+        let start = || match kept.flatten() {
             Some(kept) => ReleaseStep::KeepQueued(Box::new(kept)),
             None => ReleaseStep::Sent(start_release(&nodes, &held)),
+        };
+        let step = match self.options.is_worker {
+            true => Batch::together(|| {
+                self.clear_crash_record();
+                start()
+            }),
+            false => start(),
         };
         if completes_once_ticket {
             self.spend_other_tickets();

@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use crate::protocol::crashes::CrashAction;
 use crate::protocol::marker::MarkerUpdate;
 use crate::types::{FencingToken, Keys, OwnerToken, RunEntry, RwState, TicketId, Ttl};
 
@@ -192,6 +193,13 @@ pub enum Command {
         /// What to do with the record.
         action: ExpiryAction,
     },
+    /// Reads or changes the record of a run-once job's runs that never ended.
+    Crashes {
+        /// The job's lock.
+        keys: Keys,
+        /// What to do with the record.
+        action: CrashAction,
+    },
     /// Reads or updates the line of requeued jobs for a lock.
     Turn {
         /// The lock.
@@ -328,7 +336,7 @@ pub enum Scan {
 /// An operation on the expiry record of a run-once lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpiryAction {
-    /// Reads the record.
+    /// Reads the record, and the mark that pauses publishers.
     Read,
     /// Writes the record if the lock still has this owner.
     Store {
@@ -625,6 +633,7 @@ impl Command {
             | Command::CheckQueue { keys }
             | Command::DeleteMark { keys, .. }
             | Command::Expiries { keys, .. }
+            | Command::Crashes { keys, .. }
             | Command::Turn { keys, .. }
             | Command::ReadBacklog { keys }
             | Command::ReportParked { keys, .. }

@@ -23,7 +23,7 @@ use crate::protocol::command::{
 };
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::resp::Encoded;
-use crate::protocol::{plain, read_many, rwlock, scan, script, trial};
+use crate::protocol::{crashes, plain, read_many, rwlock, scan, script, trial};
 use crate::types::{Keys, RunState, TicketId};
 
 /// A run history with this many entries accepts no more waiting firings.
@@ -209,6 +209,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
         }
         Command::DeleteMark { keys, mark } => out.command(&["DEL", &keys.ticket_mark(mark)]),
         Command::Expiries { keys, action } => expiries(out, keys, action),
+        Command::Crashes { keys, action } => crashes::encode(out, keys, action),
         Command::ReadBacklog { keys } => out.command(&["GET", &keys.turns()]),
         Command::ReportParked { keys, worker, jobs } => {
             out.call_script(&script::PARKED, [keys.parked()].iter());
@@ -354,6 +355,7 @@ fn expiries(out: &mut Encoded, keys: &Keys, action: &ExpiryAction) {
         ExpiryAction::Read => {
             out.command(&["GET", &record]);
             out.command(&["PTTL", &record]);
+            out.command(&["PTTL", &keys.pause_mark()]);
         }
         ExpiryAction::Store { owner, count, ms } => {
             out.call_script(&script::EXPIRIES, [keys.lock(), &record].into_iter());

@@ -6,6 +6,7 @@
 
 mod capabilities;
 mod command;
+mod crashes;
 mod encode;
 mod error_reply;
 mod marker;
@@ -27,6 +28,7 @@ pub use command::{
     Claim, ClientId, Command, ExpiryAction, HistoryChange, JobMark, QueuePosition, Release,
     Renewal, Scan, SpentTicket, TurnAction, WaiterId, Wake,
 };
+pub use crashes::CrashAction;
 pub use encode::Request;
 #[cfg(feature = "testing")]
 pub use encode::encode;

@@ -19,7 +19,7 @@ use crate::protocol::reply::{
     ServerInfo, SlotView, TurnStatus, granted, per_lease,
 };
 use crate::protocol::resp::RespValue;
-use crate::protocol::{plain, read_many, rwlock, scan, trial};
+use crate::protocol::{crashes, plain, read_many, rwlock, scan, trial};
 use crate::types::{FencingToken, Keys, OwnerToken, RunEntry, Ticket};
 
 /// Parses the responses to `command`. There is one response for each frame that was encoded with the same capabilities.
@@ -139,6 +139,7 @@ fn parse_main(
         (Command::ExpireMark { .. }, RespValue::Int(0)) => {
             Ok(Reply::Refused(Refusal::new(RefusalKind::Missing)))
         }
+        (Command::Crashes { action, .. }, response) => Ok(crashes::parse(action, &response)),
         (Command::DeleteMark { .. } | Command::Expiries { .. }, _) => Ok(Reply::Stored),
         (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
         (Command::ReadBacklog { .. }, RespValue::Nil) => Ok(Reply::Backlog(0)),
@@ -214,9 +215,13 @@ fn parse_check_done(
     }
 }
 
-/// Parses the value and the remaining TTL of an expiry record. A damaged record counts as missing.
+/// Parses the value and the TTL of an expiry record, and the TTL of the pause mark. A damaged record counts as missing.
 fn parse_expiries(mut responses: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
-    match (responses.next(), responses.next()) {
+    let record = (responses.next(), responses.next());
+    if let Some(RespValue::Int(pause_ms @ 1..)) = responses.next() {
+        return Ok(Reply::PausedFor(pause_ms.unsigned_abs()));
+    }
+    match record {
         (Some(RespValue::Bytes(count)), Some(RespValue::Int(left_ms))) => {
             let count = String::from_utf8_lossy(&count).parse().ok();
             Ok(Reply::Expiries(count.zip(u64::try_from(left_ms).ok())))

@@ -35,6 +35,8 @@ pub enum Reply {
     DoneFor(Option<u64>),
     /// The count in a run-once lock's expiry record, and the record's remaining milliseconds.
     Expiries(Option<(u32, u64)>),
+    /// The remaining milliseconds of a run-once job's pause, or 0.
+    PausedFor(u64),
     /// A mark, the waiting flag, a ticket note or an expiry record was stored or deleted.
     Stored,
     /// The place of a job in the line of requeued jobs.

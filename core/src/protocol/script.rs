@@ -80,6 +80,8 @@ scripts! {
     STORE = "scripts/store.lua" alone;
     /// Stores the expiry record of a run-once lock.
     EXPIRIES = "scripts/expiries.lua" alone;
+    /// Stores the crash record of a run-once job.
+    UNFINISHED = "scripts/unfinished.lua" alone;
     /// Makes the completion mark of a run-once job expire.
     FORGET = "scripts/forget.lua" alone;
     /// Reads the state of a mutex or semaphore.

@@ -21,6 +21,7 @@ use crate::quorum::ballot::{
     Acquired, Ballot, FailReason, Tally, Verdict, Vote, VoteFailure, duplicate_node_error,
 };
 use crate::quorum::cleanup::Cleanup;
+use crate::quorum::crashes::PauseCheck;
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::release::undo_claim;
@@ -80,6 +81,8 @@ pub enum AdoptFailReason {
     /// A run-once ticket has its key on too few of the reachable nodes, where it blocks every acquire. The rollback
     /// deletes those keys.
     Stranded,
+    /// The job is paused, because its last runs never ended. A ticket that has the lock keeps it.
+    Paused,
     /// The vote failed for a reason that can also fail an ordinary acquire.
     NoQuorum(FailReason),
 }
@@ -124,6 +127,8 @@ pub async fn adopt(
     }));
     ballot.held.ticket = Some(spent.clone());
     let mut adoption = Adoption {
+        // The read precedes the adoption on each connection, so it costs no round trip.
+        pause: (options.obeys_pause).then(|| Box::new(PauseCheck::start(nodes, keys))),
         ballot,
         ticket: spent,
         refusals: AdoptRefusals::new(nodes),
@@ -136,7 +141,18 @@ pub async fn adopt(
     for node in 0..nodes.size() {
         adoption.ballot.round.send(node, &command);
     }
-    adoption.collect_votes(&command).await
+    let mut result = adoption.collect_votes(&command).await;
+    if let Err(failure) = &mut result
+        && matches!(
+            failure.reason,
+            AdoptFailReason::Expired | AdoptFailReason::Overtaken
+        )
+        && !failure.blockers.iter().any(|one| one.owner.runs_job())
+        && adoption.is_paused()
+    {
+        failure.reason = AdoptFailReason::Paused;
+    }
+    result
 }
 
 /// Returns the marks that the worker of `ticket` checks, and writes when it completes the job.
@@ -175,6 +191,7 @@ pub fn completion_marks(
 /// An adoption in progress. Dropping it rolls it back, unless it succeeded.
 struct Adoption<'a> {
     ballot: Ballot<'a>,
+    pause: Option<Box<PauseCheck<'a>>>,
     ticket: SpentTicket,
     refusals: AdoptRefusals,
     /// The TTL with which a rollback restores the ticket. `None` once it is known that no worker can adopt it.
@@ -224,6 +241,10 @@ impl Adoption<'_> {
                 }
             }
             if self.ballot.tally.verdict() == Verdict::Won {
+                // A retry that has the lock shows that the last run has ended, even on a worker of an older version.
+                if self.ticket.ticket.is_first_attempt() && self.is_paused() {
+                    return Err(self.failure(AdoptFailReason::Paused));
+                }
                 return self.finish().await;
             }
             self.claim_missing(command);
@@ -240,6 +261,10 @@ impl Adoption<'_> {
         let reason = self.refusals.reason(self.overdue_grants());
         let reason = reason.or(self.is_stranded().then_some(AdoptFailReason::Stranded));
         Err(self.failure(reason.unwrap_or(failure)))
+    }
+
+    fn is_paused(&mut self) -> bool {
+        self.pause.take().is_some_and(|check| check.is_paused())
     }
 
     /// Returns true if a run-once ticket lacks a majority, although a majority has responded and has no other adopter.

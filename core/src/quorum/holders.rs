@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::error::{FaultClass, NodeOutcome, NodeStatus};
+use crate::node::Mailbox;
 use crate::protocol::{Command, Reply, Request};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::{Round, Sent};
@@ -283,4 +286,18 @@ pub fn ask_all(nodes: &NodeSet, command: Command, timeout: Duration) -> Round<'_
         round.send(node, &request);
     }
     round
+}
+
+/// Sends `command` to every node. The round ends as soon as a majority has replied.
+pub(super) fn ask_until_majority(nodes: &NodeSet, command: Command) -> Round<'_> {
+    let settings = &nodes.env.settings;
+    ask_all(nodes, command, settings.node_timeout(settings.ttl)).with_grace(Duration::ZERO)
+}
+
+/// Sends `command` to every node that is connected by `connect_by`, and discards the replies.
+pub(super) fn submit_to_all(nodes: &NodeSet, command: Command, connect_by: Instant) {
+    let (request, mailbox) = (Arc::<Request>::from(command), Mailbox::new());
+    for node in 0..nodes.size() {
+        nodes.submit(node, &request, connect_by, Arc::clone(&mailbox) as _);
+    }
 }

@@ -17,7 +17,7 @@
 //! | `claim`, `claim_failure`, `adopt`, `queue_node` | Acquiring a lock or adopting a ticket, in a fair order |
 //! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
 //! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt, and resending missed writes |
-//! | `once`, `queued` | Checking whether a run-once job is done, and hints about its queued tickets |
+//! | `once`, `queued`, `crashes` | Checking whether a run-once job is done, and hints about its tickets and runs |
 //! | `forget` | Removing the completion mark of a run-once job from every node |
 //! | `duplicates` | Finding the jobs that a publisher can drop without acquiring their locks |
 //! | `holders`, `breaking` | Reading who holds a lock, and taking it from its holder |
@@ -35,6 +35,7 @@ mod breaking;
 mod claim;
 mod claim_failure;
 mod cleanup;
+mod crashes;
 mod duplicates;
 mod environment;
 mod failure;
@@ -72,6 +73,7 @@ pub use breaking::{
 pub use claim::{ClaimTarget, Strategy, claim};
 pub use claim_failure::{ClaimFailure, Evidence};
 pub use cleanup::Cleanup;
+pub use crashes::{PauseCheck, clear_crashes, end_pause, record_run};
 pub use duplicates::{Duplicate, find_duplicates, is_duplicate_of};
 pub use environment::{
     CallerPolled, ContentionCache, Environment, Spawn, Task, TaskToken, TaskTracker,

@@ -81,7 +81,7 @@ impl<'a> EarlyCheck<'a> {
             let is_done = count_replies(nodes, self.done, &held.keys, &TicketId::once()).await;
             Some(match is_done.ok()? {
                 true => JobState::Done,
-                false => JobState::Due(count_expiries(nodes, self.expiries).await),
+                false => count_expiries(nodes, self.expiries).await,
             })
         };
         // With an explicit node timeout, the wait for a hung node can be as long as the TTL.

@@ -9,24 +9,28 @@
 //!
 //! The writes here are not awaited. Most precede a command on the same connection whose reply is.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::error::{FaultClass, NodeOutcome};
-use crate::node::Mailbox;
-use crate::protocol::{Command, ExpiryAction, Reply, Request, StoredValue};
-use crate::quorum::holders::{Holder, ask_all, collect_holders, failures, find_ticket_note};
+use crate::protocol::{Command, ExpiryAction, Reply, StoredValue};
+use crate::quorum::crashes::PauseCheck;
+use crate::quorum::holders::{
+    Holder, ask_all, ask_until_majority, collect_holders, failures, find_ticket_note, submit_to_all,
+};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
-use crate::types::{InjectedBug, Keys, Ticket, TicketId, Ttl};
+use crate::types::{InjectedBug, Keys, OwnerToken, Ticket, TicketId, Ttl};
 
 /// How long an expiry record outlives its ticket. A record with less time left shows that the ticket has expired.
 const RECORD_MS: u64 = Ttl::MAX.as_millis();
 
 /// How long after a retry its copies return. Some queues check their delayed jobs only once per second.
 const RETRY_HEAD_START: Duration = Duration::from_secs(2);
+
+/// The longest delay of a paused job's delivery, so that the job runs soon after an operator has ended its pause.
+const PAUSE_STEP_MAX: Duration = Duration::from_secs(30);
 
 /// The tickets of one run-once name that have expired in a row.
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,11 +48,13 @@ pub enum JobState {
     Done,
     /// The job is not done. It has this expiry record, unless too few nodes reported one.
     Due(Option<Expiries>),
+    /// The job keeps killing workers that have `keep_queued`, so its queue has a message. See `crashes.rs`.
+    Paused,
 }
 
-/// Reads the expiry record of `keys`. The caller must hold the lock, so that the latest ticket is gone. Returns
-/// `None` if too few nodes respond.
-pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> Option<Expiries> {
+/// Reads the state of the job `keys`, assuming that it is not done. The caller must hold the lock, so that the latest
+/// ticket is gone.
+pub async fn read_expiries(nodes: &NodeSet, keys: &Keys) -> JobState {
     count_expiries(nodes, ask_for_expiries(nodes, keys)).await
 }
 
@@ -60,27 +66,31 @@ pub(super) fn ask_for_expiries<'a>(nodes: &'a NodeSet, keys: &Keys) -> Round<'a>
 }
 
 /// Combines the replies to [`ask_for_expiries`].
-pub(super) async fn count_expiries(nodes: &NodeSet, mut round: Round<'_>) -> Option<Expiries> {
-    let (mut records, mut without_record) = (Vec::new(), 0);
+pub(super) async fn count_expiries(nodes: &NodeSet, mut round: Round<'_>) -> JobState {
+    let (mut records, mut without_record, mut paused) = (Vec::new(), 0, 0);
     while let Some(response) = round.next().await {
         match response.result {
             Ok(Reply::Expiries(Some((count, left_ms)))) => records.push((left_ms, count)),
             Ok(Reply::Expiries(None)) => without_record += 1,
+            Ok(Reply::PausedFor(_)) => paused += 1,
             _ => {}
+        }
+        if paused >= nodes.quorum() {
+            return JobState::Paused;
         }
         // A record on the remaining nodes would have missed its deletion.
         if without_record >= nodes.quorum() {
-            return Some(Expiries::default());
+            return JobState::Due(Some(Expiries::default()));
         }
     }
     let newest = records.into_iter().max();
-    newest.map(|(left_ms, count)| {
+    JobState::Due(newest.map(|(left_ms, count)| {
         let includes_latest = left_ms <= RECORD_MS;
         Expiries {
             count: count.saturating_add(includes_latest.into()),
             includes_latest,
         }
-    })
+    }))
 }
 
 /// Records that `ticket` is queued, on the nodes where no worker has adopted it yet. `None` keeps the stored count.
@@ -165,11 +175,7 @@ pub fn mark_backoff(
         return;
     }
     let (keys, mark) = (keys.clone(), ticket.id.backoff());
-    let request = Arc::<Request>::from(Command::MarkDone { keys, mark, ms });
-    let mailbox = Mailbox::new();
-    for node in 0..nodes.size() {
-        nodes.submit(node, &request, connect_by, Arc::clone(&mailbox) as _);
-    }
+    submit_to_all(nodes, Command::MarkDone { keys, mark, ms }, connect_by);
 }
 
 /// Returns true if the delay of the retry `ticket` is known to have passed.
@@ -194,11 +200,14 @@ pub async fn is_retry_due(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) -> bool
     false
 }
 
-/// Returns how long a copy of the run-once job `keys` should stay delayed. Returns zero unless the nodes show that a
-/// retry has the lock and is not due. The result is only advice, so no read waits for more than a majority.
-pub async fn copy_delay(nodes: &NodeSet, keys: &Keys) -> Duration {
+/// Returns how long a delivery of the run-once job `keys` should stay delayed. Returns zero unless the nodes show that a
+/// retry has the lock and is not due, or that the job is paused. A pause applies only with the `retention_ms` of the
+/// delivery's ticket. The result is only advice, so no read waits for more than a majority.
+pub async fn copy_delay(nodes: &NodeSet, keys: &Keys, retention_ms: Option<u64>) -> Duration {
+    let mut pause = retention_ms.map(|ms| (PauseCheck::start(nodes, keys), ms));
     let round = ask_until_majority(nodes, Command::Inspect { keys: keys.clone() });
     for holder in collect_holders(keys, round).await.holders {
+        pause.take_if(|_| holder.owner().is_some_and(OwnerToken::runs_job));
         if holder.entries.len() >= nodes.blocking_count()
             && let Some(retry) = queued_ticket(nodes, &holder).await
             && let Some(retention_ms) = retry.once_retention_ms()
@@ -208,7 +217,11 @@ pub async fn copy_delay(nodes: &NodeSet, keys: &Keys) -> Duration {
             return (left + RETRY_HEAD_START).min(Duration::from_millis(retention_ms / 2));
         }
     }
-    Duration::ZERO
+    let Some((pause, retention_ms)) = pause else {
+        return Duration::ZERO;
+    };
+    let longest = PAUSE_STEP_MAX.min(Duration::from_millis(retention_ms / 2));
+    pause.time_left().unwrap_or_default().min(longest)
 }
 
 /// Reads the ticket of `holder` like [`Holder::ticket`], but waits only for a majority.
@@ -233,12 +246,6 @@ async fn backoff_left(nodes: &NodeSet, keys: &Keys, retry: &Ticket) -> Option<Du
         }
     }
     None
-}
-
-/// Sends `command` to every node. The round ends as soon as a majority has replied.
-fn ask_until_majority(nodes: &NodeSet, command: Command) -> Round<'_> {
-    let settings = &nodes.env.settings;
-    ask_all(nodes, command, settings.node_timeout(settings.ttl)).with_grace(Duration::ZERO)
 }
 
 fn expiry_command(keys: &Keys, action: ExpiryAction) -> Command {

@@ -38,7 +38,8 @@ pub async fn prepare_transfer(
     join_all(writes).await.into_iter().collect()
 }
 
-async fn write_to_majority(
+/// Sends `command` to every node, and waits until a majority has run it.
+pub(super) async fn write_to_majority(
     nodes: &NodeSet,
     command: Command,
     lock_ttl: Ttl,

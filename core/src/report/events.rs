@@ -44,6 +44,7 @@ const UNCONFIRMED: &str = "ticket_not_confirmed";
 // The names of the warnings about jobs that do not run, or that may run twice.
 pub(super) const KEY_COLLISION: &str = "key_collision";
 pub(super) const OVERTAKEN: &str = "ticket_overtaken";
+pub(super) const PAUSED: &str = "job_paused";
 pub(super) const NOT_RECORDED: &str = "job_not_recorded";
 
 // The names of the warnings about a server.
@@ -230,6 +231,7 @@ impl Event {
             }
             EventKind::Warned if self.detail == KEY_COLLISION => ("QUORLOCK_KEY_COLLISION", None),
             EventKind::Warned if self.detail == OVERTAKEN => ("QUORLOCK_TICKET_OVERTAKEN", None),
+            EventKind::Warned if self.detail == PAUSED => ("QUORLOCK_JOB_PAUSED", None),
             EventKind::Warned if self.detail == NOT_RECORDED => ("QUORLOCK_JOB_NOT_RECORDED", None),
             EventKind::Warned if self.detail == SERVER_RESTARTED => {
                 ("QUORLOCK_SERVER_RESTARTED", None)
@@ -362,6 +364,8 @@ pub(crate) struct EventEmitter {
     pub(super) has_collision_warning: AtomicBool,
     /// True once the `ticket_overtaken` warning was emitted.
     pub(super) has_overtaken_warning: AtomicBool,
+    /// True once the `job_paused` warning was emitted.
+    pub(super) has_pause_warning: AtomicBool,
     /// True once the `job_not_recorded` warning was emitted.
     pub(super) has_record_warning: AtomicBool,
     /// When the `refuses_writes` warning was last emitted.
@@ -378,6 +382,7 @@ impl EventEmitter {
             has_ticket_warning: AtomicBool::new(false),
             has_collision_warning: AtomicBool::new(false),
             has_overtaken_warning: AtomicBool::new(false),
+            has_pause_warning: AtomicBool::new(false),
             has_record_warning: AtomicBool::new(false),
             rejection_warned_at: Mutex::default(),
         }
@@ -494,6 +499,13 @@ impl EventEmitter {
     pub(crate) fn ticket_late(&self) {
         self.counters.tickets_late.add(1);
         counter!("quorlock_tickets_late_total").increment(1);
+    }
+
+    /// Counts a delivery or a publication that a job's pause has prevented.
+    pub(crate) fn job_paused(&self, keys: &Keys) {
+        self.counters.jobs_paused.add(1);
+        counter!("quorlock_jobs_paused_total").increment(1);
+        self.warn_of_pause(keys);
     }
 
     pub(crate) fn job_published(&self) {

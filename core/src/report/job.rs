@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::config::RETENTION_MAX;
 use crate::error::words;
 use crate::protocol::{Command, LockView, Reply};
-use crate::quorum::{NodeSet, ask_all};
+use crate::quorum::{NodeSet, PauseCheck, ask_all};
 use crate::report::schema::{Kind, Value, field_types, report};
 use crate::types::{Keys, OwnerToken, Ticket, TicketId};
 
@@ -39,6 +39,8 @@ report! {
         /// The time until the job's lease, ticket or completion record expires. A running job renews its lease. `None`
         /// if that time is unknown.
         pub job_remaining: Option<Duration>,
+        /// The rest of the pause of a run-once job whose worker has died twice in a row. `None` if the job is not paused.
+        pub job_pause: Option<Duration>,
     }
 }
 
@@ -86,7 +88,12 @@ pub(super) async fn read_job(nodes: &NodeSet, keys: &Keys, holder: Option<MutexH
         }
     };
     let once = keys.ticket_mark(&TicketId::once());
-    let (marks, job) = tokio::join!(Copies::read(nodes, keys, once), of_holder);
+    let pause = PauseCheck::start(nodes, keys);
+    let (marks, mut job) = tokio::join!(Copies::read(nodes, keys, once), of_holder);
+    // A running job stores its pause in advance.
+    job.job_pause = pause
+        .time_left()
+        .filter(|_| job.job_state != Some(JobState::Running));
     if marks.found.is_empty() {
         return match job.job_state.is_none() && !marks.has_quorum {
             true => JobView::UNKNOWN,
@@ -100,6 +107,7 @@ pub(super) async fn read_job(nodes: &NodeSet, keys: &Keys, holder: Option<MutexH
         job_state: Some(JobState::Done),
         job_age: age,
         job_remaining: left.map(|left| left.min(RETENTION_MAX)),
+        job_pause: None,
     }
 }
 
@@ -128,6 +136,7 @@ async fn read_holders_job(nodes: &NodeSet, keys: &Keys, holder: MutexHolder) -> 
         job_state: Some(state),
         job_age,
         job_remaining,
+        job_pause: None,
     }
 }
 
@@ -136,6 +145,7 @@ impl JobView {
         job_state: Some(JobState::Unknown),
         job_age: None,
         job_remaining: None,
+        job_pause: None,
     };
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::report::events::{EventEmitter, KEY_COLLISION, NOT_RECORDED, OVERTAKEN};
+use crate::report::events::{EventEmitter, KEY_COLLISION, NOT_RECORDED, OVERTAKEN, PAUSED};
 use crate::types::Keys;
 
 impl EventEmitter {
@@ -36,6 +36,19 @@ impl EventEmitter {
                 ttl.as_secs_f64()
             );
             self.lock_warned(keys, OVERTAKEN, cause);
+        }
+    }
+
+    /// Reports the first paused job of this client.
+    pub(super) fn warn_of_pause(&self, keys: &Keys) {
+        if !self.has_pause_warning.swap(true, Ordering::Relaxed) {
+            let cause = format!(
+                "lock {:?}: the job is paused for up to 10 minutes, because its worker died during its last two runs. \
+                 This job, or another job in the same process, may use too much memory or cause an unhandled error. \
+                 To end the pause, break the lock",
+                keys.name()
+            );
+            self.lock_warned(keys, PAUSED, cause);
         }
     }
 

@@ -120,7 +120,7 @@ report! {
         pub resource: String,
         /// What happened:
         ///
-        /// - `freed`: the holders no longer block the lock. A waiter may already have acquired it.
+        /// - `freed`: the holders, or a job's pause, no longer block the lock. A waiter may already have acquired it.
         /// - `expiring`: the holders have lost the lock, but it was not free when the wait ended.
         /// - `not_held`: no holder matched, and nothing was changed.
         pub outcome: BreakOutcome,

@@ -102,6 +102,9 @@ stats! {
         pub jobs_skipped_queued: u64,
         /// The number of run-once jobs that publishing skipped because they were done.
         pub jobs_skipped_done: u64,
+        /// The number of times that a run-once job was requeued or not published, because it was paused after its
+        /// worker had died twice in a row.
+        pub jobs_paused: u64,
     }
 }
 

@@ -300,6 +300,12 @@ injected_bugs! {
     OwnRetryKept,
     /// A takeover resets the TTL of the following ticket.
     TakeoverResetsExpiries,
+    /// A run that acquired its lock again writes no crash record, so a job can keep killing its workers.
+    RelockedRunNotCounted,
+    /// A run that ends keeps its crash record, so ordinary failures pause the job.
+    EndedRunCountsAsCrash,
+    /// Publishers skip a paused job although its worker had no `keep_queued`.
+    PauseStopsEveryPublisher,
     /// A ticket that lost its lock early is reported as expired.
     DisplacedTicketExpires,
     /// A run-once ticket that expired in the queue is followed by a ticket with the same TTL.

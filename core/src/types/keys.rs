@@ -295,6 +295,16 @@ impl Keys {
         self.companion("expiries")
     }
 
+    /// Returns the key that exists from the start of a run-once job's run until a run ends.
+    pub fn crash_record(&self) -> String {
+        self.companion("unfinished")
+    }
+
+    /// Returns the key that exists while publishers skip a paused run-once job.
+    pub fn pause_mark(&self) -> String {
+        self.companion("paused")
+    }
+
     /// Returns the ticket's mark and the owner's tombstone. Scripts read both to detect a delayed hand-over command.
     pub fn late_command_markers(&self, ticket: &TicketId, owner: &OwnerToken) -> [String; 2] {
         [self.ticket_mark(ticket), self.tombstone(owner)]

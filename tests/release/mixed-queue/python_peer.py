@@ -12,15 +12,17 @@ from pathlib import Path
 from typing import Any, cast
 
 import quorlock
-from queue_drivers import DRIVERS, Declined, Driver
+from queue_drivers import DRIVERS, Declined, Driver, crash_worker
 
 
 def act(driver: Driver, action: str) -> bool | str:
     """Publishes with a `mutex` or `once` lock, or delivers a job: `succeed`, `fail` or `redeliver`.
 
     `expiring` publishes a run-once job whose ticket lasts for one second. `postpone` delivers a job
-    that sends its own message again.
+    that sends its own message again. `crash` runs the job in a process that dies.
     """
+    if action == "crash":
+        return bool(crash_worker(driver.nodes))
     if action == "expiring":
         return driver.publish("once", ticket_ttl=1)
     if action in ("mutex", "once"):

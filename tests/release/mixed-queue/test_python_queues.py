@@ -5,6 +5,7 @@ QUORLOCK_PREVIOUS is the directory that contains the previous release's `quorloc
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import os
@@ -15,7 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from polling import wait_until
-from servers import Servers
+from rq.scheduler import RQScheduler
+from servers import VALKEY, Server, free_port
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,14 +33,14 @@ def queue(request: pytest.FixtureRequest) -> str:
 
 
 class Fleet:
-    """One process of each release, with a shared broker and three lock servers."""
+    """One process of each release, with a shared broker and shared lock servers."""
 
-    def __init__(self, servers: Servers) -> None:
+    def __init__(self, servers: list[Server], urls: list[str]) -> None:
         self.servers = servers
         packages = (Path(os.environ["QUORLOCK_PREVIOUS"]).resolve(), BINDING / "python")
         self.processes = {
             release: subprocess.Popen(
-                [sys.executable, HERE / "python_peer.py", package, *servers.urls],
+                [sys.executable, HERE / "python_peer.py", package, *urls],
                 env={**os.environ, "PYTHONPATH": f"{package}{os.pathsep}{BINDING}/tests/integrations"},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -56,10 +58,29 @@ class Fleet:
         return json.loads(process.stdout.readline())
 
 
-@pytest.fixture(scope="module")
-def started() -> Iterator[Fleet]:
-    with Servers(4) as servers:
-        fleet = Fleet(servers)
+def lock_servers(layout: str) -> tuple[list[Server], list[str]]:
+    """Starts the lock servers, and returns them with their URLs."""
+    if layout == "cluster":
+        server = Server(VALKEY, "--cluster-enabled", "yes", "--cluster-port", str(free_port()))
+        server.command("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+        wait_until("the cluster is ready", lambda: b"state:ok" in server.command("CLUSTER", "INFO"), 30)
+        return [server], [server.url.replace("redis:", "redis+cluster:")]
+    servers = [Server() for _ in range(3 if layout == "three" else 1)]
+    if layout == "acl":
+        page = (BINDING.parent / "docs/operations/connecting.md").read_text().splitlines()
+        rule = next(line for line in page if line.startswith("ACL SETUSER app on"))
+        assert servers[0].command(*rule.replace("app:", "").split()) == b"+OK"
+        return servers, [servers[0].url.replace("//", "//app:PASSWORD@")]
+    return servers, [server.url for server in servers]
+
+
+@pytest.fixture(scope="module", params=["one", "three", "cluster", "acl"])
+def started(request: pytest.FixtureRequest) -> Iterator[Fleet]:
+    broker, (servers, urls) = Server(), lock_servers(request.param)
+    with contextlib.ExitStack() as stack:
+        for server in (broker, *servers):
+            stack.callback(server.close)
+        fleet = Fleet([broker, *servers], [broker.url, *urls])
         yield fleet
         for process in fleet.processes.values():
             process.communicate(timeout=30)
@@ -67,7 +88,7 @@ def started() -> Iterator[Fleet]:
 
 @pytest.fixture
 def fleet(started: Fleet) -> Fleet:
-    for server in started.servers.servers:
+    for server in started.servers:
         server.command("FLUSHALL")
     return started
 
@@ -162,3 +183,15 @@ def test_a_postponed_job_completes_once(queue: str, workers: tuple[str, ...], fl
             assert not any(fleet.ask(release, queue, "once") for release in publishers)
     assert fleet.ask(workers[2], queue, "succeed") == "completed"
     assert [fleet.ask(release, queue, "redeliver") for release in RELEASES] == ["skipped"] * 2
+
+
+@pytest.mark.parametrize("publisher", RELEASES)
+def test_a_previous_worker_runs_a_paused_job(queue: str, publisher: str, fleet: Fleet) -> None:
+    fleet.servers[0].command("SET", RQScheduler.get_locking_key("default"), "1")
+    assert all(fleet.ask("current", queue, "crash") for _ in range(2))
+    assert fleet.ask(publisher, queue, "once")
+    assert fleet.ask("current", queue, "succeed") == "requeued"
+    assert not any(fleet.ask(release, queue, "once") for release in RELEASES)
+    assert fleet.ask("previous", queue, "fail") == "retried"
+    assert fleet.ask("current", queue, "succeed") == "completed after adopting"
+    assert fleet.ask("previous", queue, "redeliver") == "skipped"

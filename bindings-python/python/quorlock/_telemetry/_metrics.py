@@ -199,6 +199,12 @@ JOBS_SKIPPED_DONE = Metric(
     "Run-once jobs that were not published because they were done.",
     is_per_lock=False,
 )
+JOBS_PAUSED = Metric(
+    "quorlock_jobs_paused_total",
+    "counter",
+    "Run-once jobs that were requeued or not published because their workers keep dying.",
+    is_per_lock=False,
+)
 FIRINGS_OVERDUE = Metric(
     "quorlock_firings_overdue",
     "gauge",
@@ -214,7 +220,7 @@ VOTING = Metric("quorlock_nodes_voting", "gauge", "Nodes that can vote now.", is
 
 COUNTERS = (
     *(ACQUIRE, RENEW, LOST, RELEASE, DETACH, ADOPT, TICKETS_EXPIRED, TICKETS_LATE),
-    *(JOBS_PUBLISHED, JOBS_SKIPPED_QUEUED, JOBS_SKIPPED_DONE),
+    *(JOBS_PUBLISHED, JOBS_SKIPPED_QUEUED, JOBS_SKIPPED_DONE, JOBS_PAUSED),
     *(NODE_FAULT, NODE, NODE_GUARD, LEFT_BEHIND, DROPPED, FIRINGS_FAILED, FIRINGS_SKIPPED),
 )
 HISTOGRAMS = (ACQUIRE_SECONDS, ACQUIRE_ROUNDS, RENEW_MARGIN, HOLD_SECONDS)
@@ -423,6 +429,7 @@ def _counts_without_events(stats: Stats) -> dict[Metric, int]:
         JOBS_PUBLISHED: stats.jobs_published,
         JOBS_SKIPPED_QUEUED: stats.jobs_skipped_queued,
         JOBS_SKIPPED_DONE: stats.jobs_skipped_done,
+        JOBS_PAUSED: stats.jobs_paused,
     }
 
 

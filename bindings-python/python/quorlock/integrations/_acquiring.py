@@ -123,7 +123,7 @@ async def acquire(
 
 
 async def copy_delay(client: AnyClient, ticket: str | None, key: Key | None, held: LockHeld) -> float:
-    """Returns the seconds that a job should wait for a retry that has its run-once lock, or 0."""
+    """Returns the seconds that a run-once job should wait for its pause or its queued retry, or 0."""
     name = getattr(held.__cause__, "resource", None)
     decoded = None if ticket is None else Ticket.decode(ticket)
     if isinstance(key, (Once, AsyncOnce)) and key.name == name:
@@ -132,10 +132,11 @@ async def copy_delay(client: AnyClient, ticket: str | None, key: Key | None, hel
         name = decoded.resource
     else:
         return 0.0
+    native = None if decoded is None else decoded._native
     try:
         if isinstance(client, AsyncClient):
-            return float(await client._ready().run(client._native.copy_delay(name)))
-        return float(client._run(client._native.copy_delay, name))
+            return float(await client._ready().run(client._native.copy_delay(name, native)))
+        return float(client._run(client._native.copy_delay, name, native))
     except QuorlockError:
         return 0.0
 
@@ -270,6 +271,9 @@ async def _adopt(
     is_overdue = _is_overdue(ticket, policy)
     # Unlike a plain wait, a waiting adoption notices when the lock passes to a queued copy.
     wait = None if is_overdue and policy.when_held == "wait" else 0
+    # Without a relock, a ticket that expires during the pause would drop or fail its job.
+    if policy.obeys_pause and policy.relocks and ticket.is_once:
+        ticket = Ticket(ticket._native.obeying_pause())
 
     async def attempt() -> AnyGuard:
         if not is_overdue:
@@ -296,8 +300,7 @@ async def _adopt(
 
 def _is_overdue(ticket: Ticket, policy: Policy) -> bool:
     """Returns whether a run-once ticket has expired and relocks, which is normal in a backlog."""
-    relocks = policy.expired == "relock" or policy.has_started
-    return relocks and ticket.is_once and not _has_time_left(ticket)
+    return policy.relocks and ticket.is_once and not _has_time_left(ticket)
 
 
 async def _wait_until_free(lock: Lock | AsyncLock) -> None:

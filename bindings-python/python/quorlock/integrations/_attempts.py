@@ -126,6 +126,10 @@ class Attempt(ABC, Generic[G]):
         """Returns `False` if the job must wait for its lock in the worker instead."""
         return True
 
+    def can_pause(self) -> bool:
+        """Returns `False` if a paused job must run now, because a requeue would not return it."""
+        return self.can_requeue()
+
     def longest_delay(self) -> float:
         """Returns the most seconds for which the broker can safely delay a job."""
         return math.inf
@@ -359,6 +363,10 @@ class Attempt(ABC, Generic[G]):
             except JobRejected as rejection:
                 if not rejection.requeue:
                     raise
+                may_be_paused = isinstance(rejection, LockHeld) and rejection.turn is None
+                if may_be_paused and self._must_ignore_pause():
+                    self.policy = replace(self.policy, obeys_pause=False)
+                    continue
                 turn, cause = rejection.turn, rejection.__cause__
                 if self.can_requeue():
                     least = await self._delay_for_retry(key, rejection)
@@ -371,6 +379,11 @@ class Attempt(ABC, Generic[G]):
             self.delivery = replace(self.delivery, turn=number, ready_at=None)
             delay = requeue_delay(self.policy.busy_delay, next(waits), turn)
             await pause(self.client, worker_pause(self.policy.busy_delay, delay))
+
+    def _must_ignore_pause(self) -> bool:
+        with contextlib.suppress(*self.broker_errors):
+            return self.policy.obeys_pause and self.has_once_ticket() and not self.can_pause()
+        return False
 
     async def _delay_for_retry(self, key: Key | None, rejection: JobRejected) -> float:
         """Returns the minimum delay of a requeue. It is 0 if the user has set `busy_delay`."""

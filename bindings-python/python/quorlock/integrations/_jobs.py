@@ -96,6 +96,8 @@ class Policy:
     """The bounds of the TTL of a retry's ticket."""
     keeps_key: bool = False
     """Whether a job without a ticket passes its key to its retry."""
+    obeys_pause: bool = False
+    """Whether a run-once job is requeued while it is paused because it keeps killing its workers."""
 
     @staticmethod
     def of(
@@ -137,7 +139,13 @@ class Policy:
             takes_turns=held == "retry" and takes_turns(busy_delay),
             lock_direct_calls=flag_of("lock_direct_calls", lock_direct_calls),
             busy_delay=check_delay(busy_delay),
+            obeys_pause=held == "retry",
         )
+
+    @property
+    def relocks(self) -> bool:
+        """Whether the job acquires its lock again if its ticket has expired."""
+        return self.expired == "relock" or self.has_started
 
     def with_retry_ttl(self, retry_ttl: Span, *, is_minimum: bool) -> Policy:
         """Returns the policy with an adapter's `retry_ttl` option. See `RetryTtl.of`."""
@@ -154,7 +162,7 @@ class Policy:
     def without_queue(self) -> Policy:
         """Returns the policy for a call that cannot be requeued. `"retry"` becomes `"wait"`."""
         when_held = "wait" if self.when_held == "retry" else self.when_held
-        return replace(self, when_held=when_held, has_queue=False, takes_turns=False)
+        return replace(self, when_held=when_held, has_queue=False, takes_turns=False, obeys_pause=False)
 
     def check_unlocked(self, message: str) -> None:
         """Checks that a job without a ticket or key may run.

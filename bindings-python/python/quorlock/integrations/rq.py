@@ -528,6 +528,9 @@ class _Attempt(Attempt[Guard]):
         with contextlib.suppress(RedisError):
             _store_ticket(self.job.connection, self.job.id, fields[FIELD])
 
+    def can_pause(self) -> bool:
+        return _has_scheduler(self.job)
+
     def retries_failures(self) -> bool:
         return self.policy.has_queue and bool(self.job.retries_left)
 
@@ -560,7 +563,7 @@ class _Attempt(Attempt[Guard]):
     def requeue(self, fields: Fields, delay: float) -> None:
         job, seconds = self.job, math.ceil(delay)
         text = "job %s was delayed by %s s because its lock could not be acquired"
-        if job.connection.exists(RQScheduler.get_locking_key(job.origin)):
+        if _has_scheduler(job):
             logger.info(text, job.id, seconds)
         else:
             text += ". No worker runs with --with-scheduler, "
@@ -612,6 +615,10 @@ def _delivery(job: Job) -> Delivery:
         ready_at = job.enqueued_at.replace(tzinfo=timezone.utc).timestamp()
     redelivery = limit + max(intervals) + _ABANDONED_SECONDS
     return Delivery(redelivery, limit or None, turn=stored_turn(turn), ready_at=ready_at)
+
+
+def _has_scheduler(job: Job) -> bool:
+    return bool(job.connection.exists(RQScheduler.get_locking_key(job.origin)))
 
 
 def _scheduled(job: Job) -> ScheduledJobRegistry:

@@ -100,6 +100,19 @@ fn a_completed_job_is_done() {
 }
 
 #[test]
+fn break_ends_the_pause_that_inspect_shows() {
+    let (name, record) = ("kinds:paused", "quorlock:{kinds:paused}:unfinished");
+    for server in servers().iter() {
+        server.expect_ok(&["SET", record, "1200000", "PX", "1200000"]);
+    }
+    let json = assert_shown(name, &format!("{name}: paused for another "), "free");
+    assert!(json["job_pause_ms"].is_u64(), "{json}");
+    assert_eq!(run(&["break", name, "--reason", "fixed"]).code, Some(0));
+    let json = assert_shown(name, &format!("{name}: free"), "free");
+    assert_eq!(json["job_pause_ms"], Value::Null);
+}
+
+#[test]
 fn the_first_line_explains_a_job() {
     let (client, name) = (
         Client::connect(servers().urls()).expect("valid"),

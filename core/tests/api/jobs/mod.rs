@@ -1,5 +1,6 @@
 //! Tests locks for queued jobs: publishing, tickets, delivery, retries and run-once jobs.
 
+mod crashes;
 mod delivery;
 mod forget;
 mod keep_queued;

@@ -197,7 +197,12 @@ async fn copy_is_delayed_until_just_after_the_retry_is_due_and_runs_after_a_lost
         0 => Delivery::Stalled,
         _ => Delivery::Normal,
     });
-    let delay = async || client.start_copy_delay("payment").await.expect("open");
+    let delay = async || {
+        client
+            .start_copy_delay("payment", None)
+            .await
+            .expect("open")
+    };
     let copy = expired_ticket(&client).await;
     let queued = publish(&client).await;
     assert_eq!(delay().await, Duration::ZERO);
@@ -229,7 +234,10 @@ async fn copy_delay_does_not_wait_for_a_hung_node() {
     });
     let delay = async || {
         let start = Instant::now();
-        let left = worker.start_copy_delay("payment").await.expect("open");
+        let left = worker
+            .start_copy_delay("payment", None)
+            .await
+            .expect("open");
         assert!(start.elapsed() < SECOND / 10, "{:?}", start.elapsed());
         left
     };
@@ -252,7 +260,10 @@ async fn delayed_copy_finds_the_completion_record_of_a_retry_that_ran_early() {
     let guard = client.adopt(&first.expect("free")).await.expect("valid");
     let options = PublishOptions::new().retry(true).delay(5 * MINUTE);
     let retry = guard.publish(options, keep).await.expect("sent");
-    let delay = client.start_copy_delay("payment").await.expect("open");
+    let delay = client
+        .start_copy_delay("payment", None)
+        .await
+        .expect("open");
 
     let guard = client.adopt(&retry).await.expect("valid");
     guard.complete().await.expect("no faults");

@@ -10,8 +10,8 @@ use quorlock::Ticket;
 use quorlock::testing::config::NodeAddress;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
-    Capabilities, Claim, ClientId, Command, ExpiryAction, HistoryChange, JobMark, MarkerOp,
-    MarkerUpdate, QueuePosition, Release, Reply, SpentTicket, TurnAction, WaiterId, Wake,
+    Capabilities, Claim, ClientId, Command, CrashAction, ExpiryAction, HistoryChange, JobMark,
+    MarkerOp, MarkerUpdate, QueuePosition, Release, Reply, SpentTicket, TurnAction, WaiterId, Wake,
 };
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::{
@@ -282,6 +282,17 @@ fn stored(row: &Row) -> Value {
             server.run(Command::Expiries { keys, action });
             let (keys, mark) = (door, work.ticket.displaced());
             server.run(Command::MarkDone { keys, mark, ms });
+        }
+        "a paused job" => {
+            let action = CrashAction::StartRun {
+                first_ms: 40_000,
+                longest_ms: 500_000,
+                publishers_ms: 10_000,
+                clears_expiries: true,
+            };
+            let start = Command::Crashes { keys: door, action };
+            server.run(start.clone());
+            server.run(start);
         }
         "a schedule's firing that has run" => {
             server.acquire(&door, 1);

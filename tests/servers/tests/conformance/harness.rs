@@ -273,6 +273,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::ExpireMark { keys, .. }
         | Command::DeleteMark { keys, .. }
         | Command::Expiries { keys, .. }
+        | Command::Crashes { keys, .. }
         | Command::MarkDone { keys, .. } => Some(keys),
         Command::RwLock(_, inner) => keys_of(inner),
         Command::WriteIntent { keys, .. } | Command::Downgrade { keys, .. } => Some(keys),
@@ -313,9 +314,9 @@ fn normalize(reply: &mut Reply) -> Option<u64> {
             let slots = view.slots.iter_mut().map(|slot| slot.ttl_ms.take());
             slots.flatten().max().or(view.ttl_ms.take())
         }
-        Reply::DoneFor(Some(left_ms)) | Reply::Expiries(Some((_, left_ms))) => {
-            Some(std::mem::take(left_ms))
-        }
+        Reply::DoneFor(Some(left_ms))
+        | Reply::Expiries(Some((_, left_ms)))
+        | Reply::PausedFor(left_ms) => Some(std::mem::take(left_ms)),
         Reply::Turn(status) => {
             // The numbers of a new line start at the server's time.
             status.turn = status.turn.min(CLOCK_SCORE_MIN);

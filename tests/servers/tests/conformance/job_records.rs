@@ -1,7 +1,7 @@
 //! Compares the records of jobs: the expiry record and completion mark of a run-once lock, and the mark of a displaced
 //! ticket.
 
-use quorlock::testing::protocol::{Command, ExpiryAction, Reply};
+use quorlock::testing::protocol::{Command, CrashAction, ExpiryAction, Reply};
 use quorlock::testing::types::TicketId;
 
 use crate::harness::{DEFAULT_CAPABILITIES, Harness};
@@ -107,5 +107,39 @@ fn expire_mark_changes_nothing_if_the_given_owner_does_not_hold_the_lock() {
         assert_eq!(reply == Some(Reply::Stored), is_changed);
         let reply = harness.step(&Step::Run(check));
         assert_eq!(matches!(reply, Some(Reply::DoneFor(Some(_)))), has_mark);
+    }
+}
+
+#[test]
+fn second_unfinished_run_pauses_the_job() {
+    let harness = &mut Harness::new("crash record", DEFAULT_CAPABILITIES);
+    for name in ["door", "{user42}:cart"] {
+        let step = |action| {
+            Step::Run(Command::Crashes {
+                keys: keys(name),
+                action,
+            })
+        };
+        let start = CrashAction::StartRun {
+            first_ms: LONG_MS,
+            longest_ms: LONG_MS,
+            publishers_ms: LONG_MS,
+            clears_expiries: true,
+        };
+        for (action, is_paused) in [
+            (start.clone(), false),
+            (start.clone(), true),
+            (start, true),
+            (CrashAction::Clear, false),
+        ] {
+            assert_eq!(harness.step(&step(action)), Some(Reply::Stored));
+            for read in [
+                step(CrashAction::ReadPause),
+                expiries(name, ExpiryAction::Read),
+            ] {
+                let reply = harness.step(&read);
+                assert_eq!(matches!(reply, Some(Reply::PausedFor(1..))), is_paused);
+            }
+        }
     }
 }

@@ -1,0 +1,60 @@
+//! The commands for the crash record of a run-once job. `quorum/crashes.rs` has the rules.
+
+use crate::protocol::reply::Reply;
+use crate::protocol::resp::{Encoded, RespValue};
+use crate::protocol::script;
+use crate::types::Keys;
+
+/// How long a crash record outlives its pause. Runs that are further apart do not count as a series of crashes.
+const RECORD_MS: u64 = 600_000;
+
+/// An operation on the crash record of a run-once job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CrashAction {
+    /// Writes the record. If the record already exists, the job is paused.
+    StartRun {
+        /// The pause after the second crash.
+        first_ms: u64,
+        /// The longest pause.
+        longest_ms: u64,
+        /// The longest time for which publishers skip the paused job.
+        publishers_ms: u64,
+        /// Whether to also delete the expiry record.
+        clears_expiries: bool,
+    },
+    /// Reads the rest of the pause.
+    ReadPause,
+    /// Deletes the record, which ends the pause.
+    Clear,
+}
+
+pub(super) fn encode(out: &mut Encoded, keys: &Keys, action: &CrashAction) {
+    let record = keys.crash_record();
+    match *action {
+        CrashAction::StartRun {
+            first_ms,
+            longest_ms,
+            publishers_ms,
+            clears_expiries,
+        } => {
+            let names = [record, keys.pause_mark(), keys.expiries()];
+            let names = &names[..2 + usize::from(clears_expiries)];
+            out.call_script(&script::UNFINISHED, names.iter());
+            for ms in [first_ms, longest_ms, RECORD_MS, publishers_ms] {
+                out.number(ms);
+            }
+        }
+        CrashAction::ReadPause => out.command(&["PTTL", &record]),
+        CrashAction::Clear => out.command(&["DEL", &record, &keys.pause_mark()]),
+    }
+}
+
+pub(super) fn parse(action: &CrashAction, response: &RespValue) -> Reply {
+    match (action, response) {
+        (CrashAction::ReadPause, RespValue::Int(left_ms)) => {
+            let left_ms = u64::try_from(*left_ms).unwrap_or(0);
+            Reply::PausedFor(left_ms.saturating_sub(RECORD_MS))
+        }
+        _ => Reply::Stored,
+    }
+}
