@@ -10,7 +10,7 @@ import { onShutdown } from './shutdown.mjs'
 
 await checkSchema()
 const client = new Client(REDIS_URL)
-const options = { connection: { url: BROKER_URL }, concurrency: 10, maxStalledCount: 10 }
+const options = { connection: { url: BROKER_URL }, concurrency: 10 }
 const worker = new Worker('payments', lockedProcessor(client, charge), options)
   .on('failed', (job, error) => console.error(`payment ${job?.data.id} failed: ${error}`))
   .on('error', logError)

@@ -9,7 +9,7 @@ import { Provider } from './provider.js'
 import { logError } from './settings.js'
 
 /** Charges one attempt at a payment, and records the result. */
-@Processor('payments', { concurrency: 10, maxStalledCount: 10 })
+@Processor('payments', { concurrency: 10 })
 export class PaymentsProcessor extends LockedWorkerHost<Attempt, void> {
   constructor(
     private readonly store: PaymentStore,
