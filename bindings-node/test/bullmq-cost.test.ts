@@ -85,9 +85,10 @@ test('addLocked waits for two round trips, for a new job and for a duplicate', a
   await publish('first')
   await publish('first')
 
-  const claim = /PTTL\s+\S+\s+\S+:expir/
+  // The query for a lost job shares the claim's round trip, and the job's record shares the confirmation's.
+  const claim = /^(?=.*bull:trips:\s).*PTTL\s+\S+\s+\S+:expir/s
   const job = /bull:trips/
-  const confirmation = /:ticket.*EVAL/s
+  const confirmation = /^(?=.*quorlock_job:).*:ticket.*EVAL/s
   const ticketNote = /GET\s+\S+\s+\S+:ticket/
   if (process.env.QUORLOCK_ENGINE === 'webassembly') {
     // WebAssembly cannot see when its host has written the confirmation, so it also waits for that reply.

@@ -226,3 +226,32 @@ test('a LockedWorkerHost with the decorator of @nestjs/bull warns at startup', a
   await app.close()
   assert.match(warnings().join(), /client\.handle/)
 })
+
+test('a run-once job is published again after process() threw before it took the lock', async (t) => {
+  const name = `host-${++last}`
+  const work = t.mock.fn(() => Promise.resolve('paid'))
+
+  @Processor(name)
+  class NotReady extends LockedWorkerHost<Order, string> {
+    override process(
+      job: Job<LockedData<Order>, string>,
+      token?: string,
+    ): Promise<string | undefined> {
+      return job.id === '1' ? Promise.reject(new Error('not ready')) : super.process(job, token)
+    }
+
+    protected override work(): Promise<string> {
+      return work()
+    }
+  }
+
+  const app = await (await start(name, NotReady)).init()
+  t.after(() => app.close())
+  const queue = app.get<Queue<LockedData<Order>>>(getQueueToken(name))
+  for (const state of ['failed', 'completed']) {
+    const job = await addLocked(queue, app.get(Client).once(name, 60_000), 'pay', { amount: 7 })
+    assert.ok(job)
+    await waitUntil(`the job has ${state}`, async () => (await job.getState()) === state)
+  }
+  assert.equal(work.mock.callCount(), 1)
+})

@@ -1,28 +1,36 @@
 // Lets publishers and workers of the previous release and of this version share one BullMQ queue.
 // QUORLOCK_PREVIOUS is the directory of the previous release's npm package.
 import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { resolve } from 'node:path'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
 import { after, test } from 'node:test'
 
 import { Queue, Worker } from 'bullmq'
+import Redis from 'ioredis'
 import { startServers, waitUntil } from 'quorlock-test-servers'
 
 const require = createRequire(import.meta.url)
 const [broker, ...nodes] = await startServers(4)
 const connection = { host: '127.0.0.1', port: broker.port }
 
-function load(core, bullmq) {
-  const urls = nodes.map((node) => node.url)
-  const client = new (require(core).Client)(urls, { nodeTimeoutMs: 1_000, connectTimeoutMs: 5_000 })
-  return { client, ...require(bullmq) }
+function loadBoth(urls = nodes.map((node) => node.url), options = {}) {
+  const settings = { nodeTimeoutMs: 1_000, connectTimeoutMs: 5_000, ...options }
+  const load = (core, bullmq) => ({
+    client: new (require(core).Client)(urls, settings),
+    ...require(bullmq),
+  })
+  const previous = resolve(process.env.QUORLOCK_PREVIOUS, 'dist')
+  return {
+    previous: load(`${previous}/index.js`, `${previous}/bullmq/index.js`),
+    current: load('quorlock', 'quorlock/bullmq'),
+  }
 }
 
-const previous = resolve(process.env.QUORLOCK_PREVIOUS, 'dist')
-const releases = {
-  previous: load(`${previous}/index.js`, `${previous}/bullmq/index.js`),
-  current: load('quorlock', 'quorlock/bullmq'),
-}
+const releases = loadBoth()
 // An application can also contain two copies of the package.
 releases['current with a previous client'] = {
   ...releases.current,
@@ -37,9 +45,9 @@ after(async () => {
 let last = 0
 
 /** Returns a new queue, and a function that delivers its next job to the processor of a release. */
-function open(t) {
-  const queue = new Queue(`mixed-${++last}`, { connection })
-  const worker = new Worker(queue.name, null, { connection })
+function open(t, bull = { connection }) {
+  const queue = new Queue(`mixed-${++last}`, bull)
+  const worker = new Worker(queue.name, null, bull)
   t.after(() => Promise.all([worker.close(), queue.close()]))
   async function deliver({ client, lockedProcessor }, work, options) {
     await queue.promoteJobs()
@@ -166,5 +174,97 @@ for (const publishers of [
     assert.equal(await deliver(previous, work), 'completed')
     assert.equal(await deliver(current, work), 'completed')
     await assertDoneOnce()
+  })
+}
+
+/** Starts three primaries on the reserved ports of stopped servers, and returns one port. */
+async function startCluster(stops) {
+  const [, program] = /executable:(.*)/.exec(await command(broker.port, 'INFO server'))
+  const ports = []
+  while (ports.length < 6) {
+    const [server] = await startServers(1)
+    await server.stop()
+    ports.push(server.port)
+  }
+  const primaries = ports.slice(0, 3)
+  const cwd = mkdtempSync(join(tmpdir(), 'quorlock-cluster-'))
+  stops.push(() => rmSync(cwd, { recursive: true }))
+  for (const [index, port] of primaries.entries()) {
+    const options = `--bind 127.0.0.1 --port ${port} --cluster-port ${ports[index + 3]} --cluster-enabled yes --cluster-config-file ${port}.conf`
+    const child = spawn(program, options.split(' '), { cwd, stdio: 'ignore' })
+    stops.push(() => child.kill('SIGKILL') && once(child, 'exit'))
+    await waitUntil('the primary responds', () => command(port, 'PING').catch(() => false))
+    await command(port, `CLUSTER ADDSLOTSRANGE ${['0 5000', '5001 11000', '11001 16383'][index]}`)
+    await command(port, `CLUSTER MEET 127.0.0.1 ${ports[0]} ${ports[3]}`)
+  }
+  for (const port of primaries)
+    await waitUntil('the cluster is up', async () =>
+      /state:ok/.test(await command(port, 'CLUSTER INFO')),
+    )
+  return ports[0]
+}
+
+function command(port, line) {
+  const redis = new Redis(port, '127.0.0.1', { retryStrategy: null }).on('error', () => undefined)
+  return redis.call(...line.split(' ')).finally(() => redis.disconnect())
+}
+
+const SETUPS = {
+  'one server': () => ({ urls: [broker.url] }),
+  'three servers': () => ({}),
+  async 'a cluster'(stops) {
+    const port = await startCluster(stops)
+    const cluster = new Redis.Cluster([{ host: '127.0.0.1', port }])
+    stops.push(() => cluster.disconnect())
+    return {
+      urls: [`redis+cluster://127.0.0.1:${port}`],
+      bull: { connection: cluster, prefix: '{bull}' },
+    }
+  },
+  async "the manual's ACL and an ACL for bull:*"() {
+    const manual = readFileSync(new URL('../../../docs/operations/connecting.md', import.meta.url))
+    await command(broker.port, /^ACL SETUSER app on .*/m.exec(manual)[0])
+    await command(broker.port, 'ACL SETUSER bull on >PASSWORD ~bull:* +@all -@dangerous +info')
+    return {
+      urls: [`redis://app:PASSWORD@127.0.0.1:${broker.port}`],
+      options: { keyPrefix: 'app:' },
+      bull: { connection: { ...connection, username: 'bull', password: 'PASSWORD' } },
+    }
+  },
+}
+
+for (const [title, setUp] of Object.entries(SETUPS)) {
+  test(`drained run-once jobs with ${title}`, async (t) => {
+    const stops = []
+    t.after(async () => {
+      for (const stop of stops.reverse()) await stop()
+    })
+    const { urls, options, bull } = await setUp(stops)
+    const both = loadBoth(urls, options)
+    for (const { client } of Object.values(both)) stops.push(() => client.close())
+    for (const publisher of ['previous', 'current']) {
+      for (const worker of ['previous', 'current', 'no worker']) {
+        await t.test(`${publisher} publishes, and ${worker} fails`, async (t) => {
+          const { queue, deliver } = open(t, bull)
+          const publish = ({ client, addLocked }) =>
+            addLocked(queue, client.once(queue.name, 60_000), 'pay', {}, RETRIED)
+          const assertDuplicate = async () => {
+            for (const release of Object.values(both)) assert.equal(await publish(release), null)
+          }
+          assert.ok(await publish(both[publisher]))
+          if (worker in both) assert.equal(await deliver(both[worker], decline), 'declined')
+          await assertDuplicate()
+          await queue.drain(true)
+          // The previous release writes no record, so its lost job keeps the lock.
+          if (publisher !== 'current' && worker !== 'current') return assertDuplicate()
+          assert.ok(await publish(both.current))
+          await assertDuplicate()
+          const work = t.mock.fn(async (_, guard) => assert.ok(guard.isAdopted))
+          assert.equal(await deliver(both[worker] ?? both.previous, work), 'completed')
+          assert.equal(work.mock.callCount(), 1)
+          await assertDuplicate()
+        })
+      }
+    }
   })
 }
