@@ -129,7 +129,7 @@ const LOST: Situation[] = [
   [
     'has a wrapper that swallows its error',
     RETRIED,
-    (shop) => shop.deliver((job) => lockedProcessor(client, decline)(job).catch(succeed)),
+    (shop) => shop.deliver((job) => lockedProcessor(client, decline)(job as never).catch(succeed)),
   ],
 ]
 
