@@ -119,12 +119,12 @@ function publicationsOf(queue: object): Publications {
   return created
 }
 
-/** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
+/** @internal Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
 export function trackPublished(queue: object, job: PublishedJob): void {
   publicationsOf(queue).add(job.id, job)
 }
 
-/** Returns the tracked jobs of `queue`, unless there are none or an older copy of this package tracks them. */
+/** @internal Returns the tracked jobs of `queue`, unless there are none or an older copy of this package tracks them. */
 export function recentJobsOf(queue: object): RecentJobs | undefined {
   return published.get(queue)?.jobs
 }
