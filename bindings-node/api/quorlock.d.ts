@@ -382,29 +382,6 @@ export declare function addLockedBulk<T extends object>(queue: LockedQueue<T>, j
  */
 export declare function addWithGuard<T extends object>(queue: LockedQueue<T>, guard: Guard, name: string, data: T, options?: PublishOptions): Promise<Job<Locked<T>> | null>;
 
-// bullmq/recent-jobs.d.ts
-/** Remembers the latest jobs that this process published to one queue. Every operation takes constant time. */
-import type { Client } from '../client.js';
-import type { Ticket } from '../ticket.js';
-/** A job that this process published. */
-export interface PublishedJob {
-    readonly id: string;
-    readonly client: Client;
-    readonly ticket: Ticket;
-    /** The value of `job.data.quorlock.publication`. */
-    readonly publication: string;
-    /** True if the job has a record in the queue's Redis. Only such a job can be found by its lock's name. */
-    readonly isRecorded?: boolean;
-}
-/** A job stays after its ticket has expired, because a retry can outlast the first ticket. */
-export declare class RecentJobs {
-    #private;
-    add(job: PublishedJob): void;
-    withId(id: string): PublishedJob | undefined;
-    withLock(name: string): PublishedJob | undefined;
-    delete(job: PublishedJob): void;
-}
-
 // bullmq/removed-jobs.d.ts
 /**
  * Releases the locks of jobs that are removed from a queue before they run.
@@ -415,7 +392,6 @@ export declare class RecentJobs {
 import type { QueueEvents } from 'bullmq';
 import type { Client } from '../client.js';
 import type { Ticket } from '../ticket.js';
-import { RecentJobs, type PublishedJob } from './recent-jobs.js';
 /**
  * Releases the lock of a published job that will not run. Call it from any process, for example before you drain a
  * queue. If the job runs anyway, it acquires its lock again.
@@ -440,10 +416,6 @@ export declare function giveBack(client: Client, job: {
  * Releases a ticket's lock without marking its work as complete. Returns false if the ticket no longer holds the lock.
  */
 export declare function releaseTicket(client: Client, ticket: Ticket | string): Promise<boolean>;
-/** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
-export declare function trackPublished(queue: object, job: PublishedJob): void;
-/** Returns the tracked jobs of `queue`, unless there are none or an older copy of this package tracks them. */
-export declare function recentJobsOf(queue: object): RecentJobs | undefined;
 /**
  * Watches the jobs that this process publishes to `queue`, and releases a job's lock when any process removes the job.
  * For example, a user can remove a job in a dashboard. BullMQ also removes jobs when it removes their flow.
