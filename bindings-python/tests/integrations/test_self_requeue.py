@@ -337,6 +337,7 @@ def test_rq_job_that_is_postponed_in_another_queue_gets_no_copy(driver_of: Any) 
         Queue("slow", connection=driver.redis).schedule_job(job, datetime.now(timezone.utc))
 
     driver = driver_of("rq")
+    driver.redis.sadd(Queue.redis_queues_keys, "custom:queue:reports")
     assert driver.publish("once")
     driver.deliver(postpone)
     assert not driver.publish("once")

@@ -270,13 +270,12 @@ impl Client {
     /// is zero unless the holder is a retry that is not due, or the copy has a `ticket` and its job is paused.
     #[doc(hidden)]
     pub fn start_copy_delay(&self, name: &str, ticket: Option<&Ticket>) -> Pending<Duration> {
-        let ticket = ticket.filter(|ticket| ticket.resource() == name);
-        let retention_ms = ticket.and_then(Ticket::once_retention_ms);
+        let ticket = ticket.filter(|ticket| ticket.resource() == name).cloned();
         let keys = Keys::new(&self.settings().key_prefix, name);
         self.start_call(("inspect", Some(name)), keys, |engine, keys| {
             let nodes = engine.membership.current();
             let read =
-                async move { Ok(crate::quorum::copy_delay(&nodes, &keys, retention_ms).await) };
+                async move { Ok(crate::quorum::copy_delay(&nodes, &keys, ticket.as_ref()).await) };
             engine.calls.run(read)
         })
     }

@@ -12,7 +12,6 @@
 
 use std::time::Duration;
 
-use crate::protocol::crashes::CrashAction;
 use crate::protocol::marker::MarkerUpdate;
 use crate::types::{FencingToken, Keys, OwnerToken, RunEntry, RwState, TicketId, Ttl};
 
@@ -331,6 +330,26 @@ pub enum Scan {
         /// would change the eviction order of a cache.
         is_first: bool,
     },
+}
+
+/// An operation on the crash record of a run-once job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CrashAction {
+    /// Writes the record. If the record already exists, the job is paused.
+    StartRun {
+        /// The pause after the second crash.
+        first_ms: u64,
+        /// The longest pause.
+        longest_ms: u64,
+        /// The longest time for which publishers skip the paused job.
+        publishers_ms: u64,
+        /// Whether to also delete the expiry record.
+        clears_expiries: bool,
+    },
+    /// Reads the rest of the pause.
+    ReadPause,
+    /// Deletes the record, which ends the pause.
+    Clear,
 }
 
 /// An operation on the expiry record of a run-once lock.

@@ -1,5 +1,6 @@
 //! The commands for the crash record of a run-once job. `quorum/crashes.rs` has the rules.
 
+use crate::protocol::command::CrashAction;
 use crate::protocol::reply::Reply;
 use crate::protocol::resp::{Encoded, RespValue};
 use crate::protocol::script;
@@ -7,26 +8,6 @@ use crate::types::Keys;
 
 /// How long a crash record outlives its pause. Runs that are further apart do not count as a series of crashes.
 const RECORD_MS: u64 = 600_000;
-
-/// An operation on the crash record of a run-once job.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CrashAction {
-    /// Writes the record. If the record already exists, the job is paused.
-    StartRun {
-        /// The pause after the second crash.
-        first_ms: u64,
-        /// The longest pause.
-        longest_ms: u64,
-        /// The longest time for which publishers skip the paused job.
-        publishers_ms: u64,
-        /// Whether to also delete the expiry record.
-        clears_expiries: bool,
-    },
-    /// Reads the rest of the pause.
-    ReadPause,
-    /// Deletes the record, which ends the pause.
-    Clear,
-}
 
 pub(super) fn encode(out: &mut Encoded, keys: &Keys, action: &CrashAction) {
     let record = keys.crash_record();

@@ -25,10 +25,9 @@ pub use capabilities::{
     CLOCK_TOLERANCE_MICROS, Capabilities, CompareDelete, is_plausible_proposal,
 };
 pub use command::{
-    Claim, ClientId, Command, ExpiryAction, HistoryChange, JobMark, QueuePosition, Release,
-    Renewal, Scan, SpentTicket, TurnAction, WaiterId, Wake,
+    Claim, ClientId, Command, CrashAction, ExpiryAction, HistoryChange, JobMark, QueuePosition,
+    Release, Renewal, Scan, SpentTicket, TurnAction, WaiterId, Wake,
 };
-pub use crashes::CrashAction;
 pub use encode::Request;
 #[cfg(feature = "testing")]
 pub use encode::encode;

@@ -201,10 +201,10 @@ pub async fn is_retry_due(nodes: &NodeSet, keys: &Keys, ticket: &Ticket) -> bool
 }
 
 /// Returns how long a delivery of the run-once job `keys` should stay delayed. Returns zero unless the nodes show that a
-/// retry has the lock and is not due, or that the job is paused. A pause applies only with the `retention_ms` of the
-/// delivery's ticket. The result is only advice, so no read waits for more than a majority.
-pub async fn copy_delay(nodes: &NodeSet, keys: &Keys, retention_ms: Option<u64>) -> Duration {
-    let mut pause = retention_ms.map(|ms| (PauseCheck::start(nodes, keys), ms));
+/// retry has the lock and is not due, or that the job is paused. A pause applies only to a delivery with a
+/// `ticket`. The result is only advice, so no read waits for more than a majority.
+pub async fn copy_delay(nodes: &NodeSet, keys: &Keys, ticket: Option<&Ticket>) -> Duration {
+    let mut pause = ticket.map(|ticket| (PauseCheck::start(nodes, keys), ticket));
     let round = ask_until_majority(nodes, Command::Inspect { keys: keys.clone() });
     for holder in collect_holders(keys, round).await.holders {
         pause.take_if(|_| holder.owner().is_some_and(OwnerToken::runs_job));
@@ -217,10 +217,12 @@ pub async fn copy_delay(nodes: &NodeSet, keys: &Keys, retention_ms: Option<u64>)
             return (left + RETRY_HEAD_START).min(Duration::from_millis(retention_ms / 2));
         }
     }
-    let Some((pause, retention_ms)) = pause else {
+    let Some((pause, ticket)) = pause else {
         return Duration::ZERO;
     };
-    let longest = PAUSE_STEP_MAX.min(Duration::from_millis(retention_ms / 2));
+    // Each paused delivery renews its ticket, so the delivery must also return before that ticket expires.
+    let retention = Duration::from_millis(ticket.once_retention_ms().unwrap_or(0));
+    let longest = PAUSE_STEP_MAX.min(retention.min(ticket.ttl()) / 2);
     pause.time_left().unwrap_or_default().min(longest)
 }
 

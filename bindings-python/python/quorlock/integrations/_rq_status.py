@@ -61,9 +61,12 @@ def detecting_requeue(job: Job, on_change: Callable[[JobStatus | None], None]) -
 
 def due_time(job: Job) -> float | None:
     """Returns the Unix time for which a queue has scheduled the job, which keeps its `origin`."""
+    # `Queue.all()` raises if a subclass has registered a queue with another prefix.
+    keys: Any = job.connection.smembers(Queue.redis_queues_keys)
+    names = {key.decode().removeprefix(Queue.redis_queue_namespace_prefix) for key in keys}
     with job.connection.pipeline(transaction=False) as pipe:
-        for queue in Queue.all(job.connection):
-            pipe.zscore(queue.scheduled_job_registry.key, job.id)
+        for name in {job.origin, *names}:
+            pipe.zscore(Queue(name, connection=job.connection).scheduled_job_registry.key, job.id)
         return min((float(due) for due in pipe.execute() if due is not None), default=None)
 
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorlock::testing::protocol::Command;
 use quorlock::{
-    AcquireOptions, BreakOptions, BreakOutcome, Client, Error, ErrorKind, Guard, Ticket,
+    AcquireOptions, BreakOptions, BreakOutcome, Client, Error, ErrorKind, Guard, PublishOptions,
+    Ticket,
 };
 use tokio::time::{Instant, sleep};
 
@@ -20,14 +21,10 @@ fn adapter() -> AcquireOptions {
     AcquireOptions::new().obeying_pause(true)
 }
 
-async fn publish_for(client: &Client, retention: Duration) -> Option<Ticket> {
-    let send = async |ticket| Ok::<_, Error>(ticket);
-    let published = client.once("payment", retention).publish((), send).await;
-    published.expect("no faults")
-}
-
 async fn publish(client: &Client) -> Option<Ticket> {
-    publish_for(client, WEEK).await
+    let send = async |ticket| Ok::<_, Error>(ticket);
+    let published = client.once("payment", WEEK).publish((), send).await;
+    published.expect("no faults")
 }
 
 /// Starts the job. Returns `None` if it is held or paused.
@@ -129,10 +126,17 @@ async fn paused_job_gets_one_copy_which_keeps_its_ticket() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_returns_within_the_retention() {
-    let (_servers, client, _) = after_crashes(2, adapter()).await;
-    let copy = publish_for(&client, SECOND * 4).await.expect("free");
-    assert_eq!(delay(&client, &copy).await, SECOND * 2);
+async fn delivery_returns_within_the_retention_and_its_tickets_ttl() {
+    for (retention, ticket_ttl) in [(TTL, TTL * 60), (WEEK, TTL)] {
+        let (_servers, client, _) = after_crashes(2, adapter()).await;
+        let options = PublishOptions::new().ticket_ttl(ticket_ttl);
+        let send = async |ticket| Ok::<_, Error>(ticket);
+        let copy = client
+            .once("payment", retention)
+            .publish(options, send)
+            .await;
+        assert_eq!(delay(&client, &copy.unwrap().unwrap()).await, TTL / 2);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -314,9 +314,10 @@ fn normalize(reply: &mut Reply) -> Option<u64> {
             let slots = view.slots.iter_mut().map(|slot| slot.ttl_ms.take());
             slots.flatten().max().or(view.ttl_ms.take())
         }
-        Reply::DoneFor(Some(left_ms))
-        | Reply::Expiries(Some((_, left_ms)))
-        | Reply::PausedFor(left_ms) => Some(std::mem::take(left_ms)),
+        Reply::DoneFor(Some(left_ms)) | Reply::Expiries(Some((_, left_ms))) => {
+            Some(std::mem::take(left_ms))
+        }
+        Reply::PausedFor(left_ms @ 1..) => Some(std::mem::replace(left_ms, 1)),
         Reply::Turn(status) => {
             // The numbers of a new line start at the server's time.
             status.turn = status.turn.min(CLOCK_SCORE_MIN);
