@@ -7,9 +7,11 @@
 //! With a [`BacklogScenario`](crate::scenario::BacklogScenario), every message waits for longer than the first ticket
 //! lasts, a rejected job goes to the back of the queue, and a caller publishes its payment until it is paid.
 
+mod crashing;
 mod forgetting;
 mod freeing;
 
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +28,7 @@ use tokio::time::sleep;
 
 use crate::counts::Count;
 use crate::judge::Oracle;
-use crate::judge::publishing::{Message, Offer, Payment};
+use crate::judge::publishing::{Message, Offer, Payment, Worker};
 use crate::net::faults::Trouble;
 use crate::net::micros;
 use crate::rng::Rng;
@@ -54,6 +56,9 @@ const BY_HANDLE: u64 = 300;
 
 /// The chance, in thousandths, that an ordered queue loses an acknowledgement.
 const LOST_ACKNOWLEDGEMENT: u64 = 300;
+
+/// The chance, in thousandths, that the broker drops a message that has killed its worker, as at a delivery limit.
+const DROPPED_AFTER_CRASH: u64 = 500;
 
 /// The lock that the jobs of a payment take.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,8 +100,8 @@ struct Retry {
 #[derive(PartialEq, Eq)]
 enum Response {
     Acknowledge,
-    /// Sends the message to the back of a long queue.
-    Requeue,
+    /// Sends the message to the back of the queue after this delay.
+    Requeue(Duration),
 }
 
 /// The result of a call to `publish` that the engine did not fail.
@@ -572,10 +577,12 @@ impl Actor {
 
     async fn deliver(&mut self, message: Message, is_lost: Arc<AtomicBool>) {
         let (world, copy) = (Arc::clone(&self.user.stage.world), message.clone());
+        let is_dropped = Arc::new(AtomicBool::new(false));
         let process = move |worker: Actor| async move {
-            match is_lost.load(Ordering::Relaxed) {
+            match is_lost.load(Ordering::Relaxed) || is_dropped.load(Ordering::Relaxed) {
                 true => Some(Response::Acknowledge),
-                false => worker.process(copy).await,
+                false if worker.avoids_job() => None,
+                false => worker.process(copy, &is_dropped).await,
             }
         };
         let head = match self.head.clone() {
@@ -586,17 +593,18 @@ impl Actor {
         if head.is_some() && response.is_some() && self.user.rng.chance(LOST_ACKNOWLEDGEMENT) {
             response = self.repeat(process.clone()).await;
         }
-        while response == Some(Response::Requeue) {
+        while let Some(Response::Requeue(delay)) = response {
             world.judge().count(Count::DeliveryRequeued);
-            sleep(world.plan.queue_wait).await;
+            sleep(delay + world.plan.queue_wait).await;
             response = self.repeat(process.clone()).await;
         }
         let mut judge = world.judge();
         judge.message_removed(world.now(), &message, response.is_some());
     }
 
-    /// Handles one delivery. Returns `None` if the broker must deliver the message again soon.
-    async fn process(mut self, message: Message) -> Option<Response> {
+    /// Handles one delivery. Returns `None` if the broker must deliver the message again soon. Sets `is_dropped`
+    /// if the worker dies, and the broker will not deliver the message again.
+    async fn process(mut self, message: Message, is_dropped: &AtomicBool) -> Option<Response> {
         let stage = Arc::clone(&self.user.stage);
         let (world, client) = (&stage.world, self.user.client);
         let ticket = Ticket::decode(&message.ticket).expect("the engine encoded it");
@@ -612,10 +620,19 @@ impl Actor {
         let delivery = world.judge().delivery_began(world.now(), client, &message);
         let keeps_queued = self.scenario.backlog.is_some_and(|one| one.keeps_queued);
         let by_handle = relock && (keeps_queued || self.user.rng.chance(BY_HANDLE));
+        let worker = Worker {
+            client,
+            obeys_pause: relock && !by_handle,
+            keep_queued: world.plan.ticket_ttl * u32::from(by_handle && keeps_queued),
+        };
+        world
+            .judge()
+            .expect_run(world.now(), self.payment, delivery, worker);
+        let options = options.obeying_pause(worker.obeys_pause);
         let adopting = async {
             let client = &stage.clients[client];
             if by_handle {
-                let options = options.keep_queued(world.plan.ticket_ttl * u32::from(keeps_queued));
+                let options = options.keep_queued(worker.keep_queued);
                 return client.start_job(&ticket, options).await;
             }
             match client.adopt_with(&ticket, options).await {
@@ -627,15 +644,24 @@ impl Actor {
         let response = match self.user.call("relock", limit, None, adopting).await? {
             Ok(Some(guard)) => {
                 world.net().old_owners.replace(ticket.id());
-                let is_acknowledged = self.run(&message, Arc::new(guard), by_handle).await;
+                world
+                    .judge()
+                    .run_started(world.now(), self.payment, delivery);
+                let running =
+                    self.run((delivery, &message), Arc::new(guard), by_handle, is_dropped);
+                let is_acknowledged = running.await;
                 is_acknowledged.then_some(Response::Acknowledge)
             }
             Ok(None) => {
                 world.judge().count(Count::DeliverySkipped);
                 Some(Response::Acknowledge)
             }
+            Err(error) if worker.obeys_pause && crashing::is_pause(&error) => {
+                Some(self.requeue_paused(delivery, &ticket).await)
+            }
             Err(error) => self.reject((delivery, &message), &error, relock),
         };
+        world.judge().run_ended(world.now(), self.payment, delivery);
         world.judge().delivery_ended(world.now(), delivery);
         // The process can die before the broker has the acknowledgement.
         sleep(self.user.some_ms((0, BROKER_DELAY_MS))).await;
@@ -660,7 +686,7 @@ impl Actor {
             ErrorKind::QuorumUnavailable | ErrorKind::Closed
         );
         (is_held && self.scenario.backlog.is_some() && self.head.is_none())
-            .then_some(Response::Requeue)
+            .then_some(Response::Requeue(Duration::ZERO))
     }
 
     /// Returns true with the given chance, unless the payment has reached its limit of failed attempts.
@@ -674,7 +700,13 @@ impl Actor {
     }
 
     /// Runs a job, which completes, is retried or fails permanently. Returns true to acknowledge its message.
-    async fn run(&mut self, message: &Message, guard: Arc<Guard>, by_handle: bool) -> bool {
+    async fn run(
+        &mut self,
+        (delivery, message): (usize, &Message),
+        guard: Arc<Guard>,
+        by_handle: bool,
+        is_dropped: &AtomicBool,
+    ) -> bool {
         let stage = Arc::clone(&self.user.stage);
         let (world, client) = (&stage.world, self.user.client);
         let number = self.user.watch(&places_of(&stage.names, &guard), &guard);
@@ -694,6 +726,13 @@ impl Actor {
             world.judge().count(Count::RunWhileFull);
         }
         sleep(self.user.some_ms(world.plan.scenario.hold_ms)).await;
+        if self.is_killed_by_job(delivery) {
+            if self.user.rng.chance(DROPPED_AFTER_CRASH) {
+                world.judge().job_failed(message, Count::FatalJobDropped);
+                is_dropped.store(true, Ordering::Relaxed);
+            }
+            return pending().await;
+        }
         self.maybe_crash();
         world.judge().set_releasing(number, true);
         if self.attempt_fails(self.scenario.retry) {

@@ -22,23 +22,28 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | FiringMarkExpiresEarly
         | TimedOutRunRepeated
         | MinorityKeyIsDuplicate
-        | ForgetOnMajority
+        | RelockedRunNotCounted
         | TakeoverResetsExpiries
         | RetireBeforeSend => 1,
-        NoDrift | RenewFirstOfMulti | ClientClockForExpiry | OverdueTicketKept
-        | TakeoverOfAnyHolder => 2,
+        NoDrift
+        | RenewFirstOfMulti
+        | ClientClockForExpiry
+        | OverdueTicketKept
+        | TakeoverOfAnyHolder
+        | EndedRunCountsAsCrash => 2,
         GuardedNodeRenewsMissingKey
         | VotesByClientClock
-        | BreakLeavesNoTombstone
-        | DueRetryKept
-        | OwnRetryKept
         | SlowQueueNodeAlwaysLeft
         | MarkPerAttempt => 3,
         UnchangedCounterCounts
         | OwnKeyCountsAsHeld
         | SendingPublisherRenews
-        | OnceTicketNotRecorded => 4,
-        RelockChecksTooEarly | UnansweredCountsAsUnsent | DisplacedTicketExpires => 5,
+        | OnceTicketNotRecorded
+        | PauseStopsEveryPublisher => 4,
+        RelockChecksTooEarly
+        | UnansweredCountsAsUnsent
+        | DisplacedTicketExpires
+        | ForgetOnMajority => 5,
         StartAfterSend
         | ReleaseFirstOfMulti
         | PositionIgnoresLatency
@@ -50,10 +55,13 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         WaitersOfHeldLockHidden
         | SentinelFailoverIgnored
         | FiringsInAnyOrder
-        | RaiseWithoutCounting => 8,
+        | RaiseWithoutCounting
+        | DueRetryKept
+        | OwnRetryKept => 8,
         LossNeverSignalled => 9,
         OvertakenFiringHidden => 10,
         ShortenedTooLate => 11,
+        BreakLeavesNoTombstone => 12,
         FirstWaiterNeverPolls => 14,
         StrandedTicketKept => 15,
         SuccessSentOnce | RetrySpendsTicket => 16,
@@ -98,7 +106,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         RenewalShortens => 1029,
         ExtendBySet => 1267,
         LateRenewalShortens => 3093,
-        TicketAdoptedTwice => 2611,
+        TicketAdoptedTwice => 2815,
         ChangedBeforeMigration => 2268,
         TokensNotReserved => 2278,
         TtlNotRecorded => 4252,
@@ -342,6 +350,8 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         },
         TakeoverOfRetry | CopyTakesOverRetry | SendingPublisherRenews => Scenario::calm_backlog(),
         DueRetryKept | OwnRetryKept => Scenario::ordered_backlog(),
+        RelockedRunNotCounted | PauseStopsEveryPublisher => Scenario::fatal_jobs(),
+        EndedRunCountsAsCrash => Scenario::declined_backlog(),
         FullServerRejectsAdoption | FullServerRejectsRelock | FullServerRejectsNote => {
             Scenario::full_backlog()
         }

@@ -85,6 +85,11 @@ impl Process {
         self.lock().frozen
     }
 
+    /// Returns when the latest freeze began, in microseconds.
+    pub fn frozen_since(&self) -> u64 {
+        self.lock().since_micros
+    }
+
     /// Returns true if the process is frozen, and then wakes `waker` when it continues.
     pub fn park_if_frozen(&self, waker: &Waker) -> bool {
         let mut inner = self.lock();

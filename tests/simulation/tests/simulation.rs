@@ -49,6 +49,7 @@ fn no_oracle_reports_a_violation_in_the_engine() {
         if ["calm-schedules", "broken-tickets", "calm-backlog"].contains(&name)
             || name.starts_with("restarting-")
             || name.starts_with("full-")
+            || name.ends_with("fatal-jobs")
             || name == "kept-backlog"
             || ["forgotten-payments", "freed-tickets", "ordered-backlog"].contains(&name)
         {
@@ -230,11 +231,12 @@ fn regression_seeds_from_longer_campaigns_pass() {
         (7_000_484, Scenario::kept_backlog()),
         (7_001_370, Scenario::kept_backlog()),
         (7_001_762, Scenario::kept_backlog()),
+        // The caller of an earlier firing is slow after a crash.
+        (7_227_040, Scenario::interrupted_schedules()),
     ];
     // A late acquire recreates a publisher's key, and three calls split the vote without a usable majority.
-    // A retry expires during a slow vote, and the caller of an earlier firing is slow after a crash.
-    let others =
-        [12_021_639, 12_025_003, 7_214_756, 7_227_040].map(|seed| (seed, Scenario::of_seed(seed)));
+    // A retry expires during a slow vote.
+    let others = [12_021_639, 12_025_003, 7_214_756].map(|seed| (seed, Scenario::of_seed(seed)));
     for (seed, scenario) in random.into_iter().chain(presets).chain(others) {
         let outcome = run(&Order {
             seed,

@@ -95,6 +95,8 @@ pub enum Oracle {
     Backlog,
     /// After a successful `forget`, no server has the completion record.
     Forget,
+    /// A job that keeps killing its workers is paused, and no other job is.
+    Pause,
 }
 
 /// A violation that an oracle found.

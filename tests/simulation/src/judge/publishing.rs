@@ -5,6 +5,7 @@
 
 mod backlog;
 mod forgetting;
+mod pauses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use backlog::Backlog;
 pub(crate) use backlog::Offer;
 use forgetting::Removals;
 pub(crate) use forgetting::{Forgotten, RecordWrite};
+use pauses::Runs;
+pub(crate) use pauses::Worker;
 
 /// A message in the broker.
 #[derive(Clone)]
@@ -61,6 +64,7 @@ pub(crate) struct Payment {
     /// The completion record that all its jobs share if the lock is a run-once lock.
     record: Job,
     removals: Removals,
+    runs: Runs,
 }
 
 impl Payment {
@@ -225,6 +229,7 @@ impl Judge {
     }
 
     /// Checks that a call which began at `began` and returned "duplicate" has met a job, or a completed run-once job.
+    /// A paused job also counts as queued, for the `keep_queued` time of its dead worker.
     pub(crate) fn reported_duplicate(
         &mut self,
         now: u64,
@@ -249,7 +254,10 @@ impl Judge {
         // Every holder that is not a publisher causes "duplicate". Among two nodes, one key blocks every majority.
         let has_other_holders = plan.scenario.lock_breaks.1 > 0
             || plan.has_leftovers() && (plan.nodes <= 2 || plan.relists > 0);
-        if !has_job && !has_other_holders {
+        if !has_job && self.is_kept_paused(index, began) {
+            self.count(Count::PublisherPaused);
+            self.expect_delay(index, began);
+        } else if !has_job && !has_other_holders {
             let what = "a publisher reports a duplicate, but the broker has no job";
             self.object_to_payment(now, Oracle::Lost, index, what);
         }

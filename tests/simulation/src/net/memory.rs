@@ -63,6 +63,7 @@ impl Net {
             Command::StoreTicketNote { .. }
                 | Command::MarkDone { .. }
                 | Command::Expiries { .. }
+                | Command::Crashes { .. }
                 | Command::Unadopt { .. }
                 | Command::Extend { .. }
                 | Command::Release(_)

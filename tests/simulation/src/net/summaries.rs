@@ -37,6 +37,7 @@ pub(crate) fn command_name(command: &Command) -> &'static str {
         Command::ExpireMark { .. } => "expire-mark",
         Command::DeleteMark { .. } => "delete-mark",
         Command::Expiries { .. } => "expiries",
+        Command::Crashes { .. } => "crashes",
         Command::StoreTicketNote { .. } => "store-note",
         Command::ReadTicketNote { .. } => "read-note",
         Command::ReadMany(_) => "read-many",

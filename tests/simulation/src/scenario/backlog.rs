@@ -22,6 +22,8 @@ pub struct BacklogScenario {
     pub is_ordered: bool,
     /// Whether workers that call `handle` set `keep_queued`, and have their failed jobs redelivered.
     pub keeps_queued: bool,
+    /// How many workers the jobs of a payment may kill.
+    pub crashes_max: u32,
 }
 
 const BACKLOG: BacklogScenario = BacklogScenario {
@@ -32,6 +34,7 @@ const BACKLOG: BacklogScenario = BacklogScenario {
     without_relock: (0, 600),
     is_ordered: false,
     keeps_queued: false,
+    crashes_max: 0,
 };
 
 const SCHEDULERS: PublishScenario = PublishScenario {
@@ -121,6 +124,39 @@ impl Scenario {
                 ..SCHEDULERS
             }),
             ..Scenario::ordered_backlog()
+        }
+    }
+
+    /// A job kills up to four workers. Half of the runs also have the faults of [`Scenario::backlog`].
+    pub fn fatal_jobs() -> Self {
+        Scenario::with_fatal_jobs(false)
+    }
+
+    /// Like [`Scenario::fatal_jobs`], but every worker calls `handle` with `keep_queued`.
+    pub fn kept_fatal_jobs() -> Self {
+        Scenario::with_fatal_jobs(true)
+    }
+
+    fn with_fatal_jobs(keeps_queued: bool) -> Self {
+        Scenario {
+            workload: Workload::Publishing(PublishScenario {
+                // Some tickets outlast a pause, and some expire during it.
+                ticket_ttls: (1, 10),
+                kill: 3,
+                backlog: Some(BacklogScenario {
+                    wait_percent: (1, 40),
+                    growth_max: (2, 2),
+                    without_relock: (0, 0),
+                    keeps_queued,
+                    crashes_max: 4,
+                    ..BACKLOG
+                }),
+                ..SCHEDULERS
+            }),
+            clients: (6, 6),
+            steps: (2, 10),
+            calm: 500,
+            ..Scenario::backlog()
         }
     }
 

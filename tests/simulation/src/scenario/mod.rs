@@ -388,6 +388,8 @@ impl Scenario {
             ("full-publishing", Scenario::full_publishing()),
             ("full-backlog", Scenario::full_backlog()),
             ("kept-backlog", Scenario::kept_backlog()),
+            ("fatal-jobs", Scenario::fatal_jobs()),
+            ("kept-fatal-jobs", Scenario::kept_fatal_jobs()),
         ]
     }
 

@@ -224,6 +224,8 @@ impl Scenario {
             ("sockets-turns", Scenario::turns()),
             ("sockets-broken-locks", Scenario::broken_locks()),
             ("sockets-publishing", Scenario::publishing()),
+            ("sockets-fatal-jobs", Scenario::fatal_jobs()),
+            ("sockets-kept-fatal-jobs", Scenario::kept_fatal_jobs()),
         ];
         let mut all = Vec::from(converted.map(|(name, scenario)| (name, scenario.over_sockets())));
         all.extend([

@@ -103,6 +103,9 @@ impl Judge {
         if !offer.is_retry() && offer.ttl > self.causes.plan.ticket_ttl {
             self.count(Count::TicketGrown);
         }
+        if !offer.is_retry() {
+            self.check_copy(offer.sent_at, offer.payment);
+        }
         let log = OfferLog {
             renewed_at: offer.send_ends_at,
             offer,
@@ -181,7 +184,7 @@ impl Judge {
     }
 
     /// Returns true if no fault can have affected a key that was written at `time` or later.
-    fn is_undisturbed_since(&self, time: u64, last_fault: u64) -> bool {
+    pub(super) fn is_undisturbed_since(&self, time: u64, last_fault: u64) -> bool {
         let plan = &self.causes.plan;
         let has_other_causes =
             plan.forgets() || plan.relists > 0 || plan.scenario.lock_breaks.1 > 0;
