@@ -16,7 +16,8 @@ export class Queue extends bullmq.Queue {
   async add(name, data, options) {
     const { began, firstSend } = batch
     const killAt = async (point) => {
-      if (firstSend === undefined || data.id < settings.kills[point] || existsSync(point)) return
+      const isDue = data.id >= (settings.kills[point] ?? Infinity)
+      if (firstSend === undefined || !isDue || existsSync(point)) return
       await firstSend
       if (isFirst(point)) die(data.id, began)
     }
@@ -34,19 +35,25 @@ export class Queue extends bullmq.Queue {
 }
 
 export class Worker extends bullmq.Worker {
-  constructor(name, processor, { connection }) {
+  constructor(name, processor, options) {
+    const { connection } = options
     const queue = new bullmq.Queue(name, { connection })
     const addOther = () => queue.add('other', {}, { removeOnComplete: true })
+    const dispatch = async (...call) => {
+      if (existsSync('early')) throw new Error('the job failed before its processor started')
+      if (existsSync('deployment')) throw new bullmq.UnrecoverableError('unknown job name')
+      if (!existsSync('ignored')) await processor(...call)
+    }
     const run = async (job, token, signal) => {
-      if (job.name !== 'other') return deliver(job, () => processor(job, token, signal))
+      if (job.name !== 'other') return deliver(job, () => dispatch(job, token, signal))
       await sleep(settings.other_seconds * 1000)
       if (!existsSync('draining')) await addOther()
     }
     // BullMQ's recovery of a killed worker's jobs is shortened like the lock's TTL.
-    const lockDuration = Math.round(settings.worker_ttl * 1000)
-    const stalledInterval = Math.round(lockDuration / 4)
+    const lockDuration = Math.round(settings.stalled_after * 1000)
+    const stalledInterval = Math.round(settings.stalled_interval * 1000)
     const { concurrency } = settings
-    super(name, run, { connection, concurrency, lockDuration, stalledInterval })
+    super(name, run, { ...options, concurrency, lockDuration, stalledInterval })
     const others = Array.from({ length: isFirst('others') ? settings.others : 0 }, addOther)
     Promise.all([this.waitUntilReady(), ...others]).then(() => record('ready', 0))
   }
@@ -65,6 +72,16 @@ export async function publish(addLockedBulk, queue, jobs) {
   return results
 }
 
+/** Records a pass, and waits while the run holds the scheduler. Returns the milliseconds to sleep. */
+export async function endPass() {
+  record('passed', 0)
+  while (existsSync('hold')) {
+    writeFileSync('held', '')
+    await sleep(50)
+  }
+  return settings.poll_seconds * 1000
+}
+
 /** Wraps the worker's function. */
 export function observed(charge) {
   return async (job, guard) => {
@@ -74,13 +91,18 @@ export function observed(charge) {
   }
 }
 
-/** Calls the provider, unless it is down or always fails for this payment. */
+/** Calls the provider, unless it is down, or this payment always fails or crashes. */
 export async function callProvider(charge, due, name) {
+  if (paymentOf(name) === settings.crashing) {
+    await sleep((settings.job_seconds * 1000) / 3)
+    die(settings.crashing)
+  }
   if (existsSync('provider-down')) throw new Error('the provider is down')
   if (failing.has(paymentOf(name))) {
     await sleep(settings.job_seconds * 1000)
     throw new Error('the provider always fails for this payment')
   }
+  if (settings.work_seconds) await sleep(settings.work_seconds * 1000)
   const status = await charge(due, name)
   killWorker('after-charge', paymentOf(name))
   return status

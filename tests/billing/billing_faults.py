@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import json
+import math
 import os
 import signal
 import sys
@@ -48,8 +49,18 @@ def observe(app: Celery) -> None:
                 other.delay()
         _record("ready")
 
+    def on_init(**_: object) -> None:
+        task_class = type(app.tasks[_CHARGE])
+        if Path("early").exists():
+            task_class.before_start = _fail_early
+        if Path("deployment").exists():
+            # The previous version of the application has another task with the same base class.
+            app.task(name="previous", base=task_class.__base__)(run_nothing)
+            app.tasks.unregister(_CHARGE)
+
     app.task(name="nothing")(run_nothing)
     other = app.task(name="other")(run_other)
+    signals.worker_init.connect(on_init, weak=False)
     signals.worker_ready.connect(on_ready, weak=False)
     signals.before_task_publish.connect(_before_send)
     signals.after_task_publish.connect(_after_send)
@@ -77,6 +88,15 @@ def publish(
     return results
 
 
+def end_pass() -> float:
+    """Records a pass, and waits while the run holds the scheduler. Returns the seconds to sleep."""
+    _record("passed")
+    while Path("hold").exists():
+        Path("held").touch()
+        time.sleep(0.05)
+    return float(_SETTINGS["poll_seconds"])
+
+
 def observed(charge: Callable[[int, int], None]) -> Callable[[int, int], None]:
     """Wraps the worker's function."""
 
@@ -90,24 +110,35 @@ def observed(charge: Callable[[int, int], None]) -> Callable[[int, int], None]:
 
 
 def call_provider(charge: Callable[..., str], due: object, key: str) -> str:
-    """Calls the provider, unless it is down or always fails for the current payment."""
+    """Calls the provider, unless it is down, or the current payment always fails or crashes."""
+    if _current["payment"] == _SETTINGS["crashing"]:
+        time.sleep(_SETTINGS["job_seconds"] / 3)
+        _record("killed", _current["payment"])
+        # A container's memory limit kills the whole worker, which leads its process group.
+        os.killpg(os.getppid(), signal.SIGKILL)
     if Path("provider-down").exists():
         raise ConnectionError("the provider is down")
     if _current["payment"] in _FAILING:
         time.sleep(_SETTINGS["job_seconds"])
         raise RuntimeError("the provider always fails for this payment")
+    time.sleep(_SETTINGS["work_seconds"])
     status = charge(due, key)
     _kill_worker("after-charge")
     return status
 
 
+def _fail_early(*_: object) -> None:
+    if Path("early").exists():
+        raise RuntimeError("the job failed before its task started")
+
+
 def _before_send(sender: str, body: Any, **_: object) -> None:
-    if sender == _CHARGE and IS_SCHEDULER:
+    if sender == _CHARGE and "began" in _current:
         _kill_scheduler("before-send", body[0][0])
 
 
 def _after_send(sender: str, body: Any, headers: dict[str, Any], **_: object) -> None:
-    if sender == _CHARGE and IS_SCHEDULER:
+    if sender == _CHARGE and "began" in _current:
         _record("queued", body[0][0], headers["id"], _current["began"])
         _kill_scheduler("after-send", body[0][0])
         _current["sent"] += 1
@@ -142,7 +173,7 @@ def _is_first(name: str) -> bool:
 
 def _kill_scheduler(point: str, payment: int) -> None:
     """Kills a scheduler only in the middle of a batch, which has already sent another job."""
-    if _current["sent"] and payment >= _SETTINGS["kills"][point] and _is_first(point):
+    if _current["sent"] and payment >= _SETTINGS["kills"].get(point, math.inf) and _is_first(point):
         _die(payment, _current["began"])
 
 

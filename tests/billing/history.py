@@ -3,6 +3,7 @@
 Each line has a monotonic time in seconds, a process ID, a step, a payment and the step's details:
 
 * `ready`: a worker has started.
+* `passed`: a scheduler has completed a pass over the unpaid payments.
 * `queued JOB BEGAN`: the broker has accepted a job from the batch that began at `BEGAN`.
 * `returned BEGAN`: a bulk call has reported the payment as `published` or `failed`.
 * `delivered JOB`: a worker has received a job.
@@ -60,6 +61,7 @@ class History:
         self._path, self._offset = path, 0
         self.payments: defaultdict[int, Payment] = defaultdict(Payment)
         self.ready_workers = 0
+        self.passes = 0
         #: The time at which each killed process died.
         self.kills: dict[str, float] = {}
         #: The start and end of each batch whose scheduler was killed.
@@ -108,6 +110,9 @@ class History:
     def _add(self, at: float, process: str, step: str, number: int, details: list[str]) -> None:
         if step == "ready":
             self.ready_workers += 1
+            return
+        if step == "passed":
+            self.passes += 1
             return
         payment = self.payments[number]
         if step == "queued":

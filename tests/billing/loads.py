@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 #: Each load, and the share of the run's payments that it uses.
 LOADS = {
@@ -15,6 +15,10 @@ LOADS = {
     "failing": 1.0,
     "full": 2 / 3,
 }
+#: The loads that count the payments after one fault, without waiting for tickets to expire.
+INCIDENTS = ("crashing", "drained", "early", "deployment", "ignored", "flushed")
+#: The default TTL of a first ticket in seconds. Plain Celery publishes again after the same time.
+DEFAULT_LIFETIME = 600.0
 #: The number of rows that the example's scheduler reads with one query.
 PAGE_ROWS = 1000
 WORKERS = 2
@@ -47,6 +51,8 @@ class Size:
     standing_payments: int | None = None
     #: Whether both schedulers are the unpaged scheduler of 1.2.0.
     is_unpaged: bool = False
+    #: The number of payments in `crashing`. If they all fit in the worker, each crash hits them all.
+    crashing_payments: int | None = None
 
 
 class Load:
@@ -54,7 +60,9 @@ class Load:
 
     def __init__(self, name: str, size: Size) -> None:
         self.name, self.size = name, size
-        self.payments = round(size.payments * LOADS[name])
+        self.payments = round(size.payments * LOADS.get(name, 0.3))
+        if name == "crashing":
+            self.payments = size.crashing_payments or self.payments
         if name == "standing":
             self.payments = size.standing_payments or self.payments
         slots = WORKERS * size.concurrency
@@ -64,6 +72,8 @@ class Load:
         self.worker_ttl = max(lock_ttl, 1.0)
         # A ticket is never shorter than its publisher's lock.
         self.scheduler_ttl = min(self.worker_ttl, self.lifetime)
+        #: BullMQ's `lockDuration` and `stalledInterval`.
+        self.stalled_after, self.stalled_interval = self.worker_ttl, self.worker_ttl / 4
         self.poll_seconds = min(self.lifetime / 2, 5.0)
         self.retry_seconds = PROVIDER_OUTAGE + 1 if name == "provider" else 2 * self.poll_seconds
         # A full server accepts no new ticket, so the first tickets last for the whole run.
@@ -77,6 +87,10 @@ class Load:
         everything = range(1, self.payments + 1)
         self.declined = set(everything[2::10] if name == "failing" else ())
         self.failing = set(everything[6::20] if name == "failing" else ())
+        #: The payment that kills its worker in every run.
+        self.crashing: int | None = None
+        #: The time that each other job works before it calls the provider.
+        self.work_seconds = 0.0
         self.payable = sorted(set(everything) - self.declined - self.failing)
         # A restarted BullMQ worker cannot fetch a job from a full server, so `full` kills no worker.
         points = KILL_POINTS[:2] if name == "full" else KILL_POINTS
@@ -84,3 +98,27 @@ class Load:
         self.kills = {
             point: self.payable[len(self.payable) * index // 6] for index, point in enumerate(points, 1)
         }
+
+
+class Incident(Load):
+    """A load with one fault. Its intervals are the projects' defaults, multiplied by one factor."""
+
+    def __init__(self, name: str, size: Size) -> None:
+        scale = size.lifetime / DEFAULT_LIFETIME if size.lifetime else 0.1
+        is_crashing = name == "crashing"
+        if is_crashing:
+            size = replace(size, job_seconds=3 * scale, concurrency=10)
+        super().__init__(name, size)
+        self.poll_seconds, self.retry_seconds = 5 * scale, 10 * scale
+        # Only `crashing` needs expiry. In the other loads, expiry would let a slower run pay more.
+        ttl_scale = scale if is_crashing else 1
+        self.worker_ttl = self.scheduler_ttl = 10 * ttl_scale
+        self.stalled_after = self.stalled_interval = 30 * ttl_scale
+        self.lifetime = self.ticket_ttl = DEFAULT_LIFETIME * ttl_scale
+        self.kills = {}
+        self.crashing = self.payable.pop(0) if is_crashing else None
+        if is_crashing and size.crashing_payments:
+            # The provider replays a charge instantly, so a repeated job could finish before the crash.
+            self.work_seconds = 10 * scale
+        #: The fault affects the payments up to this number. The others become due afterwards.
+        self.affected = 1 if is_crashing else min(self.payments // 2, PAGE_ROWS // 2)

@@ -17,15 +17,35 @@ if TYPE_CHECKING:
 SENDER_WAIT_SECONDS = 0.4
 #: The number of times that a copy may be requeued while its payment waits for one retry.
 REQUEUES_MAX = 2
+#: The known exceptions to `pays_no_fewer`. The affected payments wait until their tickets expire.
+KNOWN_LOSSES = {
+    ("bullmq", "flushed"): "neither the broker nor the new scheduler knows which job had each lock",
+    ("bullmq", "ignored"): "a job that completed outside lockedProcessor may have done its work",
+}
+#: A Celery scheduler cannot look up a job, so these payments wait with and without Quorlock.
+KNOWN_DELAYS = {("celery", "drained"), ("celery", "flushed")}
 
 
-def recorded_once(load: Load, database: Database) -> Iterator[str]:
-    """Checks that each payable row is charged and recorded once, and that no other row is."""
+def pays_no_fewer(queue: str, load: Load, paid: int, control: int) -> Iterator[str]:
+    """Checks that Quorlock pays as many payments as its control, except for the known losses."""
+    is_known = (queue, load.name) in KNOWN_LOSSES
+    # Plain BullMQ can redeliver all payments together with the crashing job, each time.
+    if control == 0 and not load.crashing:
+        yield "the plain recipe paid nothing, so the load compares nothing"
+    elif paid < control and not is_known:
+        yield f"Quorlock paid {paid} payments, but the plain recipe paid {control}"
+    elif paid >= control and is_known:
+        yield f"Quorlock paid {paid} payments and the plain recipe {control}: update KNOWN_LOSSES"
+
+
+def recorded_once(load: Load, database: Database, delayed: int = 0) -> Iterator[str]:
+    """Checks that exactly the payable rows after the first `delayed` are charged and recorded once."""
+    payable = load.payable[delayed:]
     expected = {
-        "SELECT payment FROM ledger WHERE status = 'paid'": load.payable,
+        "SELECT payment FROM ledger WHERE status = 'paid'": payable,
         "SELECT payment FROM ledger WHERE status <> 'paid'": sorted(load.declined),
-        "SELECT split_part(idempotency_key, ':', 2)::int FROM provider_charges": load.payable,
-        "SELECT id FROM payments WHERE status = 'paid'": load.payable,
+        "SELECT split_part(idempotency_key, ':', 2)::int FROM provider_charges": payable,
+        "SELECT id FROM payments WHERE status = 'paid'": payable,
         "SELECT id FROM payments WHERE status = 'declined'": sorted(load.declined),
     }
     for sql, payments in expected.items():

@@ -14,12 +14,12 @@ from history import History
 from loads import JOB_ATTEMPTS, LATE_WORKERS, PROVIDER_OUTAGE, WORKERS
 from payment_projects import Installation, Project
 from processes import ROOT, TIMEOUT
-from programs import install
+from programs import install, kills
 from servers import Servers
 from stand_in import running_provider, store_charges
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from databases import Database
     from loads import Load
@@ -33,9 +33,14 @@ ATTEMPTS = JOB_ATTEMPTS + 1
 class Result:
     """The measurements of a run."""
 
+    paid: int = 0
+    #: The number of killed processes.
+    kills: int = 0
+    #: In an incident, the scheduler's passes after the last payment became due.
+    passes: int | None = None
     #: Includes one delivery for each job that is still queued.
     deliveries: int = 0
-    most_queued: int = 0
+    most_queued: int | None = None
     requeues: int = 0
     #: The lock server's peak memory in bytes.
     memory: int = 0
@@ -46,11 +51,24 @@ class StalledError(Exception):
     """The run has stopped making progress."""
 
 
-class Run:
-    """One run, with separate servers and a separate database."""
+def count_jobs(broker: Any) -> int:
+    """Returns the number of waiting, delayed and running jobs in either queue."""
+    counts = broker.pipeline().llen("payments").hlen("unacked").zcard("bull:payments:delayed")
+    return sum(counts.llen("bull:payments:wait").llen("bull:payments:active").execute())
 
-    def __init__(self, queue: str, load: Load) -> None:
-        self.queue, self.load, self.name = queue, load, f"{queue}-{load.name}"
+
+def count_settled(connection: Any) -> int:
+    """Returns the number of paid and declined payments."""
+    sql = "SELECT count(*) FROM payments WHERE status IN ('paid', 'declined')"
+    return int(connection.execute(sql).fetchone()[0])
+
+
+class Run:
+    """One run, with separate servers and a separate database. A control runs the plain recipe."""
+
+    def __init__(self, queue: str, load: Load, *, is_plain: bool = False) -> None:
+        self.queue, self.load, self.is_plain = queue, load, is_plain
+        self.name = f"{queue}-{load.name}{'-plain' if is_plain else ''}"
         self.directory = ROOT / "target/billing-logs" / self.name
         self._app = Project(Installation.in_clone(queue), self.directory)
         self._history = History(self.directory / "events")
@@ -67,10 +85,12 @@ class Run:
             locks: Any = stack.enter_context(redis.Redis.from_url(servers[-1].url))
             broker = stack.enter_context(redis.Redis.from_url(servers[0].url))
             self._app.environment |= {"BROKER_URL": servers[0].url, "REDIS_URL": servers[-1].url}
-            install(self._app, self.load, packages)
+            install(self._app, self.load, packages, is_plain=self.is_plain)
             stack.enter_context(running_provider(self._app, self.load.size.job_seconds))
             database = self._app.create_payments(postgresql, self.load.payments)
             connection = stack.enter_context(database.connect(autocommit=True))
+            if self.is_plain:
+                connection.execute("ALTER TABLE payments ADD due TIMESTAMPTZ NOT NULL DEFAULT now()")
             decline = "UPDATE payments SET payment_method = 'pm_card_visa_chargeDeclined'"
             connection.execute(f"{decline} WHERE id = ANY(%s)", [list(self.load.declined)])
             self._app.output = stack.enter_context((self.directory / "output").open("ab"))
@@ -84,7 +104,10 @@ class Run:
             self._history.read().ended_at = time.monotonic()
             result.memory = locks.info("memory")["used_memory_peak"]
         self._count_jobs(result)
-        self._check(result, database)
+        result.paid = len(database.query("SELECT id FROM payments WHERE status = 'paid'"))
+        result.kills = len(self._history.kills)
+        if not self.is_plain:
+            self._check(result, database)
         return result
 
     def _pay(self, connection: Any, broker: Any, locks: Any) -> None:
@@ -92,8 +115,10 @@ class Run:
         load, history, workers = self.load, self._history, ["worker"] * WORKERS
 
         def settled() -> int:
-            sql = "SELECT count(*) FROM payments WHERE status IN ('paid', 'declined')"
-            return int(connection.execute(sql).fetchone()[0])
+            return count_settled(connection)
+
+        def queued() -> int:
+            return count_jobs(broker) if self.is_plain else self._count_queued(locks)
 
         # In `full`, the other payments become due while the server rejects new jobs.
         due = load.payments * 9 // 10 if load.name == "full" else load.payments
@@ -101,16 +126,16 @@ class Run:
         if load.name not in LATE_WORKERS:
             self._app.serve(*workers)
             self._wait("workers have started", lambda: history.read().ready_workers, WORKERS)
-        self._app.serve(*load.schedulers)
+        self._app.serve(*(["scheduler"] * 2 if self.is_plain else load.schedulers))
         if load.name in LATE_WORKERS:
-            self._wait("payments are published", lambda: len(history.read().payments), 1)
+            self._wait("payments are published", lambda: count_jobs(broker), 1)
             self._idle_until(time.monotonic() + LATE_WORKERS[load.name] * load.lifetime)
         if load.name == "outage":
             self._app.serve(*workers)
         if load.name == "provider":
             self._start_without_provider()
         if load.name == "full":
-            self._wait("payments are queued", lambda: self._count_queued(locks), due)
+            self._wait("payments are queued", queued, due)
             self._app.serve(*workers)
             self._wait("workers have started", lambda: history.read().ready_workers, WORKERS)
             self._wait("payments are settled", settled, load.payments // 10)
@@ -164,23 +189,18 @@ class Run:
             )
             return sum(min(count, ATTEMPTS) for count in counts)
 
-        def queued() -> int:
-            counts = broker.pipeline().llen("payments").hlen("unacked").zcard("bull:payments:delayed")
-            return sum(counts.llen("bull:payments:wait").llen("bull:payments:active").execute())
-
         self._wait("attempts of failing payments have run", attempts, ATTEMPTS * len(self.load.failing))
-        self._wait(
-            "processes are killed", lambda: len(self._history.read().kills), len(self.load.kills)
-        )
+        planned = len(kills(self.load, is_plain=self.is_plain))
+        self._wait("processes are killed", lambda: len(self._history.read().kills), planned)
         if drains:
             connection.execute("UPDATE payments SET status = 'cancelled' WHERE status = 'unpaid'")
             (self.directory / "draining").touch()
-            remaining = queued()
-            self._wait("remaining jobs have run", lambda: remaining - queued(), remaining)
+            remaining = count_jobs(broker)
+            self._wait("remaining jobs have run", lambda: remaining - count_jobs(broker), remaining)
 
     def _wait(self, what: str, count: Callable[[], int], total: int) -> None:
         """Polls until `count()` reaches `total`. Only an increase of the count is progress."""
-        patience = TIMEOUT + 10 * self.load.lifetime
+        patience = self._patience()
         most, deadline = 0, time.monotonic() + patience
         while (current := count()) < total:
             self._app.restart_killed()
@@ -190,6 +210,10 @@ class Run:
                 raise StalledError(f"stalled: {most} of {total} {what}")
             # Counting many rows takes CPU time from the workers.
             time.sleep(max(0.05, self.load.payments / 100_000))
+
+    def _patience(self) -> float:
+        """Returns the seconds without progress after which the run fails."""
+        return TIMEOUT + 10 * self.load.lifetime
 
     def _count_jobs(self, result: Result) -> None:
         history, deliveries = self._history, self._history.deliveries()
@@ -201,6 +225,11 @@ class Run:
 
     def _check(self, result: Result, database: Database) -> None:
         store_charges(self._app, database)
+        for check in self._oracles(database):
+            found = list(check)
+            result.violations += found[:3] + [f"and {len(found) - 3} more"] * (len(found) > 3)
+
+    def _oracles(self, database: Database) -> list[Iterator[str]]:
         checks = [
             oracles.recorded_once(self.load, database),
             oracles.runs_on_arrival(self.load, self._history),
@@ -211,6 +240,4 @@ class Run:
             checks.append(oracles.copies_wait_for_retries(self.load, self._history))
         if self.load.expires_tickets:
             checks.append(oracles.tickets_expired(self._history))
-        for check in checks:
-            found = list(check)
-            result.violations += found[:3] + [f"and {len(found) - 3} more"] * (len(found) > 3)
+        return checks
