@@ -305,7 +305,8 @@ impl Lease {
             let fill_in = (nodes.env.now() < deadline).then(|| ticket.id.clone());
             let mut round = RenewalRound::start(&nodes, vec![renewal], u32::MAX, fill_in, timeout);
             let replies = round.finish().await;
-            let is_renewed = |votes: &LeaseVotes| votes.renewed >= votes.quorum;
+            // A restored key also has the ticket's TTL, and no guard depends on this vote.
+            let is_renewed = |votes: &LeaseVotes| votes.renewed + votes.restored >= votes.quorum;
             let is_decided = |votes: &LeaseVotes| is_renewed(votes) || votes.is_lost();
             match replies.votes.iter().all(is_decided) {
                 // Keys that are gone before the deadline were adopted.

@@ -210,6 +210,8 @@ pub struct LeaseVotes {
     pub renewed: usize,
     /// The number of nodes on which the key is missing or has another owner.
     pub gone: usize,
+    /// The number of nodes on which the renewal set a missing key.
+    pub restored: usize,
     /// The nodes that confirmed, one bit for each.
     pub renewed_by: u32,
 }
@@ -327,6 +329,7 @@ mod tests {
             quorum: 3,
             renewed,
             gone,
+            restored: 0,
             renewed_by: 0,
         }
     }

@@ -180,6 +180,7 @@ impl<'a> RenewalRound<'a> {
             quorum,
             renewed: 0,
             gone: 0,
+            restored: 0,
             renewed_by: 0,
         };
         let mut votes = vec![blank; self.keys.len()];
@@ -216,7 +217,8 @@ impl<'a> RenewalRound<'a> {
                     }
                     RenewStatus::Missing | RenewStatus::OtherOwner => votes.gone += 1,
                     // A recreated key helps future renewals, but does not prove that the lease was held until now.
-                    RenewStatus::Restored | RenewStatus::Unconfirmed => {}
+                    RenewStatus::Restored => votes.restored += 1,
+                    RenewStatus::Unconfirmed => {}
                 }
             }
             let is_decided = |votes: &LeaseVotes| votes.renewed >= votes.quorum || votes.is_lost();
