@@ -47,11 +47,6 @@ pub(super) async fn take_over(
     let (nodes, _voting) = engine.membership.current_for_vote();
     let (bugs, started) = (&engine.env.bugs, engine.env.clock.now());
     let mut result = Takeover::NotQueued;
-    // The adoption of the worker's own ticket has checked the pause.
-    let options = LeaseOptions {
-        obeys_pause: false,
-        ..options
-    };
     for blocker in blockers {
         let Some(queued) = queued_ticket(&nodes, keys, ticket, &blocker.owner).await else {
             if blocker.owner.is_publisher() && blocker.nodes >= nodes.blocking_count() {

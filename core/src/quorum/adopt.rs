@@ -14,12 +14,15 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
 use crate::protocol::{Claim, Command, JobMark, Refusal, RefusalKind, Reply, Request, SpentTicket};
 use crate::quorum::ballot::{
     Acquired, Ballot, FailReason, Tally, Verdict, Vote, VoteFailure, duplicate_node_error,
 };
+use crate::quorum::breaking::store_ticket_note;
 use crate::quorum::cleanup::Cleanup;
 use crate::quorum::crashes::PauseCheck;
 use crate::quorum::lease::HeldLock;
@@ -142,6 +145,14 @@ pub async fn adopt(
         adoption.ballot.round.send(node, &command);
     }
     let mut result = adoption.collect_votes(&command).await;
+    if let Err(failure) = &result
+        && matches!(failure.reason, AdoptFailReason::Paused)
+    {
+        // The rollback renews the ticket, whose publisher may have died before storing the note. Without a note, other
+        // publishers would wait for that ticket, and no job could take it over.
+        let connect_by = Instant::now() + nodes.env.settings.node_timeout(options.ttl);
+        store_ticket_note(nodes, keys, ticket, connect_by);
+    }
     if let Err(failure) = &mut result
         && matches!(
             failure.reason,

@@ -231,6 +231,10 @@ fn regression_seeds_from_longer_campaigns_pass() {
         (7_000_484, Scenario::kept_backlog()),
         (7_001_370, Scenario::kept_backlog()),
         (7_001_762, Scenario::kept_backlog()),
+        // A confirmation needs a restored key for its majority.
+        (98_000_383, Scenario::fatal_jobs()),
+        // A delivery takes over a ticket that another paused delivery has just rolled back.
+        (98_000_999, Scenario::fatal_jobs()),
         // The caller of an earlier firing is slow after a crash.
         (7_227_040, Scenario::interrupted_schedules()),
     ];
