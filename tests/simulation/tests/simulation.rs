@@ -56,7 +56,8 @@ fn no_oracle_reports_a_violation_in_the_engine() {
             counts.merge(&run_clean(
                 scenario.into(),
                 &format!("messages --scenario {name}"),
-                10,
+                // Few runs drop the last message of a paused job.
+                if name == "kept-fatal-jobs" { 30 } else { 10 },
             ));
         }
     }
