@@ -24,15 +24,16 @@ use crate::quorum::round::Round;
 use crate::quorum::transfer::write_to_majority;
 use crate::types::{InjectedBug, Keys, Ttl};
 
-/// The first pause in TTLs, and the longest pause. Jitter shortens each by up to 40%.
+/// The first pause in TTLs, and the longest pause. Jitter shortens them by up to 40% and 20%.
 const FIRST_PAUSE_TTLS: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Records that a worker starts the job `keys`, without waiting for replies.
 pub fn record_run(nodes: &NodeSet, keys: &Keys, options: &LeaseOptions, clears_expiries: bool) {
     // Jitter separates a job from the healthy jobs that died with it.
-    let [first_ms, longest_ms] = [options.ttl.as_duration() * FIRST_PAUSE_TTLS, PAUSE_MAX]
-        .map(|most| most.saturating_sub(nodes.env.jitter(most * 2 / 5)))
+    let first = options.ttl.as_duration() * FIRST_PAUSE_TTLS;
+    let [first_ms, longest_ms] = [(first, first * 2 / 5), (PAUSE_MAX, PAUSE_MAX / 5)]
+        .map(|(most, spread)| most.saturating_sub(nodes.env.jitter(spread)))
         .map(|pause| u64::try_from(pause.as_millis()).unwrap_or(0));
     let action = CrashAction::StartRun {
         first_ms,

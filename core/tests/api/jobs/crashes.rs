@@ -101,7 +101,7 @@ async fn pause_doubles_up_to_ten_minutes_even_on_a_full_server() {
         sleep(pause(&client).await.expect("paused").saturating_sub(SECOND)).await;
         assert!(!crash(&servers, &ticket, adapter()).await);
         sleep(SECOND).await;
-        let expected = (30 << doublings).min(360)..=(50 << doublings).min(600);
+        let expected = (30 << doublings).min(480)..=(50 << doublings).min(600);
         assert!(
             expected.contains(&started.elapsed().as_secs()),
             "{:?}",
@@ -227,4 +227,17 @@ async fn healthy_job_takes_two_round_trips_and_never_waits_for_its_record() {
         guard.start_end_job(true).await.unwrap();
         assert_eq!(started.elapsed().as_millis() / 100, 2);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn paused_copy_of_a_publisher_that_stored_no_note_can_be_taken_over() {
+    let (servers, client, ticket) = after_crashes(2, adapter()).await;
+    let publisher = servers.client(|_, command| match command {
+        Command::StoreTicketNote { .. } => Delivery::Lost,
+        _ => Delivery::Normal,
+    });
+    let copy = publish(&publisher).await.expect("the lock is free");
+    assert!(deliver(&client, &copy, adapter()).await.is_none());
+    sleep(TTL * 4).await;
+    assert!(deliver(&client, &ticket, adapter()).await.is_some());
 }
