@@ -97,7 +97,8 @@ def switch_to_registries(files: dict[str, str]) -> None:
         # The installation page keeps the commands for a clone as an alternative.
         if path != "docs/install.md":
             for old, new in REGISTRY_COMMANDS.items():
-                text = text.replace(f"{old}\n", f"{new}\n").replace(old, new.ljust(len(old)))
+                # Padding keeps a comment after the command aligned.
+                text = re.sub(rf"{re.escape(old)}(?= +#)", new.ljust(len(old)), text).replace(old, new)
             # C has no registry.
             text = re.sub(r'make -C "\$CLONE" (.*)# C,', rf"make \1{' ' * 12}# C, in a clone,", text)
         files[path] = text
