@@ -1,9 +1,7 @@
 -- The tables and functions that all three projects use. Load this file into an empty PostgreSQL database.
 
--- Quorlock's tables, for guard.fence().
-CREATE TABLE quorlock_fences (name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TIMESTAMPTZ NOT NULL);
-CREATE TABLE quorlock_done (name CHAR(32) PRIMARY KEY, token BIGINT NOT NULL, updated_at TIMESTAMPTZ NOT NULL);
-
+-- For another type of ID, such as BIGINT, UUID or TEXT, change payments.id, ledger.payment and
+-- billing_cursor.after. The functions and the programs need no change.
 CREATE TABLE payments (
     id INT PRIMARY KEY,
     amount INT NOT NULL,                   -- In cents.
@@ -18,7 +16,12 @@ CREATE TABLE payments (
 );
 CREATE INDEX unpaid_payments ON payments (id) WHERE status = 'unpaid';
 
-CREATE TABLE ledger (payment INT NOT NULL, amount INT NOT NULL, status TEXT NOT NULL, attempt INT);
+CREATE TABLE ledger (
+    payment INT NOT NULL,
+    amount INT NOT NULL,
+    status TEXT NOT NULL,
+    attempt INT NOT NULL DEFAULT 0         -- 0 is money that arrived in another way, such as a transfer.
+);
 CREATE INDEX ledger_payments ON ledger (payment);
 
 -- The last ID that Celery's beat task has published. The other schedulers keep it in memory.
@@ -27,55 +30,68 @@ INSERT INTO billing_cursor VALUES (NULL);
 
 -- Returns the payment if this attempt may call the provider. Commit before you call the provider.
 -- Stripe can forget an idempotency key after 24 hours, and would then charge again. An attempt that
--- has had no result for 20 hours therefore becomes 'unknown', and is not returned.
-CREATE FUNCTION start_attempt(payment_id INT, attempt_number INT) RETURNS SETOF payments AS $$
+-- has had no result for 20 hours therefore becomes 'unknown', and is not returned. So does an
+-- attempt that is already in the ledger, because outdated values have overwritten its payment.
+CREATE OR REPLACE FUNCTION start_attempt(payment_id payments.id%TYPE, attempt_number INT)
+RETURNS SETOF payments AS $$
 BEGIN
     RETURN QUERY WITH updated AS (
         UPDATE payments SET
             started = attempt,
             started_at = CASE WHEN started = attempt THEN started_at ELSE now() END,
             status = CASE WHEN started = attempt AND started_at < now() - interval '20 hours'
+                OR EXISTS (SELECT FROM ledger WHERE payment = payment_id AND ledger.attempt >= attempt_number)
                 THEN 'unknown' ELSE status END
         WHERE id = payment_id AND attempt = attempt_number AND status = 'unpaid'
         RETURNING *
     ) SELECT * FROM updated WHERE status = 'unpaid';
 END $$ LANGUAGE plpgsql;
 
--- Records an attempt's result: 'paid', 'declined' or 'pending'. The worker, the webhook and
--- resolve.py can report the same result in any order, and any number of times.
+-- Records an attempt's result: 'paid', 'declined', 'pending' or 'rejected'. The worker, the
+-- webhook and resolve.py can report the same result in any order, and any number of times.
 -- Returns true for an unexpected charge, which you may have to refund: the payment was already
 -- paid or cancelled, or has a newer attempt.
-CREATE FUNCTION record_result(payment_id INT, attempt_number INT, cents INT, result TEXT)
+CREATE OR REPLACE FUNCTION record_result(payment_id payments.id%TYPE, attempt_number INT, cents INT, result TEXT)
 RETURNS BOOLEAN AS $$
 DECLARE
     previous payments;
+    in_ledger TEXT;
     is_awaited BOOLEAN;
 BEGIN
-    IF result NOT IN ('paid', 'declined', 'pending') THEN
-        RAISE 'the result must be paid, declined or pending, but is %', result;
+    IF result NOT IN ('paid', 'declined', 'pending', 'rejected') THEN
+        RAISE 'the result must be paid, declined, pending or rejected, but is %', result;
     END IF;
     SELECT * INTO previous FROM payments WHERE id = payment_id FOR UPDATE;
     IF NOT FOUND THEN
         RAISE 'payment % does not exist', payment_id;
     END IF;
-    -- Skip a repeated result, and a decline that arrives after its attempt's charge.
-    -- Ledger rows from before an upgrade have no attempt.
-    IF (attempt_number <= previous.recorded OR previous.status IN ('paid', 'declined')) AND EXISTS (
-        SELECT FROM ledger WHERE payment = payment_id AND status IN (result, 'paid')
-            AND (attempt = attempt_number OR attempt IS NULL)
-    ) THEN
+    is_awaited := attempt_number = previous.attempt AND (previous.status = 'unpaid'
+        OR previous.status IN ('pending', 'unknown', 'rejected') AND result <> 'rejected');
+    -- Find the same result, or this attempt's charge. Ledger rows from before an upgrade have no attempt.
+    SELECT status INTO in_ledger FROM ledger WHERE payment = payment_id AND status IN (result, 'paid')
+        AND (attempt = attempt_number OR attempt IS NULL
+            AND (attempt_number <= previous.recorded OR previous.status IN ('paid', 'declined')))
+        ORDER BY status = 'paid' DESC;
+    -- Skip a repeat, unless outdated values have overwritten the payment.
+    IF FOUND AND attempt_number <= previous.recorded AND NOT is_awaited THEN
         RETURN false;
     END IF;
-    is_awaited := attempt_number = previous.attempt AND previous.status IN ('unpaid', 'pending', 'unknown');
+    result := coalesce(in_ledger, result);
     -- A charge always sets the status, so that no newer attempt charges the payment again.
     IF is_awaited OR result = 'paid' THEN
         UPDATE payments SET status = result WHERE id = payment_id;
     END IF;
-    IF result <> 'pending' THEN
-        UPDATE payments SET recorded = greatest(recorded, attempt_number) WHERE id = payment_id;
-        -- Add your own writes here, so that they also happen once.
-        INSERT INTO ledger (payment, amount, status, attempt) VALUES (payment_id, cents, result, attempt_number);
+    -- These attempts stay unrecorded, so that resolve.py checks them.
+    IF result IN ('pending', 'rejected') THEN
+        RETURN false;
     END IF;
-    RETURN result = 'paid' AND NOT is_awaited
-        AND (attempt_number, previous.status) <> (previous.attempt, 'declined');
+    UPDATE payments SET recorded = greatest(recorded, attempt_number) WHERE id = payment_id;
+    IF in_ledger IS NOT NULL THEN
+        RETURN false;
+    END IF;
+    -- Add your own writes here, so that they also happen once.
+    INSERT INTO ledger (payment, amount, status, attempt) VALUES (payment_id, cents, result, attempt_number);
+    RETURN result = 'paid' AND (
+        NOT is_awaited AND (attempt_number, previous.status) <> (previous.attempt, 'declined')
+        OR (SELECT count(*) FROM ledger WHERE payment = payment_id AND status = 'paid') > 1);
 END $$ LANGUAGE plpgsql;

@@ -7,6 +7,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 from bench_tools import BenchmarkError
+from databases import schema
 from payment_projects import Installation, Project
 from polling import wait_until
 from processes import ROOT, TIMEOUT
@@ -21,23 +22,35 @@ if TYPE_CHECKING:
     from programs import Packages
     from servers import Server
 
-PLAIN, QUORLOCK, UNFENCED = "plain", "Quorlock", "Quorlock without the fence"
+PLAIN, QUORLOCK, FENCED = "plain", "Quorlock", "Quorlock with the fence"
 DBOS, PG_BOSS = "DBOS", "pg-boss"
 #: The other systems in each project's language.
 PEERS = {"bullmq": (DBOS, PG_BOSS), "celery": (DBOS,)}
 #: The directory into which `make bench-billing` installs the other systems and Node.js.
 INSTALLED_PEERS = ROOT / "target/billing-peers"
 LOGS = ROOT / "target/billing-logs"
-#: The changes that record a result with one statement, outside a transaction.
-_WITHOUT_FENCE = {
+#: The changes that record a result in a fenced transaction.
+_WITH_FENCE = {
     "python": {
-        "db, db.transaction():\n        guard.fence(db.execute, done=guard.resource)\n": "db:\n",
+        "    database.record_result(database.Result(payment, attempt, due.amount, status))": """
+    with database.pool.connection() as db, db.transaction():
+        guard.fence(db.execute, done=guard.resource)
+        db.execute("SELECT record_result(%s, %s, %s, %s)", (payment, attempt, due.amount, status))""",
     },
     "js": {
-        "await transaction(async (tx) => {\n"
-        "    await guard.fence((sql) => tx.query(sql), { done: guard.resource })\n"
-        "    await recordResult(tx, { id, attempt, amount: due.amount, status })\n"
-        "  })": "await recordResult(pool, { id, attempt, amount: due.amount, status })",
+        "await recordResult({ id, attempt, amount: due.amount, status })": """
+  const tx = await pool.connect()
+  try {
+    await tx.query('BEGIN')
+    await guard.fence((sql) => tx.query(sql), { done: guard.resource })
+    await tx.query('SELECT record_result($1, $2, $3, $4)', [id, attempt, due.amount, status])
+    await tx.query('COMMIT')
+  } catch (error) {
+    await tx.query('ROLLBACK')
+    throw error
+  } finally {
+    tx.release()
+  }""",
     },
 }
 
@@ -58,6 +71,9 @@ class Contender(Project):
         self.database = self.create_payments(postgresql, 0)
         self.connection = self._groups.enter_context(self.database.connect(autocommit=True))
         self.connection.execute("ALTER TABLE ledger ADD at TIMESTAMPTZ DEFAULT clock_timestamp()")
+        if label == FENCED:
+            for statement in schema("postgresql"):
+                self.connection.execute(statement)
         if (queue, label) == ("celery", PLAIN):
             self.connection.execute("ALTER TABLE payments ADD due TIMESTAMPTZ NOT NULL DEFAULT now()")
 
@@ -67,8 +83,8 @@ class Contender(Project):
         if self.label == PLAIN or self.is_peer:
             sources = (HERE / ("peers" if self.is_peer else "plain")).glob(f"{self._prefix}*{suffix}")
             files = {path.name: path.read_text() for path in sources}
-        if self.label == UNFENCED:
-            changes = changes | _WITHOUT_FENCE[self.language]
+        if self.label == FENCED:
+            changes = changes | _WITH_FENCE[self.language]
         if self.is_peer:
             modules = INSTALLED_PEERS / "node/node_modules"
             self.packages |= {name: modules / name for name in ("@dbos-inc", "pg-boss")}

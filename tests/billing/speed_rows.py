@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from contender import DBOS, PEERS, PLAIN, QUORLOCK, UNFENCED
+from contender import DBOS, FENCED, PEERS, PLAIN, QUORLOCK
 
 
 class Target(NamedTuple):
@@ -50,8 +50,8 @@ def _loopback(row: Row) -> Row:
 
 
 def _network(row: Row) -> Row:
-    contenders = (*row.contenders, UNFENCED)
-    return replace(row, contenders=contenders, round_trip_ms=1, target=Target(UNFENCED, PLAIN, 0.9))
+    contenders = (*row.contenders, FENCED)
+    return replace(row, contenders=contenders, round_trip_ms=1, target=Target(QUORLOCK, PLAIN, 0.9))
 
 
 def _instant(row: Row) -> Row:

@@ -32,7 +32,7 @@ CONCURRENCY = {"bullmq": 50, "celery": 2}
 #: A run fails after this many seconds without progress. A lost job's ticket expires sooner.
 STALLED_SECONDS = 900
 POLL_SECONDS, PROGRESS_SECONDS = 0.2, 30
-TABLES = ("payments", "ledger", "quorlock_fences", "quorlock_done")
+TABLES = ("payments", "ledger")
 
 
 @dataclass(frozen=True)
@@ -208,5 +208,5 @@ def _replacements(app: Project) -> dict[str, str]:
         "new Queue(": "new faults.Queue(",
         "concurrency: 10": f"concurrency: {app.concurrency}",
         "await callProvider(": "await faults.callProvider(callProvider, ",
-        "due.amount, status })\n  })": "due.amount, status })\n  })\nfaults.killAt('after-commit', id)",
+        "due.amount, status })": "due.amount, status })\nfaults.killAt('after-commit', id)",
     }

@@ -40,7 +40,7 @@ SHORT_TIMES = {
 ATTEMPTS = 3
 _QUICK_BULLMQ = {"attempts: 10": f"attempts: {ATTEMPTS}", "delay: 10_000": "delay: 500"}
 QUICK_RETRIES = {
-    "celery": {"max_retries=20, retry_backoff=10": f"max_retries={ATTEMPTS - 1}, retry_backoff=1"},
+    "celery": {"max_retries=20": f"max_retries={ATTEMPTS - 1}", "retry_backoff=10": "retry_backoff=1"},
     "bullmq": _QUICK_BULLMQ,
     "nestjs": _QUICK_BULLMQ,
 }

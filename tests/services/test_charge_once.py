@@ -20,10 +20,9 @@ import psycopg
 import pytest
 import redis
 import stripe
-from databases import schema
 from pages import blocks
 from payment_projects import COMMANDS, EXAMPLE, LANGUAGES, SECRET, Installation, add_payments
-from payment_shop import ATTEMPTS, QUICK_RETRIES, SERVER_ERROR, SHORT_TIMES, Provider, Shop
+from payment_shop import ATTEMPTS, QUICK_RETRIES, SERVER_ERROR, SHORT_TIMES, Provider, Shop, resolve
 from process_groups import kill_group
 from processes import TIMEOUT
 from quorlock import Client, LockContendedError, Once
@@ -42,6 +41,7 @@ PAGE = "docs/tasks/charge-once.md"
 FIRST_ATTEMPTS = [(1, 1, "paid"), (2, 1, "paid"), (3, 1, "declined")]
 #: The number of pages after which a scheduler's memory is checked. A whole pass has 1,000.
 PAGES = int(os.environ.get("CHARGE_ONCE_PAGES", "3"))
+FIRST_STATUS = "SELECT status FROM payments WHERE id = 1"
 ALARM = "is done, but still unpaid"
 FULL = "the payment queue has been full"
 #: Pages have two rows, a full queue is logged soon, and no retry is due during a test.
@@ -53,7 +53,7 @@ SMALL_PAGES = {
 #: The project for each kind of queue, and its changes.
 QUEUES: dict[str, tuple[str, dict[str, str]]] = {
     "celery": ("celery", {}),
-    "celery-priority": ("celery", {"autoretry_for=": "priority=6, autoretry_for="}),
+    "celery-priority": ("celery", {"max_retries=20": "priority=6, max_retries=20"}),
     "rabbitmq": ("celery", {}),
     "bullmq": ("bullmq", {}),
     "bullmq-priority": ("bullmq", {"removeOnFail:": "priority: 5, removeOnFail:"}),
@@ -285,8 +285,12 @@ def test_job_that_finishes_during_a_pass_is_not_logged_but_a_reused_name_is(shop
     assert ALARM not in shop.log()
     with pytest.raises(psycopg.errors.CheckViolation, match="needs_a_new_attempt"):
         shop.database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
-    shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
+    shop.database.query("UPDATE payments SET status = 'unpaid', started = 0, recorded = 0 WHERE id = 1")
     shop.wait_until("the payment is logged", lambda: f"payment:1:1 {ALARM}" in shop.log())
+    assert shop.database.query(FIRST_STATUS) == [("unknown",)]
+    assert resolve(shop.environment).returncode == 0
+    assert shop.database.query(FIRST_STATUS) == [("paid",)]
+    assert shop.ledger() == FIRST_ATTEMPTS[::2]
     # Payment 2 was cancelled in the queue.
     assert sorted(shop.provider.calls) == ["payment:1:1", "payment:3:1"]
     used = "SELECT 1 FROM pg_stat_user_indexes WHERE indexrelname = 'unpaid_payments' AND idx_scan > 0"
@@ -318,21 +322,16 @@ def test_forgotten_payment_is_recorded_again_only_after_a_restore(shop: Shop) ->
     shop.wait_for_ledger(3)
     with Client(shop.server.url) as client:
         locks = [client.once(f"payment:{payment}:1", 60) for payment in (1, 2, 3)]
-        # Without the record in Redis and the payment's columns, only the fence stops the repeat.
-        shop.wait_until("the record is removed", lambda: try_forget(locks[0]))
-        shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
-        shop.wait_until("the repeat has completed", locks[0].is_done)
-        assert shop.provider.calls.count("payment:1:1") == 2
-        assert shop.ledger() == FIRST_ATTEMPTS
-        assert not re.search(r"already.?done|already recorded|AlreadyDone", shop.log(), re.IGNORECASE)
-
-        # Restore the database as it was before the first job. The provider keeps its charges.
-        shop.database.query(
-            "WITH a AS (DELETE FROM ledger), b AS (DELETE FROM quorlock_done), "
-            "c AS (DELETE FROM quorlock_fences) UPDATE payments SET status = 'unpaid', recorded = 0"
-        )
         for lock in locks:
             shop.wait_until("the record is removed", functools.partial(try_forget, lock))
+    # Without the record in Redis and the payment's columns, only the ledger stops the repeat.
+    shop.database.query("UPDATE payments SET status = 'unpaid', recorded = 0 WHERE id = 1")
+    shop.wait_until("the repeat has failed", lambda: "payment:1:1 has an unknown result" in shop.log())
+    assert shop.provider.calls.count("payment:1:1") == 1
+    assert shop.ledger() == FIRST_ATTEMPTS
+
+    # Restore the database as it was before the first job. The provider keeps its charges.
+    shop.database.query("DELETE FROM ledger; UPDATE payments SET status = 'unpaid', recorded = 0")
     shop.wait_for_ledger(3)
     assert shop.ledger() == FIRST_ATTEMPTS
     assert shop.provider.charges() == ["payment:1:1", "payment:2:1"]
@@ -382,6 +381,7 @@ def test_webhook_records_only_signed_results(shop: Shop) -> None:
     name = "payment:1:1"
     assert [post(name, None), post(name, "whsec_other"), post(name, age=600)] == [400] * 3
     assert [post(None), post("order:1:1"), post(name, kind="processing")] == [200] * 3
+    assert re.findall(r"unrecognized name ([\w:]+)", shop.log()) == ["order:1:1"]
     assert post("payment:99:1") == 500
     assert shop.ledger() == []
     assert [post(name), post(name)] == [200] * 2
@@ -411,9 +411,9 @@ def test_missing_setting_or_table_is_named(shop: Shop) -> None:
     assert_fails("worker", "Set the environment variable DATABASE_URL", DATABASE_URL=" ")
     assert_fails("webhook", "variable STRIPE_WEBHOOK_SECRET", STRIPE_WEBHOOK_SECRET="")
     assert_fails("worker", "BROKER_URL must be a URL", BROKER_URL="redis://:s3cret/a@127.0.0.1:1")
-    shop.database.query("DROP TABLE quorlock_done")
+    shop.database.query("DROP TABLE ledger")
     for role in ("worker", "scheduler"):
-        assert_fails(role, 'schema.sql loaded: relation "quorlock_done" does not exist')
+        assert_fails(role, 'schema.sql loaded: relation "ledger" does not exist')
 
 
 @for_projects("bullmq", "nestjs")
@@ -436,13 +436,8 @@ def test_unit_tests_pass_and_the_readme_has_the_tested_commands(name: str) -> No
         "nestjs": ["node", "--test", "dist/payments.test.js"],
     }
     subprocess.run(commands[name], cwd=installation.directory, check=True)
-    readme = (EXAMPLE / name / "README.md").read_text()
+    readme = "".join((EXAMPLE / name / file).read_text() for file in ("README.md", "Procfile"))
     assert [command for command in COMMANDS[name].values() if command not in readme] == []
-
-
-def test_schema_has_the_tables_that_quorlock_prints() -> None:
-    for statement in schema("postgresql"):
-        assert statement.strip() in (EXAMPLE / "schema.sql").read_text()
 
 
 @pytest.mark.parametrize("page", [PAGE, "docs/guides/bullmq.md"])

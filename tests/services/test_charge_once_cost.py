@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import socket
-import socketserver
-import threading
 from collections import Counter
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -16,9 +12,9 @@ from payment_projects import Installation, add_payments
 from payment_shop import Provider, Shop
 from processes import TIMEOUT
 from servers import Servers
+from sql_relay import CountingRelay
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
     from pathlib import Path
 
     from databases import Database
@@ -26,9 +22,10 @@ if TYPE_CHECKING:
 
 COST = {
     # Adopt the ticket, release the lock with the completion record, and delete the ticket.
-    "lock commands": 3,
-    # start_attempt, BEGIN, the fence's four statements, record_result and COMMIT.
-    "SQL round trips": 8,
+    # Reading and deleting the crash record adds two commands, but no round trip.
+    "lock commands": 5,
+    # start_attempt and record_result.
+    "SQL round trips": 2,
     "new connections": 0,
 }
 #: The first payments open the connections and load the scripts.
@@ -45,52 +42,6 @@ CHANGES = {
         "concurrency: 10": "concurrency: 1",
     },
 }
-
-
-class CountingRelay(socketserver.ThreadingTCPServer):
-    """Forwards connections to PostgreSQL, and counts them and their round trips."""
-
-    daemon_threads = True
-
-    def __init__(self, database: Database) -> None:
-        super().__init__(("127.0.0.1", 0), RelayedConnection)
-        self.database = database
-        self.url = replace(database, port=self.server_address[1]).url
-        self.events: list[str] = []
-
-    @contextlib.contextmanager
-    def serving(self) -> Generator[None, None, None]:
-        with self:
-            threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
-            try:
-                yield
-            finally:
-                self.shutdown()
-
-
-class RelayedConnection(socketserver.BaseRequestHandler):
-    """A round trip starts when the client sends data after it has received a reply."""
-
-    server: CountingRelay
-
-    def handle(self) -> None:
-        self.server.events.append("new connections")
-        self._has_reply = True
-        address = (self.server.database.host, self.server.database.port)
-        with socket.create_connection(address) as upstream, contextlib.suppress(OSError):
-            threading.Thread(target=self._forward_replies, args=(upstream,), daemon=True).start()
-            while data := self.request.recv(1 << 16):
-                if self._has_reply:
-                    self._has_reply = False
-                    self.server.events.append("SQL round trips")
-                upstream.sendall(data)
-            upstream.shutdown(socket.SHUT_RDWR)
-
-    def _forward_replies(self, upstream: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while data := upstream.recv(1 << 16):
-                self._has_reply = True
-                self.request.sendall(data)
 
 
 def between_marks(events: list[str]) -> list[str]:

@@ -58,8 +58,8 @@ REPORTS = {
 BUGS = {
     "no deadline": ("'20 hours'", "'100 years'", "payments were charged twice"),
     "no condition": (
-        "AND EXISTS (",
-        "AND false AND EXISTS (",
+        "SELECT status INTO in_ledger FROM ledger WHERE",
+        "SELECT status INTO in_ledger FROM ledger WHERE false AND",
         "ledger rows have no charge",
     ),
 }
@@ -253,11 +253,11 @@ def test_injected_bug_is_caught(bug: str, tmp_path: Path, server: Server, postgr
     old, new, violation = BUGS[bug]
     schema = (EXAMPLE / "schema.sql").read_text()
     assert schema.count(old) == 1
-    functions = schema[schema.index("CREATE FUNCTION") :].replace(old, new)
+    functions = schema[schema.index("CREATE OR REPLACE") :].replace(old, new)
     provider = FaultyProvider()
     shop = Shop(Installation.in_clone("bullmq"), tmp_path, server, postgresql, provider)
     with contextlib.closing(shop):
-        shop.database.query(functions.replace("CREATE FUNCTION", "CREATE OR REPLACE FUNCTION"))
+        shop.database.query(functions)
         billing = Billing(shop, provider, PERIOD)
         billing.run(disturbs=False)
         assert violation in " ".join(billing.violations())

@@ -112,6 +112,7 @@ def test_late_charge_stops_a_newer_attempt_but_keeps_its_result(db: Database) ->
     ("before", "result", "after", "is_unexpected"),
     [
         ("unknown", "paid", "paid", False),
+        ("rejected", "paid", "paid", False),
         ("pending", "declined", "declined", False),
         ("cancelled", "paid", "paid", True),
         ("cancelled", "declined", "cancelled", False),
@@ -126,7 +127,8 @@ def test_result_after_the_status_has_changed(
 
 
 def test_result_that_an_earlier_webhook_has_recorded_is_not_repeated(db: Database) -> None:
-    db.query("UPDATE payments SET status = 'paid'; INSERT INTO ledger VALUES (1, 1001, 'paid')")
+    db.query("ALTER TABLE ledger ALTER attempt DROP NOT NULL")
+    db.query("UPDATE payments SET status = 'paid'; INSERT INTO ledger VALUES (1, 1001, 'paid', NULL)")
     assert not record(db, "paid")
     assert state(db) == ("paid", [(None, "paid")])
 
@@ -135,10 +137,47 @@ def test_readme_names_existing_files_and_has_valid_statements(db: Database) -> N
     commands = "".join(block.code for block in blocks("examples/charge-once/README.md", "sh"))
     files = re.findall(r"\S+\.(?:py|sql|txt)\b", commands)
     assert files
-    assert [name for name in files if not (EXAMPLE / name).is_file()] == []
+    assert [name for name in files if not (EXAMPLE / "celery" / name).is_file()] == []
     for _, statement in re.findall(r"""^psql .* -c (['"])(.*)\1$""", commands, re.MULTILINE):
         db.query(statement)
-    assert db.query("SELECT id FROM payments ORDER BY 1") == [(1,), (4,), (5,)]
+    assert db.query("SELECT id FROM payments ORDER BY 1") == [(1,), (4,), (5,), (6,)]
+
+
+def test_late_rejection_does_not_replace_another_result(db: Database) -> None:
+    for result in ("pending", "declined", "paid"):
+        assert [record(db, result), record(db, "rejected"), state(db)[0]] == [False, False, result]
+
+
+def test_any_report_restores_an_overwritten_payment_from_the_ledger(db: Database) -> None:
+    record(db, "paid")
+    for result in ("paid", "declined", "pending", "rejected"):
+        db.query("UPDATE payments SET status = 'unpaid', started = 0, started_at = NULL, recorded = 0")
+        assert not start(db)
+        assert not record(db, result)
+        assert state(db) == ("paid", [(1, "paid")])
+
+
+@pytest.mark.parametrize("status", ["paid", "pending"])
+def test_charge_after_a_transfer_is_unexpected(db: Database, status: str) -> None:
+    db.query(f"UPDATE payments SET status = '{status}'; INSERT INTO ledger VALUES (1, 1001, 'paid')")
+    assert [record(db, "paid"), record(db, "paid")] == [True, False]
+    assert state(db) == ("paid", [(0, "paid"), (1, "paid")])
+
+
+def test_script_never_counts_an_unrecognized_name_as_not_charged(
+    db: Database, provider: Provider
+) -> None:
+    # The last name belongs to another payment.
+    names = ["shop:payment:1:1", "payment:shop:2:1", "payment:03:1", "order:4", "payment:1:1"]
+    add_payments(db, 2, 5)
+    db.query("UPDATE payments SET started = 1, status = 'unknown'")
+    db.query("UPDATE payments SET status = 'cancelled' WHERE id = 4")
+    for payment, name in enumerate(names, 1):
+        charge = {"amount": "50", "payment_method": "pm_card_visa", "confirm": "true"}
+        provider.create(charge | {"customer": f"cus_{payment}", "metadata[attempt]": name})
+    finished = resolve(os.environ | {"DATABASE_URL": db.url}, "--new-attempts")
+    assert re.findall(r"unrecognized name (\S+)\.", finished.stdout) == names[:4]
+    assert db.query("SELECT id FROM payments WHERE attempt = 2") == [(5,)]
 
 
 def test_invalid_result_is_rejected(db: Database) -> None:
@@ -189,7 +228,7 @@ def test_script_records_what_the_provider_confirms_and_retries_only_with_its_fla
     assert [status for (status,) in db.query(rows)] == expected
     assert finished.returncode == 1
     assert "payment:6:1: this payment has an unexpected charge" in finished.stdout
-    assert "checked 9 attempts, of which 5 need your decision" in finished.stdout
+    assert "checked 9 attempts, of which 6 need your decision" in finished.stdout
 
     assert "payment:5:1: cus_5 has a charge" in resolve(environment, "--new-attempts").stdout
     expected[3] = "unpaid2"

@@ -1,29 +1,33 @@
 """Applies the steps of docs/upgrading.md to the payment recipe in recipe-1.3.0.md, while it runs.
 
 The schedulers in unpaged-schedulers.md run at the same time.
+The last test upgrades the projects of 1.4.0.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import subprocess
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import psycopg
 import pytest
 from pages import blocks
-from payment_projects import EXAMPLE
-from processes import HERE, ROOT, TIMEOUT
+from payment_projects import EXAMPLE, Installation, Project, add_payments
+from payment_shop import SHORT_TIMES as SHORT_PROJECT_TIMES
+from payment_shop import Provider, Shop
+from processes import HERE, INSTALLED, ROOT, TIMEOUT
 from task_application import REPLACEMENTS, Application
 from task_pages import SUFFIXES, unpaged_scheduler
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from databases import Database
     from servers import Server
 
 RECIPE, UPGRADING = "tests/services/recipe-1.3.0.md", "docs/upgrading.md"
+COMMIT_1_4 = "47ea39fdffcfe9cba27584a5cac46ae37d1c85df"
 #: Payment 1 is charged, but the provider never confirms it.
 FAILING = {
     "python": {"    time.sleep(3)\n": "    assert key != 'payment:1:1'\n    time.sleep(0.05)\n"},
@@ -100,7 +104,7 @@ def create_old_tables(postgresql: Database, name: str) -> Database:
 def migrate(database: Database) -> None:
     schema = (EXAMPLE / "schema.sql").read_text()
     database.query(blocks(UPGRADING, "sql")[0].code)
-    database.query(schema[schema.index("CREATE FUNCTION") :])
+    database.query(schema[schema.index("CREATE OR REPLACE") :])
 
 
 @pytest.mark.parametrize("language", SHORT_TIMES)
@@ -170,3 +174,49 @@ def test_tables_of_the_first_recipe_can_be_upgraded(postgresql: Database) -> Non
     assert database.query("SELECT payment, status FROM ledger ORDER BY 1") == [(1, "paid"), (4, "paid")]
     with pytest.raises(psycopg.errors.CheckViolation, match="needs_a_new_attempt"):
         database.query("UPDATE payments SET status = 'unpaid' WHERE id = 1")
+
+
+@pytest.mark.parametrize("name", ["celery", "bullmq"])
+def test_fenced_project_runs_during_and_after_its_upgrade(
+    name: str, tmp_path: Path, server: Server, postgresql: Database
+) -> None:
+    source = subprocess.check_output(
+        ["bash", ROOT / "scripts/extract-commit.sh", COMMIT_1_4], text=True
+    )
+    example = Path(source.strip()) / "examples/charge-once"
+    (step,) = (each.code for each in blocks(UPGRADING, "sh") if "schema.sql" in each.code)
+    shop = Shop(Installation.in_clone(name), tmp_path, server, postgresql, Provider())
+    old = Project(Installation(name, example / name), tmp_path / "old")
+    old.directory.mkdir()
+    old.environment, old.packages, old.concurrency = shop.environment, shop.packages, 1
+    database = shop.database
+
+    def count(sql: str) -> int:
+        return int(database.query(f"SELECT count(*) FROM {sql}")[0][0])
+
+    def bill_more() -> int:
+        """Returns how many of 20 new payments the old worker has recorded."""
+        payments, fenced = count("payments"), count("quorlock_done")
+        add_payments(database, payments + 1, payments + 20)
+        shop.wait_for_ledger(payments + 20)
+        return count("quorlock_done") - fenced
+
+    with contextlib.closing(shop), contextlib.closing(old):
+        database.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+        database.query((example / "schema.sql").read_text())
+        for project in (old, shop):
+            project.write(SHORT_PROJECT_TIMES[name])
+            project.serve("scheduler", "worker")
+        shop.wait_until("both workers use the old functions", lambda: 0 < bill_more() < 20)
+        environment = shop.environment | {"PATH": f"{INSTALLED}{os.pathsep}{os.environ['PATH']}"}
+        with subprocess.Popen(step, shell=True, cwd=EXAMPLE, env=environment) as upgrade:
+            bill_more()
+        assert upgrade.returncode == 0
+        shop.wait_until("both workers use the new functions", lambda: 0 < bill_more() < 20)
+
+    assert shop.provider.charges() == sorted(f"payment:{row[0]}:{row[1]}" for row in shop.ledger())
+    assert count("ledger") == count("payments WHERE status = 'paid'") == count("payments")
+    add_payments(database, 0, 0)
+    database.query("SELECT record_result(0, 1, 1000, 'rejected')")
+    database.query("UPDATE payments SET status = 'paid'; INSERT INTO ledger VALUES (0, 1000, 'paid')")
+    assert database.query("SELECT record_result(0, 1, 1000, 'paid')") == [(True,)]

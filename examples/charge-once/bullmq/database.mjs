@@ -1,17 +1,20 @@
 // Reads and writes payments. schema.sql has the tables and the two functions.
 
+import { UnrecoverableError } from 'bullmq'
 import pg from 'pg'
+import { nameOf } from './names.mjs'
 import { DATABASE_URL } from './settings.mjs'
 
-/** @typedef {{ id: number, attempt: number }} Attempt */
+/** @typedef {{ id: number | string, attempt: number }} Attempt */
 /** @typedef {{ amount: number, customer: string, payment_method: string }} Payment */
 /** @typedef {Attempt & { amount: number, status: string }} Result */
 
-const SCHEMA = `SELECT 'start_attempt'::regproc, 'record_result'::regproc
-  FROM payments, ledger, quorlock_fences, quorlock_done LIMIT 0`
+const SCHEMA = `SELECT 'start_attempt'::regproc, 'record_result'::regproc FROM payments, ledger LIMIT 0`
+const IS_UNKNOWN = "SELECT id FROM payments WHERE id = $1 AND status = 'unknown'"
+const TIMEOUTS = { connectionTimeoutMillis: 10_000, query_timeout: 10_000 }
 
 // Without these listeners, a cut connection would crash the process.
-export const pool = new pg.Pool({ connectionString: DATABASE_URL })
+export const pool = new pg.Pool({ connectionString: DATABASE_URL, ...TIMEOUTS })
   .on('error', console.error)
   .on('connect', (db) => db.on('error', console.error))
 
@@ -25,37 +28,24 @@ export async function checkSchema() {
 }
 
 /**
- * Returns the payment, unless it is no longer unpaid or the attempt's deadline has passed.
+ * Returns the payment, unless it is no longer unpaid. Throws if it is unknown.
  * @param {Attempt} attempt
  * @returns {Promise<Payment | undefined>}
  */
 export async function startAttempt({ id, attempt }) {
   const sql = 'SELECT amount, customer, payment_method FROM start_attempt($1, $2)'
-  return (await pool.query(sql, [id, attempt])).rows[0]
+  const [due] = (await pool.query(sql, [id, attempt])).rows
+  if (due === undefined && (await pool.query(IS_UNKNOWN, [id])).rowCount)
+    throw new UnrecoverableError(`${nameOf({ id, attempt })} has an unknown result. Run resolve.py`)
+  return due
 }
 
 /**
  * Records a result, unless it is already recorded.
- * @param {pg.Pool | pg.PoolClient} db
  * @param {Result} result
  */
-export async function recordResult(db, { id, attempt, amount, status }) {
+export async function recordResult({ id, attempt, amount, status }) {
   const sql = 'SELECT record_result($1, $2, $3, $4) AS unexpected'
-  const { rows } = await db.query(sql, [id, attempt, amount, status])
-  if (rows[0].unexpected) console.error(`payment:${id}:${attempt} was charged unexpectedly`)
-}
-
-/** @param {(tx: pg.PoolClient) => Promise<void>} work */
-export async function transaction(work) {
-  const tx = await pool.connect()
-  try {
-    await tx.query('BEGIN')
-    await work(tx)
-    await tx.query('COMMIT')
-  } catch (error) {
-    await tx.query('ROLLBACK')
-    throw error
-  } finally {
-    tx.release()
-  }
+  const { rows } = await pool.query(sql, [id, attempt, amount, status])
+  if (rows[0].unexpected) console.error(`${nameOf({ id, attempt })} was charged unexpectedly`)
 }

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { LeaseLostError } from 'quorlock'
 import { lockedProcessor } from 'quorlock/bullmq'
 import { testClient } from 'quorlock/testing'
+import { nameOf } from './names.mjs'
 
 // The application reads its settings when it is imported.
 Object.assign(process.env, { DATABASE_URL: 'postgresql://unused', REDIS_URL: 'memory://unused' })
@@ -27,7 +28,6 @@ async function setUp(t) {
     return { rows: [{ id: 7, attempt: 1, amount: 3000 }] }
   }
   t.mock.method(pool, 'query', query)
-  t.mock.method(pool, 'connect', async () => ({ query, release: t.mock.fn() }))
   const create = t.mock.method(stripe.paymentIntents, 'create', async () => ({
     status: 'succeeded',
   }))
@@ -48,17 +48,17 @@ test('a repeated job charges once', async (t) => {
   await deliver()
   assert.deepEqual(
     provider.calls.map((call) => call.arguments[1]),
-    [{ idempotencyKey: 'payment:7:1' }],
+    [{ idempotencyKey: nameOf({ id: 7, attempt: 1 }) }],
   )
   assert.deepEqual(recorded, [[7, 1, 3000, 'paid']])
 })
 
-test('nothing is recorded after a lost lock', async (t) => {
+test('a charge is recorded even after a lost lock', async (t) => {
   const { client, deliver, provider, recorded } = await setUp(t)
   provider.mockImplementation(async () => {
-    await client.simulateLoss('payment:7:1')
+    await client.simulateLoss(nameOf({ id: 7, attempt: 1 }))
     return { status: 'succeeded' }
   })
   await assert.rejects(deliver(), LeaseLostError)
-  assert.deepEqual(recorded, [])
+  assert.deepEqual(recorded, [[7, 1, 3000, 'paid']])
 })

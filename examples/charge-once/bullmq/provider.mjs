@@ -1,6 +1,7 @@
 // Calls Stripe. To use another provider, replace this file.
 
 import Stripe from 'stripe'
+import { parseName } from './names.mjs'
 import { STRIPE_API_KEY, STRIPE_API_URL } from './settings.mjs'
 
 /**
@@ -19,7 +20,7 @@ export const stripe = new Stripe(STRIPE_API_KEY || 'sk_test_local', {
 })
 
 /**
- * Returns `paid`, `declined` or `pending`. After an error, the card may have been charged.
+ * Returns the attempt's result. After an error, the card may have been charged.
  * @param {import('./database.mjs').Payment} payment
  * @param {string} key
  */
@@ -34,7 +35,9 @@ export async function callProvider({ amount, customer, payment_method }, key) {
     return RESULTS[intent.status] ?? 'pending'
   } catch (error) {
     if (error instanceof Stripe.errors.StripeCardError) return 'declined'
-    throw error
+    if (!(error instanceof Stripe.errors.StripeInvalidRequestError)) throw error
+    console.error(`${key} was rejected: ${error.message}`) // A retry would get the same reply.
+    return 'rejected'
   }
 }
 
@@ -54,12 +57,8 @@ export function parseEvent(body, signature, secret) {
   )
     return undefined
   const { metadata, amount, status } = data.object
-  const name = /^payment:(-?\d+):(\d+)$/.exec(metadata.attempt ?? '')
-  if (name === null) return undefined // Another application made this charge.
-  return {
-    id: Number(name[1]),
-    attempt: Number(name[2]),
-    amount,
-    status: RESULTS[status] ?? 'pending',
-  }
+  if (!metadata.attempt) return undefined // Another application made this charge.
+  const attempt = parseName(metadata.attempt)
+  if (!attempt) console.error(`ignored an event with the unrecognized name ${metadata.attempt}`)
+  return attempt && { ...attempt, amount, status: RESULTS[status] ?? 'pending' }
 }

@@ -29,7 +29,7 @@ async function waitForRoom() {
   return false
 }
 
-/** @type {number | null} */
+/** @type {number | string | null} */
 let after = null
 while (!isStopping) {
   try {

@@ -21,7 +21,7 @@ app.post('/webhook', express.raw({ type: '*/*', limit: '1mb' }), async (request,
     )
     return response.sendStatus(400)
   }
-  if (result !== undefined) await recordResult(pool, result)
+  if (result !== undefined) await recordResult(result)
   return response.sendStatus(204)
 })
 

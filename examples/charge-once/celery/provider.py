@@ -1,9 +1,10 @@
 """Calls Stripe. To use another provider, replace this file."""
 
-import re
+import logging
 
 import stripe
 from database import Payment, Result
+from names import parse_name
 from settings import STRIPE_API_KEY, STRIPE_API_URL
 
 # Any other status, such as `processing` or `requires_action`, is pending until a webhook reports more.
@@ -17,7 +18,7 @@ api = stripe.StripeClient(
 
 
 def charge(payment: Payment, key: str) -> str:
-    """Returns `paid`, `declined` or `pending`. After an error, the card may have been charged."""
+    """Returns the attempt's result. After an error, the card may have been charged."""
     try:
         intent = api.v1.payment_intents.create(
             {
@@ -33,6 +34,9 @@ def charge(payment: Payment, key: str) -> str:
         )
     except stripe.CardError:
         return "declined"
+    except stripe.InvalidRequestError as error:  # A retry would get the same reply.
+        logging.error("%s was rejected: %s", key, error)
+        return "rejected"
     return RESULTS.get(intent.status, "pending")
 
 
@@ -46,9 +50,9 @@ def parse_event(body: bytes, signature: str, secret: str) -> Result | None:
     if event.type not in kinds:
         return None
     intent = event.to_dict()["data"]["object"]
-    name = re.fullmatch(r"payment:(-?\d+):(\d+)", intent["metadata"].get("attempt", ""))
-    if name is None:
+    if (name := intent["metadata"].get("attempt")) is None:
         return None  # Another application made this charge.
-    return Result(
-        int(name[1]), int(name[2]), intent["amount"], RESULTS.get(intent["status"], "pending")
-    )
+    if (attempt := parse_name(name)) is None:
+        logging.error("ignored an event with the unrecognized name %s", name)
+        return None
+    return Result(*attempt, intent["amount"], RESULTS.get(intent["status"], "pending"))

@@ -6,12 +6,16 @@ import threading
 import time
 
 import database
+from names import name_of
 from tasks import app, charge, client
 
 PAGE = 1000
 WEEK = 7 * 24 * 60 * 60
 UNPAID = "SELECT id, attempt FROM payments WHERE status = 'unpaid'"
-NEXT_PAGE = f"{UNPAID} AND (id > %s OR %s::int IS NULL) ORDER BY id LIMIT {PAGE}"
+NEXT_PAGE = f"{UNPAID} AND (id > %s OR %s::text IS NULL) ORDER BY id LIMIT {PAGE}"
+SET_UNKNOWN = """UPDATE payments
+    SET status = 'unknown', started = attempt, started_at = coalesce(started_at, now())
+    WHERE status = 'unpaid' AND id = %s AND attempt = %s RETURNING id"""
 stopping = threading.Event()
 
 
@@ -34,15 +38,16 @@ def wait_for_room() -> bool:
     return not stopping.is_set()
 
 
-def publish_page(after: int | None) -> int | None:
+def publish_page(after: object) -> object:
     """Publishes the unpaid payments after an ID. Returns the last ID, or `None` after the last page."""
     rows = database.query(NEXT_PAGE, after, after)
-    jobs = [(client.once(f"payment:{row[0]}:{row[1]}", WEEK), row) for row in rows]
+    jobs = [(client.once(name_of(*row), WEEK), row) for row in rows]
     # The call skips queued, running and completed jobs. It logs failures, which the next pass retries.
     results = charge.lock_and_apply_many(jobs, threads=1)
     for row, result in zip(rows, results, strict=True):
-        if result.status == "done" and database.query(f"{UNPAID} AND id = %s AND attempt = %s", *row):
-            logging.error("%s is done, but still unpaid", result.name)
+        # An unpaid row would be charged again once Redis and the provider have forgotten its name.
+        if result.status == "done" and database.query(SET_UNKNOWN, *row):
+            logging.error("%s is done, but still unpaid. Run resolve.py", result.name)
     return rows[-1][0] if len(rows) == PAGE else None
 
 

@@ -26,7 +26,13 @@ if BROKER_URL.startswith("amqp"):
 signals.worker_init.connect(lambda **_: database.check_schema(), weak=False)
 
 
-@app.task(base=locked_task(client), autoretry_for=(Exception,), max_retries=20, retry_backoff=10)
+@app.task(
+    base=locked_task(client),
+    autoretry_for=(Exception,),
+    dont_autoretry_for=(database.UnknownResultError,),
+    max_retries=20,
+    retry_backoff=10,
+)
 def charge(payment: int, attempt: int) -> None:
     """Charges one attempt at a payment, and records the result."""
     guard = Guard.current()
@@ -34,6 +40,4 @@ def charge(payment: int, attempt: int) -> None:
     if due is None:
         return
     status = provider.charge(due, key=guard.resource)
-    with database.connection() as db, db.transaction():
-        guard.fence(db.execute, done=guard.resource)
-        database.record_result(db, database.Result(payment, attempt, due.amount, status))
+    database.record_result(database.Result(payment, attempt, due.amount, status))

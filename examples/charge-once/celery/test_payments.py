@@ -2,7 +2,7 @@
 
 import os
 from itertools import count
-from unittest.mock import MagicMock, Mock
+from unittest.mock import Mock
 
 import pytest
 from quorlock import LeaseLostError
@@ -15,6 +15,7 @@ os.environ.update(
 import database
 import provider
 import scheduler
+from names import name_of
 from tasks import app, charge, client
 
 IDS = count(1)
@@ -25,7 +26,6 @@ def payment(monkeypatch):
     """Mocks the database and the provider. Returns a new ID, because the client remembers its jobs."""
     payment = next(IDS)
     monkeypatch.setattr(database, "query", Mock(return_value=[(payment, 1)]))
-    monkeypatch.setattr(database, "connection", MagicMock())
     monkeypatch.setattr(
         database, "start_attempt", Mock(return_value=database.Payment(3000, "cus", "pm"))
     )
@@ -35,7 +35,7 @@ def payment(monkeypatch):
 
 
 def deliver(payment, **options):
-    lock = client.once(f"payment:{payment}:1", scheduler.WEEK)
+    lock = client.once(name_of(payment, 1), scheduler.WEEK)
     return charge.apply((payment, 1), lock_key=lock, **options)
 
 
@@ -48,8 +48,8 @@ def test_two_passes_publish_one_job(payment):
 def test_repeated_job_charges_once(payment):
     deliver(payment)
     deliver(payment)
-    provider.charge.assert_called_once_with((3000, "cus", "pm"), key=f"payment:{payment}:1")
-    assert database.record_result.call_args.args[1] == (payment, 1, 3000, "paid")
+    provider.charge.assert_called_once_with((3000, "cus", "pm"), key=name_of(payment, 1))
+    database.record_result.assert_called_once_with((payment, 1, 3000, "paid"))
 
 
 def test_payment_that_is_not_due_is_not_charged(payment):
@@ -58,7 +58,7 @@ def test_payment_that_is_not_due_is_not_charged(payment):
     provider.charge.assert_not_called()
 
 
-def test_nothing_is_recorded_after_a_lost_lock(payment):
+def test_charge_is_recorded_even_after_a_lost_lock(payment):
     provider.charge.side_effect = lambda due, key: client.simulate_loss(key)
     assert isinstance(deliver(payment, retries=charge.max_retries).result, LeaseLostError)
-    database.record_result.assert_not_called()
+    database.record_result.assert_called_once()

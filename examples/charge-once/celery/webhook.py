@@ -21,6 +21,5 @@ def receive() -> tuple[str, int]:
         app.logger.warning("rejected a webhook: %s", error)
         return "invalid event", 400
     if result is not None:
-        with database.connection() as db:
-            database.record_result(db, result)
+        database.record_result(result)
     return "", 204

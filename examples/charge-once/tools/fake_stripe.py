@@ -27,12 +27,14 @@ KEY_SECONDS = 24 * 60 * 60
 OUTCOMES = {
     "pm_card_visa": "succeeded",
     "pm_card_visa_chargeDeclined": "requires_payment_method",
+    "pm_card_requiresAction": "requires_action",  # Stripe has no test method with this name.
     "pm_usBankAccount_success": "succeeded",
     "pm_usBankAccount_insufficientFunds": "requires_payment_method",
 }
 EVENTS = {
     "succeeded": "payment_intent.succeeded",
     "requires_payment_method": "payment_intent.payment_failed",
+    "requires_action": "payment_intent.requires_action",
     "processing": "payment_intent.processing",
 }
 
@@ -68,9 +70,12 @@ class FakeStripe(ThreadingHTTPServer):
         # An invalid request is not stored.
         if "currency" not in parameters:
             return error(400, "invalid_request_error", "The parameter currency is missing.")
-        if parameters.get("payment_method") not in OUTCOMES or int(parameters.get("amount", 0)) < 50:
-            message = f"The amount must be at least 50, and the method one of {', '.join(OUTCOMES)}."
-            return error(400, "invalid_request_error", message)
+        if parameters.get("payment_method") not in OUTCOMES:  # For example, a removed card.
+            message = f"No such PaymentMethod. The stand-in has {', '.join(OUTCOMES)}."
+            return error(400, "invalid_request_error", message, code="resource_missing")
+        if int(parameters.get("amount", 0)) < 50:
+            message = "The amount must be at least 50 cents."
+            return error(400, "invalid_request_error", message, code="amount_too_small")
         request = FirstRequest(parameters, time.time())
         with self.lock:
             first = self.requests.get(key)

@@ -15,59 +15,82 @@ import sys
 import psycopg
 import stripe
 
+PREFIX = "payment:"  # The same prefix as in your project.
+NAME = re.compile(rf"{re.escape(PREFIX)}(.+):(\d+)")
 #: Includes a payment that was cancelled, or paid by an earlier attempt, after its attempt had started.
 OPEN = """SELECT id, started, amount, customer, status FROM payments
     WHERE status <> 'unpaid' AND started > recorded ORDER BY id"""
 NEW_ATTEMPT = """UPDATE payments SET status = 'unpaid', attempt = attempt + 1
-    WHERE id = %s AND attempt = %s AND status = 'unknown'"""
+    WHERE id = %s AND attempt = %s AND status IN ('unknown', 'rejected')"""
 RECORD = "SELECT record_result(%s, %s, %s, %s)"
 DATABASE_URL = r"postgres(ql)?://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
 RESULTS = {"succeeded": "paid", "requires_payment_method": "declined", "canceled": "declined"}
 
 
 def intents_of(api: stripe.StripeClient, customer: str) -> list[tuple[str | None, int, str]]:
-    """Returns the attempt's name, the amount and the result of each of a customer's PaymentIntents."""
+    """Returns the attempt's name, the amount and the status of each of a customer's PaymentIntents."""
     # Stripe's search can lag and miss a charge. A list cannot.
     pages = api.v1.payment_intents.list({"customer": customer, "limit": 100})
     return [
-        (each.metadata.to_dict().get("attempt"), each.amount, RESULTS.get(each.status, "pending"))
+        (each.metadata.to_dict().get("attempt"), each.amount, each.status)
         for each in pages.auto_paging_iter()
     ]
 
 
+def is_recognized(db: psycopg.Connection, name: str) -> bool:
+    """Returns whether a name has the expected format and the ID of an existing payment."""
+    if (match := NAME.fullmatch(name)) is None:
+        return False
+    try:
+        row = db.execute("SELECT id::text FROM payments WHERE id = %s", (match[1],)).fetchone()
+    except psycopg.DataError:
+        return False
+    return row == (match[1],)
+
+
 def resolve(
-    db: psycopg.Connection, api: stripe.StripeClient, row: tuple[int, int, int, str, str], retries: bool
+    db: psycopg.Connection,
+    api: stripe.StripeClient,
+    row: tuple[object, int, int, str, str],
+    retries: bool,
 ) -> tuple[str, bool]:
     """Resolves one attempt. Returns a description, and whether a person must decide."""
     payment, attempt, amount, customer, status = row
     intents = intents_of(api, customer)
     results: list[tuple[int, str]] = []
-    is_unexpected = False
+    is_unexpected, stalled = False, None
     # An earlier attempt can also have succeeded in the meantime.
-    for name, cents, result in intents:
-        if match := re.fullmatch(rf"payment:{payment}:(\d+)", name or ""):
-            values = (payment, int(match[1]), cents, result)
-            is_unexpected |= db.execute(RECORD, values).fetchone() == (True,)
-            results.append((int(match[1]), result))
+    for name, cents, state in intents:
+        if (match := NAME.fullmatch(name or "")) and match[1] == str(payment):
+            number, result = int(match[2]), RESULTS.get(state, "pending")
+            is_unexpected |= db.execute(RECORD, (payment, number, cents, result)).fetchone() == (True,)
+            results.append((number, result))
+            if result == "pending" and state != "processing":
+                stalled = f"attempt {number} has the status {state}"
     own = [result for number, result in results if number == attempt]
     if is_unexpected or own.count("paid") > 1:
         return "this payment has an unexpected charge, which may need a refund", True
+    if stalled:
+        return f"{stalled}. Contact the customer, or cancel the charge in Stripe", True
     if own:
         return ", ".join(own), False
+    # A worker that stores no name, or builds its names differently, may have made such a charge.
+    for name, cents, state in intents:
+        if RESULTS.get(state) == "declined":
+            continue
+        if name is None and cents == amount:
+            return f"{customer} has a charge of this amount without an attempt's name. Check it", True
+        if name is not None and not is_recognized(db, name):
+            return f"{customer} has a charge with the unrecognized name {name}. Check PREFIX", True
     if status == "pending":
         return "pending, but Stripe has no such charge. Check STRIPE_API_KEY and the customer", True
-    if status != "unknown":
+    if status not in ("unknown", "rejected"):
         return f"not charged, and {status}", False
     if any(result == "pending" for _, result in results):
         return "an earlier attempt can still succeed. Cancel it in Stripe first", True
-    # A worker that did not store the attempt's name may have made such a charge.
-    if any(
-        name is None and cents == amount and result != "declined" for name, cents, result in intents
-    ):
-        return f"{customer} has a charge of this amount without an attempt's name. Check it", True
     if retries and db.execute(NEW_ATTEMPT, (payment, attempt)).rowcount:
         return f"not charged. Started attempt {attempt + 1}", False
-    return "Stripe has no charge. Pass --new-attempts to charge the payment again", True
+    return f"{status}, and Stripe has no charge. Pass --new-attempts to charge it again", True
 
 
 def main() -> int:
@@ -76,7 +99,7 @@ def main() -> int:
     parser.add_argument(
         "--new-attempts",
         action="store_true",
-        help="charge unknown payments again if Stripe has no charge",
+        help="charge unknown and rejected payments again if Stripe has no charge",
     )
     options = parser.parse_args()
     database_url, key, url = (
@@ -94,14 +117,16 @@ def main() -> int:
         key or "sk_test_local", base_addresses={"api": url}, max_network_retries=2
     )
     undecided = 0
-    with psycopg.connect(database_url, autocommit=True, prepare_threshold=None) as db:
+    with psycopg.connect(
+        database_url, autocommit=True, prepare_threshold=None, connect_timeout=10
+    ) as db:
         rows = db.execute(OPEN).fetchall()
         for row in rows:
             try:
                 description, needs_decision = resolve(db, api, row, options.new_attempts)
             except stripe.InvalidRequestError as error:  # For example, the customer does not exist.
                 description, needs_decision = f"Stripe rejected the request: {error}", True
-            print(f"payment:{row[0]}:{row[1]}: {description}", flush=True)
+            print(f"{PREFIX}{row[0]}:{row[1]}: {description}", flush=True)
             undecided += needs_decision
     print(f"checked {len(rows)} attempts, of which {undecided} need your decision")
     return 1 if undecided else 0

@@ -3,7 +3,7 @@
 
 import { DBOS } from '@dbos-inc/dbos-sdk'
 import pg from 'pg'
-import { pool, recordResult, startAttempt } from './database.mjs'
+import { recordResult, startAttempt } from './database.mjs'
 import { callProvider } from './provider.mjs'
 import { DATABASE_URL } from './settings.mjs'
 
@@ -18,7 +18,7 @@ async function pay({ id, attempt }) {
 async function charge(row) {
   const result = await DBOS.runStep(() => pay(row), { name: 'pay', retriesAllowed: true })
   if (result === null) return
-  await DBOS.runStep(() => recordResult(pool, result), { name: 'record', retriesAllowed: true })
+  await DBOS.runStep(() => recordResult(result), { name: 'record', retriesAllowed: true })
 }
 
 DBOS.registerWorkflow(charge, { name: 'charge' })

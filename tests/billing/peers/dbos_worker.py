@@ -25,8 +25,7 @@ def pay(payment: int, attempt: int) -> database.Result | None:
 @DBOS.step(retries_allowed=True)  # type: ignore[untyped-decorator]
 def record(result: database.Result) -> None:
     """Records a result with one statement."""
-    with database.connection() as db:
-        database.record_result(db, result)
+    database.record_result(result)
 
 
 @DBOS.workflow(name="charge")  # type: ignore[untyped-decorator]

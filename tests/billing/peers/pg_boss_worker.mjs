@@ -2,7 +2,7 @@
 // Without the environment variable SLOTS, the worker has pg-boss's defaults.
 
 import { PgBoss } from 'pg-boss'
-import { pool, recordResult, startAttempt } from './database.mjs'
+import { recordResult, startAttempt } from './database.mjs'
 import { callProvider } from './provider.mjs'
 import { DATABASE_URL } from './settings.mjs'
 
@@ -10,7 +10,7 @@ async function charge({ id, attempt }) {
   const due = await startAttempt({ id, attempt })
   if (due === undefined) return
   const status = await callProvider(due, `payment:${id}:${attempt}`)
-  await recordResult(pool, { id, attempt, amount: due.amount, status })
+  await recordResult({ id, attempt, amount: due.amount, status })
 }
 
 /** Returns a job's own result, so that one failure does not fail its batch. */

@@ -21,5 +21,4 @@ def charge(payment: int, attempt: int) -> None:
     if due is None:
         return
     status = provider.charge(due, key=f"payment:{payment}:{attempt}")
-    with database.connection() as db:
-        database.record_result(db, database.Result(payment, attempt, due.amount, status))
+    database.record_result(database.Result(payment, attempt, due.amount, status))

@@ -1,7 +1,7 @@
 // The BullMQ worker without Quorlock. It uses the example project's database and provider.
 
 import { Worker } from 'bullmq'
-import { pool, recordResult, startAttempt } from './database.mjs'
+import { recordResult, startAttempt } from './database.mjs'
 import { callProvider } from './provider.mjs'
 import { BROKER_URL } from './settings.mjs'
 
@@ -10,7 +10,7 @@ async function charge({ data: { id, attempt } }) {
   const due = await startAttempt({ id, attempt })
   if (due === undefined) return
   const status = await callProvider(due, `payment:${id}:${attempt}`)
-  await recordResult(pool, { id, attempt, amount: due.amount, status })
+  await recordResult({ id, attempt, amount: due.amount, status })
 }
 
 new Worker('payments', charge, { connection: { url: BROKER_URL }, concurrency: 10 })

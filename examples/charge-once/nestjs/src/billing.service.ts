@@ -5,6 +5,7 @@ import { Queue } from 'bullmq'
 import { Client } from 'quorlock'
 import { addLockedBulk, type Locked } from 'quorlock/bullmq'
 import { Scheduled } from 'quorlock/nestjs'
+import { nameOf } from './names.js'
 import type { Attempt } from './payment.entity.js'
 import { PaymentStore } from './payment.store.js'
 
@@ -14,7 +15,7 @@ const WEEK_MS = 7 * 24 * 60 * 60 * 1000
 /** Publishes a job for each unpaid payment, one page at a time. */
 @Injectable()
 export class BillingService {
-  private after: number | undefined
+  private after: Attempt['id'] | undefined
   private polls = 0
 
   constructor(
@@ -43,17 +44,18 @@ export class BillingService {
   }
 
   /** Publishes the unpaid payments after an ID. Returns the last ID, unless this was the last page. */
-  private async publishPage(after: number | undefined): Promise<number | undefined> {
+  private async publishPage(after: Attempt['id'] | undefined): Promise<Attempt['id'] | undefined> {
     const rows = await this.store.unpaidAfter(after, PAGE)
     const jobs = rows.map(({ id, attempt }) => {
-      const lock = this.locks.once(`payment:${id}:${attempt}`, WEEK_MS)
+      const lock = this.locks.once(nameOf({ id, attempt }), WEEK_MS)
       return { lock, name: 'charge', data: { id, attempt } }
     })
     // The call skips queued, running and completed jobs. It logs failures, which the next pass retries.
     const results = await addLockedBulk(this.queue, jobs)
+    // An unpaid row would be charged again once Redis and the provider have forgotten its name.
     for (const [index, { name, status }] of results.entries())
-      if (status === 'done' && (await this.store.isUnpaid(rows[index])))
-        Logger.error(`${name} is done, but still unpaid`)
+      if (status === 'done' && (await this.store.setUnknown(rows[index])))
+        Logger.error(`${name} is done, but still unpaid. Run resolve.py`)
     return rows.length === PAGE ? rows[PAGE - 1].id : undefined
   }
 }

@@ -3,7 +3,7 @@ import { Column, Entity, PrimaryColumn } from 'typeorm'
 /** The columns that this application reads. schema.sql defines the table. */
 @Entity('payments', { synchronize: false })
 export class Payment {
-  @PrimaryColumn('int') id!: number
+  @PrimaryColumn('int') id!: number | string // A BIGINT or a UUID is a string.
   @Column('int') attempt!: number
   @Column('int') amount!: number
   @Column('text') customer!: string
@@ -14,5 +14,5 @@ export class Payment {
 /** The data of a job. */
 export type Attempt = Pick<Payment, 'id' | 'attempt'>
 
-/** The provider's result for one attempt. Its status is `paid`, `declined` or `pending`. */
+/** The provider's result for one attempt. Its status is `paid`, `declined`, `pending` or `rejected`. */
 export type Result = Pick<Payment, 'id' | 'attempt' | 'amount' | 'status'>

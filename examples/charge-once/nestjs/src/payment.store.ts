@@ -1,14 +1,18 @@
 import { Injectable, Logger, type OnModuleInit } from '@nestjs/common'
-import { DataSource, MoreThan, type EntityManager } from 'typeorm'
+import { UnrecoverableError } from 'bullmq'
+import { DataSource, MoreThan } from 'typeorm'
+import { nameOf } from './names.js'
 import { Payment, type Attempt, type Result } from './payment.entity.js'
 
-const SCHEMA = `SELECT 'start_attempt'::regproc, 'record_result'::regproc
-  FROM payments, ledger, quorlock_fences, quorlock_done LIMIT 0`
+const SCHEMA = `SELECT 'start_attempt'::regproc, 'record_result'::regproc FROM payments, ledger LIMIT 0`
+const SET_UNKNOWN = `UPDATE payments
+  SET status = 'unknown', started = attempt, started_at = coalesce(started_at, now())
+  WHERE status = 'unpaid' AND id = $1 AND attempt = $2`
 
 /** Reads and writes payments. schema.sql has the tables and the two functions. */
 @Injectable()
 export class PaymentStore implements OnModuleInit {
-  constructor(readonly db: DataSource) {}
+  constructor(private readonly db: DataSource) {}
 
   async onModuleInit(): Promise<void> {
     await this.db.query(SCHEMA).catch((error: Error) => {
@@ -18,26 +22,33 @@ export class PaymentStore implements OnModuleInit {
     })
   }
 
-  unpaidAfter(after: number | undefined, take: number): Promise<Attempt[]> {
+  unpaidAfter(after: Attempt['id'] | undefined, take: number): Promise<Attempt[]> {
     const where = { status: 'unpaid', ...(after !== undefined && { id: MoreThan(after) }) }
     const select = { id: true, attempt: true }
     return this.db.manager.find(Payment, { select, where, order: { id: 'ASC' }, take })
   }
 
-  isUnpaid({ id, attempt }: Attempt): Promise<boolean> {
-    return this.db.manager.existsBy(Payment, { id, attempt, status: 'unpaid' })
+  /** Returns `false` if the attempt is no longer unpaid. */
+  async setUnknown({ id, attempt }: Attempt): Promise<boolean> {
+    const [, count] = await this.db.query<[unknown, number]>(SET_UNKNOWN, [id, attempt])
+    return count > 0
   }
 
-  /** Returns the payment, unless it is no longer unpaid or the attempt's deadline has passed. */
+  /** Returns the payment, unless it is no longer unpaid. Throws if it is unknown. */
   async startAttempt({ id, attempt }: Attempt): Promise<Payment | undefined> {
-    return (await this.db.query<Payment[]>('SELECT * FROM start_attempt($1, $2)', [id, attempt]))[0]
+    const sql = 'SELECT * FROM start_attempt($1, $2)'
+    const [due] = await this.db.query<[Payment?]>(sql, [id, attempt])
+    if (due === undefined && (await this.db.manager.existsBy(Payment, { id, status: 'unknown' })))
+      throw new UnrecoverableError(
+        `${nameOf({ id, attempt })} has an unknown result. Run resolve.py`,
+      )
+    return due
   }
 
   /** Records a result, unless it is already recorded. */
-  async recordResult(result: Result, tx: EntityManager = this.db.manager): Promise<void> {
-    const { id, attempt, amount, status } = result
+  async recordResult({ id, attempt, amount, status }: Result): Promise<void> {
     const sql = 'SELECT record_result($1, $2, $3, $4) AS unexpected'
-    const [row] = await tx.query<{ unexpected: boolean }[]>(sql, [id, attempt, amount, status])
-    if (row.unexpected) Logger.error(`payment:${id}:${attempt} was charged unexpectedly`)
+    const [row] = await this.db.query<{ unexpected: boolean }[]>(sql, [id, attempt, amount, status])
+    if (row.unexpected) Logger.error(`${nameOf({ id, attempt })} was charged unexpectedly`)
   }
 }

@@ -22,10 +22,7 @@ export class PaymentsProcessor extends LockedWorkerHost<Attempt, void> {
     const due = await this.store.startAttempt({ id, attempt })
     if (due === undefined) return
     const status = await this.provider.charge(due, guard.resource)
-    await this.store.db.transaction(async (tx) => {
-      await guard.fence((sql) => tx.query(sql), { done: guard.resource })
-      await this.store.recordResult({ id, attempt, amount: due.amount, status }, tx)
-    })
+    await this.store.recordResult({ id, attempt, amount: due.amount, status })
   }
 
   @OnWorkerEvent('error')

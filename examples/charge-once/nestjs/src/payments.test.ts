@@ -8,6 +8,7 @@ import type { Job } from 'bullmq'
 import { Client, LeaseLostError } from 'quorlock'
 import { QuorlockTestingModule, scheduleOf } from 'quorlock/nestjs'
 import { BillingService } from './billing.service.js'
+import { nameOf } from './names.js'
 import { PaymentStore } from './payment.store.js'
 import { PaymentsProcessor } from './payments.processor.js'
 import { Provider } from './provider.js'
@@ -23,7 +24,6 @@ async function setUp(t: TestContext) {
     getJobCountByTypes: async () => 0,
   }
   const store = {
-    db: { transaction: (work: (tx: object) => Promise<void>) => work({ query: async () => [] }) },
     unpaidAfter: async () => [payment],
     startAttempt: async () => payment,
     recordResult: t.mock.fn(),
@@ -65,17 +65,17 @@ test('a repeated job charges once', async (t) => {
   await deliver()
   assert.deepEqual(
     charge.calls.map((call) => call.arguments[1]),
-    ['payment:7:1'],
+    [nameOf({ id: 7, attempt: 1 })],
   )
   assert.equal(record.callCount(), 1)
 })
 
-test('nothing is recorded after a lost lock', async (t) => {
+test('a charge is recorded even after a lost lock', async (t) => {
   const { app, deliver, charge, record } = await setUp(t)
   charge.mockImplementation(async (_payment, key) => {
     await app.get(Client).simulateLoss(key)
     return 'paid'
   })
   await assert.rejects(deliver(), LeaseLostError)
-  assert.equal(record.callCount(), 0)
+  assert.equal(record.callCount(), 1)
 })

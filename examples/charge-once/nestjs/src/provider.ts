@@ -1,5 +1,6 @@
-import { Injectable } from '@nestjs/common'
+import { Injectable, Logger } from '@nestjs/common'
 import Stripe from 'stripe'
+import { parseName } from './names.js'
 import type { Payment, Result } from './payment.entity.js'
 import { setting } from './settings.js'
 
@@ -30,7 +31,7 @@ export class Provider {
     })
   }
 
-  /** Returns `paid`, `declined` or `pending`. After an error, the card may have been charged. */
+  /** Returns the attempt's result. After an error, the card may have been charged. */
   async charge({ amount, customer, payment_method }: Payment, key: string): Promise<string> {
     const charge = { amount, currency: 'usd', customer, payment_method }
     const metadata = { attempt: key } // For the webhook and resolve.py.
@@ -42,7 +43,9 @@ export class Provider {
       return RESULTS[intent.status] ?? 'pending'
     } catch (error) {
       if (error instanceof Stripe.errors.StripeCardError) return 'declined'
-      throw error
+      if (!(error instanceof Stripe.errors.StripeInvalidRequestError)) throw error
+      Logger.error(`${key} was rejected: ${error.message}`) // A retry would get the same reply.
+      return 'rejected'
     }
   }
 
@@ -56,13 +59,9 @@ export class Provider {
     )
       return undefined
     const { metadata, amount, status } = data.object
-    const name = /^payment:(-?\d+):(\d+)$/.exec(metadata.attempt ?? '')
-    if (name === null) return undefined // Another application made this charge.
-    return {
-      id: Number(name[1]),
-      attempt: Number(name[2]),
-      amount,
-      status: RESULTS[status] ?? 'pending',
-    }
+    if (!metadata.attempt) return undefined // Another application made this charge.
+    const attempt = parseName(metadata.attempt)
+    if (!attempt) Logger.error(`ignored an event with the unrecognized name ${metadata.attempt}`)
+    return attempt && { ...attempt, amount, status: RESULTS[status] ?? 'pending' }
   }
 }

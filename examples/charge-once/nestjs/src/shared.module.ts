@@ -17,6 +17,8 @@ const backoff = { type: 'exponential', delay: 10_000 }
       type: 'postgres',
       url: urlSetting('DATABASE_URL'),
       entities: [Payment],
+      // With `pipeline`, pg closes a connection that has timed out. TypeORM would otherwise reuse it.
+      extra: { connectionTimeoutMillis: 10_000, query_timeout: 10_000, pipeline: true },
     }),
     BullModule.forRoot({ connection: { url: urlSetting('BROKER_URL', urlSetting('REDIS_URL')) } }),
     BullModule.registerQueue({
