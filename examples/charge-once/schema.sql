@@ -1,7 +1,8 @@
 -- The tables and functions that all three projects use. Load this file into an empty PostgreSQL database.
 
 -- For another type of ID, such as BIGINT, UUID or TEXT, change payments.id, ledger.payment and
--- billing_cursor.after. The functions and the programs need no change.
+-- billing_cursor.after. The functions and the programs need no change. In an existing database,
+-- also drop and create both functions in one transaction, because they keep the ID's earlier type.
 CREATE TABLE payments (
     id INT PRIMARY KEY,
     amount INT NOT NULL,                   -- In cents.
@@ -30,8 +31,8 @@ INSERT INTO billing_cursor VALUES (NULL);
 
 -- Returns the payment if this attempt may call the provider. Commit before you call the provider.
 -- Stripe can forget an idempotency key after 24 hours, and would then charge again. An attempt that
--- has had no result for 20 hours therefore becomes 'unknown', and is not returned. So does an
--- attempt that is already in the ledger, because outdated values have overwritten its payment.
+-- has had no result for 20 hours therefore becomes 'unknown', and is not returned. So does a
+-- payment whose attempt or charge is already in the ledger, because outdated values have overwritten it.
 CREATE OR REPLACE FUNCTION start_attempt(payment_id payments.id%TYPE, attempt_number INT)
 RETURNS SETOF payments AS $$
 BEGIN
@@ -40,7 +41,8 @@ BEGIN
             started = attempt,
             started_at = CASE WHEN started = attempt THEN started_at ELSE now() END,
             status = CASE WHEN started = attempt AND started_at < now() - interval '20 hours'
-                OR EXISTS (SELECT FROM ledger WHERE payment = payment_id AND ledger.attempt >= attempt_number)
+                OR EXISTS (SELECT FROM ledger WHERE payment = payment_id
+                    AND (ledger.attempt >= attempt_number OR ledger.status = 'paid'))
                 THEN 'unknown' ELSE status END
         WHERE id = payment_id AND attempt = attempt_number AND status = 'unpaid'
         RETURNING *

@@ -277,3 +277,45 @@ def test_stand_in_follows_the_documented_rules_for_idempotency_keys(provider: Pr
         resumed.set()
         assert conflict.value.http_status == 409
         assert running.result() == create("c")
+
+
+def resolved(db: Database) -> str:
+    result = resolve({**os.environ, "DATABASE_URL": db.url}, "--new-attempts")
+    assert result.returncode == 0, result
+    return result.stdout
+
+
+@pytest.mark.parametrize("paying_attempt", [0, 1, 2])
+def test_reset_payment_with_money_in_the_ledger_gets_no_new_attempt(
+    db: Database, provider: Provider, paying_attempt: int
+) -> None:
+    db.query(f"INSERT INTO ledger VALUES (1, 1001, 'paid', {paying_attempt}); {NEW_ATTEMPT}")
+    assert not start(db, 2)
+    resolved(db)
+    assert state(db) == ("paid", [(paying_attempt, "paid")])
+
+
+def test_new_attempt_of_a_reset_payment_follows_the_recorded_one(
+    db: Database, provider: Provider
+) -> None:
+    db.query("UPDATE payments SET status = 'unknown', started = 1, recorded = 2")
+    assert "Started attempt 3" in resolved(db)
+    assert start(db, 3)
+
+
+def test_archived_payment_does_not_block_a_new_attempt(db: Database, provider: Provider) -> None:
+    ((customer,),) = db.query("UPDATE payments SET status = 'unknown', started = 1 RETURNING customer")
+    db.query("INSERT INTO ledger VALUES (9, 500, 'paid', 1)")
+    stripe.StripeClient(
+        "sk_test_local", base_addresses={"api": provider.url}
+    ).v1.payment_intents.create(
+        {
+            "amount": 500,
+            "currency": "usd",
+            "customer": customer,
+            "payment_method": "pm_card_visa",
+            "confirm": True,
+            "metadata": {"attempt": "payment:9:1"},
+        }
+    )
+    assert "Started attempt 2" in resolved(db)

@@ -19,9 +19,13 @@ PREFIX = "payment:"  # The same prefix as in your project.
 NAME = re.compile(rf"{re.escape(PREFIX)}(.+):(\d+)")
 #: Includes a payment that was cancelled, or paid by an earlier attempt, after its attempt had started.
 OPEN = """SELECT id, started, amount, customer, status FROM payments
-    WHERE status <> 'unpaid' AND started > recorded ORDER BY id"""
-NEW_ATTEMPT = """UPDATE payments SET status = 'unpaid', attempt = attempt + 1
-    WHERE id = %s AND attempt = %s AND status IN ('unknown', 'rejected')"""
+    WHERE status <> 'unpaid' AND started > recorded OR status = 'unknown' ORDER BY id"""
+NEW_ATTEMPT = """UPDATE payments SET status = 'unpaid', attempt = greatest(attempt, recorded) + 1
+    WHERE id = %s AND attempt = %s AND status IN ('unknown', 'rejected') RETURNING attempt"""
+IN_LEDGER = """UPDATE payments SET status = 'paid' WHERE id = %s
+    AND EXISTS (SELECT FROM ledger WHERE payment = payments.id AND ledger.status = 'paid')"""
+KNOWN = """SELECT id::text FROM payments WHERE id = %s
+    UNION SELECT payment::text FROM ledger WHERE payment = %s"""
 RECORD = "SELECT record_result(%s, %s, %s, %s)"
 DATABASE_URL = r"postgres(ql)?://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
 RESULTS = {"succeeded": "paid", "requires_payment_method": "declined", "canceled": "declined"}
@@ -38,11 +42,11 @@ def intents_of(api: stripe.StripeClient, customer: str) -> list[tuple[str | None
 
 
 def is_recognized(db: psycopg.Connection, name: str) -> bool:
-    """Returns whether a name has the expected format and the ID of an existing payment."""
+    """Returns whether a name has the expected format and the ID of a payment or a ledger row."""
     if (match := NAME.fullmatch(name)) is None:
         return False
     try:
-        row = db.execute("SELECT id::text FROM payments WHERE id = %s", (match[1],)).fetchone()
+        row = db.execute(KNOWN, (match[1], match[1])).fetchone()
     except psycopg.DataError:
         return False
     return row == (match[1],)
@@ -72,13 +76,15 @@ def resolve(
         return "this payment has an unexpected charge, which may need a refund", True
     if stalled:
         return f"{stalled}. Contact the customer, or cancel the charge in Stripe", True
+    if status in ("unknown", "rejected") and db.execute(IN_LEDGER, (payment,)).rowcount:
+        return "paid", False
     if own:
         return ", ".join(own), False
     # A worker that stores no name, or builds its names differently, may have made such a charge.
     for name, cents, state in intents:
         if RESULTS.get(state) == "declined":
             continue
-        if name is None and cents == amount:
+        if name is None and cents == amount and status in ("unknown", "rejected", "pending"):
             return f"{customer} has a charge of this amount without an attempt's name. Check it", True
         if name is not None and not is_recognized(db, name):
             return f"{customer} has a charge with the unrecognized name {name}. Check PREFIX", True
@@ -88,9 +94,12 @@ def resolve(
         return f"not charged, and {status}", False
     if any(result == "pending" for _, result in results):
         return "an earlier attempt can still succeed. Cancel it in Stripe first", True
-    if retries and db.execute(NEW_ATTEMPT, (payment, attempt)).rowcount:
-        return f"not charged. Started attempt {attempt + 1}", False
-    return f"{status}, and Stripe has no charge. Pass --new-attempts to charge it again", True
+    if not retries:
+        advice = "Correct the cause. " if status == "rejected" else ""
+        return f"{status}, and Stripe has no charge. {advice}Pass --new-attempts to charge again", True
+    if started := db.execute(NEW_ATTEMPT, (payment, attempt)).fetchone():
+        return f"not charged. Started attempt {started[0]}", False
+    return "not charged, but the payment's attempt or status has changed. Check its row", True
 
 
 def main() -> int:

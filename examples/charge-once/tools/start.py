@@ -156,7 +156,7 @@ def start_services() -> None:
     if is_set("REDIS_URL") and not is_set("DATABASE_URL"):
         # That Redis server still has the records of the previous run's completed payments.
         sql += f"UPDATE payments SET id = id + {int(time.time()) % 10**7 * 100};"
-    exports = ""
+    exports = "export USES_LOCAL_ENV=1\n"
     for name, start_service in services.items():
         if is_set(name):
             log("start", f"using your {name}")
@@ -174,6 +174,8 @@ def main() -> None:
     argparse.ArgumentParser(description=__doc__).parse_args()
     if not Path("Procfile").is_file():
         sys.exit("This directory has no Procfile. Change to celery, bullmq or nestjs first.")
+    if is_set("USES_LOCAL_ENV"):
+        sys.exit("This terminal has the URLs of another run, from local.env. Open a new terminal.")
     # psql could print the password of an invalid URL.
     if is_set("DATABASE_URL") and not re.fullmatch(VALID_URL, os.environ["DATABASE_URL"].strip()):
         sys.exit("DATABASE_URL must be a URL without quotes, with a percent-encoded password.")
