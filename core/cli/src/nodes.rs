@@ -42,7 +42,7 @@ pub(crate) struct Nodes {
     /// Exclude a node that restarted without its data from voting until its lost locks have expired: auto (with three
     /// or more nodes), on or off
     #[arg(long, value_name = "MODE", env = "QUORLOCK_RESTART_GUARD", value_parser = input::choice::<RestartGuard>, help_heading = help::NODES)]
-    restart_guard: Option<RestartGuard>,
+    pub(crate) restart_guard: Option<RestartGuard>,
     /// If all nodes are reachable and none has Quorlock data, use them immediately. With `no`, wait one TTL first
     #[arg(long, value_name = "YES|NO", env = "QUORLOCK_ASSUME_FRESH", value_parser = input::yes_or_no, help_heading = help::NODES)]
     assume_fresh: Option<bool>,

@@ -24,7 +24,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorlock::{
-    Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Loss, Released, Schedule, Ticket,
+    Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Loss, Released, RestartGuard,
+    Schedule, Ticket,
 };
 use tokio::time::Instant;
 
@@ -380,6 +381,7 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
     let label = arguments.lock.holder.label()?.or(program);
     let label = label.unwrap_or_else(|| "quorlock ticket".to_owned());
     let (warnings, quiet) = (Arc::clone(warnings), arguments.lock.quiet);
+    let needs_guard = arguments.nodes.restart_guard == Some(RestartGuard::On);
     arguments.nodes.connect(|builder| {
         let builder = builder
             .label(label)
@@ -387,13 +389,19 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
             .renewals_max(arguments.renewals_max.unwrap_or(u32::MAX))
             .fencing(arguments.lock.holder.fencing.unwrap_or_default())
             .on_event(move |event| {
-                let is_urgent = !event.resource.is_empty() || event.detail == "server_restarted";
+                let is_urgent = !event.resource.is_empty()
+                    || event.detail == "server_restarted"
+                    || needs_guard && event.detail == "unguarded";
                 if event.kind == EventKind::Warned && is_urgent {
                     // Print even without a terminal, because the exit code does not show that the job has not run.
                     // `--quiet` hides contention, but not a lost record or a mistake that keeps jobs from running.
                     let needs_attention = matches!(
                         &*event.detail,
-                        "job_not_recorded" | "job_paused" | "key_collision" | "ticket_overtaken"
+                        "job_not_recorded"
+                            | "job_paused"
+                            | "key_collision"
+                            | "ticket_overtaken"
+                            | "unguarded"
                     );
                     if needs_attention || !quiet {
                         let cause = with_flags(&event.cause).replace("with once()", "with --once");

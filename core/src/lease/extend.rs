@@ -266,6 +266,7 @@ async fn renew_once(
         if timeout_at(deadline, lease.renewal_over()).await.is_err() {
             return Err(lease.annotate(operation, unconfirmed_error(lease.nodes().size(), &[])));
         }
+        lease.refill_guarded();
         // The gate keeps the renewal from being sent after a release.
         let _gate = locked(&lease.context.renewal_gate);
         lease

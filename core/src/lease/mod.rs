@@ -26,6 +26,7 @@ mod local_queue;
 mod loss_at_release;
 mod migration;
 mod offer;
+mod refill;
 mod release;
 mod renewal;
 mod run;

@@ -481,6 +481,9 @@ impl Lease {
             ReleaseStep::KeepQueued(kept) => Box::pin(self.keep_queued(&kept)).await,
         };
         let released = release_outcome(&nodes, &held, cleanup, started, limit).await;
+        if nodes.env.bugs.has(InjectedBug::RestoreWithoutLease) {
+            self.refill_guarded();
+        }
         let took = nodes.env.clock.now().since(started);
         let held_for = started.since(locked(&self.state).held_since);
         if released == Released::AlreadyExpired {

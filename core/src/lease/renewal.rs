@@ -10,7 +10,7 @@
 //! represented by a [`RenewalTurn`]. Manual renewals and upgrades take the same turn, so that their requests reach each
 //! node in order.
 //!
-//! After a renewal, `refill` restores the lease's keys on nodes that lack them.
+//! `refill.rs` restores the lease's keys on nodes that lack them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, btree_map};
@@ -28,10 +28,10 @@ use tokio::time::sleep;
 use crate::error::NodeOutcome;
 use crate::lease::migration::migration_votes;
 use crate::lease::{HeldMode, Lease, State};
-use crate::protocol::{RenewStatus, Renewal};
+use crate::protocol::Renewal;
 use crate::quorum::{
-    Acquired, Backing, HeldLock, LastRenewal, LeaseStatus, LeaseVotes, Loss, Membership, NodeSet,
-    RenewOutcome, RenewalRound, restore_keys,
+    Acquired, Backing, LastRenewal, LeaseStatus, LeaseVotes, Loss, Membership, NodeSet,
+    RenewOutcome, RenewalRound,
 };
 use crate::runtime::locked;
 use crate::types::{BootTime, FencingToken, InjectedBug, RwState, TicketId, Ttl, deadline};
@@ -220,6 +220,9 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
         return Vec::new();
     };
     context.run_watchdog();
+    for (_, lease) in &batch {
+        lease.refill_guarded();
+    }
     let restores_keys = nodes.env.bugs.has(InjectedBug::RenewAfterRelease);
     let fill_in = restores_keys.then(|| TicketId::random(&*nodes.env.entropy));
     let (turns, mut round) = {
@@ -604,39 +607,6 @@ impl Lease {
         let ttl = self.ttl();
         let node_timeout = self.context.nodes.env.settings.node_timeout(ttl);
         node_timeout.max(min_renewal_interval(ttl))
-    }
-
-    /// Restores the lease's keys on the nodes in `missing`, which lost them or were unreachable during the acquisition.
-    ///
-    /// A node with another owner's key is skipped, unless the lease was adopted. That key may then be the publisher's,
-    /// which the adoption can replace.
-    pub(crate) fn refill(
-        &self,
-        nodes: &Arc<NodeSet>,
-        missing: impl Iterator<Item = (usize, RenewStatus)>,
-    ) {
-        let may_restore = |status| status == RenewStatus::Missing || self.held.adopted().is_some();
-        let missing = missing.filter(|(_, status)| may_restore(*status));
-        let missing: Vec<usize> = missing.map(|(node, _)| node).collect();
-        // The gate keeps these requests from being sent after a release.
-        let _gate = locked(&self.context.renewal_gate);
-        let rw_state = locked(&self.state).mode.as_ref().map(HeldMode::rw_state);
-        let is_skipped = nodes.env.bugs.has(InjectedBug::ChangedModeNotRestored)
-            && rw_state != self.held.rw_state;
-        // The key of an offered lease may be missing because a worker has already finished the job.
-        let is_held = self.status() == LeaseStatus::Held && !self.is_offered();
-        if missing.is_empty() || is_skipped || !is_held {
-            return;
-        }
-        // The `held.ttl` of an adopted lock covers the ticket's TTL, which may be longer than the lease's.
-        let held = HeldLock {
-            ttl: self.ttl(),
-            rw_state,
-            ..self.held.clone()
-        };
-        let sent = restore_keys(nodes, &held, &missing);
-        let lease_nodes = &mut locked(&self.state).nodes;
-        lease_nodes.record_refill(&self.held.sent, nodes, &sent);
     }
 }
 

@@ -86,20 +86,19 @@ impl VoteStatus {
         self.fault()
     }
 
-    /// Returns true if the node may not vote but may run `command`: a renewal that creates no keys, after a restart or
-    /// a failover.
+    /// Returns true if the node may not vote but may run `command` after a restart or a failover: a renewal that
+    /// creates no keys, or the write-back of a lease that the node backs.
     pub fn renews_while_guarded(&self, command: &Command) -> bool {
         let was_restarted = |marker: &Arc<Marker>| {
             matches!(marker.state, MarkerState::Lost | MarkerState::NotVoting)
                 && !marker.runs_alternate
         };
-        matches!(
-            command,
-            Command::Extend {
-                restore_for: None,
-                ..
-            }
-        ) && self.marker().is_some_and(was_restarted)
+        let is_allowed = match command.inner() {
+            Command::Extend { restore_for, .. } => restore_for.is_none(),
+            Command::Acquire(claim) | Command::Adopt { claim, .. } => claim.is_backed,
+            _ => false,
+        };
+        is_allowed && self.marker().is_some_and(was_restarted)
     }
 
     /// Converts the renewal results of a node that may not vote. A key that survived is still valid evidence. A missing

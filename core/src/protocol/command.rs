@@ -420,6 +420,8 @@ pub struct Claim {
     pub checks_flag: bool,
     /// True if a full server must grant the lock too, because its job is already in a queue.
     pub ignores_memory_limit: bool,
+    /// True for a write-back to a guarded node that has confirmed the lease's deadline. Its reply is never a vote.
+    pub is_backed: bool,
 }
 
 /// A waiter's entry in a queue.

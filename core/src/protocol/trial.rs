@@ -39,6 +39,7 @@ pub(super) fn commands(
         queued_since: None,
         checks_flag: false,
         ignores_memory_limit: false,
+        is_backed: false,
     });
     let renew = |needs_script| Command::Extend {
         leases: vec![Renewal {

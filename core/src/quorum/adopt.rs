@@ -146,10 +146,18 @@ pub async fn adopt(
     }
     let mut result = adoption.collect_votes(&command).await;
     if let Err(failure) = &result
-        && matches!(failure.reason, AdoptFailReason::Paused)
+        && matches!(
+            failure.reason,
+            AdoptFailReason::Paused
+                | AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Contended))
+        )
+        && ticket.is_once()
+        && options.is_worker
+        && adoption.ballot.tally.count(Vote::For) > 0
+        && ticket.id != TicketId::kept_by(&ticket.token)
     {
-        // The rollback renews the ticket, whose publisher may have died before storing the note. Without a note, other
-        // publishers would wait for that ticket, and no job could take it over.
+        // The rollback renews the ticket, whose publisher may have died or been too slow to store the note. Without a
+        // note, no job could take that ticket over. A kept ticket has no message, so it must end with its note.
         let connect_by = Instant::now() + nodes.env.settings.node_timeout(options.ttl);
         store_ticket_note(nodes, keys, ticket, connect_by);
     }
@@ -509,7 +517,7 @@ impl AdoptRefusals {
 /// and that it has no other worker. After an error the caller must release the lock, which also undoes the
 /// registration.
 pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<(), AdoptFailure> {
-    let Some(command) = held.registration() else {
+    let Some(command) = held.registration(false) else {
         return Ok(());
     };
     let timeout = nodes.env.settings.node_timeout(held.ttl);

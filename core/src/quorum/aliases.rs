@@ -200,6 +200,7 @@ impl Probe {
                 queued_since: None,
                 checks_flag: false,
                 ignores_memory_limit: false,
+                is_backed: false,
             },
             timeout: settings.node_timeout(settings.ttl).max(REPLY_TIMEOUT),
             limit,

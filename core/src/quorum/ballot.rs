@@ -162,6 +162,7 @@ impl<'a> Ballot<'a> {
             queued_since: None,
             checks_flag: false,
             ignores_memory_limit: self.is_worker,
+            is_backed: false,
         }
     }
 

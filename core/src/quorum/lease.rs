@@ -291,7 +291,7 @@ impl HeldLock {
     }
 
     /// Returns the command that registers this owner as its ticket's worker, on nodes where the owner has the lock.
-    pub(super) fn registration(&self) -> Option<Arc<Request>> {
+    pub(super) fn registration(&self, is_backed: bool) -> Option<Arc<Request>> {
         let spent = self.ticket.as_ref()?;
         let claim = Claim {
             keys: self.keys.clone(),
@@ -302,6 +302,7 @@ impl HeldLock {
             queued_since: None,
             checks_flag: false,
             ignores_memory_limit: false,
+            is_backed,
         };
         Some(Arc::from(self.wrap_command(Command::Adopt {
             claim,

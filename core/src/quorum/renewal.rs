@@ -300,7 +300,7 @@ impl<'a> RenewalRound<'a> {
     }
 }
 
-/// Acquires the keys of `held` again on the `missing` nodes, which reported that they lack them. Returns where the
+/// Acquires the keys of `held` again on the `missing` nodes, which may lack them. Returns where the
 /// requests went.
 ///
 /// Call this only for a valid lease, and before its release. The release must also go to the returned nodes.
@@ -308,8 +308,13 @@ impl<'a> RenewalRound<'a> {
 /// A node that missed the adoption of the lease still has the publisher's key, so the adoption is repeated first.
 ///
 /// The request behaves like a late arrival of the original acquire, so the same cleanup rules cover it. Its reply is
-/// not a vote. The node counts again after it has renewed the key.
-pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<Sent> {
+/// not a vote. The node counts again after it has renewed the key. A guarded node gets the request only with `is_backed`.
+pub fn restore_keys(
+    nodes: &NodeSet,
+    held: &HeldLock,
+    missing: &[usize],
+    is_backed: bool,
+) -> Vec<Sent> {
     // A node accepts an unknown owner only with the first operation number. The next renewal stores the current one.
     let upgraded = held
         .rw_state
@@ -328,6 +333,7 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
         queued_since: None,
         checks_flag: false,
         ignores_memory_limit: held.ticket.is_some(),
+        is_backed,
     };
     let adoption = held.adopted().map(|spent| {
         let adopt = Command::Adopt {
@@ -348,7 +354,9 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
         ))
     });
     let request = Arc::<Request>::from(held.wrap_command(Command::Acquire(claim)));
-    let registration = held.worker_lock().and_then(|_| held.registration());
+    let registration = held
+        .worker_lock()
+        .and_then(|_| held.registration(is_backed));
     let timeout = nodes.env.settings.minority_timeout(held.ttl);
     let mut round = Round::new(nodes, timeout).cancelled_by(&held.cancel);
     for &node in missing {

@@ -196,6 +196,10 @@ injected_bugs! {
     RenewalWaitsForSlowNode,
     /// An upgraded or downgraded lock is not restored on a node that has lost it.
     ChangedModeNotRestored,
+    /// A key is written back to a guarded node after its lease has ended.
+    RestoreWithoutLease,
+    /// No key is written back to a guarded node, so work on one or two nodes loses its lock with their data.
+    GuardedKeyNotRestored,
     /// The queue node reports a held lock without reporting the waiters that are ahead of the caller.
     WaitersOfHeldLockHidden,
     /// A waiter for several names ignores earlier waiters in the queues of its other names.

@@ -132,6 +132,18 @@ fn safety_warnings_are_printed_only_on_a_terminal() {
 }
 
 #[test]
+fn a_requested_restart_guard_that_cannot_work_is_reported_without_a_terminal() {
+    let server = Server::start(ServerKind::Valkey);
+    server.expect_ok(&["ACL", "SETUSER", "default", "-@scripting"]);
+    let nodes = format!("--nodes={}", server.url());
+    for (flag, warnings) in [("--restart-guard=on", 1), ("--restart-guard=auto", 0)] {
+        let job = run(&["run", "a", &nodes, flag, "--", "true"]);
+        let count = job.err.matches("detects data loss").count();
+        assert_eq!((job.code, count), (Some(0), warnings), "{job:?}");
+    }
+}
+
+#[test]
 fn a_server_that_is_unreachable_at_exit_is_reported_on_a_terminal() {
     let gone = Server::start(ServerKind::Valkey);
     gone.kill();

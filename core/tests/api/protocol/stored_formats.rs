@@ -150,6 +150,7 @@ fn claim(keys: &Keys, by: u8) -> Claim {
         queued_since: None,
         checks_flag: false,
         ignores_memory_limit: false,
+        is_backed: false,
     }
 }
 

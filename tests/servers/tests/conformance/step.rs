@@ -79,6 +79,7 @@ pub(crate) fn claim(name: &str, by: u64) -> Claim {
         queued_since: None,
         checks_flag: false,
         ignores_memory_limit: false,
+        is_backed: false,
     }
 }
 

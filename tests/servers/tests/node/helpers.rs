@@ -199,6 +199,7 @@ pub(crate) fn claim(name: &str, token: &OwnerToken) -> Claim {
         queued_since: None,
         checks_flag: false,
         ignores_memory_limit: false,
+        is_backed: false,
     }
 }
 

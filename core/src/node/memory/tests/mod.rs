@@ -135,6 +135,7 @@ fn claim(owner: u8) -> Claim {
         queued_since: None,
         checks_flag: false,
         ignores_memory_limit: false,
+        is_backed: false,
     }
 }
 

@@ -33,19 +33,12 @@ fn restart_from_snapshot(server: &Server) {
     server.restart();
 }
 
-#[test]
-#[ignore = "long: needs another server version"]
-fn locks_of_every_type_survive_a_lossless_failover() {
-    let primary = Server::start(ServerKind::Redis62);
-    let replica = ServerOptions::new(ServerKind::Redis62).replica_of(&primary);
-    let replica = replica.start().expect("starts");
-    let service = ServiceOptions::new(&primary).start();
-    let client = client(&[service.url()]);
+fn hold_every_type(client: &blocking::Client) -> [blocking::Guard; 7] {
     let options = || within(10_000);
     let ticket = client.mutex("e").acquire(options()).expect("free").detach();
     let reader = client.rwlock("h").read().acquire(options());
     let reader_ticket = reader.expect("free").detach();
-    let guards = [
+    [
         // A reader's ticket also has a worker lock.
         client.adopt(&reader_ticket.expect("detached")),
         client.mutex("a").acquire(options()),
@@ -55,7 +48,18 @@ fn locks_of_every_type_survive_a_lossless_failover() {
         client.rwlock("f").write().acquire(options()),
         client.rwlock("g").read().acquire(options()),
     ]
-    .map(|guard| guard.expect("free"));
+    .map(|guard| guard.expect("free"))
+}
+
+#[test]
+#[ignore = "long: needs another server version"]
+fn locks_of_every_type_survive_a_lossless_failover() {
+    let primary = Server::start(ServerKind::Redis62);
+    let replica = ServerOptions::new(ServerKind::Redis62).replica_of(&primary);
+    let replica = replica.start().expect("starts");
+    let service = ServiceOptions::new(&primary).start();
+    let client = client(&[service.url()]);
+    let guards = hold_every_type(&client);
     primary.command(&["SET", "replicated", "yes"]);
     eventually(LONG, "the replica has all locks", || {
         value(&replica, "replicated").is_some()
@@ -77,18 +81,63 @@ fn locks_of_every_type_survive_a_lossless_failover() {
 }
 
 #[test]
+fn locks_of_every_type_are_restored_on_one_or_two_guarded_nodes() {
+    let flush = |server: &Server| assert!(server.command(&["FLUSHALL"]).is_ok());
+    let losses: [fn(&Server); 3] = [Server::restart_empty, Server::restart, flush];
+    for (count, lose_data) in [1, 2]
+        .into_iter()
+        .flat_map(|count| losses.map(|loss| (count, loss)))
+    {
+        let servers = Servers::start(count, ServerKind::Valkey);
+        let client = client(&servers.urls());
+        client
+            .mutex("a")
+            .acquire(within(10_000))
+            .expect("free")
+            .release()
+            .expect("held");
+        // A restart returns to this snapshot, which has the marker but no lock.
+        assert!(servers[0].command(&["SAVE"]).is_ok());
+        let guards = hold_every_type(&client);
+        let owner = value(&servers[0], "a");
+        lose_data(&servers[0]);
+        // Only a command that votes detects a flush.
+        eventually(LONG, "the loss is detected", || {
+            client.mutex("new").try_acquire(()).is_err()
+        });
+        wait_until_guarded(&client, 0);
+        for guard in guards.iter().chain(&guards) {
+            guard.extend().expect("the node backs the lease");
+        }
+        assert_eq!(value(&servers[0], "a"), owner);
+        let counter = client.inspect("a").expect("open").nodes[0].fencing_counter;
+        assert!(counter >= guards[1].fencing_token());
+        client.mutex("new").try_acquire(()).expect_err("guarded");
+        guards[1].release().expect("held");
+        guards[1].extend().expect_err("released");
+        client.health().expect("a report");
+        assert_eq!(value(&servers[0], "a"), None);
+    }
+}
+
+#[test]
 fn guarded_node_neither_confirms_nor_restores_a_missing_key() {
-    let server = Server::start(ServerKind::Valkey);
-    let client = client(&[server.url()]);
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let client = client(&servers.urls());
     let guard = client.mutex("a").acquire(within(10_000)).expect("free");
-    server.command(&["DEL", "a"]);
-    restart_from_snapshot(&server);
-    wait_until_guarded(&client, 0);
+    for node in 0..2 {
+        eventually(LONG, "the node has the key", || {
+            value(&servers[node], "a").is_some()
+        });
+        servers[node].command(&["DEL", "a"]);
+        restart_from_snapshot(&servers[node]);
+        wait_until_guarded(&client, node);
+    }
     let error = guard.extend().expect_err("the key is missing");
     assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
     assert!(guard.is_held(), "the guard protects the current deadline");
     client.health().expect("a report");
-    assert_eq!(value(&server, "a"), None);
+    assert_eq!(value(&servers[0], "a"), None);
 }
 
 /// Node 2 granted the lock to another client, then lost that grant and came back with a key of the holder.
