@@ -2,6 +2,7 @@
 
 mod checks;
 mod cluster;
+mod engine_bug;
 mod faults;
 mod lock_type;
 mod logins;

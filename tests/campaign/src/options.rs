@@ -15,11 +15,11 @@ use crate::workloads::Workload;
 #[command(name = "campaign")]
 pub struct Options {
     /// The workloads, which run concurrently on separate servers
-    #[arg(default_values = ["counter", "tickets", "order", "failover"])]
+    #[arg(default_values = ["counter", "tickets", "order", "failover", "restart"])]
     pub workloads: Vec<Workload>,
-    /// How long counter, tickets, order and failover run
+    /// How long counter, tickets, order, failover and restart run
     #[arg(long, default_value_t = 60)]
-    seconds: u64,
+    pub seconds: u64,
     /// Selects the faults and their timing
     #[arg(long, default_value_t = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())]
     pub seed: u64,
@@ -66,6 +66,8 @@ pub enum Bug {
     Requeue,
     /// failover: clients keep using the replaced primary
     StalePrimary,
+    /// restart: the holder does not write its keys back to the guarded server
+    Unrestored,
     /// break: the operator uses DEL instead of break_lock
     Delete,
     /// upgrade: the current version uses other keys
@@ -106,6 +108,7 @@ impl Bug {
             Bug::Ticketless => Workload::Tickets,
             Bug::Requeue => Workload::Order,
             Bug::StalePrimary => Workload::Failover,
+            Bug::Unrestored => Workload::Restart,
             Bug::Delete => Workload::Break,
             Bug::Keys | Bug::Homes => Workload::Upgrade,
         }

@@ -4,6 +4,7 @@ mod breaks;
 mod counter;
 mod failover;
 mod order;
+mod restart;
 mod tickets;
 mod upgrade;
 
@@ -22,6 +23,8 @@ pub enum Workload {
     Order,
     /// A planned Sentinel failover creates no second holder
     Failover,
+    /// Running work keeps its lock through a short crash of its only, guarded server
+    Restart,
     /// Breaking a lock creates no second holder
     Break,
     /// The previous release and the current version share locks during a rolling upgrade
@@ -35,6 +38,7 @@ impl Workload {
             Workload::Tickets => tickets::run(options, report),
             Workload::Order => order::run(options, report),
             Workload::Failover => failover::run(options, report),
+            Workload::Restart => restart::run(options, report),
             Workload::Break => breaks::run(options, report),
             Workload::Upgrade => report.check(upgrade::run(options, report)),
         }

@@ -76,6 +76,15 @@ fn failover_detects_stale_primary() {
 
 #[test]
 #[ignore = "long: fault campaign"]
+fn restart_detects_overlapping_work_without_write_back() {
+    assert_detects(
+        "restart --seconds 1 --seed 1 --plant unrestored",
+        "a rival overlapped the work",
+    );
+}
+
+#[test]
+#[ignore = "long: fault campaign"]
 fn break_detects_overlap_after_del() {
     assert_detects(
         "break --names 1 --timeout 200 --breaks 1 --seed 1 --plant delete",
