@@ -30,6 +30,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | ClientClockForExpiry
         | OverdueTicketKept
         | TakeoverOfAnyHolder
+        | GuardedKeyNotRestored
         | EndedRunCountsAsCrash => 2,
         GuardedNodeRenewsMissingKey
         | VotesByClientClock
@@ -68,7 +69,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         BlankByMajority => 17,
         SlotsPickedPerNode | NotVotingAnswersCount => 19,
         CountVotesTwice => 20,
-        FreeDeletesAnyOwner => 21,
+        FreeDeletesAnyOwner | RestoreWithoutLease => 21,
         OldConnectionNotKilled => 24,
         TakeoverOfRetry => 25,
         BreakByPttlAndSet => 26,
@@ -186,6 +187,16 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             tails: (0, 0),
             replacements: (0, 0),
             ..Scenario::guarded_renewals()
+        },
+        GuardedKeyNotRestored => Scenario::short_losses(),
+        // The run's last release must find its node guarded.
+        RestoreWithoutLease => Scenario {
+            users: (1, 1),
+            steps: (1, 1),
+            hold_ms: (1000, 2000),
+            hand_over: 0,
+            overstay: 0,
+            ..Scenario::short_losses()
         },
         NoDrift => Scenario::drifting(),
         SlowProposalAccepted => Scenario {

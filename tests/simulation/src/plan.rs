@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::testing::config::Settings;
 use quorlock::testing::node::MarkerConfig;
-use quorlock::testing::types::{InjectedBug, Ttl, marker_key};
+use quorlock::testing::types::{InjectedBug, InjectedBugs, Ttl, marker_key};
 use quorlock::{Fencing, RestartGuard};
 
 use crate::judge::Oracle;
@@ -26,17 +26,20 @@ pub enum Breakage {
     ForgottenJobs,
     /// Like `ForgottenJobs`, but the servers lose the records of consumed tickets.
     ForgottenTickets,
+    /// Servers lose their data, and their ACL denies the scripts that the restart guard needs.
+    DeniedScripts,
 }
 
 impl Breakage {
     /// All variants.
-    pub const ALL: [Breakage; 6] = [
+    pub const ALL: [Breakage; 7] = [
         Breakage::DataLoss,
         Breakage::ClockStep,
         Breakage::Drift,
         Breakage::NamelessRuns,
         Breakage::ForgottenJobs,
         Breakage::ForgottenTickets,
+        Breakage::DeniedScripts,
     ];
 
     /// Returns the name that the command line uses.
@@ -48,6 +51,7 @@ impl Breakage {
             Breakage::NamelessRuns => "nameless-runs",
             Breakage::ForgottenJobs => "forgotten-jobs",
             Breakage::ForgottenTickets => "forgotten-tickets",
+            Breakage::DeniedScripts => "denied-scripts",
         }
     }
 
@@ -85,6 +89,7 @@ impl Breakage {
                 nameless: 1000,
                 ..Scenario::failing_over()
             },
+            Breakage::DeniedScripts => Scenario::without_scripts().alone(),
             Breakage::ForgottenJobs => Scenario {
                 once: 1000,
                 forget: 0,
@@ -123,6 +128,17 @@ pub struct Order {
     pub bug: Option<InjectedBug>,
     /// True if every event is recorded as text.
     pub verbose: bool,
+}
+
+impl Order {
+    /// Returns the bugs to inject into `client`.
+    pub(crate) fn bugs(&self, client: usize) -> InjectedBugs {
+        let mut rng = Rng::stream(self.seed, 60_000 + client as u64);
+        let is_old = rng.chance(self.scenario.without_guarded_write_back);
+        self.bug
+            .or(is_old.then_some(InjectedBug::GuardedKeyNotRestored))
+            .map_or_else(InjectedBugs::default, InjectedBugs::one)
+    }
 }
 
 /// The parameters that were drawn for one run.
@@ -223,7 +239,10 @@ impl Plan {
         } else {
             1500
         };
-        let quiet_ms = 100 + steps * rng.within((ttl_ms / 2, ttl_ms * 2)).min(step_ms_max);
+        // Without `assume_fresh`, no lock is granted during the first TTL.
+        let first_wait_ms = ttl_ms * u64::from(scenario.loses_all_markers);
+        let quiet_ms =
+            first_wait_ms + 100 + steps * rng.within((ttl_ms / 2, ttl_ms * 2)).min(step_ms_max);
         let closing = rng.chance(scenario.close) && !calm;
         let own = &mut Rng::stream(seed, 8);
         let permits = u32::try_from(own.within(scenario.permits)).unwrap_or(1);
@@ -320,8 +339,10 @@ impl Plan {
     /// Returns a client's marker configuration, if the restart guard is on.
     pub fn guard(&self, client: usize) -> Option<MarkerConfig> {
         let is_on = self.restart_guard.is_on(self.nodes);
-        // Without long tickets, clients record the TTL of their tickets, as older versions do.
-        let most = if self.scenario.hand_over > 0 && self.scenario.long_tickets.is_none() {
+        // Without long tickets, clients record the TTL of their tickets, as older versions do. After a total loss,
+        // that margin would hide a wait that is too short.
+        let records_tickets = self.scenario.hand_over > 0 && self.scenario.long_tickets.is_none();
+        let most = if records_tickets && !self.scenario.loses_all_markers {
             self.ttl * 2
         } else {
             self.ttls[client]
@@ -334,6 +355,7 @@ impl Plan {
         Settings {
             ttl: ttl_of(self.ttls[client]),
             restart_guard: self.restart_guard,
+            assume_fresh: !self.scenario.loses_all_markers,
             node_timeout: (!self.has_default_timeouts).then_some(self.node_timeout),
             connect_timeout: self.connect_timeout(),
             waiters_max: self

@@ -8,7 +8,7 @@ use quorlock::testing::Parts;
 use quorlock::testing::node::Node;
 use quorlock::testing::protocol::Capabilities;
 use quorlock::testing::quorum::Spawn;
-use quorlock::testing::types::{BreakNotice, InjectedBugs, OwnerLabel, OwnerToken};
+use quorlock::testing::types::{BreakNotice, OwnerLabel, OwnerToken};
 use quorlock::{AcquireOptions, Client, Mode};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -123,6 +123,7 @@ async fn play(order: &Order) -> Outcome {
             }
         }
     }
+    warns_if_unguarded(&stage).await;
     // Pending replies refer to the engines, which refer to the world. Break this cycle to free the memory.
     let unanswered = world.net().end();
     drop(unanswered);
@@ -154,9 +155,7 @@ fn start_users(stage: &Arc<Stage>, seed: u64) {
 
 /// Creates one client that runs the real engine on simulated components.
 fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn Spawn>) {
-    let bugs = order
-        .bug
-        .map_or_else(InjectedBugs::default, InjectedBugs::one);
+    let bugs = order.bugs(client);
     let (pace, process) = {
         let net = world.net();
         (
@@ -319,6 +318,31 @@ async fn finish_run(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     sleep(world.plan.longest_life()).await;
     leftover(stage, "after every ttl", true);
     forgotten(stage).await;
+}
+
+/// Checks that every client warns if the ACL disables its restart guard. A missing warning replaces any earlier
+/// violation, because two holders are expected in such a run.
+async fn warns_if_unguarded(stage: &Stage) {
+    let (world, plan) = (&stage.world, &stage.world.plan);
+    let sockets = plan.scenario.sockets;
+    if plan.guard(0).is_none() || !sockets.is_some_and(|sockets| sockets.denies_scripts) {
+        return;
+    }
+    sleep(Duration::from_micros(plan.quiet_micros) + plan.recovery()).await;
+    for (index, client) in stage.clients.iter().enumerate() {
+        let warnings = client.health().await.map(|health| health.warnings);
+        if !warnings
+            .iter()
+            .flatten()
+            .any(|warning| warning.name() == "unguarded")
+        {
+            world.judge().violation = Some(Violation {
+                oracle: Oracle::Honesty,
+                at: world.now(),
+                what: format!("client {index} does not warn with `unguarded`: {warnings:?}"),
+            });
+        }
+    }
 }
 
 /// Checks that an unused lock can be acquired about one holder's TTL after the last fault, whatever is queued.

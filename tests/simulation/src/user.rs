@@ -374,7 +374,8 @@ impl User {
                     let retimed = scenario.retime > 0 && self.rng.chance(scenario.retime);
                     // Ignore the result, because the oracles check the guard's state.
                     let _ = if retimed {
-                        let ttl = self.some_ms((20.max(ttl_ms / 8), 2 * ttl_ms));
+                        let factor = if scenario.loses_all_markers { 1 } else { 2 };
+                        let ttl = self.some_ms((20.max(ttl_ms / 8), factor * ttl_ms));
                         let extending = guard.extend_for(ttl);
                         self.call("extend", Duration::ZERO, None, extending).await
                     } else {

@@ -51,6 +51,7 @@ fn no_oracle_reports_a_violation_in_the_engine() {
             || name.starts_with("full-")
             || name.ends_with("fatal-jobs")
             || name == "kept-backlog"
+            || name == "short-losses"
             || ["forgotten-payments", "freed-tickets", "ordered-backlog"].contains(&name)
         {
             counts.merge(&run_clean(
@@ -274,7 +275,12 @@ fn candidate_beyond_waiters_max_stops_when_its_client_closes() {
     std::thread::spawn(move || {
         let outcome = run(&Order {
             seed,
-            scenario: Scenario::of_seed(seed),
+            // A total loss would alter the run.
+            scenario: Scenario {
+                loses_all_markers: false,
+                short_ttl: Scenario::random(seed).short_ttl,
+                ..Scenario::of_seed(seed)
+            },
             bug: None,
             verbose: false,
         });

@@ -378,7 +378,8 @@ impl Judge {
             self.count(Count::CauseChecked);
             // A broken reader can expire before it learns of the break, and its placeholder conflicts with no reader.
             let may_be_broken = self.checks_deadlines && self.causes.plan.shared;
-            if !may_be_broken && at > since.max(blocked_at).saturating_add(limit) {
+            let had_time = at > since.max(blocked_at).saturating_add(limit);
+            if self.causes.plan.scenario.keeps_leases || !may_be_broken && had_time {
                 let what = format!(
                     "client {client} lost its lease ({loss:?}) although it could use a majority"
                 );

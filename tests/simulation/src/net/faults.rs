@@ -198,6 +198,7 @@ fn leave_behind(net: &mut Net, plan: &Plan, seed: u64) {
             queued_since: None,
             checks_flag: false,
             ignores_memory_limit: false,
+            is_backed: false,
         });
         let writes = RwState {
             mode: Mode::Write,
@@ -265,7 +266,7 @@ impl Net {
             Trouble::Save { node } => self.servers[node].save(),
             Trouble::Replace { node } => {
                 let is_up = self.servers[node].health == Health::Up;
-                if is_up && self.marker_survives(at, node, Kept::Saved) {
+                if is_up && self.may_lose(at, node, Kept::Saved) {
                     self.counts.add(Count::Replaced);
                     self.disturbances.server(node, at);
                     self.restart(at, node, Kept::Saved);
@@ -273,7 +274,7 @@ impl Net {
                 }
             }
             Trouble::Crash { node, until, kept } => {
-                if self.servers[node].health == Health::Up && self.marker_survives(at, node, kept) {
+                if self.servers[node].health == Health::Up && self.may_lose(at, node, kept) {
                     self.crash(at, node, kept);
                     self.calendar
                         .enter(until, Event::Trouble(Trouble::Resume { node }));
@@ -356,14 +357,14 @@ impl Net {
         self.resume_host(at, node);
     }
 
-    /// Returns true if another server keeps the marker that this server is about to lose. If the last marker is lost,
-    /// only `assume_fresh = false` is safe.
-    fn marker_survives(&self, at: u64, node: usize, kept: Kept) -> bool {
+    /// Returns true if this server may lose its data. With `assume_fresh`, another server must keep its marker.
+    fn may_lose(&self, at: u64, node: usize, kept: Kept) -> bool {
         let Some(terms) = self.plan.guard(0).filter(|_| kept != Kept::All) else {
             return true;
         };
         let mut others = self.servers.iter().enumerate();
-        others.any(|(other, server)| other != node && server.remembers(at, &terms.key))
+        self.plan.scenario.loses_all_markers
+            || others.any(|(other, server)| other != node && server.remembers(at, &terms.key))
     }
 
     /// Starts another run of a server, and records for the oracles which marks it has lost and which keys are back.

@@ -72,7 +72,10 @@ impl Net {
             wire.waiting.push_back(submission);
             return self.refuse_in_time(now, index);
         }
-        if is_given_up(&submission) {
+        // A release cancels the lease's write-backs, so this bug must disable that second protection too.
+        let ignores_release = self.bug == Some(InjectedBug::RestoreWithoutLease)
+            && matches!(submission.command.inner(), Command::Acquire(claim) if claim.is_backed);
+        if is_given_up(&submission) && !ignores_release {
             let fault = Fault::refused(FaultClass::Timeout, "given up before it was sent");
             return self
                 .pending_replies

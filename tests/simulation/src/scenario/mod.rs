@@ -14,6 +14,7 @@ mod renewals;
 mod restarts;
 mod sockets;
 mod tickets;
+mod total_loss;
 mod workloads;
 
 use crate::rng::Span;
@@ -109,6 +110,13 @@ pub struct Scenario {
     pub idle_wipes: Span,
     /// Restarts without data, which the restart guard must handle.
     pub data_losses: Span,
+    /// Whether the last restart marker can be lost too. Clients then set `assume_fresh = false`, and give no lease a
+    /// longer TTL than the run's.
+    pub loses_all_markers: bool,
+    /// Whether the faults are so brief that no lease with automatic renewal may be lost.
+    pub keeps_leases: bool,
+    /// Clients that write no key back to a guarded node, like version 1.4.0.
+    pub without_guarded_write_back: u64,
     /// Data losses that strike another server at nearly the same time.
     pub twin_losses: u64,
     /// Restarts from a snapshot that lacks some acknowledged writes.
@@ -229,6 +237,9 @@ impl Scenario {
             drift_ppm: 5000,
             idle_wipes: (0, 0),
             data_losses: (0, 0),
+            loses_all_markers: false,
+            keeps_leases: false,
+            without_guarded_write_back: 0,
             twin_losses: 0,
             tails: (0, 0),
             replacements: (0, 0),
@@ -390,6 +401,14 @@ impl Scenario {
             ("kept-backlog", Scenario::kept_backlog()),
             ("fatal-jobs", Scenario::fatal_jobs()),
             ("kept-fatal-jobs", Scenario::kept_fatal_jobs()),
+            ("restarting-alone", Scenario::restarting_alone()),
+            ("upgrading-alone", Scenario::upgrading_alone()),
+            ("broken-alone", Scenario::broken_while_restarting().alone()),
+            (
+                "publishing-alone",
+                Scenario::restarting_publishers().alone(),
+            ),
+            ("short-losses", Scenario::short_losses()),
         ]
     }
 
@@ -409,7 +428,8 @@ impl Scenario {
         if !seed.is_multiple_of(8) {
             return Scenario::random_over_messages(seed)
                 .with_random_forget_calls(seed)
-                .with_random_full_memory(seed);
+                .with_random_full_memory(seed)
+                .with_random_total_loss(seed);
         }
         let mut all = Scenario::all();
         let index = usize::try_from(seed / 8 % all.len() as u64).unwrap_or(0);

@@ -237,6 +237,18 @@ impl Scenario {
             ("sentinel-failovers", Scenario::sentinel_failovers()),
             ("resharding", Scenario::resharding()),
             ("concurrent-callers", Scenario::concurrent_callers()),
+            (
+                "sockets-restarting-alone",
+                Scenario::restarting_alone().over_sockets(),
+            ),
+            (
+                "sockets-upgrading-alone",
+                Scenario::upgrading_alone().over_sockets(),
+            ),
+            (
+                "sockets-short-losses",
+                Scenario::short_losses().over_sockets(),
+            ),
         ]);
         all
     }
@@ -244,7 +256,9 @@ impl Scenario {
     /// Returns the scenario of the socket mode for `seed`: a preset for every fourth seed, and otherwise a random one.
     pub fn over_sockets_of_seed(seed: u64) -> Scenario {
         if !seed.is_multiple_of(4) {
-            return Scenario::random_over_sockets(seed).with_random_full_memory(seed);
+            return Scenario::random_over_sockets(seed)
+                .with_random_full_memory(seed)
+                .with_random_total_loss(seed);
         }
         let mut all = Scenario::all_over_sockets();
         let index = usize::try_from(seed / 4 % all.len() as u64).unwrap_or(0);
