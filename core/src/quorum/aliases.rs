@@ -103,7 +103,7 @@ impl UnverifiedPair {
             match compare_servers(&env, &*self.old, &*self.new, limit).await {
                 Identity::Same => return,
                 Identity::Unknown if !self.report_different_runs() => sleep(RETRY_DELAY).await,
-                // Run ids decide for a server that rejects the probe, for example because its memory is full.
+                // Run ids decide for a server that rejects the probe, for example if it is full and denies scripts.
                 Identity::Distinct | Identity::Unknown => {
                     return self.is_distinct.store(true, Ordering::Release);
                 }
@@ -199,7 +199,8 @@ impl Probe {
                 respects_queue: false,
                 queued_since: None,
                 checks_flag: false,
-                ignores_memory_limit: false,
+                // Workers need these nodes' votes to drain a full server.
+                ignores_memory_limit: true,
                 is_backed: false,
             },
             timeout: settings.node_timeout(settings.ttl).max(REPLY_TIMEOUT),

@@ -237,6 +237,10 @@ fn regression_seeds_from_longer_campaigns_pass() {
         (98_000_383, Scenario::fatal_jobs()),
         // A delivery takes over a ticket that another paused delivery has just rolled back.
         (98_000_999, Scenario::fatal_jobs()),
+        // Two workers split the vote for a retry whose send is slow.
+        (98_202_109, Scenario::kept_fatal_jobs()),
+        // A full cluster must accept the probe that compares a new address with an old one.
+        (100_000_515, Scenario::over_sockets_of_seed(100_000_515)),
         // The caller of an earlier firing is slow after a crash.
         (7_227_040, Scenario::interrupted_schedules()),
     ];
