@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { DelayedError, Queue, Worker } from 'bullmq'
 import { Redis } from 'ioredis'
 import { Client } from 'quorlock'
-import { addLocked, lockedProcessor } from 'quorlock/bullmq'
+import { addLocked, lockedProcessor, type Locked } from 'quorlock/bullmq'
 import { startServers } from 'quorlock-test-servers'
 
 import { PATIENT } from './nodes.js'
@@ -33,7 +33,7 @@ for (const [cause, crash] of Object.entries(CRASHES)) {
     const connection = { host: '127.0.0.1', port: server.port }
     const [client, redis] = [new Client(server.url, PATIENT), new Redis(connection)]
     const queue = new Queue('payments', { connection })
-    const worker = new Worker(queue.name, null, { connection })
+    const worker = new Worker<Locked<object>, string>(queue.name, null, { connection })
     t.after(async () => {
       await Promise.all([worker.close(), queue.close(), client.close(), redis.quit()])
       await server.stop()
@@ -62,7 +62,8 @@ for (const [cause, crash] of Object.entries(CRASHES)) {
     await client.breakLock('payment', { reason: 'fixed' })
     await job.promote()
     const again = await worker.getNextJob('token')
-    assert.equal(again?.attemptsMade, 0)
+    assert.ok(again)
+    assert.equal(again.attemptsMade, 0)
     assert.equal(await pay(again, 'token'), 'paid')
   })
 }

@@ -120,7 +120,7 @@ const LOST: Situation[] = [
     RETRIED,
     (shop) =>
       shop.deliver((job) =>
-        lockedProcessor(
+        lockedProcessor<object, unknown>(
           client,
           decline,
         )(job).catch(() => Promise.reject(new UnrecoverableError('final'))),
