@@ -341,7 +341,7 @@ pub enum CrashAction {
         first_ms: u64,
         /// The longest pause.
         longest_ms: u64,
-        /// The longest time for which publishers skip the paused job.
+        /// The maximum time for which publishers skip the paused job.
         publishers_ms: u64,
         /// Whether to also delete the expiry record.
         clears_expiries: bool,

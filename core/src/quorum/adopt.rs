@@ -22,9 +22,9 @@ use crate::protocol::{Claim, Command, JobMark, Refusal, RefusalKind, Reply, Requ
 use crate::quorum::ballot::{
     Acquired, Ballot, FailReason, Tally, Verdict, Vote, VoteFailure, duplicate_node_error,
 };
-use crate::quorum::breaking::store_ticket_note;
 use crate::quorum::cleanup::Cleanup;
 use crate::quorum::crashes::PauseCheck;
+use crate::quorum::holders::submit_to_all;
 use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::release::undo_claim;
@@ -159,7 +159,13 @@ pub async fn adopt(
         // The rollback renews the ticket, whose publisher may have died or been too slow to store the note. Without a
         // note, no job could take that ticket over. A kept ticket has no message, so it must end with its note.
         let connect_by = Instant::now() + nodes.env.settings.node_timeout(options.ttl);
-        store_ticket_note(nodes, keys, ticket, connect_by);
+        let note = Command::StoreTicketNote {
+            keys: keys.clone(),
+            owner: ticket.token.clone(),
+            ticket: ticket.encode().into(),
+            ttl: ticket.ttl,
+        };
+        submit_to_all(nodes, note, connect_by);
     }
     if let Err(failure) = &mut result
         && matches!(
