@@ -1,18 +1,20 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { request } from 'node:http'
+import { join } from 'node:path'
 import { test } from 'node:test'
 
 import { Client } from 'quorlock'
 import { startServers } from 'quorlock-test-servers'
 import { ModuleKind, ScriptTarget, transpile } from 'typescript'
 
-import { blocksOf, importExample } from './markdown.js'
+import { blocksOf, importExample, ROOT } from './markdown.js'
 import { PATIENT, waitUntil } from './nodes.js'
 
 /** Returns the server of the Express guide. It uses `nodes`, listens on a free port and prints that port. */
-function expressExample(nodes: readonly string[]): string {
+function expressExample(nodes: readonly string[], waitMs = 5_000): string {
   const [block] = blocksOf('docs/guides/web-frameworks.md')
   assert.ok(block)
   const code = block.code
@@ -20,6 +22,7 @@ function expressExample(nodes: readonly string[]): string {
       /new Client\('.*?'\)/,
       `new Client(${JSON.stringify(nodes)}, ${JSON.stringify({ ...PATIENT, ttlMs: 60_000 })})`,
     )
+    .replace('waitMs: 5_000', `waitMs: ${waitMs}`)
     // The transaction lasts until after SIGTERM, so the test cannot miss it.
     .replace('sleep(1_000)', 'terminated.then(() => sleep(100))')
     .concat("\nconst terminated = new Promise((resolve) => process.once('SIGTERM', resolve))")
@@ -63,8 +66,26 @@ test('the server in the Express guide cancels disconnected waiters and exits wit
   await redis.stop()
 })
 
+for (const waitMs of [0, 100]) {
+  test(`the Express guide reports a busy lock and an outage with a wait of ${waitMs} ms`, async (t) => {
+    const [redis] = await startServers(1)
+    const client = new Client([redis.url], PATIENT)
+    const program = expressExample([redis.url], waitMs)
+    const child = spawn(process.execPath, ['-e', program], { stdio: ['ignore', 'pipe', 'inherit'] })
+    t.after(() => child.kill('SIGKILL'))
+    const [port] = (await once(child.stdout, 'data')) as [Buffer]
+    const url = `http://127.0.0.1:${Number(port.toString())}/invoices/7/pay`
+    const post = async (): Promise<number> => (await fetch(url, { method: 'POST' })).status
+
+    const busy = await client.mutex('lock:invoice:7').using(post)
+    await client.close()
+    await redis.stop()
+    assert.deepEqual({ busy, outage: await post() }, { busy: 409, outage: 503 })
+  })
+}
+
 interface Worker {
-  fetch(request: null, env: { QUORLOCK_NODES: string }): Promise<Response>
+  fetch(request: Request | null, env: { QUORLOCK_NODES: string }): Promise<Response>
 }
 
 // This runs the handler in Node.js. `webassembly/cloudflare.test.ts` tests the package in workerd.
@@ -81,3 +102,25 @@ test('the handler in the Cloudflare guide locks once per request', async () => {
   assert.ok((await token()) > first)
   await redis.stop()
 })
+
+for (const waitMs of [0, 100]) {
+  test(`the Cloudflare example reports a busy lock and an outage with a wait of ${waitMs} ms`, async () => {
+    const code = readFileSync(join(ROOT, 'examples/node/cloudflare/worker.mjs'), 'utf8')
+      .replace(/import .* from 'cloudflare:workers'/, 'class DurableObject {}')
+      .replace(".split(',')", `$&, ${JSON.stringify({ ...PATIENT, waitMs })}`)
+    const { default: worker } = await importExample<{ default: Worker }>(code)
+    const [redis] = await startServers(1)
+    const client = new Client([redis.url], PATIENT)
+    const get = (): Promise<unknown> =>
+      worker
+        .fetch(new Request('http://worker/report/may'), { QUORLOCK_NODES: redis.url })
+        .then(({ status }) => status, String)
+
+    const guard = await client.once('example:report:may', 60_000).begin()
+    const busy = await get()
+    await guard?.release()
+    await client.close()
+    await redis.stop()
+    assert.deepEqual({ busy, outage: await get() }, { busy: 409, outage: 503 })
+  })
+}

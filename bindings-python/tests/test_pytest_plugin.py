@@ -66,7 +66,8 @@ def run_pytest(directory: Path) -> str:
 def test_fixtures_and_the_examples_in_the_guide(tmp_path: Path) -> None:
     pages = ["docs/guides/testing.md", "docs/reference/bindings.md"]
     page = "".join((BINDING.parent / path).read_text() for path in pages)
-    examples = [block.code for path in pages for block in blocks(path) if block.test]
+    this_file = "bindings-python/tests/test_pytest_plugin.py"
+    examples = [block.code for path in pages for block in blocks(path) if block.test == this_file]
     for number, source in enumerate([FIXTURE_TESTS, *examples]):
         (tmp_path / f"test_{number}.py").write_text(source)
     assert f"{5 + page.count('def test_')} passed" in run_pytest(tmp_path)

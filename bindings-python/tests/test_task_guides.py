@@ -12,10 +12,31 @@ from pages import blocks
 from quorlock import LeaseLostError
 
 
-def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(memory: list[str]) -> None:
-    example, *_ = blocks("docs/guides/webhooks.md")
+def run_example(containing: str, nodes: list[str], wait: float = 0) -> dict[str, Any]:
+    """Runs a block of the guide with another wait, and returns its global variables."""
+    (code,) = [block.code for block in blocks("docs/guides/webhooks.md") if containing in block.code]
+    code = re.sub(r"wait=\d+", f"wait={wait}", code)
     names: dict[str, Any] = {}
-    exec(re.sub(r"Client\(.*\)", f"Client({memory})", example.code), names)
+    exec(re.sub(r"Client\(.*\)", f"Client({nodes})", code), names)
+    return names
+
+
+@pytest.mark.parametrize("wait", [0, 0.1])
+def test_concurrent_delivery_gets_409(memory: list[str], wait: float) -> None:
+    names = run_example("def webhook(event", memory, wait)
+    with names["client"] as client, closing(names["db"]), client.once("event:1", retention=60).begin():
+        assert names["webhook"]({"id": 1, "amount": 7}) == 409
+
+
+@pytest.mark.parametrize("wait", [0, 0.1])
+def test_concurrent_idempotency_key_gets_409(memory: list[str], wait: float) -> None:
+    names = run_example("def charge", memory, wait)
+    with names["client"] as client, closing(names["db"]), client.mutex("idempotency:k2"):
+        assert names["charge"]("k2", {"amount": 7})[0] == 409
+
+
+def test_webhook_example_stores_an_event_once_if_a_commit_or_a_release_fails(memory: list[str]) -> None:
+    names = run_example("def webhook(event", memory)
     webhook, event = names["webhook"], {"id": "resent", "amount": 7}
 
     with names["client"] as client, closing(names["db"]) as db:

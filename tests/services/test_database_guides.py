@@ -6,6 +6,7 @@ process. It then resends every failed request. An `unfenced` scenario is a contr
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -14,16 +15,20 @@ import sys
 import uuid
 from typing import TYPE_CHECKING
 
+import guide_apps
 import pytest
 from pages import blocks
 from process_groups import kill_group, process_group
 from processes import HERE, ROOT, TIMEOUT
+from quorlock import Client
+from sqlalchemy import event
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from databases import Database
     from servers import Server
+    from sqlalchemy import Connection
 
 STEPS = ["fence", "read", "write", "commit", "release"]
 FAULTS = [f"{fault}-{step}" for fault in ("pause", "kill") for step in STEPS]
@@ -31,6 +36,9 @@ FAULTS = [f"{fault}-{step}" for fault in ("pause", "kill") for step in STEPS]
 NODE_DELIVERIES = """
 const deliver = (amount) => webhook({ id: 'resent', amount }).catch((error) => error.code)
 const statuses = [await deliver(-1), await deliver(10), await deliver(10)]
+const inProgress = await client.once('event:busy', 60_000).begin()
+for (waitMs of [0, 100]) statuses.push(await webhook({ id: 'busy', amount: 10 }))
+await inProgress.release()
 // Hide the record on the lock server, as if the process had crashed after its commit.
 const once = client.once.bind(client)
 client.once = (name, retentionMs) => once(`forgotten:${name}`, retentionMs)
@@ -75,6 +83,43 @@ def test_debit_is_neither_lost_nor_repeated(recipe: str, database: Database, ser
     assert {statuses[f"pause-{step}"] for step in STEPS} == {503}
 
 
+@pytest.mark.parametrize("wait", ["wait=0", "wait=0.1"])
+@pytest.mark.parametrize("recipe", ["sqlalchemy", "fastapi"])
+def test_only_a_busy_lock_gets_409(
+    recipe: str, wait: str, mariadb: Database, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop, printed = create_shop(mariadb), guide_apps.example
+    shop.query("INSERT INTO accounts VALUES (7, 100)")
+    monkeypatch.setattr(guide_apps, "example", lambda *at: re.sub(r"wait=\d+", wait, printed(*at)))
+    monkeypatch.setenv("NODE", server.url)
+    monkeypatch.setenv("DATABASE_URL", shop.url)
+    send = guide_apps.APPS[recipe](recipe, shop, lambda _step: None)
+    main = sys.modules.pop("main")
+    del sys.modules["models"]
+
+    def read_before_previous_holder_commits(connection: Connection) -> None:
+        connection.connection.cursor().execute("SELECT * FROM accounts")
+        shop.query("UPDATE quorlock_fences SET token = token + 1")
+
+    statuses = {"free": send(7, 30, "a")}
+    with Client(server.url) as client, client.mutex("account:7"):
+        statuses["busy"] = send(7, 30, "b")
+    engine = getattr(main.engine, "sync_engine", main.engine)
+    event.listen(engine, "begin", read_before_previous_holder_commits, once=True)
+    statuses["snapshot"] = send(7, 30, "b")
+    shop.query(f"UPDATE quorlock_fences SET token = {2**62}")
+    statuses["stale token"] = send(7, 30, "b")
+    server.kill()
+    statuses["outage"] = send(7, 30, "b")
+    server.start()  # Otherwise `close()` can wait five seconds for the server.
+    closing = main.client.close()
+    if recipe == "fastapi":
+        asyncio.run(closing)
+
+    assert statuses == {"free": 200, "busy": 409, "snapshot": 503, "stale token": 503, "outage": 503}
+    assert shop.query("SELECT balance FROM accounts") == [(70,)]
+
+
 def test_debit_in_a_callers_transaction_is_not_lost(database: Database, server: Server) -> None:
     amounts, _ = run("django-nested", ["pause-commit", "pause-commit-unfenced"], database, server)
     assert amounts == {"pause-commit": (11, 11), "pause-commit-unfenced": (11, 1)}
@@ -108,6 +153,7 @@ def test_node_webhook_stores_an_event_once(
     )
     (example,) = blocks("docs/guides/webhooks.md", "js")
     code = re.sub(r"'redis://.*?'", repr(server.url), example.code)
+    code = "let waitMs = 0\n" + code.replace("waitMs: 0", "waitMs")
     if not is_fenced:
         code = re.sub(r"await guard\.fence.*", "", code)
     (tmp_path / "webhook.mjs").write_text(code + NODE_DELIVERIES)
@@ -120,5 +166,5 @@ def test_node_webhook_stores_an_event_once(
         ["node", "webhook.mjs"], cwd=tmp_path, env=environment, text=True, timeout=TIMEOUT
     )
     foreign_key_violation = "23503"
-    assert output.split() == [foreign_key_violation, "200", "200", "200"]
+    assert output.split() == [foreign_key_violation, "200", "200", "409", "409", "200"]
     assert shop.query("SELECT count(*) FROM payments") == [(stored,)]

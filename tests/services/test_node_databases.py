@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import shutil
 import signal
 import subprocess
 from typing import TYPE_CHECKING
@@ -16,6 +17,7 @@ import pytest
 from node_guides import WebServer, block, build
 from polling import wait_until
 from processes import TIMEOUT
+from quorlock import Client
 from servers import Servers
 
 if TYPE_CHECKING:
@@ -35,7 +37,7 @@ class Deployment:
 
     def __init__(self, name: str, programs: Path, database: Database, node: str) -> None:
         self.name, self.database = name, database
-        self._programs, self._node = programs, node
+        self._programs, self.node = programs, node
         self._servers: dict[tuple[str, int], WebServer] = {}
 
     def servers(self, variant: str = "") -> tuple[WebServer, WebServer]:
@@ -47,7 +49,7 @@ class Deployment:
         server = self._servers.get((variant, ttl_ms))
         if server is None or server.process.poll() is not None:
             program = self._programs / f"{self.name}{variant}"
-            server = WebServer(program, self.database.url, self._node, ttl_ms)
+            server = WebServer(program, self.database.url, self.node, ttl_ms)
             self._servers[variant, ttl_ms] = server
         return server
 
@@ -106,6 +108,17 @@ def test_endpoint_pays_once_and_records_no_rejected_payment(deployment: Deployme
     assert [second.post(42, 71, "large").result() for _ in range(2)] == [422, 422]
     assert [second.post(42, -1, "negative").result(), second.post(42, 1, "").result()] == [400, 400]
     assert deployment.balance(42) == 70
+
+
+def test_endpoint_that_does_not_wait_gets_409(deployment: Deployment, programs: Path) -> None:
+    program = shutil.copytree(programs / deployment.name, programs / f"{deployment.name}-no-wait")
+    (module,) = [*program.glob("server.js"), *program.glob("payments.service.js")]
+    before, after = module.read_text().split("waitMs: 5_000")
+    module.write_text(f"{before}waitMs: 0{after}")
+    server, invoice = deployment.server("-no-wait"), deployment.invoice()
+    with Client(deployment.node) as client, client.mutex(f"lock:invoice:{invoice}"):
+        assert server.post(invoice, 30, "a").result() == 409
+    assert server.post(invoice, 30, "a").result() in PAID
 
 
 def pause(deployment: Deployment, variant: str, steps: tuple[str, ...]) -> dict[str, tuple[int, int]]:

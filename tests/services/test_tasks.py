@@ -42,8 +42,13 @@ def test_blocks_run_one_at_a_time_despite_killed_holders(app: Application) -> No
     assert app.most_concurrent() == 1
 
 
-def test_request_reports_a_busy_lock_and_an_outage(app: Application) -> None:
-    app.write("lock-code.md")
+@pytest.mark.parametrize("wait_ms", [0, 100])
+def test_request_reports_a_busy_lock_and_an_outage(app: Application, wait_ms: int) -> None:
+    changes = {
+        "python": {"(wait=5)": f"(wait={wait_ms / 1000})"},
+        "js": {"{ waitMs: 5_000 }": f"{{ waitMs: {wait_ms} }}"},
+    }
+    app.write("lock-code.md", changes[app.language])
     (app.directory / "during-work").touch()
     port = free_port()
     app.environment["PORT"] = str(port)

@@ -105,6 +105,9 @@ from django.db import models
 
 class Account(models.Model):
     balance = models.IntegerField()
+
+class Payment(models.Model):
+    pass
 """
 
 DJANGO_REQUESTS = """
@@ -121,9 +124,9 @@ settings.configure(
     DATABASES={"default": database}, INSTALLED_APPS=["shop"], ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"]
 )
 django.setup()
-from shop import models, views
+from shop import models, views, webhooks
 
-urlpatterns = [path("<int:account_id>", views.debit)]
+urlpatterns = [path("<int:account_id>", views.debit), path("hook", webhooks.webhook)]
 with connection.schema_editor() as editor:
     editor.create_model(models.Account)
 schema = [sys.executable, "-m", "quorlock", "schema", "--dialect", "sqlite"]
@@ -131,6 +134,11 @@ connection.connection.executescript(subprocess.check_output(schema, text=True))
 models.Account.objects.create(pk=7, balance=100)
 
 mutex = views.client.mutex("account:7")
+with mutex:
+    assert Client().post("/7", {"amount": 30}).status_code == 409
+with views.client.once("event:1", retention=60).begin():
+    assert Client().post("/hook", {"id": 1}, content_type="application/json").status_code == 409
+
 locked_at_commit = []
 def check_at_commit(**_):
     transaction.on_commit(lambda: locked_at_commit.append(mutex.locked()))
@@ -141,6 +149,11 @@ for _ in range(2):
     assert response.json() == {"balance": 70}
 assert locked_at_commit == [True]
 
+# The fence rejects the request if a newer holder has committed.
+connection.cursor().execute(f"UPDATE quorlock_fences SET token = {2**62}")
+assert Client().post("/7", {"amount": 30}).status_code == 503
+connection.cursor().execute("DELETE FROM quorlock_fences")
+
 # A lock that is lost before the commit rolls the debit back.
 def lose_lock(**_):
     views.client.simulate_loss("account:7")
@@ -148,12 +161,6 @@ views.client = type(views.client)(["memory://"])
 post_save.connect(lose_lock)
 assert Client().post("/7", {"amount": 30}).status_code == 503
 assert models.Account.objects.get().balance == 70
-
-# Raise the error directly, instead of waiting five seconds for it.
-def time_out(name):
-    raise views.LockTimeoutError
-views.client = type("BusyClient", (), {"mutex": time_out})
-assert Client().post("/7", {"amount": 30}).status_code == 409
 """
 
 FASTAPI_REQUESTS = """
@@ -202,6 +209,47 @@ async def main():
         assert locked_in == {"setup": False, "route": True, "teardown": False, "background": False}
 
 asyncio.run(main())
+"""
+
+FASTAPI_TESTS = """
+import pytest
+from fastapi.testclient import TestClient
+from main import app
+
+@pytest.mark.parametrize("invoice", [1, 2])
+def test_render(invoice):
+    with TestClient(app) as http:
+        assert http.post(f"/invoices/{invoice}/render").status_code == 200
+"""
+
+PYTEST = """
+import os, pytest
+
+os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+pytest.main(["-q", "--tb=line", "test_app.py"])
+"""
+
+# Six processes call the API concurrently. The output has the time of each call, in seconds.
+RATE_CALLERS = """
+import multiprocessing, time
+import partner
+
+context = multiprocessing.get_context("fork")
+start, calls = context.Value("d"), context.SimpleQueue()
+ready = context.Barrier(6, lambda: setattr(start, "value", time.monotonic()))
+partner.print = lambda *_: calls.put(time.monotonic() - start.value)
+
+def call():
+    ready.wait(30)
+    partner.call_partner_api(42)
+
+processes = [context.Process(target=call) for _ in range(ready.parties)]
+for process in processes:
+    process.start()
+for process in processes:
+    process.join()
+    assert process.exitcode == 0
+    print("called at", calls.get())
 """
 
 
@@ -281,12 +329,38 @@ def test_each_invoice_is_charged_once_in_bulk(queue: str, runner: Runner, tmp_pa
     ], output
 
 
-def test_django_view_commits_under_the_lock(runner: Runner, tmp_path: Path) -> None:
+@pytest.fixture(params=["wait=0", "wait=0.1"])
+def web_app(request: pytest.FixtureRequest, runner: Runner, tmp_path: Path) -> Path:
+    """Writes the request handlers with each kind of wait, and returns their directory."""
     write_modules("web-frameworks.md", runner, tmp_path)
-    runner.write(DJANGO_MODELS, tmp_path / "shop" / "models.py")
-    runner.run(DJANGO_REQUESTS, tmp_path)
+    write_modules("webhooks.md", runner, tmp_path)
+    for module in tmp_path.rglob("*.py"):
+        module.write_text(re.sub(r"wait=\d+", request.param, module.read_text()))
+    return tmp_path
 
 
-def test_fastapi_route_is_locked(runner: Runner, tmp_path: Path) -> None:
+def test_django_view_commits_under_the_lock(runner: Runner, web_app: Path) -> None:
+    runner.write(DJANGO_MODELS, web_app / "shop" / "models.py")
+    runner.run(DJANGO_REQUESTS, web_app)
+
+
+def test_fastapi_route_is_locked(runner: Runner, web_app: Path) -> None:
+    runner.run(FASTAPI_REQUESTS, web_app)
+
+
+def test_fixture_lets_a_second_fastapi_test_pass(runner: Runner, tmp_path: Path) -> None:
     write_modules("web-frameworks.md", runner, tmp_path)
-    runner.run(FASTAPI_REQUESTS, tmp_path)
+    runner.write(FASTAPI_TESTS, tmp_path / "test_app.py")
+    # Without the fixture, the lifespan handler closes the client.
+    assert "ClientClosedError" in runner.run(PYTEST, tmp_path)
+    write_modules("testing.md", runner, tmp_path)
+    assert "2 passed" in runner.run(PYTEST, tmp_path)
+
+
+def test_rate_recipe_limits_all_processes_together(runner: Runner, tmp_path: Path) -> None:
+    write_modules("limits.md", runner, tmp_path)
+    output = runner.run(RATE_CALLERS, tmp_path)
+    times = sorted(map(float, re.findall(r"called at (\S+)", output)))
+    assert len(times) == 6
+    # A slow machine can only lower the rate.
+    assert max(calls / seconds for calls, seconds in enumerate(times, start=1)) <= 5

@@ -4,7 +4,7 @@
 // curl localhost:8787/report/may    writes each report once
 // curl localhost:8787/edit/ann      Ann locks the price list, and holds the lock until /save/ann
 import { DurableObject } from 'cloudflare:workers'
-import { Client } from 'quorlock'
+import { Client, LockContendedError, LockTimeoutError, QuorumUnavailableError } from 'quorlock'
 
 // A Worker can run far from the servers, so use a longer timeout than the default.
 const connect = (env) => new Client(env.QUORLOCK_NODES.split(','))
@@ -16,7 +16,13 @@ async function report(env, month) {
     const wrote = await client.once(`example:report:${month}`, 60_000).run(() => {
       console.log(`writes ${month}`)
     })
-    return wrote ? 'written' : 'was written before'
+    return new Response(wrote ? 'written' : 'was written before')
+  } catch (error) {
+    if (error instanceof LockContendedError || error instanceof LockTimeoutError) {
+      return new Response('is being written', { status: 409 })
+    }
+    if (error instanceof QuorumUnavailableError) return new Response('try again', { status: 503 })
+    throw error
   } finally {
     await client.close()
   }
@@ -61,7 +67,7 @@ export class Editor extends DurableObject {
 export default {
   async fetch(request, env) {
     const [, action, name] = new URL(request.url).pathname.split('/')
-    if (name && action === 'report') return new Response(await report(env, name))
+    if (name && action === 'report') return report(env, name)
     if (name && action === 'edit') return new Response(await env.EDITORS.getByName(name).edit())
     if (name && action === 'save') return new Response(await env.EDITORS.getByName(name).save())
     return new Response('not found', { status: 404 })
