@@ -56,9 +56,9 @@ const SAYS: Record<string, readonly RegExp[]> = {
     /^done: true$/,
   ],
   'node/11-leader.mjs': [
-    /^first leads: true, second leads: false$/,
-    /^first lost leadership: resigned$/,
-    /^second leads, fencing token increased: true$/,
+    /^replica \d leads with fencing token \d+$/,
+    /^replica \d leads with fencing token \d+$/,
+    /^2 replicas, 6 steps$/,
   ],
   'node/13-schedule.mjs': [
     /^replica \d runs firing 1$/,

@@ -23,7 +23,7 @@ ENDS = {
     "08-multi.py": "balances [100, 100], total 200",
     "09-rwlock.py": "15 reads, 0 inconsistent",
     "10-once.py": "scheduler 3: already done",
-    "11-leader.py": "second leads, fencing token increased: True",
+    "11-leader.py": "2 replicas, 6 steps",
     "13-schedule.py": "9 calls, 3 runs",
     "14-limits.py": "third import for acme: skipped, first import for globex: imported",
 }

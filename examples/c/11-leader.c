@@ -1,45 +1,51 @@
-/* Leader election: one process leads, and a standby takes over when the leader resigns. */
+/* Leader election: one replica works, and a standby takes over when the leader's term ends. */
+#include <pthread.h>
+
 #include "example.h"
 
-/* Starts a candidate. It campaigns in the background until it resigns or is freed. */
-static quorlock_election *stand(quorlock_client *client) {
+enum { STEPS = 3 }; /* A real service loops until it shuts down. */
+
+typedef struct {
+    int number, steps;
+    pthread_t thread;
+} replica;
+
+static void *run_replica(void *argument) {
+    replica *self = argument;
+    /* Use a separate client to simulate a separate machine. */
+    quorlock_client *client = connect_client(NULL);
     quorlock_election *election;
     must(quorlock_client_elect(client, "example:scheduler", NULL, &election));
-    return election;
+
+    /* An outage can end a term, so wait for the next term in a loop. */
+    while (self->steps < STEPS) {
+        quorlock_guard *term;
+        uint64_t token;
+        must(quorlock_election_wait_until_leader(election, QUORLOCK_UNSET, NULL, &term));
+        if (quorlock_guard_fencing_token(term, &token) == QUORLOCK_OK) {
+            printf("replica %d leads with fencing token %" PRIu64 "\n", self->number, token);
+            fflush(stdout);
+        }
+        while (self->steps < STEPS && quorlock_guard_check(term) == QUORLOCK_OK) {
+            sleep_ms(20); /* One step of the leader's work. */
+            self->steps++;
+        }
+        quorlock_guard_free(term);
+    }
+
+    /* Resigning hands over immediately. After a crash, the standby would wait for the TTL. */
+    quorlock_election_resign(election, NULL);
+    quorlock_election_free(election);
+    quorlock_client_free(client);
+    return NULL;
 }
 
 int main(void) {
-    /* Simulate two instances of a service on separate machines. */
-    quorlock_client *first = connect_client("first"), *second = connect_client("second");
-    quorlock_guard *tenure, *next;
-    quorlock_loss loss;
-    const char *leader;
-    uint64_t before, after;
-
-    quorlock_election *one = stand(first);
-    must(quorlock_election_wait_until_leader(one, QUORLOCK_UNSET, NULL, &tenure));
-    quorlock_election *other = stand(second);
-    must(quorlock_election_leader(other, &leader));
-    printf("leader: %s, second leads: %s\n", leader == NULL ? "(none)" : strrchr(leader, '/') + 1,
-           quorlock_election_is_leader(other) ? "true" : "false");
-
-    /* Check leadership before each step that only the leader may perform. */
-    must(quorlock_guard_check(tenure));
-
-    /* Resigning hands over immediately. After a crash, the standby would wait for the TTL. */
-    must(quorlock_election_resign(one, NULL));
-    must(quorlock_election_wait_until_leader(other, QUORLOCK_UNSET, NULL, &next));
-    must(quorlock_guard_loss(tenure, &loss));
-    must(quorlock_guard_fencing_token(tenure, &before));
-    must(quorlock_guard_fencing_token(next, &after));
-    printf("first: %s\n", quorlock_loss_name((int32_t)loss));
-    printf("second leads, fencing token increased: %s\n", after > before ? "true" : "false");
-
-    quorlock_guard_free(tenure);
-    quorlock_guard_free(next);
-    quorlock_election_free(one);
-    quorlock_election_free(other);
-    quorlock_client_free(first);
-    quorlock_client_free(second);
+    replica first = { .number = 1 }, second = { .number = 2 };
+    pthread_create(&first.thread, NULL, run_replica, &first);
+    pthread_create(&second.thread, NULL, run_replica, &second);
+    pthread_join(first.thread, NULL);
+    pthread_join(second.thread, NULL);
+    printf("2 replicas, %d steps\n", first.steps + second.steps);
     return 0;
 }

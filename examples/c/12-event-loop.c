@@ -17,8 +17,11 @@ static int balances[ACCOUNTS], unfinished = REQUESTS;
 
 static void on_completion(quorlock_queue *queue, const quorlock_completion *done) {
     request *current = done->user_data;
-    must(done->status);
-    if (current->step == RELEASING) {
+    if (done->status != QUORLOCK_OK) {
+        /* A timeout or an outage fails only this request. The loop continues. */
+        fprintf(stderr, "account %d: %s\n", current->account, quorlock_last_error_message());
+    }
+    if (done->status != QUORLOCK_OK || current->step == RELEASING) {
         unfinished--;
         return;
     }

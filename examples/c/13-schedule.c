@@ -19,17 +19,23 @@ int main(void) {
         must(quorlock_client_schedule(client, name, NULL, &report));
 
         /* Make this call each time the timer fires. */
-        must(quorlock_schedule_begin(report, due_ms, NULL, &guard));
-        if (guard == NULL) {
+        quorlock_status status = quorlock_schedule_begin(report, due_ms, NULL, &guard);
+        if (status != QUORLOCK_OK) {
+            printf("replica %d could not start the firing\n", replica);
+        } else if (guard == NULL) {
             printf("replica %d: the firing has already run\n", replica);
         } else if (replica == 1) {
             printf("replica 1 is shutting down\n");
             /* The firing is not recorded, so another replica takes over. */
-            must(quorlock_guard_abandon(guard));
+            status = quorlock_guard_abandon(guard);
         } else {
             printf("replica %d wrote the report\n", replica);
             /* Record the firing even if the work failed, or every replica repeats the failure. */
-            must(quorlock_guard_complete(guard));
+            status = quorlock_guard_complete(guard);
+        }
+        /* An outage during a run must not stop the timer, so only log the error. */
+        if (status != QUORLOCK_OK) {
+            fprintf(stderr, "replica %d: %s\n", replica, quorlock_last_error_message());
         }
         quorlock_guard_free(guard);
         quorlock_schedule_free(report);

@@ -6,7 +6,8 @@
  * A job is the string "TICKET ORDER". The publisher calls quorlock_mutex_publish for
  * "settlement:ORDER", and its send callback runs `LPUSH settlements "TICKET ORDER"`. Delivery is at
  * least once: BLMOVE atomically moves the job to the worker's processing list, and the worker removes
- * the job when it is done. A restarted worker first runs the jobs left in its processing list.
+ * the job when it is done. After a restart or an outage of the queue server, the worker first runs
+ * the jobs left in its processing list.
  *
  * The work is one write to the hash "settled:ORDER". The write succeeds only if its fencing token
  * is larger than the stored token. WORK_MS sets the duration of the work.
@@ -46,7 +47,7 @@ static void stop(int number) {
     stopping = 1;
 }
 
-/* Sends a command to the queue server. Exits if the command fails. */
+/* Sends a command to the queue server. If the command fails, pauses and returns NULL. */
 static redisReply *queue_command(worker *self, const char *format, ...) {
     va_list arguments;
     va_start(arguments, format);
@@ -54,16 +55,11 @@ static redisReply *queue_command(worker *self, const char *format, ...) {
     va_end(arguments);
     if (reply == NULL || reply->type == REDIS_REPLY_ERROR) {
         fprintf(stderr, "%s: queue: %s\n", self->name, reply == NULL ? self->queue->errstr : reply->str);
-        exit(1);
+        freeReplyObject(reply);
+        sleep_ms(500);
+        return NULL;
     }
     return reply;
-}
-
-static bool is_settled(worker *self, const char *order) {
-    redisReply *reply = queue_command(self, "HEXISTS settled:%s token", order);
-    bool settled = reply->integer == 1;
-    freeReplyObject(reply);
-    return settled;
 }
 
 /* Settles the order. quorlock_client_handle calls this function while `guard` holds the lock. */
@@ -72,7 +68,13 @@ static quorlock_status settle(const quorlock_guard *guard, void *user_data) {
     const char *order = ((settlement *)user_data)->order;
     uint64_t token;
     /* A worker may have crashed after its write, but before the job was recorded as done. */
-    if (is_settled(self, order)) {
+    redisReply *reply = queue_command(self, "HEXISTS settled:%s token", order);
+    if (reply == NULL) {
+        return QUORLOCK_CANCELLED;
+    }
+    bool is_settled = reply->integer == 1;
+    freeReplyObject(reply);
+    if (is_settled) {
         printf("%s: %s is already settled\n", self->name, order);
         return QUORLOCK_ALREADY_DONE;
     }
@@ -82,8 +84,10 @@ static quorlock_status settle(const quorlock_guard *guard, void *user_data) {
     if (status != QUORLOCK_OK || (status = quorlock_guard_fencing_token(guard, &token)) != QUORLOCK_OK) {
         return status;
     }
-    redisReply *reply = queue_command(self, "EVAL %s 1 settled:%s %llu %s", WRITE_FENCED, order,
-                                      (unsigned long long)token, self->name);
+    reply = queue_command(self, "EVAL %s 1 settled:%s %llu %s", WRITE_FENCED, order, (unsigned long long)token, self->name);
+    if (reply == NULL) {
+        return QUORLOCK_CANCELLED;
+    }
     printf("%s: %s %s\n", self->name, order, reply->integer == 1 ? "settled" : "rejected: stale fencing token");
     freeReplyObject(reply);
     return QUORLOCK_OK;
@@ -120,15 +124,18 @@ static void do_job(worker *self, const char *job) {
 }
 
 static void work(worker *self) {
-    /* First, run the jobs that were in progress when this worker last exited. */
-    redisReply *left = queue_command(self, "LRANGE %s 0 -1", self->processing);
-    for (size_t i = 0; i < left->elements && !stopping; i++) {
-        do_job(self, left->element[i]->str);
-    }
-    freeReplyObject(left);
     while (!stopping) {
-        redisReply *next = queue_command(self, "BLMOVE settlements %s RIGHT LEFT 0.5", self->processing);
-        if (next->type == REDIS_REPLY_STRING) {
+        /* After a connection error, every command fails until the worker reconnects. */
+        if (self->queue->err) {
+            redisReconnect(self->queue);
+        }
+        /* A job that a crash or an outage interrupted is still in the processing list. */
+        redisReply *next = queue_command(self, "LINDEX %s -1", self->processing);
+        if (next != NULL && next->type == REDIS_REPLY_NIL) {
+            freeReplyObject(next);
+            next = queue_command(self, "BLMOVE settlements %s RIGHT LEFT 0.5", self->processing);
+        }
+        if (next != NULL && next->type == REDIS_REPLY_STRING) {
             do_job(self, next->str);
         }
         freeReplyObject(next);
@@ -164,6 +171,7 @@ int main(int argc, char **argv) {
     struct sigaction action = { .sa_handler = stop };
     sigaction(SIGTERM, &action, NULL);
     sigaction(SIGINT, &action, NULL);
+    signal(SIGPIPE, SIG_IGN); /* hiredis can write to a connection that the server has closed. */
     work(&self);
     must(quorlock_client_close(self.client, 5000, NULL));
     quorlock_client_free(self.client);

@@ -15,10 +15,15 @@ async function replica(number) {
   const report = client.schedule('example:schedule')
   for (const [index, due] of firings.entries()) {
     await setTimeout(Math.max(0, due - Date.now()) + Math.random() * 50)
-    await report.run({ due }, () => {
-      console.log(`replica ${number} runs firing ${index + 1}`)
-      runs++
-    })
+    try {
+      await report.run({ due }, () => {
+        console.log(`replica ${number} runs firing ${index + 1}`)
+        runs++
+      })
+    } catch (error) {
+      // An outage during a run must not stop the timer.
+      console.error(`replica ${number}: ${error.message}`)
+    }
   }
   await client.close()
 }

@@ -1,28 +1,31 @@
-"""Leader election: one process leads, and a standby takes over when the leader resigns."""
+"""Leader election: one replica works, and a standby takes over when the leader's term ends."""
 
 from __future__ import annotations
+
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 from nodes import nodes
 from quorlock import Client
 
-# Simulate two instances of a service on separate machines.
-first, second = Client(nodes(), label="first"), Client(nodes(), label="second")
+STEPS = 3  # A real service loops until it shuts down.
 
-with first.elect("example:scheduler") as election:
-    tenure = election.wait_until_leader(wait=30)
-    print("first leads:", election.is_leader)
-    standby = second.elect("example:scheduler")
-    label = standby.leader() or ""
-    print("second is on standby, the leader is", label.rpartition("/")[2])
-    # Check leadership before each step that only the leader may perform.
-    tenure.check()
 
-# The first leader resigned when its block exited. After a crash, the standby would wait for the
-# TTL.
-successor = standby.wait_until_leader(wait=30)
-print("first lost leadership:", tenure.loss)
-print(
-    "second leads, fencing token increased:",
-    (successor.fencing_token or 0) > (tenure.fencing_token or 0),
-)
-standby.resign()
+def replica(number: int) -> int:
+    """Works while this replica is the leader, and returns the number of steps."""
+    steps = 0
+    # Use a separate client to simulate a separate machine.
+    with Client(nodes()) as client, client.elect("example:scheduler") as election:
+        # An outage can end a term, so wait for the next term in a loop.
+        while steps < STEPS:
+            term = election.wait_until_leader()
+            print(f"replica {number} leads with fencing token {term.fencing_token}")
+            while steps < STEPS and term.is_held:
+                time.sleep(0.02)  # One step of the leader's work.
+                steps += 1
+    # The leader resigned when the block exited. After a crash, the standby would wait for the TTL.
+    return steps
+
+
+with ThreadPoolExecutor() as pool:
+    print(f"2 replicas, {sum(pool.map(replica, (1, 2)))} steps")

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
 from nodes import nodes
-from quorlock import Client, Guard
+from quorlock import Client, Guard, QuorlockError
 
 # This example plans three firings itself. If your scheduler does not provide the planned time, omit
 # `due`, or decorate the job with @client.scheduled("report").
@@ -29,7 +29,10 @@ def replica(number: int) -> int:
         report = client.schedule("example:schedule")
         for due in FIRINGS:
             time.sleep(max(0, due.timestamp() - time.time()) + random.uniform(0, 0.05))
-            runs += report.run(write_report, due)
+            try:
+                runs += report.run(write_report, due)
+            except QuorlockError as error:  # An outage during a run must not stop the timer.
+                print(f"replica {number}: {error}")
     return runs
 
 

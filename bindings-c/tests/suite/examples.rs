@@ -37,10 +37,7 @@ const EXAMPLES: [(&str, &str); 12] = [
         "10-once",
         "scheduler 2 wrote the report\nscheduler 3: already done",
     ),
-    (
-        "11-leader",
-        "first: resigned\nsecond leads, fencing token increased: true",
-    ),
+    ("11-leader", "2 replicas, 6 steps"),
     ("12-event-loop", "balances: 340 330 330"),
     (
         "13-schedule",
@@ -224,7 +221,7 @@ fn workers_settle_every_order_once() {
 
 #[test]
 #[ignore = "long: slow"]
-fn a_killed_worker_settles_its_order_after_a_restart() {
+fn a_restarted_worker_settles_its_order_and_survives_queue_outages() {
     let shop = Shop::open("worker-killed");
     let client = shop.publisher(Duration::from_millis(1500));
     shop.publish(&client, "killed", Duration::from_millis(1500), 1);
@@ -240,6 +237,13 @@ fn a_killed_worker_settles_its_order_after_a_restart() {
     let orders = ["killed".to_owned()];
     let again = shop.worker("one", 0);
     shop.wait_for(&orders, &["one"]);
-    let said = stop(again);
-    assert_eq!(shop.times("killed").as_deref(), Some("1"), "{said}");
+    assert_eq!(shop.times("killed").as_deref(), Some("1"));
+    for order in ["after-one-outage", "after-two-outages"] {
+        shop.queue.kill();
+        shop.queue.restart();
+        shop.publish(&client, order, Duration::from_secs(30), 1);
+        shop.wait_for(&[order.to_owned()], &["one"]);
+        assert_eq!(shop.times(order).as_deref(), Some("1"));
+    }
+    stop(again);
 }

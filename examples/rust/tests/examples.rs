@@ -36,10 +36,7 @@ const EXAMPLES: [(&str, &str); 11] = [
         env!("CARGO_BIN_EXE_10-once"),
         "times written: 1\ndone: true",
     ),
-    (
-        env!("CARGO_BIN_EXE_11-leader"),
-        "second leads, fencing token increased: true",
-    ),
+    (env!("CARGO_BIN_EXE_11-leader"), "2 replicas, 6 steps"),
     (
         env!("CARGO_BIN_EXE_13-schedule"),
         "3 replicas, 3 firings, 3 reports",

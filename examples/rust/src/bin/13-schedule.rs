@@ -14,7 +14,7 @@ fn main() {
         for replica in 1..=3 {
             let reports = &reports;
             scope.spawn(move || {
-                run_replica(replica, start, reports).expect("a quorum should be available");
+                run_replica(replica, start, reports).expect("the node URLs should be valid");
             });
         }
     });
@@ -29,11 +29,15 @@ fn run_replica(replica: u32, start: SystemTime, reports: &AtomicUsize) -> quorlo
         let due = start + PERIOD * number;
         std::thread::sleep(due.duration_since(SystemTime::now()).unwrap_or_default());
         // If your timer does not provide the planned time, pass `None` to use the current minute.
-        schedule.run(Some(due), (), |_guard, _due| {
+        let result = schedule.run(Some(due), (), |_guard, _due| {
             println!("replica {replica} wrote report {number}");
             reports.fetch_add(1, Ordering::SeqCst);
             Ok::<(), quorlock::Error>(())
-        })?;
+        });
+        // An outage during a run must not stop the timer.
+        if let Err(error) = result {
+            eprintln!("replica {replica}: {error}");
+        }
     }
     Ok(())
 }
