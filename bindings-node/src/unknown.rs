@@ -16,13 +16,20 @@ const SYNONYMS: [(&str, &str); 4] = [
     ("token", "password"),
 ];
 
+/// Connection settings that Redis clients accept as options.
+const URL_PARTS: [&str; 6] = ["password", "username", "user", "host", "port", "db"];
+
 /// The longest key that gets a suggestion, in bytes. Comparing a key takes time in proportion to its length.
 const TYPED_BYTES_MAX: usize = 100;
 
 /// Returns the error for the unknown key `typed` in the options object `field`. `known` lists the valid keys.
 #[napi]
 pub fn unknown_option(field: String, typed: String, known: Vec<String>) -> Failure {
+    let is_for_client = known.iter().any(|name| name == "credentials");
     let message = match suggestion(&typed, &known) {
+        _ if is_for_client && URL_PARTS.contains(&typed.as_str()) => {
+            "belongs in the URL, as in redis://USER:PASSWORD@HOST:PORT/DB".to_owned()
+        }
         Some(name) if name.ends_with("Ms") => {
             format!("unknown option. Did you mean {name}, in milliseconds?")
         }

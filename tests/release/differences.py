@@ -5,6 +5,8 @@ broke correct programs. Any other change in documented behaviour is not.
 An entry whose test passes is an error. Empty both lists after a release.
 """
 
-PYTHON: dict[str, str] = {}
+_PASSWORD = "The error for the unknown option `password` has a new message, which names the URL."
 
-NODE: dict[str, str] = {}
+PYTHON: dict[str, str] = {"test_inputs.py::test_an_option_that_nobody_has": _PASSWORD}
+
+NODE: dict[str, str] = {"input.test.ts::a misspelt option is not ignored": _PASSWORD}
