@@ -1,10 +1,9 @@
-//! Starts the servers for the benchmarks, and reads their command counts.
+//! Starts the servers for the benchmark.
 
 use std::io;
 use std::process::Command;
-use std::time::Duration;
 
-use quorlock_test_support::{Flow, Proxy, ServerKind, ServerOptions, Servers};
+use quorlock_test_support::{ServerKind, ServerOptions, Servers};
 
 use crate::cores::{Side, pin_to};
 
@@ -23,7 +22,7 @@ pub(crate) fn kinds() -> impl Iterator<Item = ServerKind> {
         .filter(|kind| kind.binary().is_ok())
 }
 
-/// Returns the kind of server for benchmarks that use only one kind.
+/// Returns the default kind of server.
 pub(crate) fn kind() -> io::Result<ServerKind> {
     kinds().next().ok_or_else(|| {
         io::Error::new(
@@ -65,88 +64,10 @@ pub(crate) fn name(kind: ServerKind) -> String {
     label.unwrap_or("unknown server").to_owned()
 }
 
-/// Starts `count` servers.
-pub(crate) fn servers(count: usize) -> Servers {
-    servers_of(
-        kind().expect("main has checked that a server is installed"),
-        count,
-    )
-}
-
 /// Starts `count` servers of a kind.
 pub(crate) fn servers_of(kind: ServerKind, count: usize) -> Servers {
     pin_to(Side::Servers);
     let servers = Servers::start(count, ServerOptions::new(kind));
     pin_to(Side::Clients);
     servers
-}
-
-/// Starts a proxy for each server that adds `delay` in each direction.
-pub(crate) fn delayed_proxies(servers: &Servers, delay: Duration) -> Vec<Proxy> {
-    pin_to(Side::Servers);
-    let proxies = servers.into_iter().map(|server| {
-        let proxy = Proxy::start(server.addr());
-        proxy.both(Flow::delay(delay));
-        proxy
-    });
-    let proxies = proxies.collect();
-    pin_to(Side::Clients);
-    proxies
-}
-
-/// The number of commands that the servers have executed since they started, according to `INFO commandstats`.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Commands {
-    /// Calls of `EVAL` and `EVALSHA`.
-    pub(crate) scripts: u64,
-    /// `PUBLISH`, mostly inside scripts.
-    pub(crate) published: u64,
-    /// Calls of `PEXPIRE`, and of `SET`, with which other libraries renew. Each renews one lease on one node.
-    pub(crate) renewals: u64,
-    /// All commands, including those inside scripts.
-    pub(crate) all: u64,
-}
-
-impl Commands {
-    /// Returns the counts summed over all `servers`.
-    pub(crate) fn of(servers: &Servers) -> Commands {
-        let mut sum = Commands::default();
-        for server in servers {
-            let info = server
-                .command(&["INFO", "commandstats"])
-                .text()
-                .unwrap_or_default();
-            for line in info.lines() {
-                let Some((name, fields)) = line
-                    .strip_prefix("cmdstat_")
-                    .and_then(|l| l.split_once(':'))
-                else {
-                    continue;
-                };
-                let calls = fields
-                    .strip_prefix("calls=")
-                    .and_then(|f| f.split(',').next());
-                let calls: u64 = calls.and_then(|number| number.parse().ok()).unwrap_or(0);
-                match name {
-                    "eval" | "evalsha" => sum.scripts += calls,
-                    "publish" => sum.published += calls,
-                    "pexpire" | "set" => sum.renewals += calls,
-                    "info" => continue,
-                    _ => {}
-                }
-                sum.all += calls;
-            }
-        }
-        sum
-    }
-
-    /// Returns the increase since `before`.
-    pub(crate) fn since(self, before: Commands) -> Commands {
-        Commands {
-            scripts: self.scripts - before.scripts,
-            published: self.published - before.published,
-            renewals: self.renewals - before.renewals,
-            all: self.all - before.all,
-        }
-    }
 }
