@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests an installed copy of the library. Builds and runs use.c in a temporary directory with the compiler alone,
-# with pkg-config and with CMake.
+# with pkg-config and with CMake. The static links also include cancel.c.
 #
 #     use.sh PREFIX
 set -euo pipefail
@@ -10,7 +10,7 @@ prefix=$(cd "$1" && pwd)
 cc=${CC:-cc}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cp "$here"/{use.c,other.rs,CMakeLists.txt} "$work"
+cp "$here"/{use.c,cancel.c,other.rs,CMakeLists.txt} "$work"
 cd "$work"
 unset LD_LIBRARY_PATH
 
@@ -24,6 +24,11 @@ expect() {
 
 "$cc" -Wall -Wextra -Werror use.c -o plain -I"$prefix/include" -L"$prefix/lib" -lquorlock -Wl,-rpath,"$prefix/lib"
 expect 'compiler' ./plain
+
+if [[ -e $prefix/lib/libquorlock.a ]]; then
+    "$cc" use.c -fexceptions cancel.c -o static -I"$prefix/include" "$prefix/lib/libquorlock.a" -l:libgcc_s.so.1 -lutil -lrt -lpthread -lm -ldl
+    expect 'compiler, static library' ./static
+fi
 
 if command -v valgrind >/dev/null; then
     expect 'valgrind' valgrind --quiet --leak-check=full --error-exitcode=1 \
@@ -39,12 +44,12 @@ if command -v pkg-config >/dev/null; then
     expect 'pkg-config' env LD_LIBRARY_PATH="$prefix/lib" ./with-pkg-config
     if [[ -e $prefix/lib/libquorlock.a ]]; then
         # shellcheck disable=SC2046
-        "$cc" use.c -o static $(pkg-config --cflags --libs --static quorlock | sed 's/-lquorlock/-l:libquorlock.a/')
+        "$cc" use.c -fexceptions cancel.c -o static $(pkg-config --cflags --libs --static quorlock | sed 's/-lquorlock/-l:libquorlock.a/; s/-lgcc_eh/-l:libgcc_s.so.1/')
         expect 'static library' ./static
         if [[ -e $("$cc" -print-file-name=libc.a) ]]; then
             # Hide the linker's warnings that glibc still loads modules at run time for host and user lookups.
             # shellcheck disable=SC2046
-            "$cc" -static use.c -o all-static $(pkg-config --cflags --libs --static quorlock) 2>static.log ||
+            "$cc" -static use.c -fexceptions cancel.c -o all-static $(pkg-config --cflags --libs --static quorlock) 2>static.log ||
                 { cat static.log >&2 && exit 1; }
             expect 'all static' ./all-static
         fi
@@ -65,7 +70,8 @@ if [[ -e $prefix/lib/libquorlock.a ]] && command -v rustc >/dev/null; then
 fi
 
 if command -v cmake >/dev/null; then
-    cmake -S . -B build -DCMAKE_PREFIX_PATH="$prefix" >cmake.log 2>&1 || { cat cmake.log >&2 && exit 1; }
+    cmake -S . -B build -DCMAKE_PREFIX_PATH="$prefix" -DWITH_CANCEL=ON >cmake.log 2>&1 ||
+        { cat cmake.log >&2 && exit 1; }
     cmake --build build >>cmake.log 2>&1 || { cat cmake.log >&2 && exit 1; }
     expect 'CMake' build/use
     if [[ -e build/use-static ]]; then

@@ -80,6 +80,7 @@ fn the_linking_guide_shows_only_tested_commands() {
     for (in_test, in_guide) in [
         ("\"$cc\"", "cc"),
         ("use.c", "program.c"),
+        (" -fexceptions cancel.c", ""),
         (" -o with-pkg-config", ""),
         (" -o static", ""),
         (" -o all-static", ""),
