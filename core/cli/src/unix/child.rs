@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::exit;
 use crate::failure::Failure;
 use crate::locked_command::spawn_failure;
+use crate::os::shell::shell;
 use crate::os::signal_stream::{self, SignalStream};
 use crate::os::terminal::{Terminal, set_foreground};
 use crate::os::watchdog::Watchdog;
@@ -74,20 +75,19 @@ impl Child {
         let _ = nix::sys::prctl::set_child_subreaper(true);
         // Subscribe before spawning, so that no SIGCHLD is missed.
         let sigchld = signal_stream::subscribe(Signal::SIGCHLD).map_err(Failure::system)?;
-        command.process_group(0);
-        if let Some(watchdog) = watchdog {
-            watchdog
-                .register_on_spawn(&mut command)
-                .map_err(Failure::system)?;
-        }
-        if let Some(device) = terminal.hand_to_new_child() {
-            start_in_foreground(&mut command, device);
-        }
-        #[cfg(target_os = "linux")]
-        kill_on_parent_exit(&mut command);
-        let child = command
-            .spawn()
-            .map_err(|error| spawn_failure(&command, &error))?;
+        configure(&mut command, terminal, watchdog)?;
+        let child = match command.spawn() {
+            // glibc runs a script without `#!` with the shell, but musl returns this error.
+            Err(error) if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => {
+                // The failed child may have moved itself to the foreground.
+                terminal.reclaim();
+                let mut shell = through_shell(&command);
+                configure(&mut shell, terminal, watchdog)?;
+                shell.spawn().or(Err(error))
+            }
+            result => result,
+        };
+        let child = child.map_err(|error| spawn_failure(&command, &error))?;
         let pid =
             i32::try_from(child.id()).map_err(|error| Failure::system(io::Error::other(error)))?;
         Ok(Child {
@@ -203,6 +203,40 @@ impl Child {
             reap_orphans();
         }
     }
+}
+
+/// Makes `command` lead a new process group, take over the terminal, and exit if quorlock is killed.
+fn configure(
+    command: &mut Command,
+    terminal: &mut Terminal,
+    watchdog: Option<&Watchdog>,
+) -> Result<(), Failure> {
+    command.process_group(0);
+    if let Some(watchdog) = watchdog {
+        watchdog
+            .register_on_spawn(command)
+            .map_err(Failure::system)?;
+    }
+    if let Some(device) = terminal.hand_to_new_child() {
+        start_in_foreground(command, device);
+    }
+    #[cfg(target_os = "linux")]
+    kill_on_parent_exit(command);
+    Ok(())
+}
+
+/// Returns a shell invocation with the program, arguments and environment of `command`. The shell searches `PATH`, and
+/// runs a file of unknown format as a script in the same process.
+fn through_shell(command: &Command) -> Command {
+    let mut shell = shell(r#"exec "$0" "$@""#);
+    shell.arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
+    }
+    shell
 }
 
 /// Reaps all children that have exited, without blocking.

@@ -13,8 +13,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, getpid};
 
-/// Reads the process group ID from standard input, waits for end of file, and then kills that group.
-const SCRIPT: &str = r#"ulimit -c 0; read -r group || exit; read -r _; kill -KILL "-$group""#;
+/// Reads process group IDs until end of file, and then kills the last group. Each attempt to spawn writes one ID.
+const SCRIPT: &str = r#"ulimit -c 0; read -r group || exit; while read -r next; do group=$next; done; kill -KILL "-$group""#;
 
 /// A running watchdog. Dropping it kills the watchdog and leaves the command's group running.
 pub(crate) struct Watchdog {

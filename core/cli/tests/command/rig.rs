@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use nix::sys::signal::{SigHandler, Signal};
-use quorlock_test_support::{ServerKind, Servers, eventually, holds_within};
+use quorlock_test_support::{ServerKind, Servers, TempDir, eventually, holds_within};
 
 /// A timeout that only a hang can exceed, even on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
@@ -38,6 +38,35 @@ pub(crate) fn quorlock() -> Command {
     let mut command = bare();
     command.env("QUORLOCK_NODES", nodes());
     command
+}
+
+/// Like [`quorlock`], and replaces functions of the C library with the functions in `source`.
+pub(crate) fn quorlock_with_preload(folder: &TempDir, source: &str) -> Command {
+    let preload = folder.path().join("preload.so");
+    let file = folder.path().join("preload.c");
+    std::fs::write(&file, source).expect("written");
+    let cc = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o"])
+        .args([&preload, &file])
+        .status();
+    assert!(cc.expect("a C compiler is installed").success());
+    let mut command = quorlock();
+    command.env("LD_PRELOAD", &preload);
+    command
+}
+
+/// Creates an executable file. A child process writes it, because a descriptor that another thread's fork inherits would
+/// make the file fail with `ETXTBSY`.
+pub(crate) fn write_script(directory: &TempDir, name: &str, text: &str) {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"printf '%s\n' "$0" >"$1" && chmod +x "$1""#, text]);
+    assert!(
+        shell
+            .arg(directory.join(name))
+            .status()
+            .expect("sh starts")
+            .success()
+    );
 }
 
 /// Returns a `quorlock` command whose only Quorlock variable is [`CONNECT_TIMEOUT`].

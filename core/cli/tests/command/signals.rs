@@ -7,7 +7,7 @@ use quorlock_test_support::{TempDir, eventually};
 
 use crate::rig::{
     LONG, RENEWED_TTL, Running, has_key, is_alive, is_locked, is_stopped, kill_command, quorlock,
-    signal, steal, wait_for_renewal, wait_for_waiters,
+    quorlock_with_preload, signal, steal, wait_for_renewal, wait_for_waiters,
 };
 
 #[test]
@@ -220,20 +220,10 @@ fn a_stopped_command_can_be_terminated() {
 
 /// Returns a `quorlock` command whose signals all fail with `EPERM`.
 fn quorlock_without_signals(folder: &TempDir) -> Command {
-    let refuses = folder.path().join("refuses.so");
     // Only root can start another user's process, so the test makes `kill` fail instead.
     let source = "#include <errno.h>\nint kill(int p, int s) { errno = EPERM; return -1; }\n\
                   int killpg(int p, int s) { return kill(p, s); }\n";
-    let file = folder.path().join("refuses.c");
-    std::fs::write(&file, source).expect("written");
-    let cc = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
-        .args([&refuses, &file])
-        .status();
-    assert!(cc.expect("a C compiler is installed").success());
-    let mut command = quorlock();
-    command.env("LD_PRELOAD", &refuses);
-    command
+    quorlock_with_preload(folder, source)
 }
 
 #[test]
