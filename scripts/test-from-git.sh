@@ -46,6 +46,10 @@ from_npm() {
         const { Client } = require('quorlock')
         const client = new Client(['memory://git'])
         client.mutex('a').using((guard) => console.log('npm: held', guard.fencingToken > 0)).then(() => client.close())"
+
+    in_folder npm-pack
+    TMPDIR=$work documented 'build=.* npm install'
+    node "$root/tests/release/package-managers.mjs" . "$CLONE"
 }
 
 from_pip() {

@@ -31,6 +31,7 @@ export class Place {
     XDG_CONFIG_HOME: join(this.#root, 'config'),
     DENO_DIR: join(this.#root, 'deno'),
     YARN_GLOBAL_FOLDER: join(this.#root, 'yarn'),
+    YARN_CACHE_FOLDER: join(this.#root, 'yarn-cache'),
     BUN_INSTALL_CACHE_DIR: join(this.#root, 'bun'),
   }
 
