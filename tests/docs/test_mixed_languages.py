@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import subprocess
 import sys
 from typing import TYPE_CHECKING
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 PAGE = "docs/guides/other-queues.md"
+#: `make test-long` installs the packages of requirements.txt here.
+PYTHON_BULLMQ = ROOT / "target/python-bullmq"
 BULLMQ_SETUP = """
 import { Queue, Worker } from 'bullmq'
 import { Client } from 'quorlock'
@@ -50,7 +53,8 @@ app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"
 
 
 def write_programs(directory: Path, port: int) -> None:
-    ours = [block for block in blocks(PAGE, "js") if block.test == "tests/docs/test_mixed_languages.py"]
+    printed = [*blocks(PAGE, "js"), *blocks(PAGE, "python")]
+    ours = [block for block in printed if block.test == "tests/docs/test_mixed_languages.py"]
     named = [*ours, blocks("docs/guides/celery.md")[0]]
     programs = {block.code.split()[1]: block.code for block in named}
     for name, code in {**programs, **ADAPTERS}.items():
@@ -61,10 +65,11 @@ def write_programs(directory: Path, port: int) -> None:
 @contextlib.contextmanager
 def running(program: Path, log: Path) -> Iterator[subprocess.Popen[bytes]]:
     command = [sys.executable, "-u"] if program.suffix == ".py" else ["node"]
+    env = {**os.environ, "PYTHONPATH": str(PYTHON_BULLMQ)} if program.match("bullmq_*.py") else None
     with (
         log.open("ab") as output,
         subprocess.Popen(
-            [*command, program.name], cwd=program.parent, stdout=output, stderr=output
+            [*command, program.name], cwd=program.parent, env=env, stdout=output, stderr=output
         ) as process,
     ):
         try:
@@ -77,8 +82,8 @@ def running(program: Path, log: Path) -> Iterator[subprocess.Popen[bytes]]:
 @pytest.mark.parametrize(
     ("publisher", "worker"),
     [
-        ("bullmq-publisher.mjs", "locked-processor.mjs"),
-        ("add-locked.mjs", "bullmq-worker.mjs"),
+        ("bullmq_publisher.py", "locked-processor.mjs"),
+        ("add-locked.mjs", "bullmq_worker.py"),
         ("celery-publisher.mjs", "celery_worker.py"),
         ("lock_and_apply.py", "celery-worker.mjs"),
     ],
