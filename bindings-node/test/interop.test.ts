@@ -51,6 +51,22 @@ const peers: Record<string, () => Peer> = {
       },
     }
   },
+  'redlock-universal': () => ({
+    prefix: 'shop:',
+    tryLock: async (key) => {
+      const { createRedlock, IoredisAdapter, LockAcquisitionError } =
+        await import('redlock-universal')
+      const adapters = redis.map((one) => new IoredisAdapter(one, { keyPrefix: 'shop:' }))
+      const lock = createRedlock({ adapters, key, retryDelay: 20 })
+      try {
+        const handle = await lock.acquire()
+        return () => lock.release(handle)
+      } catch (error) {
+        assert.ok(error instanceof LockAcquisitionError)
+        return null
+      }
+    },
+  }),
   'redis-semaphore': () => ({
     prefix: 'mutex:',
     tryLock: async (key) => {
@@ -115,3 +131,29 @@ for (const [name, make] of Object.entries(peers)) {
     assert.equal(counted, 40)
   })
 }
+
+test("redlock-universal's LockManager excludes only a client of its first server by default", async (t) => {
+  const { IoredisAdapter, LockAcquisitionError, LockManager } = await import('redlock-universal')
+  const keyPrefix = 'managed:'
+  const nodes = redis.map((one) => new IoredisAdapter(one, { keyPrefix }))
+  const manager = new LockManager({ nodes, defaultRetryAttempts: 0 })
+  const urls = servers.map((server) => server.url)
+  const first = new Client(urls.slice(0, 1), { keyPrefix })
+  const all = new Client(urls, { keyPrefix })
+  t.after(() => Promise.all([first.close(), all.close()]))
+
+  await manager.acquireLock('single')
+  await manager.acquireBatch(['batch'])
+  for (const key of ['single', 'batch']) {
+    assert.equal(await first.mutex(key).tryAcquire(), null)
+    assert.equal(await all.mutex(key).using((guard) => guard.isHeld), true)
+  }
+
+  await manager.acquireLock('majority', { useRedLock: true })
+  assert.equal(await all.mutex('majority').tryAcquire(), null)
+
+  await first.multi(['a', 'b']).using(async () => {
+    await assert.rejects(manager.acquireLock('a'), LockAcquisitionError)
+    await assert.rejects(manager.acquireBatch(['b', 'c']), LockAcquisitionError)
+  })
+})
