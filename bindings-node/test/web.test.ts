@@ -103,24 +103,41 @@ test('the handler in the Cloudflare guide locks once per request', async () => {
   await redis.stop()
 })
 
-for (const waitMs of [0, 100]) {
-  test(`the Cloudflare example reports a busy lock and an outage with a wait of ${waitMs} ms`, async () => {
-    const code = readFileSync(join(ROOT, 'examples/node/cloudflare/worker.mjs'), 'utf8')
+/** Returns a `fetch` handler as a Worker that runs in Node.js, with `clientArguments` for its client. */
+function fetchExample(path: string, clientArguments: unknown[]): Promise<{ default: Worker }> {
+  const block = blocksOf(path).find(({ code }) => code.includes('async fetch('))
+  return importExample(
+    (block?.code ?? readFileSync(join(ROOT, path), 'utf8'))
       .replace(/import .* from 'cloudflare:workers'/, 'class DurableObject {}')
-      .replace(".split(',')", `$&, ${JSON.stringify({ ...PATIENT, waitMs })}`)
-    const { default: worker } = await importExample<{ default: Worker }>(code)
-    const [redis] = await startServers(1)
-    const client = new Client([redis.url], PATIENT)
-    const get = (): Promise<unknown> =>
-      worker
-        .fetch(new Request('http://worker/report/may'), { QUORLOCK_NODES: redis.url })
-        .then(({ status }) => status, String)
+      .replace(/import { nodes } .*/, '')
+      .replace(/const server = [^]*/, 'export default { fetch: answer }')
+      .replace(/new Client\(.*/, `new Client(...${JSON.stringify(clientArguments)})`),
+  )
+}
 
-    const guard = await client.once('example:report:may', 60_000).begin()
-    const busy = await get()
-    await guard?.release()
-    await client.close()
-    await redis.stop()
-    assert.deepEqual({ busy, outage: await get() }, { busy: 409, outage: 503 })
-  })
+for (const path of [
+  'docs/guides/node.md',
+  'examples/node/cloudflare/worker.mjs',
+  'examples/node/bun.mjs',
+  'examples/node/deno.mjs',
+]) {
+  for (const waitMs of [0, 100]) {
+    test(`${path} reports a busy lock and an outage with a wait of ${waitMs} ms`, async () => {
+      const [redis] = await startServers(1)
+      const { default: worker } = await fetchExample(path, [redis.url, { ...PATIENT, waitMs }])
+      const client = new Client([redis.url], PATIENT)
+      const get = (): Promise<unknown> =>
+        worker
+          .fetch(new Request('http://worker/report/may'), { QUORLOCK_NODES: redis.url })
+          .then(({ status }) => status, String)
+
+      const report = path.includes('cloudflare') ? 'may' : 'report/may'
+      const guard = await client.once(`example:report:${report}`, 60_000).begin()
+      const busy = await client.mutex('lock:invoice:42').using(get)
+      await guard?.release()
+      await client.close()
+      await redis.stop()
+      assert.deepEqual({ busy, outage: await get() }, { busy: 409, outage: 503 })
+    })
+  }
 }

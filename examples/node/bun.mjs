@@ -1,7 +1,7 @@
 // Bun: a service that writes each report once, even if several machines receive the same request.
 //
 // bun bun.mjs
-import { Client } from 'quorlock'
+import { Client, LockContendedError, LockTimeoutError, QuorumUnavailableError } from 'quorlock'
 
 import { nodes } from './nodes.mjs'
 
@@ -9,10 +9,18 @@ const client = new Client(nodes)
 
 async function answer(request) {
   const report = new URL(request.url).pathname.slice(1)
-  const wrote = await client.once(`example:report:${report}`, 10_000).run(() => {
-    console.log(`writes ${report}`)
-  })
-  return new Response(wrote ? 'written' : 'was written before')
+  try {
+    const wrote = await client.once(`example:report:${report}`, 10_000).run(() => {
+      console.log(`writes ${report}`)
+    })
+    return new Response(wrote ? 'written' : 'was written before')
+  } catch (error) {
+    if (error instanceof LockContendedError || error instanceof LockTimeoutError) {
+      return new Response('is being written', { status: 409 })
+    }
+    if (error instanceof QuorumUnavailableError) return new Response('try again', { status: 503 })
+    throw error
+  }
 }
 
 const server = Bun.serve({ hostname: '127.0.0.1', port: 0, fetch: answer })

@@ -2,7 +2,7 @@
 //
 // deno run --allow-env --allow-read --allow-sys --allow-net deno.mjs
 // (without --allow-ffi Quorlock uses its WebAssembly engine, with the same lock behavior)
-import { Client } from 'quorlock'
+import { Client, LockContendedError, LockTimeoutError, QuorumUnavailableError } from 'quorlock'
 
 import { nodes } from './nodes.mjs'
 
@@ -10,10 +10,18 @@ const client = new Client(nodes)
 
 async function answer(request) {
   const report = new URL(request.url).pathname.slice(1)
-  const wrote = await client.once(`example:report:${report}`, 10_000).run(() => {
-    console.log(`writes ${report}`)
-  })
-  return new Response(wrote ? 'written' : 'was written before')
+  try {
+    const wrote = await client.once(`example:report:${report}`, 10_000).run(() => {
+      console.log(`writes ${report}`)
+    })
+    return new Response(wrote ? 'written' : 'was written before')
+  } catch (error) {
+    if (error instanceof LockContendedError || error instanceof LockTimeoutError) {
+      return new Response('is being written', { status: 409 })
+    }
+    if (error instanceof QuorumUnavailableError) return new Response('try again', { status: 503 })
+    throw error
+  }
 }
 
 const server = Deno.serve({ hostname: '127.0.0.1', port: 0, onListen: () => {} }, answer)
