@@ -84,3 +84,27 @@ def test_an_outage_adds_no_messages(
     recipe["queue"].meta.client.close()
     assert sorted(call.args[0] for call in charge.call_args_list) == INVOICES
     assert count_messages(queue) == 0
+
+
+def test_a_worker_continues_after_a_failed_receive(
+    queue: Any, server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    code = block("other-queues.md", "python", "boto3").replace("redis://127.0.0.1:6379", server.url)
+    assert server.url in code
+    charge, sleep = Mock(), Mock()
+    monkeypatch.setitem(sys.modules, "billing", SimpleNamespace(charge=charge))
+    recipe: dict[str, Any] = {}
+    exec(code, recipe)
+    recipe["time"] = SimpleNamespace(sleep=sleep)
+    sqs = recipe["queue"].meta.client
+    fail_once = Mock(side_effect=[ConnectionError("SQS is unreachable"), None])
+    sqs.meta.events.register("before-call.sqs.ReceiveMessage", fail_once)
+    with recipe["client"]:
+        recipe["publish"](1)
+        recipe["consume"]()
+        recipe["consume"]()
+    sqs.close()
+    assert "SQS is unreachable" in caplog.text
+    sleep.assert_called_once()
+    charge.assert_called_once_with(1, "charge-invoice:1")
+    assert count_messages(queue) == 0
