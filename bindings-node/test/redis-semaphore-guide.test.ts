@@ -134,6 +134,7 @@ test("acquireOrNull waits like redis-semaphore's tryAcquire", async () => {
   await old.acquire()
   assert.equal(await mutex.tryAcquire(), null)
   assert.equal(await guide.acquireOrNull(mutex, 300), null)
+  assert.equal(await guide.acquireOrNull(mutex, 0), null)
 
   const waiter = guide.acquireOrNull(mutex)
   assert.equal(await Promise.race([waiter, later(100)]), undefined)
