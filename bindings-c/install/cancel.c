@@ -1,4 +1,4 @@
-/* Cancels a thread before main runs. With -fexceptions and glibc, this crashes a program that has a second unwinder. */
+/* Cancels a thread at exit. With -fexceptions and glibc, this aborts a program whose static unwinder is not initialized. */
 #include <assert.h>
 #include <pthread.h>
 #include <unistd.h>
@@ -12,7 +12,7 @@ static void *wait_until_cancelled(void *is_cleaned_up) {
     return NULL;
 }
 
-__attribute__((constructor)) static void cancel_a_thread(void) {
+__attribute__((destructor)) static void cancel_a_thread(void) {
     pthread_t thread;
     int is_cleaned_up = 0;
     pthread_create(&thread, NULL, wait_until_cancelled, &is_cleaned_up);

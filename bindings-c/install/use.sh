@@ -25,11 +25,6 @@ expect() {
 "$cc" -Wall -Wextra -Werror use.c -o plain -I"$prefix/include" -L"$prefix/lib" -lquorlock -Wl,-rpath,"$prefix/lib"
 expect 'compiler' ./plain
 
-if [[ -e $prefix/lib/libquorlock.a ]]; then
-    "$cc" use.c -fexceptions cancel.c -o static -I"$prefix/include" "$prefix/lib/libquorlock.a" -l:libgcc_s.so.1 -lutil -lrt -lpthread -lm -ldl
-    expect 'compiler, static library' ./static
-fi
-
 if command -v valgrind >/dev/null; then
     expect 'valgrind' valgrind --quiet --leak-check=full --error-exitcode=1 \
         --suppressions="$prefix/share/quorlock/quorlock.supp" ./plain
@@ -44,7 +39,7 @@ if command -v pkg-config >/dev/null; then
     expect 'pkg-config' env LD_LIBRARY_PATH="$prefix/lib" ./with-pkg-config
     if [[ -e $prefix/lib/libquorlock.a ]]; then
         # shellcheck disable=SC2046
-        "$cc" use.c -fexceptions cancel.c -o static $(pkg-config --cflags --libs --static quorlock | sed 's/-lquorlock/-l:libquorlock.a/; s/-lgcc_eh/-l:libgcc_s.so.1/')
+        "$cc" use.c -fexceptions cancel.c -o static $(pkg-config --cflags --libs --static quorlock | sed 's/-lquorlock/-l:libquorlock.a/')
         expect 'static library' ./static
         if [[ -e $("$cc" -print-file-name=libc.a) ]]; then
             # Hide the linker's warnings that glibc still loads modules at run time for host and user lookups.

@@ -61,6 +61,9 @@ mod status_info;
 mod ticket;
 #[cfg(unix)]
 mod tokio_features;
+/// cbindgen:ignore
+#[cfg(all(target_os = "linux", target_env = "gnu", not(target_arch = "arm")))]
+mod unwinder;
 mod version;
 mod versioned;
 mod wait;

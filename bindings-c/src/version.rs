@@ -11,6 +11,12 @@ const VERSION: &CStr =
         Err(_) => c"unknown",
     };
 
+/// Runs when the program starts. It is in this module because a static link omits a module without exported functions.
+#[cfg(all(target_os = "linux", target_env = "gnu", not(target_arch = "arm")))]
+#[used]
+#[unsafe(link_section = ".init_array")]
+static AT_START: extern "C" fn() = crate::unwinder::initialize;
+
 /// Returns the library's version, such as `1.0.0`. The string is static and never NULL.
 /// `QUORLOCK_VERSION` is the version of this header.
 ///
