@@ -1,6 +1,6 @@
 //! The commands for the crash record of a run-once job. `quorum/crashes.rs` has the rules.
 
-use crate::protocol::command::CrashAction;
+use crate::protocol::job_records::CrashAction;
 use crate::protocol::reply::Reply;
 use crate::protocol::resp::{Encoded, RespValue};
 use crate::protocol::script;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorlock::testing::config::Settings;
+use quorlock::testing::protocol::Command;
 use quorlock::{AcquireOptions, Client, PublishOptions, PublishResult, Result, Ticket};
 use tokio::time::{Instant, sleep};
 
@@ -96,4 +97,20 @@ async fn lock_is_renewed_while_the_completion_check_waits_for_a_hung_node() {
     let options = PublishOptions::new().acquire(AcquireOptions::new().ttl(ttl));
     let published = client.once("payment", WEEK).publish(options, keep).await;
     assert!(published.expect("a majority responds").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn note_is_stored_even_if_the_confirmation_fails() {
+    for size in [1, 3] {
+        let mut servers = Servers::start();
+        servers.size = size;
+        let client = servers.client(|_, command| match command {
+            Command::Extend { .. } => Delivery::Lost,
+            _ => Delivery::Normal,
+        });
+        let first = client.once("payment", WEEK).publish((), keep).await;
+        first.expect("sent").expect("new");
+        let job = servers.healthy_client().once("payment", WEEK);
+        assert_eq!(round_trips(job.publish((), keep)).await, (0, None));
+    }
 }

@@ -1,7 +1,7 @@
 //! Compares the records of jobs: the expiry record and completion mark of a run-once lock, and the mark of a displaced
 //! ticket.
 
-use quorlock::testing::protocol::{Command, CrashAction, ExpiryAction, Reply};
+use quorlock::testing::protocol::{Command, CrashAction, ExpiryAction, JobRecords, Reply};
 use quorlock::testing::types::TicketId;
 
 use crate::harness::{DEFAULT_CAPABILITIES, Harness};
@@ -139,6 +139,67 @@ fn second_unfinished_run_pauses_the_job() {
             ] {
                 let reply = harness.step(&read);
                 assert_eq!(matches!(reply, Some(Reply::PausedFor(1..))), is_paused);
+            }
+        }
+    }
+}
+
+/// Confirms the job of owner 1, and returns the reply with the stored values, their TTLs in minutes and the counter.
+fn confirm(harness: &mut Harness, name: &str, is_one_script: bool) -> String {
+    let (lock, mut lease) = (keys(name), renewal(name, 1));
+    (lease.ttl, lease.fence) = (ttl(10 * LONG_MS), Some(token(77)));
+    if is_one_script {
+        lease.records = Some(Box::new(JobRecords {
+            note: "note".into(),
+            expiries: 2,
+            expiries_ms: LONG_MS,
+        }));
+    } else {
+        let note = Command::StoreTicketNote {
+            keys: lock.clone(),
+            owner: owner(1),
+            ticket: "note".into(),
+            ttl: lease.ttl,
+        };
+        harness.run([store(name, 1, Some(2)), Step::Run(note)]);
+    }
+    let reply = harness
+        .step(&extend(vec![lease], Some(ticket(1))))
+        .expect("a reply");
+    let helpers =
+        [lock.expiries(), lock.ticket_note(&owner(1))].map(|key| lock.helper_as_mutex(key));
+    let mut stored = Vec::new();
+    for keys in helpers.into_iter().chain([lock]) {
+        for (_, reply) in harness.replies(&Command::Inspect { keys }) {
+            let Reply::Inspected(mut view) = reply else {
+                panic!("{reply:?}")
+            };
+            view.ttl_ms = view.ttl_ms.map(|ms| ms.div_ceil(LONG_MS));
+            stored.push(view);
+        }
+    }
+    format!("{reply:?} {stored:?}")
+}
+
+#[test]
+fn one_confirmation_script_stores_the_same_keys_as_three_commands() {
+    let mut harnesses =
+        [false, true].map(|is_one| (Harness::new("confirmation", DEFAULT_CAPABILITIES), is_one));
+    for holder in [None, Some(1), Some(2)] {
+        for mark in [None, Some("taken"), Some("spent"), Some("tried")] {
+            for (has_tombstone, is_full) in [(false, false), (true, false), (false, true)] {
+                let name = &format!("{holder:?}:{mark:?}:{has_tombstone}:{is_full}");
+                let [mark_key, tombstone] = keys(name).late_command_markers(&ticket(1), &owner(1));
+                let [three, one] = harnesses.each_mut().map(|(harness, is_one)| {
+                    harness.run([Step::Full(false)]);
+                    harness.run(holder.map(|by| acquire(name, by)));
+                    harness.run(mark.map(|value| Step::Set(mark_key.clone(), value, None)));
+                    harness.run(has_tombstone.then(|| Step::Set(tombstone.clone(), "1", None)));
+                    // The three commands cannot raise the counter on a full server that does not renew the key.
+                    harness.run([Step::Full(is_full && *is_one)]);
+                    confirm(harness, name, *is_one)
+                });
+                assert_eq!(one, three, "{name}");
             }
         }
     }

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use quorlock::{ClientBuilder, Error, EventKind, PublishOptions, Ticket, blocking};
-use quorlock_test_support::{Flow, Proxy, Server, ServerKind, Servers, eventually};
+use quorlock_test_support::{Flow, Observed, Proxy, Server, ServerKind, Servers, eventually};
 
 use crate::helpers::{LONG, impatient, patient, proxies, urls};
 
@@ -55,7 +55,6 @@ fn is_confirmed(server: &Server) -> bool {
 #[test]
 fn job_is_confirmed_although_the_engine_stops_when_publish_returns() {
     for size in [1, 3] {
-        // The servers have not cached any script yet.
         let servers = Servers::start(size, ServerKind::Valkey);
         let proxies = proxies(&servers);
         let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -68,6 +67,16 @@ fn job_is_confirmed_although_the_engine_stops_when_publish_returns() {
         };
         let published = runtime.block_on(async {
             client.health().await.expect("a report");
+            // The client must not rely on a script that it has sent before.
+            let first = client.once("first", HOUR);
+            first
+                .publish(options(), async |_| Ok::<_, Error>(()))
+                .await
+                .expect("the job is sent");
+            client.start_flush().await.expect("open");
+            servers
+                .iter()
+                .for_each(|server| server.expect_ok(&["SCRIPT", "FLUSH"]));
             let job = client.once("job", HOUR);
             tokio::time::timeout(LONG, job.publish(options(), send)).await
         });
@@ -139,4 +148,18 @@ fn publish_waits_for_the_result_if_a_node_is_down_or_stalled() {
         client.close(Duration::ZERO).expect("open");
         assert!(events.try_iter().all(|event| event != WARNING));
     }
+}
+
+#[test]
+fn new_job_costs_five_commands_on_one_server() {
+    let server = Server::start(ServerKind::Valkey);
+    let client = blocking::Client::from(patient().connect([server.url()]).expect("valid"));
+    client.health().expect("a report");
+    let monitor = server.monitor();
+    publish(&client, || ());
+    assert!(client.close(LONG).expect("open"));
+    let sent: Vec<_> = monitor.tcp_commands().iter().map(Observed::name).collect();
+    let in_script = monitor.commands().len() - sent.len();
+    assert_eq!(sent, ["SET", "ZADD", "EXISTS", "MGET", "EVAL"]);
+    assert_eq!(in_script, 6);
 }

@@ -1,0 +1,52 @@
+//! The arguments of the commands that read and write the records of a run-once job.
+
+use crate::types::OwnerToken;
+
+/// An operation on the crash record of a run-once job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CrashAction {
+    /// Writes the record. If the record already exists, the job is paused.
+    StartRun {
+        /// The pause after the second crash.
+        first_ms: u64,
+        /// The longest pause.
+        longest_ms: u64,
+        /// The maximum time for which publishers skip the paused job.
+        publishers_ms: u64,
+        /// Whether to also delete the expiry record.
+        clears_expiries: bool,
+    },
+    /// Reads the rest of the pause.
+    ReadPause,
+    /// Deletes the record, which ends the pause.
+    Clear,
+}
+
+/// An operation on the expiry record of a run-once lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExpiryAction {
+    /// Reads the record, and the mark that pauses publishers.
+    Read,
+    /// Writes the record if the lock still has this owner.
+    Store {
+        /// The owner that created the queued ticket.
+        owner: OwnerToken,
+        /// The number of expired tickets. `None` keeps the stored number.
+        count: Option<u32>,
+        /// The record's TTL in milliseconds.
+        ms: u64,
+    },
+    /// Deletes the record.
+    Clear,
+}
+
+/// The ticket note and the expiry record of a new run-once job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobRecords {
+    /// The encoded ticket. This is a secret.
+    pub note: String,
+    /// The number of tickets that have expired in a row.
+    pub expiries: u32,
+    /// The TTL of the expiry record in milliseconds.
+    pub expiries_ms: u64,
+}
