@@ -10,7 +10,7 @@ import { Client } from 'quorlock'
 import { addLocked, lockedProcessor, type Locked, type LockedWork } from 'quorlock/bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { memory, waitUntil } from './nodes.js'
+import { gc, later, memory, waitUntil } from './nodes.js'
 import { captureWarnings } from './process-warnings.js'
 import { Relay } from './relay.js'
 
@@ -86,9 +86,9 @@ test('addLocked waits for two round trips, for a new job and for a duplicate', a
   await publish('first')
 
   // The query for a lost job shares the claim's round trip, and the job's record shares the confirmation's.
-  const claim = /^(?=.*bull:trips:\s).*PTTL\s+\S+\s+\S+:expir/s
+  const claim = /^(?=.*bull:trips:\s).*MGET.*:paused/s
   const job = /bull:trips/
-  const confirmation = /^(?=.*quorlock_job:).*:ticket.*EVAL/s
+  const confirmation = /^(?=.*quorlock_job:).*EVAL.*:ticket/s
   const ticketNote = /GET\s+\S+\s+\S+:ticket/
   if (process.env.QUORLOCK_ENGINE === 'webassembly') {
     // WebAssembly cannot see when its host has written the confirmation, so it also waits for that reply.
@@ -132,13 +132,17 @@ test('a process that exits while the server pauses writes still confirms its job
 })
 
 /** Records the methods that are called on the engine's clients and guards. */
-function recordEngineCalls(t: TestContext): string[] {
+function recordEngineCalls(t: TestContext, ...more: 'Bridge'[]): string[] {
   // eslint-disable-next-line @typescript-eslint/no-require-imports -- The package does not export this module.
   const native = require(
     join(dirname(require.resolve('quorlock')), '../native/index.js'),
-  ) as Record<'NativeClient' | 'NativeGuard', { prototype: object }>
+  ) as Record<'NativeClient' | 'NativeGuard' | 'Bridge', { prototype: object }>
   const calls: string[] = []
-  for (const { prototype } of [native.NativeClient, native.NativeGuard]) {
+  for (const { prototype } of [
+    native.NativeClient,
+    native.NativeGuard,
+    ...more.map((name) => native[name]),
+  ]) {
     for (const [name, saved] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
       if (name === 'constructor') continue
       const value = function (this: object, ...args: unknown[]): unknown {
@@ -186,4 +190,31 @@ test('a job makes few engine calls, and has an abort controller only if its work
     assert.equal(controllers.callCount(), expected)
     assert.equal(calls.splice(0).length, 8)
   }
+})
+
+test('using() makes five engine calls if its function cannot observe a loss', async (t) => {
+  await using client = new Client(memory())
+  const mutex = client.mutex('counted')
+  const calls = recordEngineCalls(t, 'Bridge')
+  await mutex.using(() => Promise.resolve())
+  assert.deepEqual(calls.splice(0), ['acquire', 'remainingMs', 'loss', 'release', 'loss'])
+  await mutex.using((guard) => Promise.resolve(guard.resource))
+  assert.ok(calls.includes('watch'))
+})
+
+test('using() keeps the lock of endless work whose promise is garbage-collected', async () => {
+  await using client = new Client(memory())
+  await new Promise((started) => {
+    void client.mutex('endless').using(
+      () =>
+        new Promise(() => {
+          started(null)
+        }),
+    )
+  })
+  for (let round = 0; round < 5; round++) {
+    await later(10)
+    gc()
+  }
+  assert.equal(await client.mutex('endless').tryAcquire(), null)
 })
