@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import math
+import statistics
 import threading
 import time
 from concurrent import futures
@@ -22,42 +24,55 @@ if TYPE_CHECKING:
     from programs import Packages
 
 SECONDS_MAX = 20 * 60
+SAMPLES = 3
 #: The database records the time, so this interval does not affect the result.
 POLL_SECONDS = 1
-#: The next contender starts after this many seconds, so that it does not slow a restarting worker.
+#: The next sample starts after this many seconds, so that it does not slow a restarting worker.
 STAGGER_SECONDS = 15
+#: These contenders wait for many minutes, so their samples start first.
+SLOWEST = [("bullmq", "pg-boss"), ("celery", PLAIN)]
 
 
 def measure(queues: list[str], packages: Packages) -> Report:
-    """Kills one worker of each contender, and then waits for all of their payments concurrently."""
+    """Kills workers of each contender, and then waits for all of their payments concurrently."""
     cases = [(queue, name) for queue in queues for name in (PLAIN, QUORLOCK, *PEERS[queue])]
+    runs = [case for case in sorted(cases, key=lambda one: one not in SLOWEST) for _ in range(SAMPLES)]
+    waits: dict[tuple[str, str], list[futures.Future[float | None]]] = {case: [] for case in cases}
     is_stopping = threading.Event()
     with contextlib.ExitStack() as stack:
         postgresql = stack.enter_context(running_postgresql(LOGS / "recovery"))
-        servers = stack.enter_context(Servers(len(cases))).servers
-        pool = stack.enter_context(futures.ThreadPoolExecutor(len(cases)))
+        servers = stack.enter_context(Servers(len(runs))).servers
+        pool = stack.enter_context(futures.ThreadPoolExecutor(len(runs)))
         stack.callback(is_stopping.set)
-        waits = []
-        for (queue, name), server in zip(cases, servers, strict=True):
-            app = Contender(name, queue, "recovery", postgresql, server)
-            waits.append(pool.submit(_recover, app, packages, is_stopping))
+        for (queue, name), server in zip(runs, servers, strict=True):
+            started = waits[queue, name]
+            app = Contender(name, queue, f"recovery-{len(started)}", postgresql, server)
+            started.append(pool.submit(_recover, app, packages, is_stopping))
             with contextlib.suppress(futures.TimeoutError):
-                waits[-1].result(STAGGER_SECONDS)
-        results = [(*case, wait.result()) for case, wait in zip(cases, waits, strict=True)]
+                started[-1].result(STAGGER_SECONDS)
+        results = [(*case, [wait.result() for wait in waits[case]]) for case in cases]
     print_table(
         [
-            {"Queue": queue, "Contender": name, "Recorded after": _format(seconds)}
-            for queue, name, seconds in results
+            {"Queue": queue, "Contender": name, "Recorded after": ", ".join(map(_format, samples))}
+            for queue, name, samples in results
         ]
     )
     return Report(
-        [{"queue": queue, "contender": name, "seconds": seconds} for queue, name, seconds in results],
+        [
+            {"queue": queue, "contender": name, "seconds": _median(samples), "samples": samples}
+            for queue, name, samples in results
+        ],
         [
             f"{queue}-recovery: {name} did not record the payment within {SECONDS_MAX} s"
-            for queue, name, seconds in results
-            if name == QUORLOCK and seconds is None
+            for queue, name, samples in results
+            if name == QUORLOCK and None in samples
         ],
     )
+
+
+def _median(samples: list[float | None]) -> float | None:
+    seconds = statistics.median(math.inf if each is None else each for each in samples)
+    return None if seconds == math.inf else seconds
 
 
 def _recover(app: Contender, packages: Packages, is_stopping: threading.Event) -> float | None:

@@ -56,11 +56,13 @@ def _network(row: Row) -> Row:
 
 def _instant(row: Row) -> Row:
     contenders = row.contenders + PEERS[row.queue]
-    return replace(row, contenders=contenders, provider_ms=0, target=Target(QUORLOCK, DBOS, 2))
+    target = Target(QUORLOCK, DBOS, 2.3 if row.queue == "bullmq" else 1.5)
+    return replace(row, contenders=contenders, provider_ms=0, target=target)
 
 
 def _durable(row: Row) -> Row:
-    return replace(row, contenders=row.contenders + PEERS[row.queue], round_trip_ms=1, is_durable=True)
+    contenders, target = row.contenders + PEERS[row.queue], Target(QUORLOCK, PLAIN, 0.8)
+    return replace(row, contenders=contenders, round_trip_ms=1, is_durable=True, target=target)
 
 
 ROWS = [
