@@ -51,7 +51,6 @@ def prefix_first(path: Path, marker: str, prefix: str) -> None:
     ("file", "field", "message"),
     [
         ("node", "version", "more than one version"),
-        ("engine", "version", "more than one version"),
         ("payments", "version", "more than one version"),
         ("jobs", "processor", "more than one machine"),
         ("c", "command", "results of another command"),
@@ -60,6 +59,12 @@ def prefix_first(path: Path, marker: str, prefix: str) -> None:
 def test_mixed_results_are_rejected(root: Path, file: str, field: str, message: str) -> None:
     prefix_first(root / RESULTS / f"{file}.json", f'"{field}": "', "other ")
     assert message in error_of(root)
+
+
+def test_a_kept_figure_names_its_version(root: Path) -> None:
+    prefix_first(root / RESULTS / "engine.json", '"version": "', "other ")
+    assert error_of(root) == ""
+    assert "for Rust are from other" in (root / "docs/internals/benchmarks.md").read_text("utf-8")
 
 
 def test_check_finds_an_edited_figure_until_the_page_is_written(root: Path) -> None:

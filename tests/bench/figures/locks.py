@@ -12,6 +12,17 @@ if TYPE_CHECKING:
 
 CLIENTS = {"threads": "Python, blocking", "asyncio": "Python, asyncio", "node": "Node.js", "c": "C"}
 _RUST_CLIENTS = ("async", "blocking")
+#: The subject of each result file, and of each section of payments.json other than `speed`.
+_SUBJECTS = {
+    "python": "locks in Python",
+    "node": "locks in Node.js",
+    "c": "C",
+    "engine": "Rust",
+    "jobs": "whole jobs",
+    "recovery": "recovery",
+    "memory": "memory per payment",
+    "large": "a million payments",
+}
 
 
 def fastest_peer(row: Json, measure: str) -> str:
@@ -115,7 +126,13 @@ def machine(results: Results) -> str:
         " and ".join(sorted({one["runtime"] for one in entries} - {"C", "Rust"}))
         for entries in (results.machines, results.payments["speed"])
     )
+    version = results.versions["speed"]
+    kept = "".join(
+        f" The figures for {_SUBJECTS[name]} are from {other}."
+        for name, other in results.versions.items()
+        if other != version
+    )
     return (
-        "Every figure is from Quorlock {version}, on {cores} cores ({processor}) with {system} "
-        "and {server}.\nThe benchmarks of locks and whole jobs used {}. The payments used {}.\n"
-    ).format(*runtimes, version=results.version, **results.machines[0])
+        "The benchmarks ran Quorlock {version} on {cores} cores ({processor}) with {system} and "
+        "{server}.{kept}\nThe benchmarks of locks and whole jobs used {}. The payments used {}.\n"
+    ).format(*runtimes, version=version, kept=kept, **results.machines[0])

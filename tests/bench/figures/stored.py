@@ -31,16 +31,13 @@ class Results:
     engine: Json
     #: The entries of each section of payments.json.
     payments: dict[str, list[Json]]
+    #: The version of Quorlock in each result file, and in each section of payments.json.
+    versions: dict[str, str]
 
     @property
     def machines(self) -> list[Json]:
         """Returns the machine of each result, except for payments, which store only their runtime."""
         return [entry["machine"] for entry in (*self.locks, *self.jobs, self.engine)]
-
-    @property
-    def version(self) -> str:
-        """Returns the version of Quorlock that was measured."""
-        return str(self.engine["version"])
 
 
 def read(directory: Path) -> Results:
@@ -51,10 +48,13 @@ def read(directory: Path) -> Results:
     for load, command in _PAYMENT_LOADS.items():
         if not payments.get(load):
             raise ResultsError(f"{path} has no results of the load {load}. Run: {command}")
-    _require_one("version", {n: {e["version"] for e in part} for n, part in (parts | payments).items()})
+    versions = {}
+    for name, part in (parts | payments).items():
+        _require_one("version", {name: {entry["version"] for entry in part}})
+        versions[name] = part[0]["version"]
     _require_one("machine", {name: set(map(_machine, part)) for name, part in parts.items()})
     locks = parts["python"] + parts["node"] + parts["c"]
-    return Results(locks, parts["jobs"], parts["engine"][0], payments)
+    return Results(locks, parts["jobs"], parts["engine"][0], payments, versions)
 
 
 def find(entries: list[Json], **fields: object) -> Json:
