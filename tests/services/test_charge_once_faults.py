@@ -215,9 +215,9 @@ def _payment_method() -> str:
     ("name", "setup"),
     [
         ("celery", "redis"),
-        ("celery", "rabbitmq-pgbouncer"),
+        pytest.param("celery", "rabbitmq-pgbouncer", marks=pytest.mark.full_load),
         ("bullmq", "redis"),
-        ("nestjs", "redis"),
+        pytest.param("nestjs", "redis", marks=pytest.mark.full_load),
     ],
 )
 def test_charges_match_the_ledger(
