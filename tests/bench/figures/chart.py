@@ -15,10 +15,7 @@ TITLE = "Payments per second, relative to the plain queue"
 _WIDTH, _MARGIN, _TOP, _LINE = 440, 14, 76, 21
 #: The horizontal range of the bars. The names are to its left, and the ratios to its right.
 _LEFT, _RIGHT = 140, 386
-_SHORT_NAMES = {
-    "Quorlock without the fence": "Without the fence",
-    "Quorlock with the fence": "With the fence",
-}
+_SHORT_NAMES = {"Quorlock with the fence": "With the fence"}
 _FONTS = "system-ui, -apple-system, 'Segoe UI', 'DejaVu Sans', sans-serif"
 _STYLE = """<style>
     .page { fill: #ffffff; stroke: #d0d7de }
