@@ -6,6 +6,7 @@ use tokio::task::yield_now;
 
 use crate::lease::Lease;
 use crate::lease::context::LeaseContext;
+use crate::protocol::ExpiryReset;
 use crate::quorum::{clear_crashes, record_run};
 use crate::types::InjectedBug;
 
@@ -16,12 +17,21 @@ impl Lease {
             return;
         }
         let (nodes, keys) = (self.nodes(), &self.held.keys);
-        // Only a ticket that still had its lock shows that the workers keep up.
-        record_run(&nodes, keys, &self.options, self.is_adopted());
+        record_run(&nodes, keys, &self.options, self.expiry_reset());
         self.has_crash_record.store(true, Ordering::Release);
         if !nodes.has_written_all(keys) {
             // Let the drivers of busy connections write the record, because the job can kill the process immediately.
             yield_now().await;
+        }
+    }
+
+    /// Returns whether this run's start deletes the expiry record. Only a new job that still had its lock shows that no
+    /// older copy is queued. The copies of a retry wait behind it.
+    pub(super) fn expiry_reset(&self) -> ExpiryReset {
+        match self.held.adopted().filter(|_| self.is_adopted()) {
+            Some(spent) if spent.ticket.is_first_attempt() => ExpiryReset::Always,
+            Some(_) => ExpiryReset::IfZero,
+            None => ExpiryReset::Never,
         }
     }
 

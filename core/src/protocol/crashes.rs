@@ -1,6 +1,6 @@
 //! The commands for the crash record of a run-once job. `quorum/crashes.rs` has the rules.
 
-use crate::protocol::job_records::CrashAction;
+use crate::protocol::job_records::{CrashAction, ExpiryReset};
 use crate::protocol::reply::Reply;
 use crate::protocol::resp::{Encoded, RespValue};
 use crate::protocol::script;
@@ -16,13 +16,16 @@ pub(super) fn encode(out: &mut Encoded, keys: &Keys, action: &CrashAction) {
             first_ms,
             longest_ms,
             publishers_ms,
-            clears_expiries,
+            expiry_reset,
         } => {
             let names = [record, keys.pause_mark(), keys.expiries()];
-            let names = &names[..2 + usize::from(clears_expiries)];
+            let names = &names[..2 + usize::from(expiry_reset != ExpiryReset::Never)];
             out.call_script(&script::UNFINISHED, names.iter());
             for ms in [first_ms, longest_ms, RECORD_MS, publishers_ms] {
                 out.number(ms);
+            }
+            if expiry_reset == ExpiryReset::IfZero {
+                out.number(0);
             }
         }
         CrashAction::ReadPause => out.command(&["PTTL", &record]),

@@ -14,12 +14,23 @@ pub enum CrashAction {
         /// The maximum time for which publishers skip the paused job.
         publishers_ms: u64,
         /// Whether to also delete the expiry record.
-        clears_expiries: bool,
+        expiry_reset: ExpiryReset,
     },
     /// Reads the rest of the pause.
     ReadPause,
     /// Deletes the record, which ends the pause.
     Clear,
+}
+
+/// The condition under which the start of a run deletes the expiry record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExpiryReset {
+    /// Keeps the record.
+    Never,
+    /// Deletes the record if it counts no expired ticket.
+    IfZero,
+    /// Deletes the record.
+    Always,
 }
 
 /// An operation on the expiry record of a run-once lock.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
-use crate::protocol::{Command, CrashAction, Reply};
+use crate::protocol::{Command, CrashAction, ExpiryReset, Reply};
 use crate::quorum::holders::{ask_until_majority, submit_to_all};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
@@ -29,7 +29,7 @@ const FIRST_PAUSE_TTLS: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Records that a worker starts the job `keys`, without waiting for replies.
-pub fn record_run(nodes: &NodeSet, keys: &Keys, options: &LeaseOptions, clears_expiries: bool) {
+pub fn record_run(nodes: &NodeSet, keys: &Keys, options: &LeaseOptions, expiry_reset: ExpiryReset) {
     // Jitter separates a job from the healthy jobs that died with it.
     let first = options.ttl.as_duration() * FIRST_PAUSE_TTLS;
     let [first_ms, longest_ms] = [(first, first * 2 / 5), (PAUSE_MAX, PAUSE_MAX / 5)]
@@ -42,7 +42,7 @@ pub fn record_run(nodes: &NodeSet, keys: &Keys, options: &LeaseOptions, clears_e
             true => longest_ms,
             false => options.keep_queued.map_or(0, Ttl::as_millis),
         },
-        clears_expiries,
+        expiry_reset,
     };
     submit(nodes, keys, action);
 }

@@ -436,6 +436,38 @@ async fn doubled_ticket_ttl_is_reset_only_after_a_job_is_delivered_before_it_exp
     assert_eq!(client.stats().expect("client is open").tickets_expired, 1);
 }
 
+/// Fails the job of `ticket`, and delivers its retry in time.
+async fn start_retry(client: &Client, ticket: &Ticket) -> Guard {
+    let guard = deliver(client, ticket).await.expect("the job runs");
+    let retry = guard.publish((), keep).await.expect("sent");
+    deliver(client, &retry).await.expect("valid")
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_keeps_the_doubled_ticket_ttl_until_the_job_completes() {
+    for (completes, expected) in [(false, 2 * TICKET_TTL), (true, TICKET_TTL)] {
+        let client = Servers::start().healthy_client();
+        let first = expired_ticket(&client).await;
+        publish(&client).await;
+        let guard = start_retry(&client, &first).await;
+        if completes {
+            guard.complete().await.expect("no faults");
+            payment(&client).forget().await.expect("no faults");
+        }
+        drop(guard);
+        assert_eq!(publish(&client).await.ttl(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_retry_without_copies_does_not_count_as_an_expired_ticket() {
+    let client = Servers::start().healthy_client();
+    drop(start_retry(&client, &publish(&client).await).await);
+    sleep(60 * MINUTE).await;
+    assert_eq!(publish(&client).await.ttl(), TICKET_TTL);
+    assert_eq!(client.stats().expect("client is open").tickets_expired, 0);
+}
+
 #[tokio::test(start_paused = true)]
 async fn ticket_ttl_is_not_doubled_after_the_previous_job_completed() {
     for is_late in [true, false] {

@@ -1,7 +1,9 @@
 //! Compares the records of jobs: the expiry record and completion mark of a run-once lock, and the mark of a displaced
 //! ticket.
 
-use quorlock::testing::protocol::{Command, CrashAction, ExpiryAction, JobRecords, Reply};
+use quorlock::testing::protocol::{
+    Command, CrashAction, ExpiryAction, ExpiryReset, JobRecords, Reply,
+};
 use quorlock::testing::types::TicketId;
 
 use crate::harness::{DEFAULT_CAPABILITIES, Harness};
@@ -124,7 +126,7 @@ fn second_unfinished_run_pauses_the_job() {
             first_ms: LONG_MS,
             longest_ms: LONG_MS,
             publishers_ms: LONG_MS,
-            clears_expiries: true,
+            expiry_reset: ExpiryReset::Always,
         };
         for (action, is_paused) in [
             (start.clone(), false),
@@ -141,6 +143,29 @@ fn second_unfinished_run_pauses_the_job() {
                 assert_eq!(matches!(reply, Some(Reply::PausedFor(1..))), is_paused);
             }
         }
+    }
+}
+
+#[test]
+fn start_of_a_run_deletes_the_expiry_record_only_under_its_condition() {
+    let harness = &mut Harness::new("expiry reset", DEFAULT_CAPABILITIES);
+    harness.run([acquire("door", 1)]);
+    for (expiry_reset, stored, expected) in [
+        (ExpiryReset::Never, 0, Some(0)),
+        (ExpiryReset::IfZero, 0, None),
+        (ExpiryReset::IfZero, 2, Some(2)),
+        (ExpiryReset::Always, 2, None),
+    ] {
+        let action = CrashAction::StartRun {
+            first_ms: LONG_MS,
+            longest_ms: LONG_MS,
+            publishers_ms: 0,
+            expiry_reset,
+        };
+        let keys = keys("door");
+        let start = Step::Run(Command::Crashes { keys, action });
+        harness.run([store("door", 1, Some(stored)), start]);
+        assert_eq!(count(harness, "door"), expected);
     }
 }
 
