@@ -9,4 +9,9 @@ _PASSWORD = "The error for the unknown option `password` has a new message, whic
 
 PYTHON: dict[str, str] = {"test_inputs.py::test_an_option_that_nobody_has": _PASSWORD}
 
-NODE: dict[str, str] = {"input.test.ts::a misspelt option is not ignored": _PASSWORD}
+NODE: dict[str, str] = {
+    "input.test.ts::a misspelt option is not ignored": _PASSWORD,
+    "bullmq-cost.test.ts::addLocked waits for two round trips, for a new job and for a duplicate": (
+        "The test matches private commands. Its current version requires the same two round trips."
+    ),
+}
