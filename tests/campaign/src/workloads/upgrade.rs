@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorlock_server_tests::PlainStore;
 use quorlock_test_support::{ServerKind, Servers, TempDir, holds_within};
 
 use crate::checks::{Checked, ensure, fencing, order};
@@ -19,6 +20,8 @@ const TTL: Duration = Duration::from_secs(3);
 const WAITERS: usize = 12;
 /// Long enough for the waiters at the back to send several of their less frequent heartbeats.
 const QUEUE_WAIT: Duration = Duration::from_millis(2_500);
+/// Each counter's file, and the increments of one process in one round.
+const COUNTERS: [(&str, u64); 3] = [("mutex", 2), ("rwlock", 4), ("election", 2)];
 
 pub fn run(options: &Options, report: &Report) -> Checked {
     let upgrade = Upgrade {
@@ -29,6 +32,10 @@ pub fn run(options: &Options, report: &Report) -> Checked {
     };
     for name in ["permits", "names", "jobs"] {
         std::fs::create_dir(upgrade.directory.join(name)).expect("a directory");
+    }
+    // A worker would create a missing counter without the lock, and another worker could read it while it is empty.
+    for (file, _) in COUNTERS {
+        PlainStore::open(&upgrade.directory.join(file)).expect("a file");
     }
     let mut fleet = [Previous; 3].map(|version| upgrade.start(version));
     upgrade.check_fleet(&mut fleet)?;
@@ -101,7 +108,7 @@ impl Upgrade<'_> {
         ] {
             run_in_all(fleet, &command, reply)?;
         }
-        for (file, increments_per_round) in [("mutex", 2), ("rwlock", 4), ("election", 2)] {
+        for (file, increments_per_round) in COUNTERS {
             let expected = total * increments_per_round * fleet.len() as u64;
             fencing::counter_equals(&self.directory.join(file), expected)?;
         }
