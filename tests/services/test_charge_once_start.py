@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING
 import pytest
 from databases import _postgresql_programs
 from pages import blocks
-from payment_projects import LANGUAGES
 from polling import wait_until
 from process_groups import process_group
 from processes import ROOT, TIMEOUT
@@ -138,7 +137,9 @@ def procfile(home: Path) -> Path:
     return path
 
 
-@pytest.mark.parametrize("name", LANGUAGES)
+@pytest.mark.parametrize(
+    "name", ["celery", "bullmq", pytest.param("nestjs", marks=pytest.mark.full_load)]
+)
 def test_five_commands_pay_the_first_row(
     name: str, home: Path, packages: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
