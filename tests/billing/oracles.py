@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 SENDER_WAIT_SECONDS = 0.4
 #: The number of times that a copy may be requeued while its payment waits for one retry.
 REQUEUES_MAX = 2
+#: The longest pause of a job after its second crash in a row, in TTLs. A load kills only two workers.
+PAUSE_TTLS = 5
 #: The known exceptions to `pays_no_fewer`. The affected payments wait until their tickets expire.
 KNOWN_LOSSES = {
     ("bullmq", "flushed"): "neither the broker nor the new scheduler knows which job had each lock",
@@ -107,8 +110,8 @@ def tickets_expired(history: History) -> Iterator[str]:
 
 
 def _has_reason(load: Load, history: History, payment: Payment, delivery: Delivery) -> bool:
-    """Returns whether the payment was done, or a process or a retry held its lock."""
-    held: list[tuple[float, float]] = []
+    """Returns whether the payment was done or paused, or a process or a retry held its lock."""
+    held = list(_pauses(load, history, payment))
     for other in payment.deliveries:
         if other.outcome is None:
             held.append(
@@ -123,6 +126,16 @@ def _has_reason(load: Load, history: History, payment: Payment, delivery: Delive
     if delivery.ended - delivery.began >= SENDER_WAIT_SECONDS:
         held += payment.calls
     return any(began < delivery.ended and delivery.began < ended for began, ended in held)
+
+
+def _pauses(load: Load, history: History, payment: Payment) -> Iterator[tuple[float, float]]:
+    """Returns the start and latest end of the pause after a payment's second crash in a row."""
+    # A worker can die after it has recorded its run, but before the function starts.
+    runs = (each for each in payment.deliveries if each.ran_at is not None or each.outcome is None)
+    for first, second in pairwise(runs):
+        killed = {each.process for each in (first, second) if each.outcome is None} & set(history.kills)
+        if len(killed) > 1:
+            yield second.began, history.kills[second.process] + PAUSE_TTLS * load.worker_ttl
 
 
 def _next_holder(payment: Payment, killed_at: float) -> float:
