@@ -75,8 +75,11 @@ async function closeDuringJob(
     await waitUntil('the job holds a lock', () => app.get(Client).stats().acquired > 0)
     await close(app)
     const state = await job.getState()
-    if (state !== 'completed')
-      assert.match((await queue.getJobLogs(job.id ?? '')).logs.join(), /shutdownMs/)
+    if (state !== 'completed') {
+      const { logs } = await queue.getJobLogs(job.id ?? '')
+      const stored = await queue.getJob(job.id ?? '')
+      assert.match(logs.join(), /shutdownMs/, inspect({ state, logs, errors: stored?.stacktrace }))
+    }
     return [state === 'delayed' ? 'waiting' : state, await queue.getFailedCount()]
   } finally {
     await queue.close()
