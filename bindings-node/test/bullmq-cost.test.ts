@@ -144,7 +144,8 @@ function recordEngineCalls(t: TestContext, ...more: 'Bridge'[]): string[] {
     ...more.map((name) => native[name]),
   ]) {
     for (const [name, saved] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
-      if (name === 'constructor') continue
+      // `toJSON` only returns the handle of the WebAssembly bridge.
+      if (name === 'constructor' || name === 'toJSON') continue
       const value = function (this: object, ...args: unknown[]): unknown {
         calls.push(name)
         return Reflect.apply(saved.value as () => unknown, this, args)
