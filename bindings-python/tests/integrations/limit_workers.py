@@ -160,10 +160,9 @@ def arq_worker(broker: str, nodes: list[str], work: Work) -> Generator[Publish, 
     async def stop() -> None:
         """Waits for the jobs. `Worker.close()` would cancel them and raise their CancelledError."""
         assert worker.main_task is not None
-        # `asyncio.wait_for`, which redis-py uses, can swallow a cancellation before Python 3.12.
-        while worker.main_task.cancel():
-            await asyncio.wait([worker.main_task], timeout=0.1)
-        await asyncio.gather(worker.main_task, *worker.tasks.values(), return_exceptions=True)
+        # This ends the worker after its current poll. A cancellation could leave a pipeline open.
+        worker.burst, worker.max_burst_jobs = True, 0
+        await worker.main_task
 
     def publish(customer: str, number: int, name: str | None) -> object:
         if name is None:
