@@ -1,10 +1,17 @@
 #!/usr/bin/env bash
-# Checks that the sources compile for every platform that has packages. The one that this runs on is left to clippy.
+# Checks that the sources compile for other platforms: check-targets.sh [PLATFORM…]
+# The default is every platform that has packages, except this one, which Clippy checks.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 source scripts/release/rust-for.sh
 source scripts/release/platforms.sh
-mapfile -t targets < <(awk -v here="$(rustc --print host-tuple)" 'NF && $2 != here { print $2 }' <<<"$table")
+targets=()
+for platform in "$@"; do
+    target=$(awk -v platform="$platform" '$1 == platform { print $2 }' <<<"$table")
+    [[ $target ]] || { echo "check-targets: there is no $platform in scripts/release/platforms.sh" >&2 && exit 2; }
+    targets+=("$target")
+done
+[[ $# -gt 0 ]] || mapfile -t targets < <(awk -v here="$(rustc --print host-tuple)" 'NF && $2 != here { print $2 }' <<<"$table")
 
 # It names a job server that rustc cannot reach, and would warn of.
 unset MAKEFLAGS

@@ -34,8 +34,8 @@ test-package-contents: build-packages $(TRUST_TOOLS)
 	.venv/bin/python3 tests/release/needs.py "$(TESTED_PACKAGES)" --local
 
 .PHONY: check-targets
-check-targets: ## Compile for every packaged platform
-	bash scripts/release/check-targets.sh
+check-targets: ## Compile for every packaged platform (CHECKED_PLATFORMS="darwin-arm64 win32-x64")
+	bash scripts/release/check-targets.sh $(CHECKED_PLATFORMS)
 
 # Run this after changing a workflow. Go downloads and builds actionlint.
 .PHONY: check-workflows
