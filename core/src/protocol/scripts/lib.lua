@@ -69,7 +69,8 @@ local function enter(queue, beats, waiter, beat_ms, old, now, front)
   front = front or front_of(queue)
   local at = 1
   while front[at] and front[at] ~= waiter do at = at + 2 end
-  local score, last, place = front[at + 1], front[#front], (at - 1) / 2
+  -- In Lua 5.4, every quotient is a float, which Dragonfly would not return as an integer.
+  local score, last, place = front[at + 1], front[#front], math.floor(at / 2)
   if not score and #front == 16 then
     score, last, place = redis.call('ZSCORE', queue, waiter), redis.call('ZRANGE', queue, -1, -1, 'WITHSCORES')[2], nil
   end

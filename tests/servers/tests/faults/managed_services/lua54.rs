@@ -81,8 +81,19 @@ fn run(
         let pcall = move |lua: &Lua, words| value(lua, &send_command(server, &words)?);
         redis.set("pcall", scope.create_function(pcall)?)?;
         lua.globals().set("redis", redis)?;
-        Ok(reply(&lua.load(text).eval()?))
+        match reply(&lua.load(text).eval()?) {
+            // The client would reconnect and retry, which hides the bug. Tests can list the errors.
+            reply if has_float(&reply) => Err(mlua::Error::runtime(format!("float in {reply:?}"))),
+            reply => Ok(reply),
+        }
     })
+}
+
+fn has_float(reply: &Reply) -> bool {
+    match reply {
+        Reply::Array(items) => items.iter().any(has_float),
+        other => matches!(other, Reply::Double(_)),
+    }
 }
 
 fn send_command(

@@ -281,6 +281,32 @@ fn locks_work_if_introspection_commands_are_missing() {
     );
 }
 
+#[test]
+#[ignore = "long: slow"]
+fn a_second_waiter_gets_a_valid_reply_in_lua_5_4() {
+    let server = Server::start(ServerKind::Valkey);
+    let service = Service::start(&server, lua54::rule(&server));
+    let [holder, waiters @ ..] = [(); 3].map(|()| {
+        let builder = patient_with_ttl(Duration::from_secs(30)).connect_timeout(LONG);
+        blocking::Client::from(builder.connect([service.url()]).expect("a valid node"))
+    });
+    let guard = holder.mutex("one").acquire(within(0)).expect("free");
+    thread::scope(|scope| {
+        for waiter in &waiters {
+            scope.spawn(move || {
+                let guard = waiter.mutex("one").acquire(within(30_000));
+                guard.expect("acquires").release().expect("releases");
+            });
+        }
+        eventually(LONG, "both clients wait", || {
+            holder.inspect("one").expect("a report").nodes[0].waiters >= Some(2)
+        });
+        guard.release().expect("releases");
+    });
+    let mut errors = service.errors().into_iter();
+    assert_eq!(errors.find(|error| error.contains("error: ")), None);
+}
+
 /// Simulates Dragonfly: Lua 5.4, only declared keys in scripts, no `CLIENT KILL` and no run id.
 #[test]
 #[ignore = "long: slow"]
