@@ -153,8 +153,16 @@ fn publish_waits_for_the_result_if_a_node_is_down_or_stalled() {
 #[test]
 fn new_job_costs_five_commands_on_one_server() {
     let server = Server::start(ServerKind::Valkey);
+    let startup = server.monitor();
     let client = blocking::Client::from(patient().connect([server.url()]).expect("valid"));
     client.health().expect("a report");
+    // A new client checks the server's settings once in the background, which is not part of a job's cost.
+    eventually(LONG, "the settings are checked", || {
+        let is_check = |pair: &[Observed]| {
+            pair[0].args == ["INFO", "memory"] && pair[1].args == ["INFO", "replication"]
+        };
+        startup.tcp_commands().windows(2).any(is_check)
+    });
     let monitor = server.monitor();
     publish(&client, || ());
     assert!(client.close(LONG).expect("open"));
