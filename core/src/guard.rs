@@ -439,10 +439,15 @@ impl Guard {
                 .calls
                 .run(async move { abandoning.await.and(Err(lost)) });
         }
-        let deadline = Instant::now() + self.remaining();
+        let was_held = self.is_held();
         let releasing = self.begin_release(true, CallStyle::Start);
         self.engine.calls.run(async move {
             let released = releasing.await?;
+            // The release may have renewed the lock first, which moves the deadline.
+            let deadline = match was_held {
+                true => Instant::now() + lease.time_to_last_deadline(),
+                false => Instant::now(),
+            };
             let is_unconfirmed = matches!(released, Released::Unknown(_))
                 && lease.options.once_retention_ms.is_some();
             let is_recorded = match released {

@@ -44,6 +44,12 @@ impl Lease {
         self.time_to_deadline_of(&locked(&self.state))
     }
 
+    /// Returns the time until the deadline of the last renewal, even if the lease has ended.
+    pub(crate) fn time_to_last_deadline(&self) -> Duration {
+        let deadline = locked(&self.state).lease.deadline();
+        deadline.since(self.context.nodes.env.now())
+    }
+
     pub(super) fn time_to_deadline_of(&self, state: &State) -> Duration {
         match state.end {
             Some(_) => Duration::ZERO,

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use quorlock::testing::types::{Keys, TicketId};
 use quorlock::{ErrorKind, Released};
 use quorlock_server_tests::requests;
-use quorlock_test_support::{Server, ServerKind, Servers, eventually};
+use quorlock_test_support::{Decision, Rule, Server, ServerKind, Servers, Service, eventually};
 
 use crate::counting::Counting;
 use crate::helpers::{
     LONG, assert_nothing_held, blocking, expire_locks, five, five_durable, impatient_client, owner,
-    within, worker,
+    patient_with_ttl, within, worker,
 };
 
 const RETENTION: Duration = Duration::from_secs(600);
@@ -106,6 +106,31 @@ fn job_begins_and_completes_despite_a_short_outage_of_the_majority() {
     while_three_hang(&|| guard.complete().expect("recorded in time"));
     assert!(job.begin(()).expect("answered").is_none());
     assert_nothing_held(&servers);
+}
+
+#[test]
+#[ignore = "long: slow"]
+fn complete_waits_until_the_deadline_of_its_own_renewal() {
+    let ttl = Duration::from_secs(10);
+    let server = Server::start(ServerKind::Valkey);
+    let service = Service::start(&server, Rule::new(|_| Decision::Pass));
+    let client = patient_with_ttl(ttl).renew(false).connect([service.url()]);
+    let client = quorlock::blocking::Client::from(client.expect("valid"));
+    let job = client.once("report", RETENTION);
+    let guard = job.begin(within(30_000)).expect("free").expect("not done");
+    let first_deadline = Instant::now() + ttl;
+    std::thread::sleep(ttl / 2);
+    // The renewal succeeds, but the job cannot be recorded before the first deadline.
+    service.set_rules([Rule::new(move |command| {
+        let has_mark = command.iter().any(|word| word.ends_with(b":spent:once"));
+        match has_mark && Instant::now() < first_deadline {
+            true => Decision::reject("BUSY Redis is busy running a script"),
+            false => Decision::Pass,
+        }
+    })]);
+    guard.complete().expect("recorded while the lock is valid");
+    assert!(Instant::now() >= first_deadline);
+    assert!(job.is_done().expect("answered"));
 }
 
 /// The node did not grant the lock and needs no cleanup, but it must still receive the completion mark.
