@@ -439,15 +439,16 @@ impl Guard {
                 .calls
                 .run(async move { abandoning.await.and(Err(lost)) });
         }
-        let was_held = self.is_held();
+        let limit = match self.remaining() {
+            // A repeated call does not wait again.
+            Duration::ZERO => Instant::now(),
+            remaining => Instant::now() + remaining.max(lease.ttl().as_duration()),
+        };
         let releasing = self.begin_release(true, CallStyle::Start);
         self.engine.calls.run(async move {
             let released = releasing.await?;
             // The release may have renewed the lock first, which moves the deadline.
-            let deadline = match was_held {
-                true => Instant::now() + lease.time_to_last_deadline(),
-                false => Instant::now(),
-            };
+            let deadline = limit.min(Instant::now() + lease.time_to_last_deadline());
             let is_unconfirmed = matches!(released, Released::Unknown(_))
                 && lease.options.once_retention_ms.is_some();
             let is_recorded = match released {
