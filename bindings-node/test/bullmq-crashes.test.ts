@@ -1,8 +1,9 @@
 /** Tests the pause of a run-once job that keeps ending its worker's process. */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { promisify } from 'node:util'
 
 import { DelayedError, Queue, Worker } from 'bullmq'
 import { Redis } from 'ioredis'
@@ -59,11 +60,72 @@ for (const [cause, crash] of Object.entries(CRASHES)) {
     assert.equal(client.stats().jobsPaused, 1)
     assert.notEqual((await client.inspect('payment')).jobPauseMs, null)
 
+    // Further requeues add no line, even if the ticket has expired.
+    for (const isExpired of [false, true]) {
+      if (isExpired) await redis.del('payment')
+      await job.promote()
+      const next = await worker.getNextJob('token')
+      assert.ok(next)
+      await assert.rejects(pay(next, 'token'), DelayedError)
+    }
+    const { logs } = await queue.getJobLogs(job.id ?? '')
+    assert.equal(logs.length, 1)
+    assert.match(logs.join(), /paused.*worker died.*quorlock break.*"payment"/)
+
+    // The crashed copies have expired tickets. Each gets a line, and is requeued even if the write fails.
+    const fail = (): never => {
+      throw new Error('log failed')
+    }
+    for (const [index, write] of [fail, () => Promise.resolve().then(fail)].entries()) {
+      const copy = (await queue.getJob(String(index + 1))) as typeof job
+      const log = t.mock.method(copy, 'log', write)
+      t.mock.method(copy, 'moveToDelayed', () => Promise.resolve())
+      copy.attemptsStarted++
+      await assert.rejects(pay(copy, 'token'), DelayedError)
+      assert.equal(log.mock.callCount(), 1)
+      assert.match(String(log.mock.calls[0]?.arguments[0]), /paused/)
+    }
+
     await client.breakLock('payment', { reason: 'fixed' })
     await job.promote()
     const again = await worker.getNextJob('token')
     assert.ok(again)
     assert.equal(again.attemptsMade, 0)
     assert.equal(await pay(again, 'token'), 'paid')
+  })
+}
+
+/** Runs two jobs, and prints the codes of the warnings. */
+const TWO_JOBS = `
+  const [port, lock, options, workerOptions] = JSON.parse(process.argv[1])
+  const { Queue, Worker } = require('bullmq')
+  const { addLocked, lockedProcessor } = require('quorlock/bullmq')
+  const client = new (require('quorlock').Client)('memory://jobs')
+  const connection = { host: '127.0.0.1', port }
+  const queue = new Queue('payments', { connection })
+  const worker = new Worker('payments', null, { connection, ...workerOptions })
+  process.on('warning', ({ code }) => console.log(code))
+  async function main() {
+    for (const name of ['a', 'b']) {
+      await addLocked(queue, lock === 'once' ? client.once(name, 60000) : client.mutex(name), 'pay', {})
+      await lockedProcessor(client, async () => {}, options)(await worker.getNextJob('token'))
+    }
+    await Promise.all([worker.close(), queue.close(), client.close()])
+  }
+  main()`
+
+const [FAIL, LIMIT] = [{ whenExpired: 'fail' }, { maxStartedAttempts: 5 }]
+for (const [count, ...setup] of [
+  [1, 'once', FAIL, {}],
+  [1, 'once', {}, LIMIT],
+  [0, 'once', {}, {}],
+  [0, 'mutex', FAIL, LIMIT],
+] as const) {
+  test(`${JSON.stringify(setup)} emits ${count} warnings of a disabled pause`, async (t) => {
+    const [server] = await startServers(1)
+    t.after(() => server.stop())
+    const args = ['-e', TWO_JOBS, JSON.stringify([server.port, ...setup])]
+    const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: __dirname })
+    assert.equal(stdout.match(/QUORLOCK_PAUSE_DISABLED/g)?.length ?? 0, count)
   })
 }

@@ -31,6 +31,15 @@ export function warnOfExpiredTicket(queue: string): void {
   )
 }
 
+export function warnOfDisabledPause(): void {
+  warnOnce(
+    'QUORLOCK_PAUSE_DISABLED',
+    "this worker sets maxStartedAttempts or whenExpired: 'fail', so it does not pause a run-once job that keeps " +
+      'killing its worker. If a scheduler publishes such a job again, the repeated crashes delay all other jobs. ' +
+      'To enable the pause, set neither option.',
+  )
+}
+
 export function warnOfRequeue(client: Client, error: Error): void {
   const reason =
     error instanceof InvalidArgumentError

@@ -21,5 +21,6 @@ export function warn(source: object, code: string, message: string): void {
 
 /** Appends a line to the job's log. A failed write does not fail the job. */
 export function logToJob(job: Job, line: string): void {
-  Promise.resolve((job as Partial<Job>).log?.(`quorlock: ${line}`)).catch(() => undefined)
+  const write = async (): Promise<unknown> => (job as Partial<Job>).log?.(`quorlock: ${line}`)
+  write().catch(() => undefined)
 }
