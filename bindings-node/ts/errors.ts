@@ -125,7 +125,7 @@ export class NotHeldError extends QuorlockError {
   /**
    * Why a ticket was rejected, or `null` if the error is not about a ticket.
    *
-   * - `spent`: the ticket's work is complete, so a duplicate delivery can be dropped.
+   * - `spent`: the ticket was already used, so a duplicate delivery can be dropped.
    * - `adopted`: another worker holds the lock with this ticket.
    * - `expired`: the lock expired or was released, so it must be acquired again.
    */
