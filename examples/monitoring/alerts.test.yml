@@ -298,6 +298,76 @@ tests:
               summary: "A scheduled job of shop is overdue"
               description: "An earlier run has not ended, a firing is unfinished, or there is no quorum. Run `quorlock ls --held-over 15m` and `quorlock inspect NAME`."
 
+  - name: A job is requeued only once in each long pause
+    interval: 1m
+    input_series:
+      - series: 'quorlock_jobs_paused_total{job="shop"}'
+        values: 0x19 1x10 2x40
+      - series: 'quorlock_jobs_paused_total{job="healthy"}'
+        values: 0x70
+      - series: 'quorlock_jobs_paused_total{job="restarted"}'
+        values: 7x25 0x45
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: QuorlockJobsPaused
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: QuorlockJobsPaused
+        exp_alerts: &paused
+          - exp_labels: { job: shop, severity: warning }
+            exp_annotations:
+              summary: "Jobs of shop are paused after crashes"
+              description: "Workers died twice in a row while running these jobs. `quorlock ls` marks paused jobs. After you fix the crash, `quorlock break` or `quorlock free-queued` ends the pauses."
+      - eval_time: 30m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 42m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 47m
+        alertname: QuorlockJobsPaused
+        exp_alerts: []
+
+  - name: A paused job keeps resetting its worker's counter
+    interval: 1m
+    input_series:
+      - series: 'quorlock_jobs_paused_total{job="shop"}'
+        values: 0x19 2+2x9 stale _ 2+2x9 stale _ 1x30
+    alert_rule_test:
+      - eval_time: 31m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 43m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 54m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 60m
+        alertname: QuorlockJobsPaused
+        exp_alerts: []
+
+  - name: Each worker of a paused job is new, and is scraped only once
+    interval: 1m
+    input_series:
+      - series: 'quorlock_jobs_paused_total{job="shop", instance="a"}'
+        values: _x20 1 stale
+      - series: 'quorlock_jobs_paused_total{job="shop", instance="b"}'
+        values: _x32 1 stale
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 31m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 43m
+        alertname: QuorlockJobsPaused
+        exp_alerts: *paused
+      - eval_time: 48m
+        alertname: QuorlockJobsPaused
+        exp_alerts: []
+
   - name: Tickets keep expiring in the queue
     interval: 1m
     input_series:

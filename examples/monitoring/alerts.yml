@@ -98,6 +98,23 @@ groups:
           summary: "Tickets of {{ $labels.job }} keep expiring in the queue"
           description: "Workers are behind or stopped, or the queue loses jobs. Check the queue's length and its workers. `quorlock inspect NAME` shows a job's state."
 
+      # The window exceeds the longest pause of 10 minutes, so the alert continues from one crash to the next.
+      # `max_over_time` also counts a new worker that has already died.
+      - alert: QuorlockJobsPaused
+        expr: |
+          sum by (job) (
+            (
+              max_over_time(quorlock_jobs_paused_total[15m])
+                unless last_over_time(quorlock_jobs_paused_total[1h] offset 15m)
+            )
+            or increase(quorlock_jobs_paused_total[15m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Jobs of {{ $labels.job }} are paused after crashes"
+          description: "Workers died twice in a row while running these jobs. `quorlock ls` marks paused jobs. After you fix the crash, `quorlock break` or `quorlock free-queued` ends the pauses."
+
       - alert: QuorlockWaitersStalled
         expr: |
           sum by (job, instance) (min_over_time(quorlock_waiters[5m])) > 0
