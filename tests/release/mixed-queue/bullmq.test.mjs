@@ -255,8 +255,6 @@ for (const [title, setUp] of Object.entries(SETUPS)) {
           if (worker in both) assert.equal(await deliver(both[worker], decline), 'declined')
           await assertDuplicate()
           await queue.drain(true)
-          // The previous release writes no record, so its lost job keeps the lock.
-          if (publisher !== 'current' && worker !== 'current') return assertDuplicate()
           assert.ok(await publish(both.current))
           await assertDuplicate()
           const work = t.mock.fn(async (_, guard) => assert.ok(guard.isAdopted))
