@@ -29,7 +29,7 @@ from arq.worker import func
 from celery import Celery, Task, current_task, signals
 from celery.worker.request import Request
 from dramatiq.brokers.stub import StubBroker
-from dramatiq.middleware import Pipelines, Retries
+from dramatiq.middleware import AgeLimit, Pipelines, Retries
 from quorlock import AsyncClient, AsyncGuard, Client, Guard
 from quorlock.integrations import arq, celery, rq
 from quorlock.integrations.dramatiq import QuorlockMiddleware, give_back, send_locked
@@ -98,6 +98,9 @@ class Driver(ABC):
     def __init__(self, broker: str, nodes: list[str], options: dict[str, Any]) -> None:
         self.url, self.nodes, self.options = broker, nodes, options
         self.retry_delay: int = options.get("retry_delay", RETRY_DELAY)
+        # The queue's own options for a message with a lock, and for a Celery task or Dramatiq actor.
+        self.message_options: dict[str, Any] = options.get("message", {})
+        self.task_options: dict[str, Any] = options.get("task", {})
         self.redis: Any = redis.Redis.from_url(broker)
         self.open()
 
@@ -277,7 +280,9 @@ class CeleryDriver(Driver):
                 ) from None
 
         base = celery.locked_task(client, **options)
-        return app.task(pay, name="pay", base=base, bind=True, shared=False, lazy=False)
+        return app.task(
+            pay, name="pay", base=base, bind=True, shared=False, lazy=False, **self.task_options
+        )
 
     def broker_down(self) -> contextlib.AbstractContextManager[Any]:
         return mock.patch.object(Task, "apply_async", side_effect=BrokerDown)
@@ -303,7 +308,12 @@ class CeleryDriver(Driver):
             if lock is None:
                 return task.apply_async((attempts,), link=link)
             return task.lock_and_apply(
-                lock, (attempts,), ticket_ttl=ticket_ttl, countdown=self.delay, link=link
+                lock,
+                (attempts,),
+                ticket_ttl=ticket_ttl,
+                countdown=self.delay,
+                link=link,
+                **self.message_options,
             )
 
     def _recover(self) -> None:
@@ -378,7 +388,9 @@ class RqDriver(Driver):
         if lock is None:
             job: Any = queue.enqueue(name, retry=retry)
         else:
-            job = rq.enqueue_locked(queue, client, lock, name, retry=retry, ticket_ttl=ticket_ttl)
+            job = rq.enqueue_locked(
+                queue, client, lock, name, retry=retry, ticket_ttl=ticket_ttl, **self.message_options
+            )
         if self.has_follow_up:
             Queue("receipts", connection=self.redis).enqueue(name, depends_on=job)
         return job
@@ -467,6 +479,7 @@ class ArqDriver(Driver):
         if lock is None:
             return self.pool.enqueue_job("pay", attempts)
         options: dict[str, Any] = {"ticket_ttl": ticket_ttl, "_defer_by": self.delay}
+        options.update(self.message_options)
         return arq.enqueue_locked(self.pool, client, lock, "pay", attempts, **options)
 
     async def _deliver(self, again: bool) -> str | None:
@@ -527,6 +540,8 @@ class DramatiqDriver(Driver):
         names = ("expired", "retry_ttl", "busy_delay")
         shared = {name: options.pop(name) for name in names if name in options}
         broker = _ListBroker(middleware=[Pipelines(), Retries(), QuorlockMiddleware(client, **shared)])
+        if "age_limit" in self.options:
+            broker.add_middleware(AgeLimit(max_age=self.options["age_limit"]), before=Pipelines)
         broker.redis = broker.client = self.redis
 
         def pay() -> None:
@@ -535,6 +550,7 @@ class DramatiqDriver(Driver):
             except Declined:
                 raise dramatiq.Retry(delay=self.retry_delay * 1000) from None
 
+        options.update(self.task_options)
         key = options.pop("key", None)
         options.setdefault("unlocked", "fail" if key is None else "lock")
         return dramatiq.actor(broker=broker, actor_name="pay", lock_key=key, **options)(pay)
@@ -566,7 +582,7 @@ class DramatiqDriver(Driver):
 
     def _publish(self, client: Any, lock: Any, attempts: int, ticket_ttl: float | None) -> Any:
         actor = self._actor(client, unlocked="run")
-        message = actor.message_with_options(max_retries=attempts - 1)
+        message = actor.message_with_options(max_retries=attempts - 1, **self.message_options)
         if self.has_follow_up:
             message.options["pipe_target"] = actor.message().copy(actor_name="receipt").asdict()
         if lock is None:

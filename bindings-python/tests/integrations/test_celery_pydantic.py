@@ -145,3 +145,15 @@ def test_a_published_task_and_its_retry_hold_the_lock_in_a_worker(
         assert task.delay({"account": 7}).get(60, interval=0.02) == ["account:7", True]
         published = task.lock_and_apply("account:8", ({"account": 8},), ticket_ttl=600)
         assert published.get(60, interval=0.02) == ["account:8", True]
+
+
+@pytest.mark.parametrize(("account", "is_done"), [(7, False), (8, True)])
+def test_task_that_sends_its_own_model_is_postponed(
+    account: int, is_done: bool, define: Any, client: Client
+) -> None:
+    def postpone(task: Any, order: Order) -> None:
+        task.apply_async(({**order.model_dump(), "account": account},), task_id=task.request.id)
+
+    payment = client.once("payment", 3600)
+    define(postpone, bind=True).apply(({"account": "7"},), lock_key=payment).get()
+    assert payment.is_done() == is_done

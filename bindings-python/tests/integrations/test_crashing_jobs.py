@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from dramatiq import Message
 from polling import wait_until
 from queue_drivers import DRIVERS, LOCK, RETENTION, crash_worker
 from quorlock import Client, Ticket
+from redis import Redis
 from rq.scheduler import RQScheduler
 from servers import Servers
 
@@ -83,6 +86,78 @@ def test_paused_job_is_requeued_without_an_attempt_or_a_copy(
 )
 def test_job_runs_if_a_pause_could_drop_or_fail_it(options: dict[str, Any], after_crashes: Any) -> None:
     assert after_crashes(2, "celery", **options).deliver(succeed) == "completed"
+
+
+@pytest.fixture(scope="module")
+def crash_data() -> list[tuple[bytes, int, bytes]]:
+    """Returns a lock server's keys after two crashes, so that each test need not start two workers."""
+    with Servers(1) as servers, Redis.from_url(servers.urls[0]) as connection:
+        for _ in range(2):
+            crash_worker(servers.urls)
+        node: Any = connection
+        keys = [(key, max(node.pttl(key), 0), node.dump(key)) for key in node.scan_iter()]
+        return [each for each in keys if each[2] is not None]
+
+
+@pytest.fixture
+def paused(crash_data: Any, nodes: list[str], after_crashes: Any) -> Callable[..., Any]:
+    with Redis.from_url(nodes[0]) as node:
+        for each in crash_data:
+            node.restore(*each)
+    return functools.partial(after_crashes, 0)
+
+
+@pytest.mark.parametrize(
+    ("queue", "options"),
+    [
+        ("celery", {"message": {"expires": 600}}),
+        ("celery", {"task": {"expires": 600}, "key": "account"}),
+        ("celery", {"message": {"expires": 3600}, "busy_ms": 3_600_000}),
+        ("rq", {"message": {"ttl": "10m"}}),
+        ("arq", {"message": {"_expires": 600}}),
+        ("dramatiq", {"age_limit": 600_000}),
+        ("dramatiq", {"age_limit": None, "task": {"max_age": 600_000}}),
+        ("dramatiq", {"age_limit": 3_600_000, "message": {"max_age": 600_000}}),
+    ],
+    ids=str,
+)
+def test_job_with_a_near_deadline_runs(queue: str, options: dict[str, Any], paused: Any) -> None:
+    assert paused(queue, **options).deliver(succeed) == "completed"
+
+
+@pytest.mark.parametrize(
+    ("queue", "options"),
+    [
+        ("celery", {"task": {"expires": 600}, "message": {"expires": 3600}}),
+        ("celery", {"task": {"expires": 600}, "message": {"expires": None}}),
+        ("celery", {"message": {"expiration": 600}}),
+        ("rq", {"message": {"ttl": 3600}}),
+        ("arq", {"message": {"_expires": 3600}}),
+        ("dramatiq", {"age_limit": 600_000, "message": {"max_age": 3_600_000}}),
+        ("dramatiq", {"age_limit": 600_000, "task": {"max_age": None}}),
+        ("dramatiq", {"message": {"max_age": 600_000}}),
+    ],
+    ids=str,
+)
+def test_job_without_a_near_deadline_waits(queue: str, options: dict[str, Any], paused: Any) -> None:
+    driver = paused(queue, **options)
+    assert [driver.deliver(succeed) for _ in range(2)] == ["requeued"] * 2
+
+
+def test_dramatiq_deadline_counts_from_the_creation_of_the_message(paused: Any) -> None:
+    driver = paused("dramatiq", age_limit=3_600_000)
+    message = Message.decode(driver.redis.lpop("messages"))
+    older = message.copy(message_timestamp=message.message_timestamp - 3_000_000)
+    driver.redis.rpush("messages", older.encode())
+    assert driver.deliver(succeed) == "completed"
+
+
+def test_job_with_a_near_deadline_and_a_held_lock_returns_soon(paused: Any) -> None:
+    driver = paused("celery", message={"expires": 600})
+    assert driver.give_back()
+    with driver.client.mutex(LOCK).acquire():
+        assert driver.deliver(succeed) == "requeued"
+    assert driver.due_in() < 1
 
 
 def test_rq_job_runs_if_no_scheduler_would_return_it(after_crashes: Any) -> None:

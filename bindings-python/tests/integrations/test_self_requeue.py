@@ -209,7 +209,60 @@ def postponing(driver: Any, delay: int, *, with_ticket: bool = True) -> Any:
 async def succeed(_: object) -> None: ...
 
 
-@pytest.mark.parametrize("queue", QUEUES)
+@pytest.mark.parametrize(
+    "options", [{}, {"unlocked": "run"}, {"key": "a:{account}"}, {"key": "a", "limit": 2}], ids=str
+)
+@pytest.mark.parametrize(
+    ("args", "kwargs", "is_same"),
+    [
+        ((7, [1, 2]), {}, True),
+        ((), {"account": 7, "items": [1, 2]}, True),
+        ((7, (1, 2), "pay"), {}, True),
+        ((7, [1, 2], "poll"), {}, False),
+        ((8, [1, 2]), {}, False),
+    ],
+    ids=str,
+)
+def test_celery_task_is_postponed_only_by_the_same_arguments(
+    args: Any, kwargs: Any, is_same: bool, options: dict[str, Any], client: Client
+) -> None:
+    def pay(task: Any, account: int, items: list[int], step: str = "pay") -> None:
+        task.apply_async(args, kwargs, task_id=task.request.id, countdown=60, queue="postponed")
+
+    app, payment = Celery(broker="memory://", set_as_current=False), client.once(LOCK, RETENTION)
+    base = locked_task(client, **options)
+    task = app.task(pay, base=base, bind=True, shared=False, lazy=False, autoretry_for=(OSError,))
+    task.apply((7, [1, 2]), lock_key=payment).get()
+    assert payment.is_done() != is_same
+
+
+def test_celery_task_with_a_key_is_published_again_if_its_postponed_run_fails(driver_of: Any) -> None:
+    async def fail(_: object) -> None:
+        raise ConnectionError
+
+    driver = driver_of("celery", key="account")
+    assert driver.publish("once")
+    driver.deliver(postponing(driver, 60, with_ticket=False))
+    assert not driver.publish("once")
+    assert driver.deliver(fail) == "failed"
+    assert driver.publish("once")
+    driver.deliver(postponing(driver, 60, with_ticket=False))
+    assert driver.deliver(succeed) == "completed"
+    assert driver.client.once(LOCK, RETENTION).is_done()
+
+
+def test_message_that_a_completed_celery_task_sends_runs_under_its_key(driver_of: Any) -> None:
+    async def pay(guard: Any) -> None:
+        guard.complete()
+        driver.send_own_message(60, with_ticket=False)
+
+    driver = driver_of("celery", key="account")
+    assert driver.publish("once")
+    driver.deliver(pay)
+    assert driver.deliver(succeed) == "completed"
+
+
+@pytest.mark.parametrize("queue", ["rq", "dramatiq"])
 def test_job_is_recorded_if_its_message_has_only_a_mutex_key(queue: str, driver_of: Any) -> None:
     driver = driver_of(queue, key="account")
     assert driver.publish("once")

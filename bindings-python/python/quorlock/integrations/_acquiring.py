@@ -122,7 +122,9 @@ async def acquire(
         return await _acquire_key(key, policy, delivery)
 
 
-async def copy_delay(client: AnyClient, ticket: str | None, key: Key | None, held: LockHeld) -> float:
+async def copy_delay(
+    client: AnyClient, ticket: str | None, key: Key | None, policy: Policy, held: LockHeld
+) -> float:
     """Returns the seconds that a run-once job should wait for its pause or its queued retry, or 0."""
     name = getattr(held.__cause__, "resource", None)
     decoded = None if ticket is None else Ticket.decode(ticket)
@@ -132,7 +134,8 @@ async def copy_delay(client: AnyClient, ticket: str | None, key: Key | None, hel
         name = decoded.resource
     else:
         return 0.0
-    native = None if decoded is None else decoded._native
+    # The engine includes the pause only if it gets the ticket.
+    native = decoded._native if decoded is not None and policy.obeys_pause and policy.relocks else None
     try:
         if isinstance(client, AsyncClient):
             return float(await client._ready().run(client._native.copy_delay(name, native)))

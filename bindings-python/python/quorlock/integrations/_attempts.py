@@ -59,6 +59,9 @@ T = TypeVar("T")
 # Allows for the time that a write takes, and for a difference between two clocks.
 _MARGIN_SECONDS = 1.0
 
+# The engine's longest pause of 10 minutes, plus time for the queue to return the job to a worker.
+_PAUSE_MAX_SECONDS = 900.0
+
 
 class OwnMessage(NamedTuple):
     """A message that a running job sends with its own ID."""
@@ -129,6 +132,10 @@ class Attempt(ABC, Generic[G]):
     def can_pause(self) -> bool:
         """Returns `False` if a paused job must run now, because a requeue would not return it."""
         return self.can_requeue()
+
+    def time_to_expiry(self) -> Awaitable[float] | float:
+        """Returns the seconds after which the queue discards this job if it is requeued now."""
+        return math.inf
 
     def longest_delay(self) -> float:
         """Returns the most seconds for which the broker can safely delay a job."""
@@ -364,7 +371,7 @@ class Attempt(ABC, Generic[G]):
                 if not rejection.requeue:
                     raise
                 may_be_paused = isinstance(rejection, LockHeld) and rejection.turn is None
-                if may_be_paused and self._must_ignore_pause():
+                if may_be_paused and await self._must_ignore_pause():
                     self.policy = replace(self.policy, obeys_pause=False)
                     continue
                 turn, cause = rejection.turn, rejection.__cause__
@@ -380,16 +387,18 @@ class Attempt(ABC, Generic[G]):
             delay = requeue_delay(self.policy.busy_delay, next(waits), turn)
             await pause(self.client, worker_pause(self.policy.busy_delay, delay))
 
-    def _must_ignore_pause(self) -> bool:
+    async def _must_ignore_pause(self) -> bool:
         with contextlib.suppress(*self.broker_errors):
-            return self.policy.obeys_pause and self.has_once_ticket() and not self.can_pause()
+            if self.policy.obeys_pause and self.has_once_ticket():
+                time_left: float = await settled(self.time_to_expiry())
+                return time_left <= _PAUSE_MAX_SECONDS + self.policy.busy_delay or not self.can_pause()
         return False
 
     async def _delay_for_retry(self, key: Key | None, rejection: JobRejected) -> float:
         """Returns the minimum delay of a requeue. It is 0 if the user has set `busy_delay`."""
         if not isinstance(rejection, LockHeld) or not takes_turns(self.policy.busy_delay):
             return 0.0
-        delay = await copy_delay(self.client, self.ticket, key, rejection)
+        delay = await copy_delay(self.client, self.ticket, key, self.policy, rejection)
         return first_step(delay, self.longest_delay()) if delay else 0.0
 
     async def _requeue(self, turn: Turn | None, least: float = 0.0, *, is_closed: bool) -> bool:

@@ -19,6 +19,7 @@ from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from quorlock.guard import Guard
 from quorlock.integrations._attempts import Attempt
+from quorlock.integrations._celery_arguments import repeats_request
 from quorlock.integrations._celery_rabbitmq import has_quorum_queue, is_dead_letter_header, source_queue
 from quorlock.integrations._follow_ups import FollowUp
 from quorlock.integrations._jobs import (
@@ -112,22 +113,23 @@ class Message(Attempt[Guard]):
         own = self.own_message(headers.get(FIELD), key, delay)
         added: Fields = {}
         # Celery copies no headers. The same work needs the ticket to run, or to take over its lock.
-        is_unlocked = self.policy.unlocked == "fail" and self._has_arguments(*arguments)
-        needs_ticket = is_unlocked or (own.would_be_skipped() and self.has_once_ticket())
+        is_unfinished = self.guard.is_held and self.has_once_ticket()
+        needs_ticket = own.would_be_skipped() and self.has_once_ticket()
+        if FIELD not in headers and (is_unfinished or self.policy.unlocked == "fail"):
+            needs_ticket = needs_ticket or repeats_request(task, self.request, *arguments)
         if FIELD not in headers and needs_ticket:
             own, added = self.own_message(self.ticket, key, delay), {FIELD: self.ticket, TRIED: True}
-        if own.has_ticket and self.guard.is_held and self.has_once_ticket():
+        if own.has_ticket and is_unfinished:
             added[POSTPONED] = True
         return own, added
 
-    def _has_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        # An argument's `__eq__` can raise.
-        with contextlib.suppress(Exception):
-            return bool((args, kwargs) == (tuple(self.request.args), self.request.kwargs))
-        return False
-
     def remember_ticket(self, fields: Fields) -> None:
         self.task._store_ticket(self.request, fields[FIELD])
+
+    def time_to_expiry(self) -> float:
+        # A requeue keeps `expires`, but not the `expiration` of the broker's message.
+        seconds = _seconds_until(self.task.app, self.request.expires)
+        return math.inf if seconds is None else seconds
 
     def longest_delay(self) -> float:
         return min(_visibility_timeout(self.task.app) / 2, UNACKNOWLEDGED_MAX_SECONDS)

@@ -27,7 +27,7 @@ def with_models(lock_for: KeyOfCall, run: Callable[..., Any]) -> KeyOfCall:
     The given arguments come first, because validation can change a value. A key that reads the
     message's dict must produce the same lock name in every version of Quorlock.
     """
-    validate = _validator_of(run)
+    validate = validator_of(run)
     if validate is None:
         return lock_for
 
@@ -49,7 +49,7 @@ def with_models(lock_for: KeyOfCall, run: Callable[..., Any]) -> KeyOfCall:
     return lock_for_models
 
 
-def _validator_of(run: Callable[..., Any]) -> Callable[..., tuple[Any, dict[str, Any]]] | None:
+def validator_of(run: Callable[..., Any]) -> Callable[..., tuple[Any, dict[str, Any]]] | None:
     """Returns a function that converts arguments as Celery does for `run`, or `None` if it does not."""
     owner: tuple[object, ...] = ()
     for link in wrapped_by(run):

@@ -430,6 +430,13 @@ class _Attempt(Attempt[AsyncGuard]):
     def can_requeue(self) -> bool:
         return _Run(self.ctx).retries
 
+    async def time_to_expiry(self) -> float:
+        # A test's mock of the pool may not have `pttl`.
+        pttl = getattr(self.ctx["redis"], "pttl", None)
+        left_ms: int = await _cancellable(pttl(job_key_prefix + self.ctx["job_id"])) if pttl else -1
+        # Redis returns -1 for a key without a TTL, and -2 for a key that has already expired.
+        return math.inf if left_ms == -1 else left_ms / 1000
+
     async def count_requeue(self) -> int:
         # arq cannot store the count in the job.
         name = f"arq:{REQUEUES}:{self.job_id}"

@@ -562,6 +562,16 @@ class _Attempt(Attempt[Guard]):
     def requeue(self, fields: Fields, delay: float) -> None:
         self.broker.enqueue(self.message.copy(options=fields), delay=int(delay * 1000))
 
+    def time_to_expiry(self) -> float:
+        message, actor = self.message, self.broker.get_actor(self.message.actor_name)
+        # An actor's `max_age=None` turns off the middleware's limit.
+        limits_ms = [
+            message.options.get("max_age") or actor.options.get("max_age", each.max_age) or math.inf
+            for each in self.broker.middleware
+            if isinstance(each, AgeLimit)
+        ]
+        return float(message.message_timestamp + min(limits_ms, default=math.inf)) / 1000 - time.time()
+
     def longest_delay(self) -> float:
         return UNACKNOWLEDGED_MAX_SECONDS
 

@@ -1,0 +1,40 @@
+"""Compares the arguments of two messages of a Celery task."""
+
+# pyright: basic
+# Celery's type information is incomplete.
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+from quorlock._arguments._signature import signature_of
+from quorlock.integrations._celery_calls import without_wrappers
+from quorlock.integrations._celery_models import validator_of
+
+
+def repeats_request(task: Any, request: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    """Returns whether `args` and `kwargs` give the task's parameters the same values as `request`."""
+    # An argument's `__eq__` or validator can raise, and a decorator can change the task's parameters.
+    with contextlib.suppress(Exception):
+        if (args, kwargs) == (tuple(request.args), request.kwargs):
+            return True
+        run = without_wrappers(task.run)
+        return _received(run, args, kwargs) == _received(run, request.args, request.kwargs)
+    return False
+
+
+def _received(run: Any, args: Any, kwargs: Any) -> object:
+    """Returns the value of each parameter of `run`, including defaults and Pydantic models."""
+    if (validate := validator_of(run)) is not None:
+        args, kwargs = validate(*args, **kwargs)
+    bound = signature_of(run).bind(*args, **kwargs)
+    bound.apply_defaults()
+    return _with_lists(bound.arguments)
+
+
+def _with_lists(value: object) -> object:
+    """Replaces the tuples in `value` with lists, as JSON does."""
+    if isinstance(value, dict):
+        return {name: _with_lists(item) for name, item in value.items()}
+    return [_with_lists(item) for item in value] if isinstance(value, (tuple, list)) else value
