@@ -177,21 +177,19 @@ def test_a_postponed_job_completes_once(queue: str, workers: tuple[str, ...], fl
     assert fleet.ask("previous", queue, "once")
     for worker in workers[:2]:
         fleet.ask(worker, queue, "postpone")
-        if worker == "current":
-            # An RQ publisher of 1.4.0 releases the lock, because RQ reports the job as finished.
-            publishers = ["current"] if queue == "rq" else RELEASES
-            assert not any(fleet.ask(release, queue, "once") for release in publishers)
+        assert not any(fleet.ask(release, queue, "once") for release in RELEASES)
     assert fleet.ask(workers[2], queue, "succeed") == "completed"
     assert [fleet.ask(release, queue, "redeliver") for release in RELEASES] == ["skipped"] * 2
 
 
-@pytest.mark.parametrize("publisher", RELEASES)
-def test_a_previous_worker_runs_a_paused_job(queue: str, publisher: str, fleet: Fleet) -> None:
+@pytest.mark.parametrize(("first", "second"), list(itertools.permutations(RELEASES)))
+def test_both_releases_obey_and_end_a_pause(queue: str, first: str, second: str, fleet: Fleet) -> None:
     fleet.servers[0].command("SET", RQScheduler.get_locking_key("default"), "1")
-    assert all(fleet.ask("current", queue, "crash") for _ in range(2))
-    assert fleet.ask(publisher, queue, "once")
-    assert fleet.ask("current", queue, "succeed") == "requeued"
+    assert all(fleet.ask(release, queue, "crash") for release in (first, second))
+    assert fleet.ask(first, queue, "once")
+    assert [fleet.ask(release, queue, "succeed") for release in RELEASES] == ["requeued"] * 2
     assert not any(fleet.ask(release, queue, "once") for release in RELEASES)
-    assert fleet.ask("previous", queue, "fail") == "retried"
-    assert fleet.ask("current", queue, "succeed") == "completed after adopting"
-    assert fleet.ask("previous", queue, "redeliver") == "skipped"
+    # This worker ignores the pause, and the end of its run resets the count of crashes.
+    assert fleet.ask(first, queue, "fail", when_held="wait") == "retried"
+    assert fleet.ask(second, queue, "succeed") == "completed after adopting"
+    assert fleet.ask(first, queue, "redeliver") == "skipped"
