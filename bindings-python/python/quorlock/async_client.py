@@ -352,7 +352,7 @@ class AsyncClient(_Closable):
 
     async def adopt(
         self,
-        ticket: Ticket,
+        ticket: Ticket | str | bytes,
         *,
         wait: Span | None = None,
         timeout: Span | None = None,
@@ -368,12 +368,12 @@ class AsyncClient(_Closable):
         See `Client.adopt` for the arguments and errors. A call that is cancelled after it has adopted
         the ticket releases the lock.
         """
-        native_ticket = ticket_of(ticket)
+        ticket = ticket_of(ticket)
         warn_of_milliseconds(ttl)
         callback_of("on_lost", on_lost)
         bridge = self._ready()
         adopting = self._native.adopt(
-            native_ticket,
+            ticket._native,
             wait=wait,
             timeout=timeout,
             ttl=ttl,

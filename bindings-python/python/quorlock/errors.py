@@ -85,8 +85,8 @@ class QuorlockError(Exception):
         attempts: The number of attempts that were made.
         elapsed: The duration of the operation in seconds.
         outcomes: Each node's response to the last attempt. Empty if no node was contacted.
-        ticket_state: Why a ticket was rejected: `spent` (its job is done), `adopted` (it is in
-            use), `expired` (its lock can be acquired again) or `newer` (it requires a newer version
+        ticket_state: Why a ticket was rejected: `spent` (it was adopted and released), `adopted` (it is
+            in use), `expired` (its lock can be acquired again) or `newer` (it requires a newer version
             of Quorlock, so requeue the job for an upgraded worker).
     """
 

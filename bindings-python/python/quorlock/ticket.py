@@ -21,10 +21,10 @@ class Ticket:
     the ID.
 
     Examples:
-        >>> from quorlock import Client, Ticket
+        >>> from quorlock import Client
         >>> with Client(["memory://ticket-doc"]) as client:
         ...     text = client.mutex("invoice:42").acquire().detach().encode()
-        ...     with client.adopt(Ticket.decode(text)) as guard:
+        ...     with client.adopt(text) as guard:
         ...         guard.is_adopted
         True
     """

@@ -20,8 +20,7 @@ from quorlock._operations._fence import NOT_AWAITED
 from quorlock._results._deferred_results import hold_for, parts_of
 from quorlock._results._unstarted import awaited, reject_unstarted
 from quorlock.errors import AlreadyDoneError, QuorlockError, invalid
-from quorlock.options import callback_of, flag_of
-from quorlock.ticket import TICKET_LENGTH_MAX, Ticket
+from quorlock.options import callback_of, flag_of, ticket_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator
@@ -30,6 +29,7 @@ if TYPE_CHECKING:
     from quorlock.async_guard import AsyncGuard
     from quorlock.guard import Guard
     from quorlock.options import Span
+    from quorlock.ticket import Ticket
 
 __all__: list[str] = []
 
@@ -49,16 +49,7 @@ def check_delivery(
     warn_of_milliseconds(ttl)
     callback_of("on_lost", on_lost)
     flag_of("inspect_result", inspect_result)
-    if isinstance(ticket, bytes):
-        ticket = ticket[: TICKET_LENGTH_MAX + 1].decode(errors="replace")
-    if isinstance(ticket, str):
-        return Ticket.decode(ticket)
-    if isinstance(ticket, Ticket):
-        return ticket
-    if ticket is None:
-        raise invalid("ticket", "is missing. The publisher must put ticket.encode() into the message")
-    kind = type(ticket).__name__
-    raise invalid("ticket", f"must be a Ticket or the string from ticket.encode(), not {kind}")
+    return ticket_of(ticket)
 
 
 def run_job(guard: Guard, work: Callable[[Guard], R], inspect_result: bool) -> R | None:
