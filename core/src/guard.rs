@@ -4,22 +4,19 @@
 //! and each owns one *share* of the lease. Each method checks that the guard is usable and then starts a task on the
 //! engine. The check for a fork always comes first, because a child must not lock the mutexes that it inherited.
 
+mod complete;
 mod fence;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
-
 use crate::acquire::{downgrade, upgrade};
-use crate::config::{AcquireOptions, retention_ms};
+use crate::config::AcquireOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lease::{Lease, LeaveOutcome, Share, detach, extend};
-use crate::quorum::{
-    DONE_POLL_INTERVAL, Loss, Released, is_job_done, no_quorum_message, start_release,
-};
+use crate::quorum::{Loss, Released, start_release};
 use crate::runtime::{CallStyle, Pending, forked_error};
 use crate::types::{FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl};
 
@@ -370,103 +367,6 @@ impl Guard {
         }
     }
 
-    /// Releases the lock like [`Guard::release`], but returns an error unless a majority confirms the release. Use it
-    /// to be sure that a job is recorded as done.
-    ///
-    /// For a [`Once`](crate::Once) job, if too few nodes respond, this call keeps waiting for them until the lock's TTL
-    /// has passed. A schedule's firing is recorded even if this call finds the lock's key gone, because its work has
-    /// finished. [`Guard::loss`] then returns the loss.
-    ///
-    /// # Errors
-    /// * `LeaseLost` if the lock was lost first. The job is not marked as done, and another caller may run it.
-    /// * `QuorumUnavailable` if too few nodes confirmed in time. The client keeps retrying in the background.
-    /// * The errors of [`Guard::release`].
-    pub async fn complete(&self) -> Result<()> {
-        self.start_complete().await
-    }
-
-    /// Completes a [`Once`](crate::Once) job like [`Guard::complete`], and keeps its record for `retention` from now
-    /// instead of the job's own retention.
-    ///
-    /// For example, to run a job again one hour after it started, pass one hour minus the job's running time.
-    /// `retention` must be from 1 s to 366 days. It has no effect on other locks.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # let client = quorlock::blocking::Client::connect(["memory://complete-doc"])?;
-    /// let report = client.once("report", Duration::from_secs(24 * 60 * 60));
-    /// if let Some(guard) = report.begin(())? {
-    ///     // The work took four hours, so allow the next run in twenty.
-    ///     guard.complete_for(Duration::from_secs(20 * 60 * 60))?;
-    /// }
-    /// # Ok::<(), quorlock::Error>(())
-    /// ```
-    ///
-    /// # Errors
-    /// `InvalidArgument` if `retention` is out of range; the lock is then still held. Otherwise the same as
-    /// [`Guard::complete`].
-    pub async fn complete_for(&self, retention: Duration) -> Result<()> {
-        self.start_complete_for(retention).await
-    }
-
-    /// Starts [`Guard::complete_for`] and returns its [`Pending`] result.
-    pub fn start_complete_for(&self, retention: Duration) -> Pending<()> {
-        match retention_ms(retention) {
-            Err(error) => {
-                let error = error.with_operation("complete");
-                return Pending::ready(Err(error.with_resource(self.resource())));
-            }
-            // A forked child must not lock the lease's state.
-            Ok(_) if self.is_stale() => {}
-            Ok(ms) => self.lease().set_done_retention(ms),
-        }
-        self.start_complete()
-    }
-
-    /// Starts [`Guard::complete`] and returns its [`Pending`] result.
-    pub fn start_complete(&self) -> Pending<()> {
-        if self.is_stale() {
-            return Pending::ready(Err(forked_error()));
-        }
-        let lease = Arc::clone(self.lease());
-        if let Err(lost) = self.check_for("complete")
-            && lost.kind() == ErrorKind::LeaseLost
-        {
-            // The caller will treat the job as failed, so it must not be recorded as done.
-            let abandoning = self.start_abandon();
-            return self
-                .engine
-                .calls
-                .run(async move { abandoning.await.and(Err(lost)) });
-        }
-        let limit = match self.remaining() {
-            // A repeated call does not wait again.
-            Duration::ZERO => Instant::now(),
-            remaining => Instant::now() + remaining.max(lease.ttl().as_duration()),
-        };
-        let releasing = self.begin_release(true, CallStyle::Start);
-        self.engine.calls.run(async move {
-            let released = releasing.await?;
-            // The release may have renewed the lock first, which moves the deadline.
-            let deadline = limit.min(Instant::now() + lease.time_to_last_deadline());
-            let is_unconfirmed = matches!(released, Released::Unknown(_))
-                && lease.options.once_retention_ms.is_some();
-            let is_recorded = match released {
-                Released::AlreadyExpired => lease.is_recorded_despite_loss(),
-                _ => is_unconfirmed && wait_until_recorded(&lease, deadline).await,
-            };
-            if !is_recorded {
-                check_completed(&released, lease.nodes().size())
-                    .map_err(|error| lease.annotate("complete", error))?;
-            }
-            if lease.options.firing_ms.is_some() {
-                // The process may exit as soon as this call returns.
-                lease.wait_for_success(deadline).await;
-            }
-            Ok(())
-        })
-    }
-
     /// Releases the lock in the background without marking its job as done, like dropping the guard. Use it after
     /// failed work, so that a redelivered job can run.
     ///
@@ -743,46 +643,5 @@ impl fmt::Debug for Guard {
             .field("remaining", &self.remaining())
             .field("fencing_token", &self.fencing_token())
             .finish()
-    }
-}
-
-/// Polls until a majority has the job's completion record. Returns false if `deadline` passes or the client closes.
-async fn wait_until_recorded(lease: &Lease, deadline: Instant) -> bool {
-    let context = &lease.context;
-    while Instant::now() < deadline && context.calls.check_open().is_ok() {
-        if matches!(
-            is_job_done(
-                &lease.nodes(),
-                &lease.held.keys,
-                &lease.options.done_mark(),
-                None
-            )
-            .await,
-            Ok(true)
-        ) {
-            return true;
-        }
-        sleep(DONE_POLL_INTERVAL).await;
-    }
-    false
-}
-
-/// Returns an error unless `released` shows that the job was recorded as done.
-fn check_completed(released: &Released, node_count: usize) -> Result<()> {
-    match released {
-        // With `StillHeld`, the last guard records the completion later.
-        Released::Released | Released::StillHeld => Ok(()),
-        Released::AlreadyExpired => Err(Error::new(
-            ErrorKind::LeaseLost,
-            "the lock expired before the job was recorded as done, so the job may run again",
-        )),
-        Released::Unknown(outcomes) => Err(Error::new(
-            ErrorKind::QuorumUnavailable,
-            format!(
-                "{}. The client keeps trying in the background, but the job may run again",
-                no_quorum_message("mark the job as done", node_count, outcomes)
-            ),
-        )
-        .with_outcomes(outcomes.clone())),
     }
 }

@@ -147,5 +147,5 @@ test('a ticket from Python is adopted in Deno as WebAssembly, and ended in C', a
   assert.ok(Number(inC.fencing_token) > Number(inDeno.fencing_token))
   assert.equal(await deno.ask('is_held'), false)
   assert.equal((await c.ask('release')).result, 'released')
-  await assert.rejects(deno.ask('adopt', second), /its work is done/)
+  await assert.rejects(deno.ask('adopt', second), /cannot be adopted again/)
 })

@@ -91,8 +91,12 @@ pub(crate) async fn acquire(
 }
 
 fn already_done(ticket: &Ticket) -> Failure {
+    let detail = match ticket.is_once() {
+        true => "its work is done",
+        false => "cannot be adopted again",
+    };
     let message = format!(
-        "the ticket for lock {:?} was already used and its work is done. Skip this duplicate",
+        "the ticket for lock {:?} was already used and {detail}. Skip this duplicate",
         excerpt(ticket.resource())
     );
     Failure::new(exit::DUPLICATE, message)

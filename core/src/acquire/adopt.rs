@@ -315,7 +315,7 @@ impl<'a> Adopter<'a> {
         if matches!(failure.reason, AdoptFailReason::Paused) {
             self.engine.events.job_paused(self.keys);
         }
-        let error = rejection_error(failure.reason, &failure.outcomes);
+        let error = rejection_error(self.ticket, failure.reason, &failure.outcomes);
         Err(self.report(error, failure.outcomes))
     }
 
@@ -451,11 +451,15 @@ async fn become_worker(
     Ok(())
 }
 
-fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
+fn rejection_error(ticket: &Ticket, reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
     let not_held = |state, message: &'static str| {
         Error::new(ErrorKind::NotHeld, message).with_ticket_state(state)
     };
     match reason {
+        AdoptFailReason::Spent if !ticket.is_once() => not_held(
+            TicketState::Spent,
+            "the ticket was already used, and cannot be adopted again. Skip this duplicate",
+        ),
         AdoptFailReason::Spent => not_held(
             TicketState::Spent,
             "the ticket was already used and its work is done. Skip this duplicate",
@@ -465,6 +469,7 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
             "another worker has already adopted this ticket, and that worker or its retry holds the lock. Do not run the \
              job now",
         ),
+        // The BullMQ adapter recognizes a pause by the start of this message.
         AdoptFailReason::Paused => Error::new(
             ErrorKind::Contended,
             "the job is paused, because its worker died during its last two runs",

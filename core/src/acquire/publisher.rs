@@ -39,7 +39,7 @@ pub(crate) async fn acquire_for_publishing(
         local_handover: false,
         ..options
     };
-    let mut acquisition = Acquisition::new(engine, request, options, "try_acquire");
+    let mut acquisition = Acquisition::new(engine, request, options, "publish");
     let share = match acquisition.try_as_publisher().await? {
         Ok(share) => Some(share),
         Err(failure) if acquisition.is_known_duplicate(&failure).await => None,

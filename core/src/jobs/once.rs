@@ -204,17 +204,17 @@ pub(crate) async fn begin(
         }
         // The lock was lost before the job started, so the caller can still use the rest of its wait.
         if Instant::now() >= call.1 || engine.env.bugs.has(InjectedBug::LostGrantDropsJob) {
-            return Err(granted_too_late(&engine, &keys));
+            return Err(granted_too_late(&engine, &keys, "begin"));
         }
     }
 }
 
 /// Returns the error for a lock that was lost before its job could start.
-pub(crate) fn granted_too_late(engine: &Engine, keys: &Keys) -> Error {
+pub(crate) fn granted_too_late(engine: &Engine, keys: &Keys, operation: &'static str) -> Error {
     unavailable_error(
         engine,
         keys,
-        "begin",
+        operation,
         GRANTED_TOO_LATE.to_owned(),
         Vec::new(),
     )

@@ -291,7 +291,7 @@ fn start_publish<K>(
     options: PublishOptions,
 ) -> Pending<Option<Guard>> {
     let (call, job) = (
-        ("try_acquire", Some(lock.name())),
+        ("publish", Some(lock.name())),
         validate(lock, retention, options),
     );
     lock.client.start_call(call, job, |engine, job| {
@@ -334,7 +334,7 @@ pub(super) async fn acquire_and_offer(
     };
     if !guard.is_held() {
         engine.calls.check_open()?;
-        return Err(granted_too_late(engine, &keys));
+        return Err(granted_too_late(engine, &keys, "publish"));
     }
     guard.offer_after(&job.options, expiries)?;
     Ok(Ok(guard))
@@ -349,6 +349,6 @@ async fn read_job_state(engine: &Engine, guard: &Guard) -> Result<JobState> {
     match is_done? {
         Some(false) => Ok(state),
         Some(true) => Ok(JobState::Done),
-        None => Err(granted_too_late(engine, keys)),
+        None => Err(granted_too_late(engine, keys, "publish")),
     }
 }

@@ -147,6 +147,8 @@ struct State {
     passive_guards: u32,
     /// The result of the release on the nodes, once it is known.
     released: Option<Released>,
+    /// See [`Lease::confirm_record`].
+    is_record_confirmed: bool,
     /// See [`Lease::expect_missing_keys`].
     is_deleted_by_holder: bool,
     /// See [`Lease::keep_finished_work`].
@@ -301,6 +303,7 @@ impl Lease {
                 requested_end: None,
                 passive_guards: 0,
                 released: None,
+                is_record_confirmed: false,
                 is_deleted_by_holder: false,
                 keeps_finished_work: options.firing_ms.is_some(),
                 skips_final_renewal: false,

@@ -385,7 +385,7 @@ impl Start {
             engine.calls.check_open()?;
             return match Instant::now() < self.deadline {
                 true => Ok(false),
-                false => Err(once::granted_too_late(engine, &self.keys)),
+                false => Err(once::granted_too_late(engine, &self.keys, "begin")),
             };
         }
         let marks_first = match plan.takeover {

@@ -35,7 +35,7 @@ fn the_next_command_adopts_the_lock_and_duplicates_are_rejected() {
     eventually(LONG, "the lock is released", || !is_locked("tickets:once"));
     let again = adopt(&ticket, &["run", "--", "echo", "no"]);
     assert_eq!((again.code, &again.out[..]), (Some(77), ""), "{again:?}");
-    assert!(again.err.contains("its work is done"), "{again:?}");
+    assert!(again.err.contains("cannot be adopted again"), "{again:?}");
     let id = ticket.split(':').nth(4).expect("the owner's field");
     assert!(!again.err.contains(id), "no secret: {again:?}");
 }

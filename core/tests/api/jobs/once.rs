@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use quorlock::testing::protocol::Command;
 use quorlock::{AcquireOptions, Client, Error, ErrorKind, Released, blocking};
 
-use crate::quorum::slow_nodes::Servers;
+use crate::quorum::slow_nodes::{Delivery, Servers};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -335,5 +336,49 @@ async fn completion_is_recorded_if_the_guard_is_dropped_during_the_call() {
         };
         completing.await.expect("held");
         assert!(job.is_done().await.expect("nodes respond"), "round {round}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn complete_can_be_repeated_after_it_has_polled_for_its_record() {
+    let servers = Servers::start();
+    let client = servers.client(|_, command| match command {
+        Command::Release(_) => Delivery::LateReply(Duration::from_secs(5)),
+        _ => Delivery::Normal,
+    });
+    let guard = client
+        .once("report", HOUR)
+        .begin(())
+        .await
+        .unwrap()
+        .expect("not done");
+    guard.complete().await.expect("the poll finds the record");
+    guard.complete().await.expect("already confirmed");
+    assert_eq!(guard.release().await.unwrap(), Released::Released);
+}
+
+#[tokio::test(start_paused = true)]
+async fn complete_after_abandon_reports_no_expiry() {
+    let servers = Servers::start();
+    let job = servers.healthy_client().once("report", HOUR);
+    let guard = job.begin(()).await.unwrap().expect("not done");
+    guard.abandon();
+    let error = guard.complete().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::LeaseLost);
+    assert!(error.message().contains("was abandoned"), "{error}");
+    assert!(!job.is_done().await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_of_publish_name_that_operation() {
+    let servers = Servers::start();
+    let client = servers.client(|_, _| Delivery::Lost);
+    let send = async |ticket| Ok::<_, Error>(ticket);
+    for name in ["", "unreachable"] {
+        let once = client.once(name, HOUR).publish((), send).await;
+        let mutex = client.mutex(name).publish((), send).await;
+        for error in [once.unwrap_err(), mutex.unwrap_err()] {
+            assert_eq!(error.operation(), Some("publish"), "{error}");
+        }
     }
 }

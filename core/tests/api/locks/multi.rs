@@ -175,7 +175,10 @@ async fn adopting_a_ticket_transfers_the_locks_of_all_its_names() {
     adopted.release().await.expect("held");
     assert!(is_free(&ours, "x,y").await && is_free(&ours, "ü").await);
     let error = ours.adopt(&ticket).await.expect_err("spent");
-    assert!(error.message().contains("work is done"), "{error}");
+    assert!(
+        error.message().contains("cannot be adopted again"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

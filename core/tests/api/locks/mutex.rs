@@ -210,7 +210,10 @@ async fn ticket_can_be_adopted_only_once_and_is_spent_after_the_release() {
     );
     adopted.release().await.expect("held");
     let error = other.adopt(&ticket).await.expect_err("spent");
-    assert!(error.message().contains("work is done"), "{error}");
+    assert!(
+        error.message().contains("cannot be adopted again"),
+        "{error}"
+    );
 }
 
 /// A ticket's TTL covers the time in the job queue. It must not keep the lock blocked after a worker has died.
@@ -259,7 +262,10 @@ async fn relock_acquires_an_expired_ticket_and_its_release_spends_the_ticket() {
     assert_eq!(done.release().await.expect("held"), Released::Released);
     let error = publisher.adopt_with(&ticket, relock()).await;
     let error = error.expect_err("spent");
-    assert!(error.message().contains("work is done"), "{error}");
+    assert!(
+        error.message().contains("cannot be adopted again"),
+        "{error}"
+    );
     let other = publisher.mutex("a").acquire(()).await.expect("free");
     let error = publisher.mutex("b").acquire(relock()).await;
     assert_eq!(error.expect_err("no ticket").field(), Some("relock"));
@@ -445,7 +451,10 @@ async fn detaching_an_adopted_lock_spends_its_ticket() {
         .await
         .expect("held");
     let error = other.adopt(&first).await.expect_err("spent");
-    assert!(error.message().contains("work is done"), "{error}");
+    assert!(
+        error.message().contains("cannot be adopted again"),
+        "{error}"
+    );
     let guard = other.adopt(&second).await.expect("not used yet");
     guard.release().await.expect("held");
 }
@@ -467,7 +476,10 @@ async fn relocked_lock_can_be_detached_again() {
     let failed = worker.adopt_with(&first, relock).await.expect("free");
     let next = failed.detach().await.expect("held");
     let error = other.adopt(&first).await.expect_err("spent");
-    assert!(error.message().contains("work is done"), "{error}");
+    assert!(
+        error.message().contains("cannot be adopted again"),
+        "{error}"
+    );
     let taken = other
         .mutex("a")
         .try_acquire(())

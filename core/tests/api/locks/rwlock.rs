@@ -330,7 +330,10 @@ async fn ticket_transfers_the_lock_in_every_mode() {
         }
         assert_eq!(adopted.release().await.expect("held"), Released::Released);
         let error = one.adopt(&ticket).await.expect_err("spent");
-        assert!(error.to_string().contains("its work is done"), "{error}");
+        assert!(
+            error.to_string().contains("cannot be adopted again"),
+            "{error}"
+        );
         let free = one.rwlock(name).write().try_acquire(()).await;
         drop(free.expect("nodes respond").expect("free"));
     }

@@ -204,7 +204,7 @@ fn abandon_does_not_spend_the_ticket_but_release_does() {
             .adopt(ticket)
             .map(drop)
             .expect_err("already adopted once");
-        error.message().contains("work is done")
+        error.message().contains("cannot be adopted again")
     };
     let (guard, ticket) = hand_over();
     guard.abandon();

@@ -65,7 +65,7 @@ fn lock_is_handed_to_another_process_on_every_kind_of_server() {
         assert_rejected(ours.adopt(&ticket), "already adopted this ticket");
         adopted.extend().expect("held");
         assert_eq!(adopted.release().expect("held"), Released::Released);
-        assert_rejected(ours.adopt(&ticket), "work is done");
+        assert_rejected(ours.adopt(&ticket), "cannot be adopted again");
         assert_nothing_held(&servers);
     }
 }
