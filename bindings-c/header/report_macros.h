@@ -1,5 +1,5 @@
 /* The ABI version of this header. quorlock_abi_version() returns the ABI version of the library. */
-#define QUORLOCK_ABI_VERSION 38
+#define QUORLOCK_ABI_VERSION 40
 
 /* Initializers for the structs that receive reports. Each sets `size`. */
 #define QUORLOCK_STATS_INIT \
@@ -21,10 +21,10 @@
 #define QUORLOCK_LISTING_INFO_INIT \
     { sizeof(quorlock_listing_info), 0, 0, 0, NULL }
 #define QUORLOCK_LISTED_LOCK_INIT \
-    { sizeof(quorlock_listed_lock), NULL, NULL, 0, 0, 0, 0, false, 0 }
+    { sizeof(quorlock_listed_lock), NULL, NULL, 0, 0, 0, 0, false, 0, 0 }
 #define QUORLOCK_LISTED_HOLDER_INIT \
     { sizeof(quorlock_listed_holder), NULL, NULL, 0, NULL, NULL, NULL, NULL, 0, 0, 0, 0, QUORLOCK_MODE_NONE }
 #define QUORLOCK_LISTED_NODE_INIT \
     { sizeof(quorlock_listed_node), NULL, NULL, NULL }
 #define QUORLOCK_BREAK_INFO_INIT \
-    { sizeof(quorlock_break_info), NULL, NULL, 0, 0, NULL }
+    { sizeof(quorlock_break_info), NULL, NULL, 0, 0, NULL, false }

@@ -10,7 +10,7 @@ use crate::report_fields::{FieldReader, ReportStruct};
 use crate::versioned::Versioned;
 
 /// The value of `QUORLOCK_ABI_VERSION`.
-pub(crate) const ABI_VERSION: u32 = 38;
+pub(crate) const ABI_VERSION: u32 = 40;
 
 /// A snapshot of one client's counters and timings, since the client was created in this process.
 ///
@@ -652,6 +652,9 @@ pub struct CListedLock {
     /// The estimated number of jobs that a job queue adapter has requeued because this lock was held. Jobs
     /// that were deleted from their queue can be counted for five more minutes.
     pub backlog: u64,
+    /// The rest of the pause of a run-once job whose worker has died twice in a row, in microseconds.
+    /// `QUORLOCK_UNSET` if the job is not paused.
+    pub job_pause_us: u64,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
@@ -673,6 +676,7 @@ impl ReportStruct for CListedLock {
             held_for_ms: fields.optional_millis("held_for"),
             nodes_disagree: fields.flag("nodes_disagree"),
             backlog: fields.integer("backlog"),
+            job_pause_us: fields.micros("job_pause"),
         }
     }
 }
@@ -811,11 +815,13 @@ pub struct CBreakInfo {
     pub remaining_ms: i64,
     /// A warning that the lock may now have two holders. NULL unless keys were deleted by force.
     pub warning: *const c_char,
+    /// True if the call has ended the pause of a run-once job whose worker had died twice in a row.
+    pub pause_ended: bool,
 }
 
 // SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.
 unsafe impl Versioned for CBreakInfo {
-    const SIZE_MIN: usize = size_of::<Self>();
+    const SIZE_MIN: usize = offset_of!(Self, pause_ended);
 }
 
 impl ReportStruct for CBreakInfo {
@@ -829,6 +835,7 @@ impl ReportStruct for CBreakInfo {
             holder_count: fields.count("holders"),
             remaining_ms: fields.optional_millis("remaining"),
             warning: fields.text("warning"),
+            pause_ended: fields.flag("pause_ended"),
         }
     }
 }

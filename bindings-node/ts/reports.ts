@@ -580,6 +580,11 @@ export interface ListedLock {
    */
   readonly backlog: number
   /**
+   * The rest of the pause of a run-once job whose worker has died twice in a row, in
+   * milliseconds. `null` if the job is not paused.
+   */
+  readonly jobPauseMs: number | null
+  /**
    * The longest time for which one of the holders has held the lock, in milliseconds. `null` if
    * unknown.
    */
@@ -654,4 +659,9 @@ export interface BreakReport {
   readonly remainingMs: number | null
   /** A warning that the lock may now have two holders. `null` unless keys were deleted by force. */
   readonly warning: string | null
+  /**
+   * True if the call has ended the pause of a run-once job whose worker had died twice in a
+   * row.
+   */
+  readonly pauseEnded: boolean
 }

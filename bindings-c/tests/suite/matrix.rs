@@ -424,6 +424,7 @@ fn first_size(kind: &str) -> String {
         "error" => "offsetof(quorlock_error, ticket_state)".to_owned(),
         "completion" => "offsetof(quorlock_completion, listing)".to_owned(),
         "listed_lock" => "offsetof(quorlock_listed_lock, backlog)".to_owned(),
+        "break_info" => "offsetof(quorlock_break_info, pause_ended)".to_owned(),
         "stats" => "offsetof(quorlock_stats, nodes_lost)".to_owned(),
         "inspection_info" => format!("offsetof(quorlock_{kind}, slot_count)"),
         _ => format!("sizeof(quorlock_{kind})"),

@@ -674,6 +674,10 @@ class ListedLock:
     """The estimated number of jobs that a job queue adapter has requeued because this lock was held.
     Jobs that were deleted from their queue can be counted for five more minutes.
     """
+    job_pause: float | None = None
+    """The rest of the pause of a run-once job whose worker has died twice in a row, in seconds.
+    ``None`` if the job is not paused.
+    """
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> ListedLock:
@@ -686,6 +690,7 @@ class ListedLock:
             nodes_disagree=fields["nodes_disagree"],
             held_for=fields["held_for"],
             backlog=fields["backlog"],
+            job_pause=fields["job_pause"],
         )
 
 
@@ -761,6 +766,8 @@ class BreakReport:
     """
     warning: str | None = None
     """A warning that the lock may now have two holders. ``None`` unless keys were deleted by force."""
+    pause_ended: bool = False
+    """True if the call has ended the pause of a run-once job whose worker had died twice in a row."""
 
     @classmethod
     def _from_native(cls, fields: dict[str, Any]) -> BreakReport:
@@ -770,4 +777,5 @@ class BreakReport:
             holders=tuple(map(ListedHolder._from_native, fields["holders"])),
             remaining=fields["remaining"],
             warning=fields["warning"],
+            pause_ended=fields["pause_ended"],
         )

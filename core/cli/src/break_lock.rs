@@ -90,7 +90,14 @@ fn render(report: &BreakReport, arguments: &Break) -> String {
         (_, None) => "broken, but not free yet".to_owned(),
     };
     let holders: String = report.holders.iter().map(holder_line).collect();
-    format!("{}: {outcome}\n{holders}", escape::name(&report.resource))
+    let pause = match report.pause_ended && !report.holders.is_empty() {
+        true => ". The job is no longer paused",
+        false => "",
+    };
+    format!(
+        "{}: {outcome}{pause}\n{holders}",
+        escape::name(&report.resource)
+    )
 }
 
 fn holder_line(holder: &ListedHolder) -> String {
@@ -111,6 +118,7 @@ struct ReportJson<'a> {
     holders: Vec<HolderJson<'a>>,
     remaining_ms: Option<u64>,
     warning: Option<String>,
+    pause_ended: bool,
 }
 
 impl<'a> From<&'a BreakReport> for ReportJson<'a> {
@@ -121,6 +129,7 @@ impl<'a> From<&'a BreakReport> for ReportJson<'a> {
             holders: report.holders.iter().map(HolderJson::from).collect(),
             remaining_ms: report.remaining.map(as_millis),
             warning: report.warning.as_deref().map(with_flags),
+            pause_ended: report.pause_ended,
         }
     }
 }

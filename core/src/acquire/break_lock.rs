@@ -76,6 +76,7 @@ pub(crate) async fn break_lock(
         holders: Vec::new(),
         remaining: None,
         warning: None,
+        pause_ended: false,
     };
     let is_foreign =
         |holder: &Holder| holder.tokens().next().is_none() && breaker.has_majority(holder.nodes());
@@ -105,10 +106,8 @@ pub(crate) async fn break_lock(
         return Err(Error::invalid("name", message));
     }
     if pause.is_some_and(PauseCheck::is_paused) {
-        let ended = end_pause(&nodes, &mutex).await;
-        ended.map_err(|outcomes| {
-            breaker.no_quorum_error(&outcomes, "The job may still be paused")
-        })?;
+        end_pause(&nodes, &mutex).await?;
+        report.pause_ended = true;
         report.outcome = BreakOutcome::Freed;
     }
     if targets.is_empty() {

@@ -8,7 +8,7 @@ use crate::acquire::{break_lock, locks_named};
 use crate::client::Client;
 use crate::config::{BreakOptions, ListOptions, check_name_prefix};
 use crate::error::{Error, ErrorKind, Result};
-use crate::quorum::expire_ticket;
+use crate::quorum::{end_pause, expire_ticket};
 use crate::report::{
     BreakReport, Listing, Matches, QueuedTicket, find_done, find_queued, list_locks,
 };
@@ -92,8 +92,8 @@ impl Client {
         })
     }
 
-    /// Frees the lock of a ticket from [`Client::start_find_queued`]. Returns false if the ticket no longer had its
-    /// lock. Never affects another holder, or a worker that has adopted the ticket.
+    /// Frees the lock of a ticket from [`Client::start_find_queued`], and ends its job's pause. Returns false if the
+    /// ticket no longer had its lock. Never affects another holder, or a worker that has adopted the ticket.
     #[doc(hidden)]
     pub fn start_free_queued(&self, queued: QueuedTicket) -> Pending<bool> {
         self.start_call(("break_lock", None), Ok(queued), |engine, queued| {
@@ -102,7 +102,14 @@ impl Client {
                 let freeing = async {
                     let connected_by = Instant::now() + nodes.env.settings.connect_timeout;
                     nodes.wait_connected(connected_by).await;
-                    expire_ticket(&nodes, &queued.lock, &queued.ticket).await
+                    let is_freed = match &queued.ticket {
+                        Some(ticket) => expire_ticket(&nodes, &queued.lock, ticket).await?,
+                        None => true,
+                    };
+                    if is_freed && queued.is_paused {
+                        end_pause(&nodes, &queued.lock).await?;
+                    }
+                    Ok(is_freed)
                 };
                 engine.calls.unless_closed(freeing).await
             })

@@ -28,6 +28,7 @@ pub struct ListOptions {
     pub(crate) held_over: Option<Duration>,
     pub(crate) on_progress: Option<Arc<dyn Fn(ListProgress) + Send + Sync>>,
     pub(crate) partial_clusters: bool,
+    pub(crate) unheld_pauses: bool,
 }
 
 impl ListOptions {
@@ -56,6 +57,14 @@ impl ListOptions {
     #[must_use]
     pub fn partial_clusters(mut self) -> Self {
         self.partial_clusters = true;
+        self
+    }
+
+    /// Also lists the paused jobs whose lock is free. Only the `quorlock` command needs this method.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unheld_pauses(mut self) -> Self {
+        self.unheld_pauses = true;
         self
     }
 }

@@ -16,8 +16,9 @@ use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use crate::config::LeaseOptions;
-use crate::error::NodeOutcome;
+use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::{Command, CrashAction, ExpiryReset, Reply};
+use crate::quorum::failure::no_quorum_message;
 use crate::quorum::holders::{ask_until_majority, submit_to_all};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
@@ -53,9 +54,13 @@ pub fn clear_crashes(nodes: &NodeSet, keys: &Keys) {
 }
 
 /// Deletes the crash record, and waits for a majority.
-pub async fn end_pause(nodes: &NodeSet, keys: &Keys) -> Result<(), Vec<NodeOutcome>> {
+pub async fn end_pause(nodes: &NodeSet, keys: &Keys) -> Result<()> {
     let ttl = nodes.env.settings.ttl;
-    write_to_majority(nodes, command(keys, CrashAction::Clear), ttl).await
+    let ended = write_to_majority(nodes, command(keys, CrashAction::Clear), ttl).await;
+    ended.map_err(|outcomes| {
+        let message = no_quorum_message("end the job's pause", nodes.size(), &outcomes);
+        Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(outcomes)
+    })
 }
 
 /// A read of a job's pause, which counts only if a majority reports it. The read never waits, so start it before another

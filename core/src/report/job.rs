@@ -8,12 +8,13 @@
 //! | The holder is any other publisher | sending | the time in the owner token |
 //! | The holder's owner token has the mark of a job | running | the time in the owner token |
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::RETENTION_MAX;
 use crate::error::words;
 use crate::protocol::{Command, LockView, Reply};
-use crate::quorum::{NodeSet, PauseCheck, ask_all};
+use crate::quorum::{LockReading, NodeSet, PauseCheck, ask_all};
 use crate::report::schema::{Kind, Value, field_types, report};
 use crate::types::{Keys, OwnerToken, Ticket, TicketId};
 
@@ -109,6 +110,22 @@ pub(super) async fn read_job(nodes: &NodeSet, keys: &Keys, holder: Option<MutexH
         job_remaining: left.map(|left| left.min(RETENTION_MAX)),
         job_pause: None,
     }
+}
+
+/// Reads the pause of a lock that a scan has found. Sends nothing unless the lock is among the scan's `crash_records`.
+pub(super) async fn read_scanned_pause(
+    nodes: &NodeSet,
+    keys: &Keys,
+    reading: &LockReading,
+    crash_records: &BTreeSet<String>,
+) -> Option<Duration> {
+    if !keys.is_mutex() || !crash_records.contains(keys.name()) {
+        return None;
+    }
+    let mut holders = reading.holders.iter();
+    let holder = holders.find(|holder| holder.entries.len() >= nodes.quorum());
+    let holder = holder.and_then(|holder| Some((holder.owner()?.clone(), None)));
+    Box::pin(read_job(nodes, keys, holder)).await.job_pause
 }
 
 async fn read_holders_job(nodes: &NodeSet, keys: &Keys, holder: MutexHolder) -> JobView {

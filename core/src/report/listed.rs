@@ -62,6 +62,8 @@ report! {
         /// The estimated number of jobs that a job queue adapter has requeued because this lock was held. Jobs that
         /// were deleted from their queue can be counted for five more minutes.
         pub backlog: u64,
+        /// The rest of the pause of a run-once job whose worker has died twice in a row. `None` if the job is not paused.
+        pub job_pause: Option<Duration>,
     }
     computed {
         /// The longest time for which one of the holders has held the lock. `None` if unknown.
@@ -130,6 +132,8 @@ report! {
         pub remaining: Option<Duration>,
         /// A warning that the lock may now have two holders. `None` unless keys were deleted by force.
         pub warning: Option<String>,
+        /// True if the call has ended the pause of a run-once job whose worker had died twice in a row.
+        pub pause_ended: bool,
     }
 }
 

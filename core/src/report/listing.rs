@@ -4,7 +4,7 @@
 //! read can overlap with an acquire or a release. A difference is therefore reported only if a second read confirms it.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,6 +18,7 @@ use crate::quorum::{
     Holder, LockReading, NodeSet, failures, no_quorum_message, read_backlog, read_lock,
     read_longest_wait,
 };
+use crate::report::job::read_scanned_pause;
 use crate::report::listed::{ListedHolder, ListedLock, ListedNode, Listing, LockKind};
 use crate::report::scan::{Target, scan};
 use crate::types::{Keys, is_newer_format};
@@ -42,6 +43,8 @@ pub(crate) async fn list_locks(
     let reader = Reader {
         nodes: readers,
         voting: nodes,
+        crash_records: &scanned.crash_records,
+        lists_unheld_pauses: options.unheld_pauses,
         wall_micros: nodes.env.clock.wall_micros(),
     };
     let mut locks = reader.read_all(scanned.locks).await?;
@@ -125,6 +128,8 @@ struct Reader<'a> {
     nodes: &'a NodeSet,
     /// The client's own connections to the same servers, which show whose data counts.
     voting: &'a NodeSet,
+    crash_records: &'a BTreeSet<String>,
+    lists_unheld_pauses: bool,
     /// The Unix time at which reading began. All times held and waited refer to it, so that they are comparable.
     wall_micros: u64,
 }
@@ -202,7 +207,8 @@ impl Reader<'_> {
         reading.replied & self.voting.not_guarded(&holder.keys) & !holder.nodes() != 0
     }
 
-    /// Completes the entry of a lock. Returns `None` if there is no waiter, backlog or holder that uses Quorlock.
+    /// Completes the entry of a lock. Returns `None` if there is no waiter, backlog, listed pause or holder that uses
+    /// Quorlock.
     async fn describe(
         &self,
         keys: &Keys,
@@ -216,7 +222,10 @@ impl Reader<'_> {
             true => 0,
             false => read_backlog(self.nodes, keys).await,
         };
-        if waiters == 0 && backlog == 0 && !reading.holders.iter().any(is_quorlock) {
+        let job_pause = read_scanned_pause(self.nodes, keys, &reading, self.crash_records).await;
+        let shows_pause = job_pause.is_some() && self.lists_unheld_pauses;
+        if waiters == 0 && backlog == 0 && !shows_pause && !reading.holders.iter().any(is_quorlock)
+        {
             return None;
         }
         let longest_wait = match waiters {
@@ -250,6 +259,7 @@ impl Reader<'_> {
             longest_wait,
             nodes_disagree,
             backlog,
+            job_pause,
         };
         let identities = reading.holders.into_iter().filter(has_token);
         Some((lock, identities.map(|holder| holder.identity).collect()))

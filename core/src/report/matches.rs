@@ -7,6 +7,7 @@ use futures_util::{StreamExt, stream};
 use crate::config::ListOptions;
 use crate::error::{Error, ErrorKind, Result};
 use crate::quorum::{NodeSet, failures, no_quorum_message, read_lock};
+use crate::report::job::read_scanned_pause;
 use crate::report::listing::check_scanned;
 use crate::report::scan::{Target, scan};
 use crate::types::{Keys, Ticket};
@@ -26,19 +27,23 @@ pub struct Matches<T> {
     pub has_more: bool,
 }
 
-/// A ticket that had its lock when it was found.
+/// A ticket that had its lock when it was found, or a paused job that waits in its queue without the lock.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct QueuedTicket {
-    pub(crate) ticket: Ticket,
+    pub(crate) ticket: Option<Ticket>,
     /// The lock under which the ticket was found. For a multi-resource lock, this is one of its names.
     pub(crate) lock: Keys,
+    /// True if the job was paused when it was found.
+    pub is_paused: bool,
 }
 
 impl QueuedTicket {
     /// Returns the name of the ticket's lock.
     pub fn resource(&self) -> &str {
-        self.ticket.resource()
+        self.ticket
+            .as_ref()
+            .map_or(self.lock.name(), Ticket::resource)
     }
 }
 
@@ -68,7 +73,8 @@ pub(crate) async fn find_done(
     })
 }
 
-/// Returns the tickets that have a lock whose name starts with `prefix`, on at least one of `nodes`.
+/// Returns the tickets that have a lock whose name starts with `prefix`, on at least one of `nodes`, and the paused
+/// jobs with such a name.
 pub(crate) async fn find_queued(
     nodes: &NodeSet,
     (prefix, limit): (&str, usize),
@@ -82,7 +88,8 @@ pub(crate) async fn find_queued(
         has_more: scanned.has_more,
     };
     let mut seen = BTreeSet::new();
-    let reads = stream::iter(scanned.locks).map(|lock| read_tickets(nodes, lock));
+    let reads =
+        stream::iter(scanned.locks).map(|lock| read_tickets(nodes, lock, &scanned.crash_records));
     let mut reads = reads.buffered(READS_MAX);
     while let Some(read) = reads.next().await {
         let (lock, tickets, is_undecided) = read?;
@@ -90,10 +97,9 @@ pub(crate) async fn find_queued(
             matches.undecided.push(lock.name().to_owned());
         }
         // A ticket is found once for each of its names or permits.
-        for ticket in tickets {
-            if seen.insert(ticket.token.clone()) {
-                let lock = lock.clone();
-                matches.found.push(QueuedTicket { ticket, lock });
+        for queued in tickets {
+            if (queued.ticket.as_ref()).is_none_or(|ticket| seen.insert(ticket.token.clone())) {
+                matches.found.push(queued);
             }
         }
     }
@@ -101,7 +107,11 @@ pub(crate) async fn find_queued(
 }
 
 /// Returns `lock` with its tickets, and whether it has a holder that may be a ticket without a note.
-async fn read_tickets(nodes: &NodeSet, lock: Keys) -> Result<(Keys, Vec<Ticket>, bool)> {
+async fn read_tickets(
+    nodes: &NodeSet,
+    lock: Keys,
+    crash_records: &BTreeSet<String>,
+) -> Result<(Keys, Vec<QueuedTicket>, bool)> {
     let settings = &nodes.env.settings;
     let limit = settings.node_timeout(settings.ttl);
     let reading = read_lock(nodes, &lock, limit.max(settings.connect_timeout)).await;
@@ -121,7 +131,19 @@ async fn read_tickets(nodes: &NodeSet, lock: Keys) -> Result<(Keys, Vec<Ticket>,
         let has_worker = reading.holders.iter().any(|other| {
             lock.is_mutex() && !other.is(holder) && other.entries.len() >= nodes.quorum()
         });
-        tickets.extend(ticket.filter(|_| !has_worker));
+        tickets.extend(ticket.filter(|_| !has_worker).map(Some));
     }
+    let is_paused = read_scanned_pause(nodes, &lock, &reading, crash_records)
+        .await
+        .is_some();
+    if is_paused && tickets.is_empty() {
+        tickets.push(None);
+    }
+    let queued = |ticket| QueuedTicket {
+        ticket,
+        lock: lock.clone(),
+        is_paused,
+    };
+    let tickets = tickets.into_iter().map(queued).collect();
     Ok((lock, tickets, is_undecided))
 }

@@ -3,7 +3,7 @@
 //! There is no index of locks, because it would add a command to every acquire and miss the locks of older clients.
 //! Each page of keys is discarded after it was checked, so memory use depends only on the number of names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
@@ -23,7 +23,7 @@ const FILTER_BATCH: usize = 256;
 /// The keys that a scan searches for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
-    /// The keys of holders and waiters.
+    /// The keys of holders, waiters and pauses.
     Locks,
     /// The completion records of run-once jobs.
     CompletionRecords,
@@ -33,6 +33,8 @@ pub(super) enum Target {
 pub(super) struct Scanned {
     /// The locks that have a key on at least one node.
     pub(super) locks: Vec<Keys>,
+    /// The jobs that have a crash record on at least one node. No other job can be paused.
+    pub(super) crash_records: BTreeSet<String>,
     /// True if the scan has omitted locks because it had reached its limit.
     pub(super) has_more: bool,
     /// For each node, the fault that prevented a complete scan.
@@ -76,6 +78,7 @@ pub(super) async fn scan(
         other_key_prefix: found.most_used_prefix(key_prefix),
         nodes_reached: found.nodes_reached,
         has_more: found.has_more,
+        crash_records: found.crash_records,
         locks: found.locks.into_iter().filter_map(keys).collect(),
         faults: results.into_iter().map(Result::err).collect(),
     }
@@ -94,6 +97,7 @@ struct Scanner<'a> {
 struct Found {
     /// The name and type of each lock, with the highest semaphore slot that was seen.
     locks: BTreeMap<(String, Storage), u32>,
+    crash_records: BTreeSet<String>,
     /// The maximum size of `locks`.
     limit: usize,
     has_more: bool,
@@ -203,11 +207,16 @@ impl Scanner<'_> {
             }) if name.starts_with(self.name_prefix) => {
                 locked(&self.found).add(name, storage, slot);
             }
+            Some(StoredKey::CrashRecord(name)) if name.starts_with(self.name_prefix) => {
+                let mut found = locked(&self.found);
+                found.add(name, Storage::Mutex, 0);
+                found.crash_records.insert(name.to_owned());
+            }
             Some(StoredKey::OtherPrefix(prefix)) => {
                 let mut found = locked(&self.found);
                 *found.other_prefixes.entry(prefix.to_owned()).or_default() += 1;
             }
-            Some(StoredKey::Part { .. }) | None => {}
+            Some(StoredKey::Part { .. } | StoredKey::CrashRecord(_)) | None => {}
         }
         false
     }

@@ -35,13 +35,15 @@ pub enum StoredKey<'a> {
         /// The number of the permit that the key stores. 0 for all other keys.
         slot: u32,
     },
+    /// The crash record of the run-once job with this name. The job is running, has crashed or is paused.
+    CrashRecord(&'a str),
     /// An internal key of a client that has this longer key prefix.
     OtherPrefix(&'a str),
 }
 
 impl<'a> StoredKey<'a> {
-    /// Interprets `key` for a client with the key prefix `prefix`. Returns `None` if the key cannot show a holder or a
-    /// waiter.
+    /// Interprets `key` for a client with the key prefix `prefix`. Returns `None` if the key cannot show a holder, a
+    /// waiter or a pause.
     pub fn parse(prefix: &str, key: &'a str) -> Option<Self> {
         let name = key.strip_prefix(prefix)?;
         if let Some(companion) = name.strip_prefix(RESERVED_PREFIX) {
@@ -71,6 +73,7 @@ impl<'a> StoredKey<'a> {
             (true, number) => (Storage::Semaphore, number.parse().ok()?),
             (false, "queue" | "turns" | "parked") => (Storage::Mutex, 0),
             (false, "seat" | "readers" | "readqueue" | "writequeue") => (Storage::RwLock, 0),
+            (false, "unfinished") => return lock.strip_prefix(prefix).map(StoredKey::CrashRecord),
             (false, _) => return None,
         };
         let name = lock.strip_prefix(prefix)?;
@@ -160,6 +163,7 @@ mod tests {
                 (semaphore.queue(), part(Storage::Semaphore, 0)),
                 (mutex.turns(), part(Storage::Mutex, 0)),
                 (semaphore.turns(), part(Storage::Semaphore, 0)),
+                (mutex.crash_record(), Some(StoredKey::CrashRecord(name))),
                 (mutex.runs(), None),
                 (mutex.heartbeats(), None),
                 (mutex.fence(), None),

@@ -27,6 +27,7 @@ struct LockJson<'a> {
     held_for_ms: Option<u64>,
     nodes_disagree: bool,
     backlog: u64,
+    job_pause_ms: Option<u64>,
 }
 
 /// A holder in the output of `ls --json` and `break --json`.
@@ -85,6 +86,7 @@ impl<'a> From<&'a ListedLock> for LockJson<'a> {
             held_for_ms: lock.held_for().map(as_millis),
             nodes_disagree: lock.nodes_disagree,
             backlog: lock.backlog,
+            job_pause_ms: lock.job_pause.map(as_millis),
         }
     }
 }

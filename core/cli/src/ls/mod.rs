@@ -1,4 +1,4 @@
-//! Implements `quorlock ls`, which lists the locks that are held or waited for.
+//! Implements `quorlock ls`, which lists the locks that are held or waited for, and the paused jobs.
 //!
 //! This module scans, sorts and limits. `table` and `json` format the result, and `watch` repeats the scan.
 
@@ -89,7 +89,7 @@ async fn scan(
     arguments: &Ls,
     on_progress: impl Fn(ListProgress) + Send + Sync + 'static,
 ) -> Result<Listing, Failure> {
-    let mut options = ListOptions::new().on_progress(on_progress);
+    let mut options = ListOptions::new().unheld_pauses().on_progress(on_progress);
     if let Some(held_over) = arguments.held_over {
         options = options.held_over(held_over);
     }

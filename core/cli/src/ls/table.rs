@@ -67,6 +67,9 @@ fn rows_of(lock: &ListedLock) -> Vec<Vec<String>> {
         // A new column would shift the fields that scripts read.
         endings[0][2] += &format!(" [backlog: {}]", lock.backlog);
     }
+    if let Some(left) = lock.job_pause {
+        endings[0][2] += &format!(" [paused: {}]", format_short(left));
+    }
     let mut waiting = [lock.waiters.to_string(), time(lock.longest_wait)];
     let complete = |ending: [String; 3]| {
         let start = [escape::name(&lock.resource), lock.kind.name().to_owned()];
@@ -159,12 +162,16 @@ pub(super) fn legend(locks: &[ListedLock]) -> Vec<String> {
             locks.iter().any(|lock| lock.backlog > 0),
             "[backlog: N]: about N jobs were requeued, and have not run yet",
         ),
+        (
+            locks.iter().any(|lock| lock.job_pause.is_some()),
+            "[paused: TIME]: the job waits this much longer, because its worker died twice in a row",
+        ),
     ];
     let used = marks.into_iter().filter(|(is_used, _)| *is_used);
     used.map(|(_, text)| text.to_owned()).collect()
 }
 
-/// Returns a warning for each node that could not be scanned, and notes about locks that may be missing.
+/// Returns a warning for each node that could not be scanned, and notes about pauses and locks that may be missing.
 pub(super) fn warnings(listing: &Listing) -> Vec<String> {
     let failed = listing.nodes.iter().filter_map(|node| {
         let fault = with_flags(&node.fault.as_ref()?.to_string());
@@ -179,6 +186,17 @@ pub(super) fn warnings(listing: &Listing) -> Vec<String> {
             listing.omitted_without_age
         )
     });
-    let lines = failed.chain(omitted).chain(other_prefix);
+    // The table may show only the first locks.
+    let paused = listing
+        .locks
+        .iter()
+        .filter_map(|lock| lock.job_pause)
+        .count();
+    let paused = (paused > 0).then(|| {
+        format!(
+            "note: paused jobs: {paused}. `quorlock break` or `quorlock free-queued` ends a pause"
+        )
+    });
+    let lines = failed.chain(paused).chain(omitted).chain(other_prefix);
     lines.map(|line| escape::text(&line)).collect()
 }

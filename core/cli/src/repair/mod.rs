@@ -49,7 +49,7 @@ const FREE: Words = Words {
     verb: "free",
     past: "freed",
     noun: "queued ticket",
-    effect: "These jobs can then be published again, even if their queue still has them.",
+    effect: "These jobs can then be published again, even if their queue still has them. Their pauses end too.",
     changed: "freed",
     unchanged: "not_queued",
     unchanged_text: "no longer queued, so nothing was changed",
@@ -82,7 +82,7 @@ pub(crate) async fn forget(arguments: Forget) -> Result<u8, Failure> {
     run.apply(names, FORGETS_MAX, change).await
 }
 
-/// Frees the queued tickets whose names have a prefix.
+/// Frees the queued tickets whose names have a prefix, and ends the pauses of their jobs.
 pub(crate) async fn free_queued(arguments: FreeQueued) -> Result<u8, Failure> {
     let client =
         (arguments.nodes).connect(|builder| builder.label("quorlock free-queued").reader())?;
@@ -96,6 +96,11 @@ pub(crate) async fn free_queued(arguments: FreeQueued) -> Result<u8, Failure> {
 /// A completion record or a ticket.
 trait Named {
     fn name(&self) -> &str;
+
+    /// Returns true if a successful change ends a job's pause.
+    fn is_paused(&self) -> bool {
+        false
+    }
 }
 
 impl Named for String {
@@ -107,6 +112,10 @@ impl Named for String {
 impl Named for QueuedTicket {
     fn name(&self) -> &str {
         self.resource()
+    }
+
+    fn is_paused(&self) -> bool {
+        self.is_paused
     }
 }
 
@@ -242,13 +251,13 @@ async fn change_all<T: Named>(
             && !tally.borrow().is_outage()
             && let Some((position, item)) = items.next()
         {
-            let name = item.name().to_owned();
+            let (name, is_paused) = (item.name().to_owned(), item.is_paused());
             let changing = change(item);
-            running.spawn(async move { (position, name, changing.await) });
+            running.spawn(async move { (position, name, is_paused, changing.await) });
         }
         match until_signal(running.join_next(), signals).await {
-            Ok(Some(Ok((position, name, result)))) => {
-                tally.borrow_mut().add(position, name, result)
+            Ok(Some(Ok((position, name, is_paused, result)))) => {
+                tally.borrow_mut().add(position, name, is_paused, result)
             }
             Ok(Some(Err(error))) => std::panic::resume_unwind(error.into_panic()),
             Err(outcome) if interruption.is_none() => interruption = Some(outcome),

@@ -44,6 +44,7 @@ pub(super) struct Tally {
     changed: usize,
     unchanged: usize,
     failed: usize,
+    pauses_ended: usize,
     /// The number of failures that another run cannot change either.
     undecided: usize,
     has_more: bool,
@@ -62,6 +63,8 @@ struct TallyJson<'a> {
     left: usize,
     has_more: bool,
     results: Vec<&'a NameResult>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pauses_ended: Option<usize>,
 }
 
 #[derive(Serialize)]
@@ -82,6 +85,7 @@ impl Tally {
             changed: 0,
             unchanged: 0,
             failed: 0,
+            pauses_ended: 0,
             undecided: 0,
             has_more: false,
             results: Vec::new(),
@@ -110,7 +114,13 @@ impl Tally {
     }
 
     /// Records the result of changing `name`, which has this `position` among all names.
-    pub(super) fn add(&mut self, position: usize, name: String, result: Result<bool, Error>) {
+    pub(super) fn add(
+        &mut self,
+        position: usize,
+        name: String,
+        was_paused: bool,
+        result: Result<bool, Error>,
+    ) {
         self.unavailable_in_a_row = match &result {
             Err(error) if error.kind() == ErrorKind::QuorumUnavailable => {
                 self.unavailable_in_a_row + 1
@@ -120,6 +130,7 @@ impl Tally {
         let outcome = match result {
             Ok(true) => {
                 self.changed += 1;
+                self.pauses_ended += usize::from(was_paused);
                 self.words.changed
             }
             Ok(false) => {
@@ -194,6 +205,7 @@ impl Tally {
                 left: self.left(),
                 has_more: self.has_more,
                 results,
+                pauses_ended: (self.pauses_ended > 0).then_some(self.pauses_ended),
             };
             return output::write_json(&json, false);
         }
@@ -220,6 +232,11 @@ impl Tally {
             self.words.past,
             self.words.count(self.changed)
         )];
+        match self.pauses_ended {
+            0 => {}
+            1 => parts.push("ended 1 pause".to_owned()),
+            count => parts.push(format!("ended {count} pauses")),
+        }
         if self.unchanged > 0 {
             parts.push(format!("{} already gone", self.unchanged));
         }

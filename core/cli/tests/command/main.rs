@@ -14,6 +14,7 @@ mod listing;
 mod listing_terminal;
 mod lock_kinds;
 mod lock_loss;
+mod pauses;
 mod pipelines;
 mod publishing;
 mod repairing;

@@ -133,11 +133,11 @@ fn class(class: &Class) -> String {
         .iter()
         .filter(|field| alias_of(field).is_none())
         .collect();
-    // `ListedLock.backlog` is newer than the computed `held_for`, and must not change that argument's position.
+    // The last fields of `ListedLock` are newer than the computed `held_for`, and must not change that argument's position.
     stored.sort_by_key(|field| {
         (
             position(field).unwrap_or(usize::MAX),
-            field.name == "backlog",
+            schema.name == ListedLock::SCHEMA.name && matches!(field.name, "backlog" | "job_pause"),
         )
     });
 
