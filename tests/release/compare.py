@@ -22,7 +22,10 @@ SNAPSHOTS = {
 }
 
 # Intended differences from the last release, each with the reason why it breaks no program.
-MEANT: dict[str, str] = {}
+MEANT: dict[str, str] = {
+    "AsyncClient.adopt() 1: ticket": "It still accepts a Ticket, and now also its encoding.",
+    "Client.adopt() 1: ticket": "It still accepts a Ticket, and now also its encoding.",
+}
 
 
 def rust(text: str) -> dict[str, str]:
