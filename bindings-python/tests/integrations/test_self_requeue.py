@@ -262,6 +262,20 @@ def test_message_that_a_completed_celery_task_sends_runs_under_its_key(driver_of
     assert driver.deliver(succeed) == "completed"
 
 
+@pytest.mark.parametrize("options", [{"key": "account"}, {"key": "account", "limit": 2}], ids=str)
+def test_message_of_a_celery_task_that_then_completes_runs_once(options: Any, driver_of: Any) -> None:
+    async def pay(guard: Any) -> None:
+        driver.send_own_message(60, with_ticket=False)
+        guard.complete()
+
+    driver = driver_of("celery", **options)
+    assert driver.publish("once")
+    driver.deliver(pay)
+    assert driver.client.once(LOCK, RETENTION).is_done()
+    outcomes = [driver.deliver(succeed) for _ in range(driver.redis.llen("celery"))]
+    assert outcomes.count("completed") == 1
+
+
 @pytest.mark.parametrize("queue", ["rq", "dramatiq"])
 def test_job_is_recorded_if_its_message_has_only_a_mutex_key(queue: str, driver_of: Any) -> None:
     driver = driver_of(queue, key="account")

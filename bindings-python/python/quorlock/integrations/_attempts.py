@@ -72,6 +72,8 @@ class OwnMessage(NamedTuple):
     """The `time.monotonic()` at which the message's delay ends."""
     record_time: float
     """The seconds for which the job's completion record would make a worker skip the message."""
+    send_without_ticket: Callable[[], object] | None = None
+    """Sends the message again. Set if the message can run without the ticket that was added."""
 
     def would_be_skipped(self, record_delay: float = 0.0) -> bool:
         """Returns whether a record that is stored in `record_delay` seconds would skip the message."""

@@ -35,6 +35,8 @@ from quorlock.integrations._jobs import (
 from quorlock.integrations._requeue import UNACKNOWLEDGED_MAX_SECONDS, stored_turn
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from celery import Celery
     from celery.app.task import Context
 
@@ -104,7 +106,9 @@ class Message(Attempt[Guard]):
         )
         same.apply_async()
 
-    def prepare_own_message(self, options: dict[str, Any]) -> tuple[OwnMessage, Fields]:
+    def prepare_own_message(
+        self, options: dict[str, Any], send_unchanged: Callable[[], object]
+    ) -> tuple[OwnMessage, Fields]:
         """Describes a task that is sent with this message's ID, and returns the headers to add."""
         task, headers = self.task, options.get("headers") or {}
         arguments = tuple(options.get("args") or ()), options.get("kwargs") or {}
@@ -115,13 +119,29 @@ class Message(Attempt[Guard]):
         # Celery copies no headers. The same work needs the ticket to run, or to take over its lock.
         is_unfinished = self.guard.is_held and self.has_once_ticket()
         needs_ticket = own.would_be_skipped() and self.has_once_ticket()
+        runs_without_ticket = self.policy.unlocked != "fail" and not needs_ticket
         if FIELD not in headers and (is_unfinished or self.policy.unlocked == "fail"):
             needs_ticket = needs_ticket or repeats_request(task, self.request, *arguments)
         if FIELD not in headers and needs_ticket:
             own, added = self.own_message(self.ticket, key, delay), {FIELD: self.ticket, TRIED: True}
+            if runs_without_ticket:
+                own = own._replace(send_without_ticket=send_unchanged)
         if own.has_ticket and is_unfinished:
             added[POSTPONED] = True
         return own, added
+
+    async def end(
+        self, error: BaseException | None, result: object = None, function: object = None
+    ) -> None:
+        guard = self.guard
+        is_completed = guard._ended_before_loss and not (guard._is_abandoned or guard._is_detached)
+        await super().end(error, result, function)
+        if not is_completed or not (error is None or isinstance(error, self.decisions)):
+            return
+        # The task has completed itself, so its message is further work. The ticket would skip it.
+        for sent in self.own_messages:
+            if sent.send_without_ticket is not None and sent.would_be_skipped():
+                sent.send_without_ticket()
 
     def remember_ticket(self, fields: Fields) -> None:
         self.task._store_ticket(self.request, fields[FIELD])
