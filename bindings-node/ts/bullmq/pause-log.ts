@@ -31,6 +31,6 @@ export function logIfPaused(job: Job, name: string, error: Error): void {
   logToJob(
     job,
     'the job is paused for up to 10 minutes, because its worker died during its last two runs. ' +
-      `To end the pause early, run \`quorlock break\` on the lock ${JSON.stringify(name)}.`,
+      `After you have fixed the cause, \`quorlock break NAME --reason fixed\` ends the pause. NAME is ${JSON.stringify(name)}.`,
   )
 }

@@ -36,7 +36,7 @@ pub(crate) enum Command {
     Ticket(Ticket),
     /// List the locks with their holders and waiters
     Ls(Ls),
-    /// Take a stuck lock from its holder, without creating a second holder
+    /// Take a stuck lock from its holder without creating a second holder, or end a pause
     Break(Break),
     /// Show a lock's holders and waiters, its job's state, and a schedule's runs
     Inspect(Inspect),
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     Discard(Discard),
     /// Remove the record that a run-once job is done, so that the job can run again
     Forget(Forget),
-    /// Free the locks of jobs that a queue has lost, so that they can be published again
+    /// Free the locks of jobs that a queue has lost, and end the pauses of crashed jobs
     FreeQueued(FreeQueued),
     /// Check that the nodes are reachable and safely configured
     Health(Health),

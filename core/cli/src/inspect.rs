@@ -29,7 +29,8 @@ pub(crate) async fn run(arguments: Inspect) -> Result<u8, Failure> {
         output::write_json(&InspectionJson::from(&all), false)?;
     } else {
         output::write(&render(&all))?;
-        if state(&all) == "free" && all.last_run.is_none() && all.unfinished.is_empty() {
+        let has_history = all.last_run.is_some() || !all.unfinished.is_empty();
+        if state(&all) == "free" && !has_history && all.job.job_pause.is_none() {
             let hint = hint::unknown_name(&arguments.key, &arguments.nodes.key_prefix);
             output::log(&format!("tip: {hint}"));
         }

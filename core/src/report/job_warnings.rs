@@ -45,7 +45,7 @@ impl EventEmitter {
             let cause = format!(
                 "lock {:?}: the job is paused for up to 10 minutes, because its worker died during its last two runs. \
                  This job, or another job in the same process, may use too much memory or cause an unhandled error. \
-                 After you have fixed the cause, `quorlock break` ends the pause",
+                 `quorlock ls` shows all paused jobs. After you have fixed the cause, `quorlock break` ends the pause",
                 keys.name()
             );
             self.lock_warned(keys, PAUSED, cause);

@@ -48,7 +48,7 @@ const FORGET: Words = Words {
 const FREE: Words = Words {
     verb: "free",
     past: "freed",
-    noun: "queued ticket",
+    noun: "queued job",
     effect: "These jobs can then be published again, even if their queue still has them. Their pauses end too.",
     changed: "freed",
     unchanged: "not_queued",

@@ -80,7 +80,7 @@ fn ls_marks_only_the_paused_jobs() {
 fn free_queued_and_break_end_pauses_and_report_them() {
     let (server, _client, _running) = jobs();
     let freed = output(&server.url(), &["free-queued", "--prefix=job:", "--yes"]);
-    assert_eq!(freed, "freed 4 queued tickets, ended 2 pauses\n");
+    assert_eq!(freed, "freed 4 queued jobs, ended 2 pauses\n");
     assert_eq!(paused(&server), ["other:queued"]);
     assert_eq!(
         server
@@ -106,7 +106,7 @@ fn commands_work_if_the_acl_denies_the_crash_records() {
     let url = server.url_as("old", "secret");
     assert!(!output(&url, &["ls"]).contains("paused"));
     let freed = output(&url, &["free-queued", "--prefix=job:", "--yes"]);
-    assert_eq!(freed, "freed 3 queued tickets\n");
+    assert_eq!(freed, "freed 3 queued jobs\n");
     let broken = output(&url, &["break", "other:queued", "--reason=fixed"]);
     assert!(!broken.contains("paused"), "{broken}");
     assert_eq!(paused(&server), PAUSED);

@@ -329,7 +329,7 @@ fn only_what_was_shown_and_confirmed_is_changed() {
     publish(&client, "shown:later").expect("new");
     complete(&client, "shown:done-later");
     let summaries = [
-        "freed 1 queued ticket, 2 already gone\r\n",
+        "freed 1 queued job, 2 already gone\r\n",
         "forgot 1 completion record\r\n",
     ];
     for (mut session, summary) in sessions.into_iter().zip(summaries) {
