@@ -227,3 +227,100 @@ def test_mistake_is_named(home: Path, mistake: str, message: str) -> None:
         assert run.shell.wait(TIMEOUT) == 1
         (line,) = run.log.read_text().splitlines()
         assert message in line
+
+
+@pytest.mark.parametrize(
+    ("encoding", "newline"), [("utf-8", "\n"), ("utf-16-le", "\r\n"), ("utf-16-be", "\r")]
+)
+def test_every_procfile_line_runs(home: Path, procfile: Path, encoding: str, newline: str) -> None:
+    show = procfile.parent / "show"
+    show.write_text('#!/bin/sh\necho "$$ [$A$B$*]"\nexec /bin/sleep 600\n')
+    show.chmod(0o755)
+    outputs = {
+        "\ufeffbom: ./show": "",
+        "tab:\t./show\t1\t": "1",
+        "no-break:\xa0A=1\u202f./show\xa0'2\xa0 3'\xa0": "12\xa0 3",
+        "\ufeff\u200b  indented : ./show": "",
+        "web.1:./show a:b#c A=1 2>&1 # it's a comment; really": "a:b#c A=1",
+        "variables: A=1 B=$A C= ./show": "11",
+        r"""quoted: A="1 \" #" B=\ '; &&' "./show" """: '1 " # ; &&',
+        "expanded: A=$PWD B=$(echo 1 2)${UNSET:-3 4}`echo 5` ./show": f"{show.parent}1 23 45",
+        "path: PATH=. show $((1 + 2))": "3",
+    }
+    lines = [*outputs, "", "\xa0\t", " # disabled: ./show"]
+    procfile.write_bytes(newline.join(lines).encode(encoding))
+    with terminal(home, IN_BULLMQ, "unset A B", START) as run:
+        for line, output in outputs.items():
+            name = re.findall(r"[\w.-]+", line)[0]
+            # Equal PIDs show that signals reach the program, and not a shell.
+            run.expect(rf"(?s){name} +\| started with PID (\d+)\n.*\| \1 \[{re.escape(output)}\]")
+        assert run.stop() == 0
+        assert not run.find("disabled")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        b"web sleep 600",
+        b"my web: sleep 600",
+        b": sleep 600",
+        b"web:",
+        b"web: # sleep 600",
+        b"web: A=1 B=2",
+        b"web: A=1 not-installed",
+        b"web: sleep '600",
+        b"web: sleep \\",
+        b"web: true && sleep 600",
+        b"web: true; sleep 600",
+        b"web: sleep\xa0600",
+        b"web: sleep 600\0",
+    ],
+)
+def test_invalid_procfile_line_starts_nothing(home: Path, procfile: Path, line: bytes) -> None:
+    procfile.write_bytes(procfile.read_bytes() + line + b"\n")
+    with terminal(home, IN_BULLMQ, START) as run:
+        run.expect("\n")
+        (message,) = run.log.read_text().splitlines()
+        assert "Procfile line 2" in message
+        assert run.shell.wait(TIMEOUT) == 1
+
+
+def test_second_run_is_rejected_until_the_first_is_killed(
+    home: Path, procfile: Path, postgresql: Database, server: Server
+) -> None:
+    database, settings = postgresql.create("killed_run"), procfile.with_name("local.env")
+    database.query("DROP TABLE quorlock_fences, quorlock_done")
+    command = f"DATABASE_URL={database.url} REDIS_URL={server.url} exec {START}"
+    with terminal(home, IN_BULLMQ, command) as first, contextlib.ExitStack() as orphans:
+        first.expect("payment 1 is")
+        before = settings.read_text()
+        with terminal(procfile.parent, "cd ~", command) as second:
+            second.expect("\n")
+            assert second.find(r"\Astart.py is already running.*\n\Z")
+            assert second.shell.wait(TIMEOUT) == 1
+        assert settings.read_text() == before
+
+        assert first.stop(signal.SIGKILL) == -signal.SIGKILL
+        for pid in first.find(r"started with PID (\d+)"):
+            orphans.callback(os.kill, int(pid), signal.SIGKILL)
+        first.log.write_text("")  # A killed run cannot stop its processes, so skip that check.
+        with terminal(procfile.parent, "cd ~", command) as third:
+            third.expect("payment 1 is")
+            assert settings.read_text() != before
+        assert not settings.exists()
+
+
+@pytest.mark.parametrize("name", ["bullmq", "nestjs"])
+def test_locked_packages_support_the_readmes_node_versions(name: str) -> None:
+    project = ROOT / "examples/charge-once" / name
+    (sentence,) = re.findall(r"with Node\.js (.*)", (project / "README.md").read_text())
+    *older, newest = re.findall(r"([\d.]+)\+", sentence)
+    supported = " || ".join([*(f"^{version}" for version in older), f">={newest}"])
+    script = """
+    const [, npm, supported] = process.argv
+    const { subset } = require('module').createRequire(fs.realpathSync(npm))('semver')
+    for (const [name, { engines }] of Object.entries(require('./package-lock.json').packages))
+      if (!subset(supported, engines?.node ?? '*')) console.log(name, engines.node)
+    """
+    command = ["node", "-e", script, str(shutil.which("npm")), supported]
+    assert subprocess.check_output(command, cwd=project, text=True) == ""

@@ -5,6 +5,7 @@ Set DATABASE_URL, REDIS_URL or STRIPE_API_KEY to use your own services. Ctrl+C s
 
 import argparse
 import contextlib
+import fcntl
 import os
 import pwd
 import re
@@ -15,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,9 @@ from logged_process import LoggedProcess, log
 EXAMPLE = Path(__file__).resolve().parents[1]
 HOST = "127.0.0.1"
 VALID_URL = r"postgres(ql)?://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
+# Part of a shell word: an escape, a quoted string, a substitution or a character, but not && or ;.
+PART = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\([^)]*\)|\$\{[^}]*\}|(?!&&|\$[({])[^\s\\'"`;])"""
+PROCESS = rf"([\w.-]+)\s*:\s*((?:\w+={PART}*\s+)*)(?!\w+=|[#\s])((?:{PART}|\s)+?)(?:\s#.*)?"
 STATUSES = "SELECT 'payment ' || id || ' is ' || status FROM payments ORDER BY id DESC LIMIT 20"
 
 cleanup = contextlib.ExitStack()
@@ -169,11 +173,29 @@ def start_services() -> None:
         psql(sql)
 
 
+def read_procfile() -> Iterator[tuple[str, str]]:
+    """Yields the name and shell command of each process. Exits if a line is invalid."""
+    data = Path("Procfile").read_bytes()
+    text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8", "replace")
+    for number, line in enumerate(re.sub("[\ufeff\u200b]", "", text).splitlines(), 1):
+        if (match := re.fullmatch(PROCESS, line.strip())) and not re.search("[\0\ufffd]", line):
+            variables, words = (re.findall(f"{PART}+", part) for part in match.group(2, 3))
+            if "PATH=" not in match[2] and re.fullmatch(r"[\w./-]+", words[0]):
+                find(words[0], advice=f"Install as README.md shows, or fix Procfile line {number}.")
+            yield match[1], " ".join([*variables, "exec", *words])
+        elif not re.match(r"\s*(#|$)", line):
+            sys.exit(f"Procfile line {number} must be `name: command` in UTF-8, without && or ;")
+
+
 def main() -> None:
     """Starts all processes, and prints each change of a payment's status."""
     argparse.ArgumentParser(description=__doc__).parse_args()
     if not Path("Procfile").is_file():
         sys.exit("This directory has no Procfile. Change to celery, bullmq or nestjs first.")
+    try:  # The kernel releases this lock on exit, even after SIGKILL.
+        fcntl.flock(os.open(".", os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        sys.exit("start.py is already running in this directory. Stop it with Ctrl+C first.")
     if is_set("USES_LOCAL_ENV"):
         sys.exit("This terminal has the URLs of another run, from local.env. Open a new terminal.")
     # psql could print the password of an invalid URL.
@@ -184,15 +206,13 @@ def main() -> None:
     path = [Path(".venv/bin").absolute(), *os.get_exec_path(), *debian]
     os.environ.update(PATH=os.pathsep.join(map(str, path)), PYTHONUNBUFFERED="1")
     os.environ.setdefault("PGCONNECT_TIMEOUT", "10")
-    commands = re.findall(r"^([\w-]+): *(\S.*)", Path("Procfile").read_text(), re.MULTILINE)
-    for _, command in commands:
-        find(command.split()[0], advice="Install the project as its README.md shows.")
+    commands = list(read_procfile())
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda received, _: received_signals.append(received))
 
     start_services()
     for name, command in commands:
-        start(name, ["/bin/sh", "-c", f"exec {command}"])
+        start(name, ["/bin/sh", "-c", command])
     statuses: list[str] = []
     while True:
         previous, statuses = statuses, psql(STATUSES, check=False).splitlines()
