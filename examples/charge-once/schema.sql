@@ -3,6 +3,7 @@
 -- For another type of ID, such as BIGINT, UUID or TEXT, change payments.id, ledger.payment and
 -- billing_cursor.after. The functions and the programs need no change. In an existing database,
 -- also drop and create both functions in one transaction, because they keep the ID's earlier type.
+-- Two rows for one invoice are charged twice. Add a key for what you bill: invoice TEXT NOT NULL UNIQUE.
 CREATE TABLE payments (
     id INT PRIMARY KEY,
     amount INT NOT NULL,                   -- In cents.
@@ -24,6 +25,7 @@ CREATE TABLE ledger (
     attempt INT NOT NULL DEFAULT 0         -- 0 is money that arrived in another way, such as a transfer.
 );
 CREATE INDEX ledger_payments ON ledger (payment);
+CREATE UNIQUE INDEX one_charge_per_attempt ON ledger (payment, attempt) WHERE status = 'paid' AND attempt <> 0;
 
 -- The last ID that Celery's beat task has published. The other schedulers keep it in memory.
 CREATE TABLE billing_cursor (after INT);
@@ -49,15 +51,14 @@ BEGIN
     ) SELECT * FROM updated WHERE status = 'unpaid';
 END $$ LANGUAGE plpgsql;
 
--- Records an attempt's result: 'paid', 'declined', 'pending' or 'rejected'. The worker, the
--- webhook and resolve.py can report the same result in any order, and any number of times.
--- Returns true for an unexpected charge, which you may have to refund: the payment was already
--- paid or cancelled, or has a newer attempt.
-CREATE OR REPLACE FUNCTION record_result(payment_id payments.id%TYPE, attempt_number INT, cents INT, result TEXT)
+-- Records an attempt's result, which can arrive in any order and any number of times. Returns true
+-- for an unexpected charge, which you may have to refund. docs/tasks/charge-once.md lists the outcomes.
+-- Never use this function with a ledger whose attempt can be NULL. It would record those charges again.
+CREATE FUNCTION record_result(payment_id payments.id%TYPE, attempt_number INT, cents INT, result TEXT)
 RETURNS BOOLEAN AS $$
 DECLARE
     previous payments;
-    in_ledger TEXT;
+    in_ledger TEXT[];
     is_awaited BOOLEAN;
 BEGIN
     IF result NOT IN ('paid', 'declined', 'pending', 'rejected') THEN
@@ -67,33 +68,42 @@ BEGIN
     IF NOT FOUND THEN
         RAISE 'payment % does not exist', payment_id;
     END IF;
-    is_awaited := attempt_number = previous.attempt AND (previous.status = 'unpaid'
-        OR previous.status IN ('pending', 'unknown', 'rejected') AND result <> 'rejected');
-    -- Find the same result, or this attempt's charge. Ledger rows from before an upgrade have no attempt.
-    SELECT status INTO in_ledger FROM ledger WHERE payment = payment_id AND status IN (result, 'paid')
-        AND (attempt = attempt_number OR attempt IS NULL
-            AND (attempt_number <= previous.recorded OR previous.status IN ('paid', 'declined')))
-        ORDER BY status = 'paid' DESC;
-    -- Skip a repeat, unless outdated values have overwritten the payment.
-    IF FOUND AND attempt_number <= previous.recorded AND NOT is_awaited THEN
+    -- 1. Check whether the payment is waiting for this result.
+    is_awaited := attempt_number = previous.attempt AND CASE result
+        WHEN 'rejected' THEN previous.status = 'unpaid'
+        ELSE previous.status IN ('unpaid', 'pending', 'unknown', 'rejected') END;
+    -- 2. Read this attempt's earlier results. A charge is final.
+    in_ledger := ARRAY(SELECT status FROM ledger WHERE payment = payment_id AND attempt = attempt_number);
+    result := CASE WHEN 'paid' = ANY(in_ledger) THEN 'paid' ELSE result END;
+    -- 3. Skip a repeat, unless outdated values have overwritten the payment.
+    IF result = ANY(in_ledger) AND attempt_number <= previous.recorded AND NOT is_awaited THEN
         RETURN false;
     END IF;
-    result := coalesce(in_ledger, result);
-    -- A charge always sets the status, so that no newer attempt charges the payment again.
+    -- 4. Set the status. A charge always sets it, so that no newer attempt charges the payment again.
     IF is_awaited OR result = 'paid' THEN
         UPDATE payments SET status = result WHERE id = payment_id;
     END IF;
-    -- These attempts stay unrecorded, so that resolve.py checks them.
-    IF result IN ('pending', 'rejected') THEN
-        RETURN false;
-    END IF;
+    -- 5. Record a charge or a decline once. Other attempts stay open, so that resolve.py checks them.
+    IF result IN ('pending', 'rejected') THEN RETURN false; END IF;
     UPDATE payments SET recorded = greatest(recorded, attempt_number) WHERE id = payment_id;
-    IF in_ledger IS NOT NULL THEN
-        RETURN false;
-    END IF;
-    -- Add your own writes here, so that they also happen once.
+    IF result = ANY(in_ledger) THEN RETURN false; END IF;
+    -- Add your own writes here. They also run for a decline, so check result = 'paid' before you deliver.
     INSERT INTO ledger (payment, amount, status, attempt) VALUES (payment_id, cents, result, attempt_number);
-    RETURN result = 'paid' AND (
-        NOT is_awaited AND (attempt_number, previous.status) <> (previous.attempt, 'declined')
-        OR (SELECT count(*) FROM ledger WHERE payment = payment_id AND status = 'paid') > 1);
+    -- 6. Report an unexpected charge. A declined attempt can still succeed after authentication.
+    RETURN CASE
+        WHEN result = 'declined' THEN false
+        WHEN (SELECT count(*) FROM ledger WHERE payment = payment_id AND status = 'paid') > 1 THEN true
+        WHEN previous.status = 'declined' THEN attempt_number <> previous.attempt
+        ELSE NOT is_awaited END;
 END $$ LANGUAGE plpgsql;
+
+-- Timeouts. The server must cancel a blocked query before the programs abandon it after 10 seconds.
+ALTER FUNCTION start_attempt SET lock_timeout = '3s';
+ALTER FUNCTION record_result SET lock_timeout = '3s';
+DO $$ -- For all other queries. If the programs use another role, replace SESSION_USER with its name.
+DECLARE alter_role TEXT := format('ALTER ROLE SESSION_USER IN DATABASE %I ', current_database());
+BEGIN
+    EXECUTE alter_role || 'SET lock_timeout = ''3s''';
+    -- Delete this setting on Windows, or before PostgreSQL 14 (15 on macOS).
+    EXECUTE alter_role || 'SET client_connection_check_interval = ''100ms''';
+END $$;

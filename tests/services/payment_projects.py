@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from databases import Database
 
 EXAMPLE = ROOT / "examples/charge-once"
+FROZEN_FUNCTIONS = ROOT / "docs/payment-functions-1.5.0.sql"
 LANGUAGES = {"celery": "python", "bullmq": "js", "nestjs": "js"}
 #: The commands of each project's README.
 COMMANDS = {

@@ -58,8 +58,8 @@ REPORTS = {
 BUGS = {
     "no deadline": ("'20 hours'", "'100 years'", "payments were charged twice"),
     "no condition": (
-        "SELECT status INTO in_ledger FROM ledger WHERE",
-        "SELECT status INTO in_ledger FROM ledger WHERE false AND",
+        "SELECT status FROM ledger WHERE",
+        "SELECT status FROM ledger WHERE false AND",
         "ledger rows have no charge",
     ),
 }
@@ -257,7 +257,9 @@ def test_injected_bug_is_caught(bug: str, tmp_path: Path, server: Server, postgr
     provider = FaultyProvider()
     shop = Shop(Installation.in_clone("bullmq"), tmp_path, server, postgresql, provider)
     with contextlib.closing(shop):
-        shop.database.query(functions)
+        shop.database.query(
+            f"DROP INDEX one_charge_per_attempt; DROP FUNCTION record_result; {functions}"
+        )
         billing = Billing(shop, provider, PERIOD)
         billing.run(disturbs=False)
         assert violation in " ".join(billing.violations())

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import psycopg
 import pytest
 import stripe
-from fake_stripe import KEY_SECONDS
+from fake_stripe import KEY_SECONDS, error
 from pages import blocks
-from payment_projects import EXAMPLE, add_payments, create_database
+from payment_projects import EXAMPLE, FROZEN_FUNCTIONS, add_payments, create_database
 from payment_shop import Provider, resolve
 from polling import wait_until
 
@@ -128,6 +128,7 @@ def test_result_after_the_status_has_changed(
 
 def test_result_that_an_earlier_webhook_has_recorded_is_not_repeated(db: Database) -> None:
     db.query("ALTER TABLE ledger ALTER attempt DROP NOT NULL")
+    db.query(FROZEN_FUNCTIONS.read_text())
     db.query("UPDATE payments SET status = 'paid'; INSERT INTO ledger VALUES (1, 1001, 'paid', NULL)")
     assert not record(db, "paid")
     assert state(db) == ("paid", [(None, "paid")])
@@ -291,8 +292,76 @@ def test_reset_payment_with_money_in_the_ledger_gets_no_new_attempt(
 ) -> None:
     db.query(f"INSERT INTO ledger VALUES (1, 1001, 'paid', {paying_attempt}); {NEW_ATTEMPT}")
     assert not start(db, 2)
+    code, output = retry(db)
+    assert (code, state(db)) == (1, ("unknown", [(paying_attempt, "paid")]))
+    assert "the amount is 1001 cents, the ledger has 1001, and Stripe has 0" in output
+
+
+def retry(db: Database, *ids: str) -> tuple[int, str]:
+    finished = resolve(os.environ | {"DATABASE_URL": db.url}, "--new-attempts", *ids)
+    return finished.returncode, finished.stdout
+
+
+def add_charge(provider: Provider, payment: int, name: str | None, days: int = 0) -> None:
+    values = {"amount": str(1000 + payment), "customer": f"cus_{payment}", "confirm": "true"}
+    metadata = {"metadata[attempt]": name} if name else {}
+    provider.create(values | metadata | {"payment_method": "pm_card_visa"})
+    provider.intents[-1]["created"] += days * 86_400
+
+
+def test_returned_debit_needs_a_decision(db: Database, provider: Provider) -> None:
+    add_charge(provider, 1, "payment:1:1")
+    record(db, "paid")
+    db.query(NEW_ATTEMPT)
+    assert not start(db, 2)
+    assert (retry(db)[0], state(db)[0]) == (1, "unknown")
+    db.query("UPDATE payments SET status = 'paid'")
     resolved(db)
-    assert state(db) == ("paid", [(paying_attempt, "paid")])
+
+
+def test_earlier_charge_blocks_only_an_unknown_attempt(db: Database, provider: Provider) -> None:
+    cases = list(itertools.product(("rejected", "unknown"), (-30, 0, 30), (None, "order:1")))
+    add_payments(db, 2, len(cases))
+    db.query("UPDATE payments SET started = 1, started_at = now()")
+    for payment, (status, days, name) in enumerate(cases, 1):
+        db.query(f"UPDATE payments SET status = '{status}' WHERE id = {payment}")
+        add_charge(provider, payment, name, days)
+    assert "10 need your decision" in retry(db)[1]
+    assert db.query("SELECT id FROM payments WHERE status = 'unpaid' ORDER BY 1") == [(1,), (2,)]
+
+
+def test_cancelling_a_rejected_payment_is_a_decision(
+    db: Database, provider: Provider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add_payments(db, 2, 2)
+    db.query("UPDATE payments SET started = 1, started_at = now(), status = 'rejected'")
+    for days in (-30, 30):
+        add_charge(provider, 2, "order:1", days)
+    missing = error(400, "invalid_request_error", "No such customer", code="resource_missing")
+    replies = {"cus_1": missing, "cus_2": provider.list_intents({})}
+    monkeypatch.setattr(provider, "list_intents", lambda query: replies[query["customer"]])
+    assert "2 need your decision" in retry(db)[1]
+    db.query("UPDATE payments SET status = 'cancelled'")
+    assert "checked 2 attempts" in resolved(db)
+
+
+def test_script_retries_only_the_selected_payments(db: Database, provider: Provider) -> None:
+    add_payments(db, 2, 3)
+    db.query("UPDATE payments SET started = 1, status = 'rejected'")
+    assert [retry(db, "1", "typo")[0], retry(db, "2")[0]] == [2, 0]
+    assert db.query("SELECT id FROM payments WHERE attempt = 2") == [(2,)]
+
+
+def test_timeout_in_the_script_loses_no_alert(db: Database, provider: Provider) -> None:
+    db.query("UPDATE payments SET attempt = 2, started = 2, status = 'cancelled'")
+    db.query("ALTER FUNCTION record_result SET lock_timeout = '50ms'")
+    for attempt in (1, 2):
+        add_charge(provider, 1, f"payment:1:{attempt}")
+    with db.connect() as rival:  # Blocks only the script's second write.
+        rival.execute("INSERT INTO ledger VALUES (1, 1001, 'paid', 1)")
+        assert retry(db)[0] == 2
+        rival.rollback()
+    assert "unexpected charge" in retry(db)[1]
 
 
 def test_new_attempt_of_a_reset_payment_follows_the_recorded_one(

@@ -98,6 +98,7 @@ class FakeStripe(ThreadingHTTPServer):
             "id": f"pi_{uuid.uuid4().hex}",
             "object": "payment_intent",
             "amount": int(parameters["amount"]),
+            "created": int(time.time()),
             "customer": parameters.get("customer"),
             "metadata": {k[9:-1]: v for k, v in parameters.items() if k.startswith("metadata[")},
             "status": OUTCOMES[method] if is_card else "processing",

@@ -11,6 +11,7 @@ import argparse
 import os
 import re
 import sys
+from typing import Any
 
 import psycopg
 import stripe
@@ -18,27 +19,19 @@ import stripe
 PREFIX = "payment:"  # The same prefix as in your project.
 NAME = re.compile(rf"{re.escape(PREFIX)}(.+):(\d+)")
 #: Includes a payment that was cancelled, or paid by an earlier attempt, after its attempt had started.
-OPEN = """SELECT id, started, amount, customer, status FROM payments
-    WHERE status <> 'unpaid' AND started > recorded OR status = 'unknown' ORDER BY id"""
+OPEN = """SELECT id, started, amount, customer, status, date_part('epoch', started_at) FROM payments
+    WHERE (status <> 'unpaid' AND started > recorded) OR status = 'unknown' ORDER BY id"""
 NEW_ATTEMPT = """UPDATE payments SET status = 'unpaid', attempt = greatest(attempt, recorded) + 1
     WHERE id = %s AND attempt = %s AND status IN ('unknown', 'rejected') RETURNING attempt"""
-IN_LEDGER = """UPDATE payments SET status = 'paid' WHERE id = %s
-    AND EXISTS (SELECT FROM ledger WHERE payment = payments.id AND ledger.status = 'paid')"""
+STATE = """SELECT status, (SELECT sum(amount) FROM ledger WHERE payment = p.id AND status = 'paid')
+    FROM payments p WHERE id = %s"""
 KNOWN = """SELECT id::text FROM payments WHERE id = %s
     UNION SELECT payment::text FROM ledger WHERE payment = %s"""
 RECORD = "SELECT record_result(%s, %s, %s, %s)"
 DATABASE_URL = r"postgres(ql)?://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
 RESULTS = {"succeeded": "paid", "requires_payment_method": "declined", "canceled": "declined"}
-
-
-def intents_of(api: stripe.StripeClient, customer: str) -> list[tuple[str | None, int, str]]:
-    """Returns the attempt's name, the amount and the status of each of a customer's PaymentIntents."""
-    # Stripe's search can lag and miss a charge. A list cannot.
-    pages = api.v1.payment_intents.list({"customer": customer, "limit": 100})
-    return [
-        (each.metadata.to_dict().get("attempt"), each.amount, each.status)
-        for each in pages.auto_paging_iter()
-    ]
+RETRIABLE, UNSETTLED = ("unknown", "rejected"), ("unknown", "rejected", "pending")
+CLOCK_SKEW, DAY = 300, 86_400  # In seconds.
 
 
 def is_recognized(db: psycopg.Connection, name: str) -> bool:
@@ -53,47 +46,62 @@ def is_recognized(db: psycopg.Connection, name: str) -> bool:
 
 
 def resolve(
-    db: psycopg.Connection,
-    api: stripe.StripeClient,
-    row: tuple[object, int, int, str, str],
-    retries: bool,
+    db: psycopg.Connection, api: stripe.StripeClient, row: tuple[Any, ...], retries: bool
 ) -> tuple[str, bool]:
     """Resolves one attempt. Returns a description, and whether a person must decide."""
-    payment, attempt, amount, customer, status = row
-    intents = intents_of(api, customer)
+    payment, attempt, amount, customer, status, started_at = row
+    try:  # Stripe's search can lag and miss a charge. A list cannot.
+        pages = api.v1.payment_intents.list({"customer": customer, "limit": 100})
+        intents = [(each.metadata.to_dict().get("attempt"), each) for each in pages.auto_paging_iter()]
+    except stripe.InvalidRequestError as error:
+        has_no_customer = error.code == "resource_missing" or error.param == "customer"
+        needs_decision = status in UNSETTLED or not has_no_customer
+        return f"{status}, and Stripe rejected the request: {error}", needs_decision
     results: list[tuple[int, str]] = []
-    is_unexpected, stalled = False, None
-    # An earlier attempt can also have succeeded in the meantime.
-    for name, cents, state in intents:
-        if (match := NAME.fullmatch(name or "")) and match[1] == str(payment):
-            number, result = int(match[2]), RESULTS.get(state, "pending")
-            is_unexpected |= db.execute(RECORD, (payment, number, cents, result)).fetchone() == (True,)
-            results.append((number, result))
-            if result == "pending" and state != "processing":
-                stalled = f"attempt {number} has the status {state}"
+    is_unexpected, stalled, charged = False, None, 0
+    with db.transaction():  # A timeout must not leave an unexpected charge recorded but unreported.
+        for name, intent in intents:  # An earlier attempt can also have succeeded in the meantime.
+            if (match := NAME.fullmatch(name or "")) and match[1] == str(payment):
+                number, result = int(match[2]), RESULTS.get(intent.status, "pending")
+                [(alert,)] = db.execute(RECORD, (payment, number, intent.amount, result))
+                is_unexpected |= alert
+                charged += intent.amount if result == "paid" else 0
+                results.append((number, result))
+                if result == "pending" and intent.status != "processing":
+                    stalled = f"attempt {number} has the status {intent.status}"
+        new_status, in_ledger = db.execute(STATE, (payment,)).fetchone() or (status, None)
     own = [result for number, result in results if number == attempt]
     if is_unexpected or own.count("paid") > 1:
         return "this payment has an unexpected charge, which may need a refund", True
     if stalled:
         return f"{stalled}. Contact the customer, or cancel the charge in Stripe", True
-    if status in ("unknown", "rejected") and db.execute(IN_LEDGER, (payment,)).rowcount:
-        return "paid", False
-    if own:
+    if status in UNSETTLED and in_ledger is not None:
+        if new_status == "paid" and charged == amount:
+            return "paid", False
+        amounts = f"the amount is {amount} cents, the ledger has {in_ledger}, and Stripe has {charged}"
+        advice = "Add a new payment if more is owed, and set this payment to paid"
+        return f"{amounts}. {'Check the pending charge' if new_status == 'pending' else advice}", True
+    if own and new_status not in RETRIABLE:
         return ", ".join(own), False
-    # A worker that stores no name, or builds its names differently, may have made such a charge.
-    for name, cents, state in intents:
-        if RESULTS.get(state) == "declined":
+    # Your support team, or a worker that builds its names differently, may have charged this payment.
+    for name, intent in intents:
+        if RESULTS.get(intent.status) == "declined":
             continue
-        if name is None and cents == amount and status in ("unknown", "rejected", "pending"):
-            return f"{customer} has a charge of this amount without an attempt's name. Check it", True
+        if started_at and status not in ("unknown", "pending"):
+            # A later charge matters only before a new attempt. An earlier charge is for something else.
+            delay = intent.created - started_at
+            if delay < -CLOCK_SKEW or (delay > DAY and status != "rejected"):
+                continue
+        if name is None and intent.amount == amount and status in UNSETTLED:
+            return f"{customer} has a charge of this amount without a name. Check {intent.id}", True
         if name is not None and not is_recognized(db, name):
             return f"{customer} has a charge with the unrecognized name {name}. Check PREFIX", True
     if status == "pending":
         return "pending, but Stripe has no such charge. Check STRIPE_API_KEY and the customer", True
-    if status not in ("unknown", "rejected"):
-        return f"not charged, and {status}", False
     if any(result == "pending" for _, result in results):
         return "an earlier attempt can still succeed. Cancel it in Stripe first", True
+    if status not in RETRIABLE:
+        return f"{status}, and Stripe has no charge with this name", False
     if not retries:
         advice = "Correct the cause. " if status == "rejected" else ""
         return f"{status}, and Stripe has no charge. {advice}Pass --new-attempts to charge again", True
@@ -105,12 +113,10 @@ def resolve(
 def main() -> int:
     """Returns the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--new-attempts",
-        action="store_true",
-        help="charge unknown and rejected payments again if Stripe has no charge",
-    )
-    options = parser.parse_args()
+    parser.add_argument("ids", nargs="*", metavar="ID", help="check only these payments")
+    purpose = "charge unknown and rejected payments again if Stripe has no charge"
+    parser.add_argument("--new-attempts", action="store_true", help=purpose)
+    options = parser.parse_intermixed_args()
     database_url, key, url = (
         os.environ.get(name, "").strip()
         for name in ("DATABASE_URL", "STRIPE_API_KEY", "STRIPE_API_URL")
@@ -129,12 +135,11 @@ def main() -> int:
     with psycopg.connect(
         database_url, autocommit=True, prepare_threshold=None, connect_timeout=10
     ) as db:
-        rows = db.execute(OPEN).fetchall()
+        rows = [row for row in db.execute(OPEN) if not options.ids or str(row[0]) in options.ids]
+        if missing := set(options.ids) - {str(row[0]) for row in rows}:
+            parser.error(f"these IDs have no attempt to resolve: {', '.join(sorted(missing))}")
         for row in rows:
-            try:
-                description, needs_decision = resolve(db, api, row, options.new_attempts)
-            except stripe.InvalidRequestError as error:  # For example, the customer does not exist.
-                description, needs_decision = f"Stripe rejected the request: {error}", True
+            description, needs_decision = resolve(db, api, row, options.new_attempts)
             print(f"{PREFIX}{row[0]}:{row[1]}: {description}", flush=True)
             undecided += needs_decision
     print(f"checked {len(rows)} attempts, of which {undecided} need your decision")
@@ -145,5 +150,7 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except (psycopg.Error, stripe.StripeError) as failure:
-        print(f"check the settings, and that schema.sql is loaded: {failure}", file=sys.stderr)
+        print(
+            f"{failure}\nCheck the settings and that schema.sql is loaded, or retry.", file=sys.stderr
+        )
         sys.exit(2)
