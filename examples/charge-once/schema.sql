@@ -51,9 +51,11 @@ BEGIN
     ) SELECT * FROM updated WHERE status = 'unpaid';
 END $$ LANGUAGE plpgsql;
 
+-- If this fails, keep your record_result. The function below would record charges without an attempt again.
+ALTER TABLE ledger ALTER attempt SET NOT NULL;
+
 -- Records an attempt's result, which can arrive in any order and any number of times. Returns true
 -- for an unexpected charge, which you may have to refund. docs/tasks/charge-once.md lists the outcomes.
--- Never use this function with a ledger whose attempt can be NULL. It would record those charges again.
 CREATE FUNCTION record_result(payment_id payments.id%TYPE, attempt_number INT, cents INT, result TEXT)
 RETURNS BOOLEAN AS $$
 DECLARE

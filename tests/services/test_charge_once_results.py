@@ -330,6 +330,25 @@ def test_earlier_charge_blocks_only_an_unknown_attempt(db: Database, provider: P
     assert db.query("SELECT id FROM payments WHERE status = 'unpaid' ORDER BY 1") == [(1,), (2,)]
 
 
+def test_manual_charge_between_attempts_blocks_a_new_attempt(db: Database, provider: Provider) -> None:
+    add_payments(db, 2, 3)
+    db.query("UPDATE payments SET attempt = 2, started = 2, started_at = now(), status = 'rejected'")
+    for payment in (2, 3):  # The first attempt of payment 1 was rejected, so Stripe has no record.
+        add_charge(provider, payment, f"payment:{payment}:1", -2)
+        provider.intents[-1]["status"] = "requires_payment_method"
+    for payment, days in ((1, -1), (2, -1), (3, -30)):
+        add_charge(provider, payment, None, days)
+    assert "2 need your decision" in retry(db)[1]
+    assert db.query("SELECT id FROM payments WHERE status = 'unpaid'") == [(3,)]
+
+
+def test_charge_that_timed_out_before_a_rejection_is_recorded(db: Database, provider: Provider) -> None:
+    assert start(db)
+    add_charge(provider, 1, "payment:1:1")
+    record(db, "rejected")
+    assert (retry(db)[0], state(db)) == (0, ("paid", [(1, "paid")]))
+
+
 def test_cancelling_a_rejected_payment_is_a_decision(
     db: Database, provider: Provider, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -242,6 +242,7 @@ def test_every_procfile_line_runs(home: Path, procfile: Path, encoding: str, new
         "no-break:\xa0A=1\u202f./show\xa0'2\xa0 3'\xa0": "12\xa0 3",
         "\ufeff\u200b  indented : ./show": "",
         "web.1:./show a:b#c A=1 2>&1 # it's a comment; really": "a:b#c A=1",
+        "semicolon: ./show 1; # a comment": "1",
         "variables: A=1 B=$A C= ./show": "11",
         r"""quoted: A="1 \" #" B=\ '; &&' "./show" """: '1 " # ; &&',
         "expanded: A=$PWD B=$(echo 1 2)${UNSET:-3 4}`echo 5` ./show": f"{show.parent}1 23 45",

@@ -4,8 +4,6 @@ It follows Stripe's documentation of PaymentIntents, idempotent requests and web
 It has not been compared with a real account.
 """
 
-from __future__ import annotations
-
 import argparse
 import hmac
 import json

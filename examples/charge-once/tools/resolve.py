@@ -83,6 +83,9 @@ def resolve(
         return f"{amounts}. {'Check the pending charge' if new_status == 'pending' else advice}", True
     if own and new_status not in RETRIABLE:
         return ", ".join(own), False
+    if status == "rejected" and attempt > 1:  # Only Stripe can still have the first attempt's time.
+        first = f"{PREFIX}{payment}:1"
+        started_at = min((intent.created for name, intent in intents if name == first), default=None)
     # Your support team, or a worker that builds its names differently, may have charged this payment.
     for name, intent in intents:
         if RESULTS.get(intent.status) == "declined":
@@ -150,7 +153,5 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except (psycopg.Error, stripe.StripeError) as failure:
-        print(
-            f"{failure}\nCheck the settings and that schema.sql is loaded, or retry.", file=sys.stderr
-        )
+        print(f"{failure}\nRetry, or check the settings and that schema.sql is loaded", file=sys.stderr)
         sys.exit(2)

@@ -27,7 +27,7 @@ HOST = "127.0.0.1"
 VALID_URL = r"postgres(ql)?://(([\w.~!$&*+,;=:-]|%[0-9a-fA-F]{2})*@)?[^@]*"
 # Part of a shell word: an escape, a quoted string, a substitution or a character, but not && or ;.
 PART = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\([^)]*\)|\$\{[^}]*\}|(?!&&|\$[({])[^\s\\'"`;])"""
-PROCESS = rf"([\w.-]+)\s*:\s*((?:\w+={PART}*\s+)*)(?!\w+=|[#\s])((?:{PART}|\s)+?)(?:\s#.*)?"
+PROCESS = rf"([\w.-]+)\s*:\s*((?:\w+={PART}*\s+)*)(?!\w+=|[#\s])((?:{PART}|\s)+?);?(?:\s+#.*)?"
 STATUSES = "SELECT 'payment ' || id || ' is ' || status FROM payments ORDER BY id DESC LIMIT 20"
 
 cleanup = contextlib.ExitStack()
