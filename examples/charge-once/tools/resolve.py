@@ -140,7 +140,7 @@ def main() -> int:
     ) as db:
         rows = [row for row in db.execute(OPEN) if not options.ids or str(row[0]) in options.ids]
         if missing := set(options.ids) - {str(row[0]) for row in rows}:
-            parser.error(f"these IDs have no attempt to resolve: {', '.join(sorted(missing))}")
+            parser.error(f"no attempt to resolve for {sorted(missing)}. For {PREFIX}42:1, pass 42")
         for row in rows:
             description, needs_decision = resolve(db, api, row, options.new_attempts)
             print(f"{PREFIX}{row[0]}:{row[1]}: {description}", flush=True)
