@@ -51,10 +51,10 @@ def with_dramatiq(key: Any, ttl: Any) -> None:
 @pytest.mark.parametrize(
     ("key", "ttl", "text"),
     [
-        ("a", 600_000, 'try_acquire "a": ticket_ttl (600000 s) must be at most 86400 s'),
+        ("a", 600_000, 'publish "a": ticket_ttl (600000 s) must be at most 86400 s'),
         ("a", -1, "ticket_ttl: must not be negative"),
         (42, 600, "key: must be a str, not int"),
-        ("", 600, 'try_acquire "": key: must not be empty'),
+        ("", 600, 'publish "": key: must not be empty'),
     ],
 )
 def test_error_names_the_adapters_argument(

@@ -184,7 +184,7 @@ def read_procfile() -> Iterator[tuple[str, str]]:
                 find(words[0], advice=f"Install as README.md shows, or fix Procfile line {number}.")
             yield match[1], " ".join([*variables, "exec", *words])
         elif not re.match(r"\s*(#|$)", line):
-            sys.exit(f"Procfile line {number}: use `name: command` in UTF-8, with no open quote, && or ;")
+            sys.exit(f"Procfile line {number}: use `name: command` in UTF-8 (no open quote, && or ;)")
 
 
 def main() -> None:
