@@ -20,6 +20,7 @@ import tempfile
 from pathlib import Path
 
 import report
+import story
 from cluster import Cluster, ClusterError
 from comparison import side_by_side
 from generate import SEED, generate
@@ -88,9 +89,14 @@ def parse() -> argparse.Namespace:
         "--out",
         type=Path,
         default=ROOT / "target/payments",
-        help="directory for timeline.svg [default: target/payments]",
+        help="directory for timeline.svg and report.txt [default: target/payments]",
     )
-    add("--targets", type=Path, metavar="FILE", help="write the metrics addresses to FILE, for Prometheus")
+    add(
+        "--targets",
+        type=Path,
+        metavar="FILE",
+        help="write the metrics addresses to FILE, for Prometheus",
+    )
     return parser.parse_args()
 
 
@@ -145,21 +151,27 @@ def check_ledger(url: str) -> None:
         psycopg.connect(url, connect_timeout=5).close()
     except psycopg.Error as error:
         # Omit the driver's message, because it can contain the password.
-        raise UsageError(f"--ledger: cannot connect to the database ({type(error).__name__})") from error
+        raise UsageError(
+            f"--ledger: cannot connect to the database ({type(error).__name__})"
+        ) from error
 
 
 def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> int:
     """Runs the orders with and without locks, prints the reports, and returns the exit code."""
     pace = QUICK_PACE if arguments.quick else 1.0
+    print(story.introduction(orders, starts_nodes=not arguments.node_urls), end="\n\n", flush=True)
     locked = run_once("With Quorlock", arguments, orders, folder / "locked", pace, locks=True)
     audits = (locked.outcome, locked.limits, locked.settlements)
-    print(report.with_locks(*audits, locked.journal, locked.retried), end="\n\n", flush=True)
+    print(f"\n{story.failures(locked)}\n\n{story.WITHOUT_LOCKS}\n", flush=True)
+    arguments.out.mkdir(parents=True, exist_ok=True)
+    details = arguments.out / "report.txt"
+    details.write_text(report.with_locks(*audits, locked.journal, locked.retried) + "\n", "utf-8")
     # Send the same requests twice as fast, because this run never waits for a lock to expire.
     unlocked = run_once("Without locks", arguments, orders, folder / "unlocked", pace * 2, locks=False)
-    arguments.out.mkdir(parents=True, exist_ok=True)
     picture = arguments.out / "timeline.svg"
     Timeline(locked, unlocked).write(picture)
-    print(f"\nLock timeline written to {picture}")
+    print(f"\nTimeline of the locks: {picture}")
+    print(f"More counts, events and latencies: {details}")
     print(f"\n{side_by_side(locked, unlocked)}")
     verdict, exit_code = report.verdict(*audits)
     print(verdict)
@@ -167,7 +179,12 @@ def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> in
 
 
 def run_once(
-    title: str, arguments: argparse.Namespace, orders: list[Order], folder: Path, pace: float, locks: bool
+    title: str,
+    arguments: argparse.Namespace,
+    orders: list[Order],
+    folder: Path,
+    pace: float,
+    locks: bool,
 ) -> Run:
     """Runs the orders once, with new servers and processes."""
     servers = Servers(ROOT, folder / "servers", arguments.node_urls, arguments.queue)
@@ -180,7 +197,7 @@ def run_once(
             cluster.start()
             if locks:
                 print("To see the locks during this run, use another terminal. Add --watch to refresh:")
-                print(f"\n  {cluster.list_command()}\n", flush=True)
+                print(f"  {cluster.list_command()}\n", flush=True)
             return Runner(title, orders, pace, cluster, servers).run()
         finally:
             cluster.close()

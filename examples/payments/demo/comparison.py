@@ -28,5 +28,5 @@ def _figures(run: Run) -> dict[str, str]:
         "amount overcharged": f"{outcome.overcharged_cents / 100:,.2f}",
         "most concurrent payments per customer": f"{run.limits.peak:,}",
         f"payments over the limit of {LIMIT}": f"{run.limits.over_limit:,}",
-        "settlement firings repeated": f"{run.settlements.repeated:,}",
+        "settlements that ran more than once": f"{run.settlements.repeated:,}",
     }

@@ -64,12 +64,14 @@ class Faults:
     def _pause(self, server: Server) -> None:
         self._outage(server)
         server.pause()
-        self._journal.add_incident(f"{server.name} was paused")
+        self._journal.add_incident(f"{server.name} was paused", subject=server.name)
 
     def _resume(self, server: Server) -> None:
         server.resume()
         self._journal.outages[-1].end = self._journal.now()
-        self._journal.add_incident(f"{server.name} resumed", is_fault=False)
+        self._journal.add_incident(
+            f"{server.name} resumed", is_fault=False, subject=server.name, kind="recovery"
+        )
 
     def _outage(self, server: Server) -> Outage:
         outage = Outage(server.name, self._journal.now())

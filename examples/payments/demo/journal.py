@@ -40,6 +40,10 @@ class Incident:
     at: float
     what: str
     is_fault: bool
+    subject: str = ""
+    """The order ID or the process name that links a failure to its effects."""
+    kind: str = ""
+    """The kind of effect. An effect without a kind appears only in report.txt."""
     times: int = 1
 
     def __str__(self) -> str:
@@ -72,13 +76,13 @@ class Journal:
         """Returns the seconds since the start of the run."""
         return time.time() - self.begun
 
-    def add_incident(self, what: str, is_fault: bool = True) -> None:
+    def add_incident(self, what: str, is_fault: bool = True, subject: str = "", kind: str = "") -> None:
         """Records a failure or its effect. Repeats of a recent entry increment its count."""
         for incident in self.incidents[-3:]:
             if incident.what == what:
                 incident.times += 1
                 return
-        self.incidents.append(Incident(self.now(), what, is_fault))
+        self.incidents.append(Incident(self.now(), what, is_fault, subject, kind))
 
     def record(self, worker: str, message: dict) -> None:
         """Records an event from a worker."""
@@ -141,11 +145,6 @@ class Journal:
         """Counts the events of one type, optionally only for workers in one language."""
         workers = self.counts.items()
         return sum(counts[event] for worker, counts in workers if worker.startswith(language))
-
-    @property
-    def in_flight(self) -> int:
-        """The number of locks that are currently held."""
-        return len(self._held)
 
 
 def percentile(values: list[float], share: float) -> float:

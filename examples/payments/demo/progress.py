@@ -7,63 +7,47 @@ import sys
 import time
 
 from journal import Journal
-from sender import Sender
-from servers import Server
 
 REDRAW_SECONDS = 0.2
-LINE_SECONDS = 3.0
+# In a log, each line marks an equal share of the payments, so a slow run prints no more lines.
+LOG_LINES = 5
 
 
 class Progress:
     """Shows the progress of a run."""
 
-    def __init__(self, title: str, orders: int, unique: int, workers: list[str]) -> None:
-        self._title, self._orders, self._unique, self._workers = title, orders, unique, workers
+    def __init__(self, title: str, unique: int, workers: list[str]) -> None:
+        self._title, self._unique, self._workers = title, unique, workers
         self._live = sys.stdout.isatty()
-        self._drawn = 0
+        self._drawn = self._share = 0
         self._next = 0.0
         if not self._live:
-            print(f"{title}: {orders:,} requests for {unique:,} payments", flush=True)
+            print(title, flush=True)
 
-    def show(self, journal: Journal, sender: Sender, servers: list[Server], last: bool = False) -> None:
-        """Updates the display if the refresh interval has passed."""
-        if time.monotonic() < self._next and not last:
-            return
-        self._next = time.monotonic() + (REDRAW_SECONDS if self._live else LINE_SECONDS)
-        if self._live:
-            self._draw(journal, sender, servers, last)
-        else:
-            self._print_line(journal, sender)
+    def show(self, journal: Journal, last: bool = False) -> None:
+        """Updates the display if an update is due."""
+        charged = f"{len(journal.charged):,} of {self._unique:,} payments charged"
+        if not self._live:
+            share = len(journal.charged) * LOG_LINES // self._unique
+            if last or self._share < share < LOG_LINES:
+                self._share = share
+                print(f"{journal.now():7.1f} s  {charged}", flush=True)
+        elif last or time.monotonic() >= self._next:
+            self._next = time.monotonic() + REDRAW_SECONDS
+            self._draw(journal, charged, last)
 
-    def _print_line(self, journal: Journal, sender: Sender) -> None:
-        print(
-            f"{journal.now():7.1f}s  {sender.sent:5} sent, {journal.total('duplicate'):4} already scheduled, "
-            f"{len(journal.charged):5} of {self._unique} charged, {journal.in_flight:2} locks held",
-            flush=True,
-        )
-
-    def _draw(self, journal: Journal, sender: Sender, servers: list[Server], last: bool) -> None:
+    def _draw(self, journal: Journal, charged: str, last: bool) -> None:
         width = min(shutil.get_terminal_size().columns, 110)
-        done = len(journal.charged) / max(1, self._unique)
-        bar = "█" * int(done * 30)
+        bar = "█" * (len(journal.charged) * 30 // self._unique)
+        counts = (f"{worker}: {journal.counts[worker]['charged']:,}" for worker in self._workers)
         lines = [
             f"{self._title}   {journal.now():5.1f} s",
-            f"  [{bar:<30}] {len(journal.charged):,} of {self._unique:,} payments charged",
-            f"  sent {sender.sent:,} of {self._orders:,}   "
-            f"already scheduled {journal.total('duplicate'):,}   adopted {journal.total('adopted'):,}   "
-            f"rejected {journal.total('refused'):,}   locks held {journal.in_flight}",
+            f"  [{bar:<30}] {charged}",
+            f"  charges by {', '.join(counts)}",
         ]
-        for worker in self._workers:
-            counts = journal.counts[worker]
-            lines.append(
-                f"  {worker:<10} charged {counts['charged']:5,}   reacquired {counts['reacquired']:3}   "
-                f"rejected {counts['refused']:3}   lost {counts['lost']:2}"
-            )
-        states = [f"{server.name.removeprefix('lock ')} {server.state}" for server in servers]
-        lines.append("  " + "   ".join(states))
         if not last:
-            # The last display stays on the screen, and the report already lists the failures.
-            lines += [f"  {incident.at:6.1f}s {incident}" for incident in journal.incidents[-6:]]
+            # The last display stays on the screen, and the list of failures follows.
+            lines += [f"{fault.at:7.1f} s  {fault}" for fault in journal.incidents if fault.is_fault]
         if self._drawn:
             sys.stdout.write(f"\x1b[{self._drawn}A\x1b[J")
         sys.stdout.write("\n".join(line[:width] for line in lines) + "\n")

@@ -55,17 +55,16 @@ class Outcome:
 def with_locks(
     outcome: Outcome, limits: LimitAudit, settlements: SettlementAudit, journal: Journal, retried: int
 ) -> str:
-    """Formats the report for the run with locks."""
+    """Formats report.txt, which has the details of the run with locks."""
     requests = len(outcome.orders)
     lines = [
-        "",
         "With Quorlock",
         f"  requests                    {requests:6,}  ({retried:,} retried after an error)",
         f"  unique payments             {len(outcome.unique):6,}",
         f"  charged once                {outcome.charged(1):6,}",
         f"  charged twice or more       {outcome.charged(2) + outcome.charged(3):6,}",
         f"  never charged               {outcome.charged(0):6,}",
-        f"  already scheduled           {journal.total('duplicate'):6,}  (unpaid rows that a pass skipped)",
+        f"  duplicate jobs avoided      {journal.total('duplicate'):6,}  (counted each time a publisher polls)",
         f"  locks adopted               {journal.total('adopted'):6,}  (from the publisher, by a worker)",
         f"  locks reacquired            {journal.total('reacquired'):6,}  (the ticket could not be adopted)",
         f"  skipped, already charged    {journal.total('already'):6,}",
@@ -130,7 +129,9 @@ def _languages(journal: Journal) -> list[str]:
         figures = [percentile(values, share) for values in (waits, holds) for share in (0.5, 0.9, 0.99)]
         charged = journal.total("charged", prefix)
         columns = zip(figures, (11, 9, 9, 11, 9, 9), strict=True)
-        lines.append(f"  {name:<10}{charged:>9,}" + "".join(f"{ms:>{width}.1f}" for ms, width in columns))
+        lines.append(
+            f"  {name:<10}{charged:>9,}" + "".join(f"{ms:>{width}.1f}" for ms, width in columns)
+        )
     return lines
 
 

@@ -63,7 +63,7 @@ class Runner:
     def __init__(
         self, title: str, orders: list[Order], pace: float, cluster: Cluster, servers: Servers
     ) -> None:
-        self._orders, self._cluster, self._servers = orders, cluster, servers
+        self._orders, self._cluster = orders, cluster
         span_seconds = orders[-1].at_ms / 1000 / pace
         self._drills = drills(orders, orders[-1].at_ms)
         self._journal = Journal()
@@ -71,10 +71,11 @@ class Runner:
         ports = [cluster.ports[name] for name in PUBLISHERS]
         self._sender = Sender(orders, ports, pace, lambda order: self._drills.get(order.id))
         self._unique = {order.id for order in orders}
-        self._progress = Progress(title, len(orders), len(self._unique), WORKERS)
+        self._progress = Progress(title, len(self._unique), WORKERS)
         self._later: list[tuple[float, Callable[[], None]]] = []
         self._next_count = self._last_charge = 0.0
         self._charged = 0
+        self._has_sent_twice = False
         self._span_seconds = span_seconds
         self._first_firing = self._kill_firing = 0
 
@@ -98,7 +99,7 @@ class Runner:
             self._until(self._cluster.events.empty)
         finally:
             self._sender.stop()
-        self._progress.show(self._journal, self._sender, self._servers.locks, last=True)
+        self._progress.show(self._journal, last=True)
         if self._sender.given_up:
             raise ClusterError(
                 f"the publishers did not accept {self._sender.given_up} orders: {self._sender.last_error}"
@@ -146,7 +147,7 @@ class Runner:
         while self._later and time.monotonic() >= self._later[0][0]:
             self._later.pop(0)[1]()
         self._cluster.check()
-        self._progress.show(self._journal, self._sender, self._servers.locks)
+        self._progress.show(self._journal)
 
     def _record(self, worker: str, message: dict) -> None:
         self._journal.record(worker, message)
@@ -159,14 +160,21 @@ class Runner:
             self._kill_publisher(worker, order)
         elif message["e"] == "scheduled" and self._drills.get(order) == "crash":
             what = "published the job after the killed publisher's lock had expired"
-            self._journal.add_incident(f"payment {order}: {worker} {what}", is_fault=False)
+            self._journal.add_incident(
+                f"payment {order}: {worker} {what}", is_fault=False, subject=order, kind="recovery"
+            )
         elif message["e"] == "scheduled" and order in self._drills:
             self._journal.add_incident(f"payment {order}: {worker} published a job", is_fault=False)
+            if self._drills[order] == "twice" and not self._has_sent_twice:
+                self._has_sent_twice = True
+                self._journal.add_incident(
+                    f"{worker} sent payment {order} to both queues", subject=order
+                )
         elif message["e"] == "settlement_awaiting_fault":
             self._kill_settler(worker, message["due"])
         elif message["e"] == "blocking":
             what = f"blocked its event loop for {message['ms'] / 1000:.0f} s during payment {order}"
-            self._journal.add_incident(f"{worker} {what} (TTL {TTL_MS / 1000:.0f} s)")
+            self._journal.add_incident(f"{worker} {what} (TTL {TTL_MS / 1000:.0f} s)", subject=order)
         elif order in self._drills and message["e"] in EVENT_DESCRIPTIONS:
             reason = message.get("why") or message.get("how")
             text = (
@@ -174,39 +182,46 @@ class Runner:
                 if reason
                 else EVENT_DESCRIPTIONS[message["e"]]
             )
-            self._journal.add_incident(f"payment {order}: {worker} {text}", is_fault=False)
+            kind = "" if message["e"] == "reacquired" else message["e"]
+            self._journal.add_incident(
+                f"payment {order}: {worker} {text}", is_fault=False, subject=order, kind=kind
+            )
 
     def _kill(self, worker: str, order: str) -> None:
         self._cluster.workers[worker].kill()
         self._journal.died(worker)
-        self._journal.add_incident(f"{worker} was killed during payment {order}")
+        self._journal.add_incident(f"{worker} was killed during payment {order}", subject=order)
 
         def start() -> None:
             self._cluster.workers[worker].start()
-            self._journal.add_incident(f"{worker} was restarted", is_fault=False)
+            self._journal.add_incident(
+                f"{worker} was restarted", is_fault=False, subject=order, kind="recovery"
+            )
 
         self._do_after(RESTART_SECONDS, start)
 
     def _kill_publisher(self, publisher: str, order: str) -> None:
         self._cluster.publishers[publisher].kill()
         self._journal.died(publisher)
-        when = "between acquiring the lock and sending" if self._cluster.locks else "before sending"
-        what = f"was killed while publishing payment {order}, {when} the job"
-        self._journal.add_incident(f"{publisher} {what}")
+        when = "after locking" if self._cluster.locks else "while publishing"
+        what = f"was killed {when} payment {order}, before sending the job"
+        self._journal.add_incident(f"{publisher} {what}", subject=order)
 
     def _kill_settler(self, replica: str, due: int) -> None:
         self._cluster.settlers[replica].kill()
         self._journal.interrupt_settlement(replica, due, int(time.time() * 1000), "killed")
-        self._journal.add_incident(f"{replica} was killed during a settlement")
+        self._journal.add_incident(f"{replica} was killed during a settlement", subject=replica)
 
     def _freeze(self, worker: str, order: str) -> None:
         self._cluster.workers[worker].signal(signal.SIGSTOP)
         what = f"was suspended for {FREEZE_SECONDS:.0f} s during payment {order}"
-        self._journal.add_incident(f"{worker} {what}")
+        self._journal.add_incident(f"{worker} {what}", subject=order)
 
         def resume() -> None:
             self._cluster.workers[worker].signal(signal.SIGCONT)
-            self._journal.add_incident(f"{worker} resumed", is_fault=False)
+            self._journal.add_incident(
+                f"{worker} resumed", is_fault=False, subject=order, kind="recovery"
+            )
 
         self._do_after(FREEZE_SECONDS, resume)
 
