@@ -1,6 +1,6 @@
 """Builds the documentation site into `target/docs/site`. Run it with `make docs`.
 
-The pages are copied to `target/docs/source`, and the generated reference is added to that copy.
+The pages are copied to `target/docs/source`, and that copy gets the tabs and the generated reference.
 The pages in the repository therefore stay plain Markdown. The only argument is the site's address.
 """
 
@@ -14,6 +14,7 @@ import sys
 from pathlib import Path
 
 import c_reference
+import markup
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCE = ROOT / "target/docs/source"
@@ -58,7 +59,7 @@ def main() -> None:
     append("rust.md", "[Open the Rust API reference](rustdoc/quorlock/index.html){ .md-button }")
     append("command.md", command_help())
     for page in (SOURCE / "docs").rglob("*.md"):
-        page.write_text(separate_lists(page.read_text()))
+        page.write_text(separate_lists(markup.with_tabs(page.read_text())))
     shutil.copytree(
         ROOT / "target/doc", REFERENCE / "rustdoc", ignore=shutil.ignore_patterns(".lock", "*.md")
     )

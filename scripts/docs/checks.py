@@ -1,4 +1,4 @@
-"""Checks the built site and the links in the repository, offline. Run it with `make docs`."""
+"""Checks the built site, and the repository's links and markup, offline. Run it with `make docs`."""
 
 import ast
 import re
@@ -10,6 +10,7 @@ from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+import markup
 import tomllib
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -111,6 +112,13 @@ def repository_links(root: Path, files: list[str]) -> Iterator[str]:
                 yield f"{file}: the link to {link} names a heading that does not exist"
 
 
+def repository_markup(root: Path, files: list[str]) -> Iterator[str]:
+    """Reports markup in Markdown files that GitHub does not render."""
+    for file in files:
+        if file.endswith(".md"):
+            yield from markup.problems(file, (root / file).read_text())
+
+
 def site_links(site: Path) -> Iterator[str]:
     """Reports broken links, resources on other hosts, and Markdown that was not rendered."""
     for path in sorted(site.rglob("index.html")):
@@ -208,6 +216,7 @@ def main() -> None:
     files = [file for file in listed if (ROOT / file).is_file()]
     problems = [
         *repository_links(ROOT, files),
+        *repository_markup(ROOT, files),
         *navigation(ROOT / "target/docs/source"),
         *site_links(site),
         *reference(site),

@@ -5,8 +5,39 @@ import unittest
 from pathlib import Path
 
 import checks
+import markup
 
 GITHUB = f"{checks.REPOSITORY}/blob/main"
+TAB = "<details open>\n<summary><b>Node.js</b></summary>\n\n```js\n'</details>'\n```\n\n</details>"
+SITE_ONLY = [
+    "/// tab | Python",
+    "///",
+    "    //// note",
+    '=== "Python"',
+    "!!! warning",
+    "> ???+ note",
+    "::: quorlock.Client",
+    "[the client][quorlock.Client]",
+    "[`quorlock.Client`][]",
+    '--8<-- "example.py"',
+    "[TOC]",
+    "*[TTL]: Time to live",
+    ":   A definition",
+    "[Open](a.md){ .md-button }",
+    "## Title {#anchor}",
+    '![a](a.svg){: width="300" }',
+    '<div class="grid" markdown>',
+    ":lucide-lock:",
+    "==marked==",
+    "++ctrl+c++",
+    "^^inserted^^",
+    "{--deleted--}",
+    "{{ version }}",
+    "`#!python print()`",
+    '```python title="a.py"\n```',
+    "```python\nprint()  # (1)!\n```",
+    '```python\n--8<-- "example.py"\n```',
+]
 
 
 class ChecksTest(unittest.TestCase):
@@ -37,6 +68,39 @@ class ChecksTest(unittest.TestCase):
         }
         problems = list(checks.repository_links(self.write(files), list(files)))
         self.expect(problems, "gone.md", "missing.md", "#comment", "#nowhere", "docs/moved.md names")
+
+    def markup_problems(self, text: str) -> list[str]:
+        """Returns the problems of a page with this text."""
+        return list(checks.repository_markup(self.write({"docs/a.md": text}), ["docs/a.md"]))
+
+    def test_site_only_markup(self) -> None:
+        """Each kind of marker is reported with its line."""
+        for marker in SITE_ONLY:
+            with self.subTest(marker):
+                self.expect(self.markup_problems(f"```sh\nls\n```\n\n{marker}\n"), "a.md:5: GitHub")
+        self.expect(self.markup_problems("---\nhide: [toc]\n---\n"), "front matter")
+
+    def test_portable_markup(self) -> None:
+        """Tabs, markers in code, and text that resembles a marker pass."""
+        text = f"C++17 or C++20, a == b, `{{ .a }}`\n\n```rust\n/// Comment\n```\n\n{TAB}\n\n{TAB}\n"
+        self.expect(self.markup_problems(text))
+
+    def test_malformed_tabs(self) -> None:
+        """Missing blank lines, a missing end tag and a collapsed Node.js tab are reported."""
+        for tab in (
+            TAB.replace("</summary>\n", "</summary>"),
+            TAB.removesuffix("</details>") + TAB,
+            f"{TAB}\nText",
+        ):
+            with self.subTest(tab):
+                self.expect(self.markup_problems(f"# A\n\n{tab}\n")[:1], "a.md:3: this <details>")
+        self.expect(self.markup_problems(f"# A\n\n{TAB.replace(' open', '')}\n"), "<details open>")
+
+    def test_tabs(self) -> None:
+        """Each element becomes a tab, except in a code block."""
+        tab = "/// tab | Node.js\n\n```js\n'</details>'\n```\n\n///"
+        code = f"````text\n\n{TAB}\n\n````"
+        assert markup.with_tabs(f"{code}\n\n{TAB}\n\n{TAB}\n") == f"{code}\n\n{tab}\n\n{tab}\n"
 
     def test_site_links(self) -> None:
         """Resources on other hosts, broken links and raw Markdown are reported."""

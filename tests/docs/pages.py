@@ -38,7 +38,7 @@ _ADDRESS = re.compile(
     r"\b(?:(?:redis|valkey)[\w+-]*|unix)://(?:[^\s\"'@/]*@)?(?P<server>[^\s\"',?/]*)"
     r"|\b(?:Strict)?(?:Redis|Valkey)\(\)"
 )
-_TAB = re.compile(r"^/// tab \| (?P<name>[^\n]+)\n.*?^///$", re.DOTALL | re.MULTILINE)
+_TAB = re.compile(r"^<summary><b>(?P<name>[^<]+)</b>.*?^</details>$", re.DOTALL | re.MULTILINE)
 _LOCALHOST = re.compile(r"redis://localhost(?![\w.:-])")
 
 
