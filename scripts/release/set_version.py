@@ -11,6 +11,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 NUMBER = r"(?:0|[1-9][0-9]*)"
+#: Lower numbers belong to the unpublished builds in docs/earlier-builds.md.
+FIRST_RELEASE = (1, 6, 0)
 #: In each pattern, the first group is the text before the version.
 VERSION_PATTERNS = {
     "Cargo.toml": r'^(version = "|quorlock = .*version = ")[^"]+',
@@ -115,6 +117,8 @@ def main() -> None:
     options = parser.parse_args()
     if not re.fullmatch(rf"{NUMBER}\.{NUMBER}\.{NUMBER}(-rc\.{NUMBER})?", options.version):
         parser.error(f"invalid version {options.version!r}: use a form such as 1.2.3 or 1.2.3-rc.1")
+    if tuple(map(int, options.version.split("-")[0].split("."))) < FIRST_RELEASE:
+        parser.error(f"{options.version} precedes the first published release: choose a new version")
     if options.repository is not None and not re.fullmatch(r"[\w-]+/[\w.-]+", options.repository):
         parser.error(f"invalid repository {options.repository!r}: use the form OWNER/NAME")
     is_final = not options.unreleased and "-" not in options.version

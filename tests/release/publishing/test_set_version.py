@@ -34,7 +34,7 @@ def copy(tmp_path: Path) -> Path:
         if (ROOT / path).is_file():
             (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / path, tmp_path / path)
-    (tmp_path / "CHANGELOG.md").write_text("# Changelog\n\n## Unreleased\n\n## [0.0.1] - 2020-01-01\n")
+    (tmp_path / "CHANGELOG.md").write_text("# Changelog\n\n## Unreleased\n\n## [9.0.0] - 2020-01-01\n")
     git(tmp_path, "init", "--quiet")
     git(tmp_path, "add", ".")
     return tmp_path
@@ -69,6 +69,15 @@ def test_release_switches_installation_text_and_address(copy: Path) -> None:
 
 def test_invalid_input_changes_nothing(copy: Path) -> None:
     """The number of an earlier release is also invalid."""
-    for arguments in ("v2.0.0", "2.0", "2.00.0", "2.0.0rc1", "0.0.1", "2.0.0 --repository locks"):
+    for arguments in ("v2.0.0", "2.0", "2.00.0", "2.0.0rc1", "9.0.0", "2.0.0 --repository locks"):
         assert set_version(copy, *arguments.split()) != 0, arguments
     assert git(copy, "diff", "--name-only") == []
+
+
+def test_numbers_of_earlier_builds_are_rejected(copy: Path) -> None:
+    """The changelog does not list these versions."""
+    for arguments in ("0.1.0", "1.0.0", "1.4.1", "1.5.0", "1.5.0-rc.1", "1.5.0 --unreleased"):
+        assert set_version(copy, *arguments.split()) != 0, arguments
+    assert git(copy, "diff", "--name-only") == []
+    for version in ("1.6.0-rc.1", "1.6.0", "1.10.0"):
+        assert set_version(copy, version, "--unreleased") == 0, version
