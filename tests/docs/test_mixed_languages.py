@@ -50,6 +50,14 @@ from tasks import app
 app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"])
 """,
 }
+#: Prints each call, and fails the first call.
+FLAKY_PROVIDER = """
+errors = [TimeoutError("the provider did not respond")]
+def call_provider(line):
+    print(line)
+    if errors:
+        raise errors.pop()
+"""
 
 
 def write_programs(directory: Path, port: int) -> None:
@@ -98,3 +106,17 @@ def test_job_runs_and_is_recorded(publisher: str, worker: str, tmp_path: Path) -
             is_done = client.once("charge-invoice:42", retention=60).is_done
             wait_until(f"the job is done (see {log})", is_done, within=60)
     assert log.read_text().count("charging invoice 42") == 1, log.read_text()
+
+
+@pytest.mark.long("starts two programs, and waits for a retry")
+def test_python_bullmq_job_is_retried_after_a_provider_error(tmp_path: Path) -> None:
+    log, worker = tmp_path / "output.log", tmp_path / "bullmq_worker.py"
+    with Servers(1) as servers, Client(servers.urls) as client:
+        write_programs(tmp_path, servers.servers[0].port)
+        worker.write_text(FLAKY_PROVIDER + worker.read_text().replace("print(", "call_provider("))
+        with running(tmp_path / "bullmq_publisher.py", log) as process:
+            assert process.wait(60) == 0, log.read_text()
+        with running(worker, log):
+            is_done = client.once("charge-invoice:42", retention=60).is_done
+            wait_until(f"the job is done (see {log})", is_done, within=60)
+    assert log.read_text().count("charging invoice 42") == 2, log.read_text()
