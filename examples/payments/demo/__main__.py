@@ -91,12 +91,7 @@ def parse() -> argparse.Namespace:
         default=ROOT / "target/payments",
         help="directory for timeline.svg and report.txt [default: target/payments]",
     )
-    add(
-        "--targets",
-        type=Path,
-        metavar="FILE",
-        help="write the metrics addresses to FILE, for Prometheus",
-    )
+    add("--targets", type=Path, metavar="FILE", help="write the metrics addresses to FILE, for Prometheus")
     return parser.parse_args()
 
 
@@ -151,9 +146,7 @@ def check_ledger(url: str) -> None:
         psycopg.connect(url, connect_timeout=5).close()
     except psycopg.Error as error:
         # Omit the driver's message, because it can contain the password.
-        raise UsageError(
-            f"--ledger: cannot connect to the database ({type(error).__name__})"
-        ) from error
+        raise UsageError(f"--ledger: cannot connect to the database ({type(error).__name__})") from error
 
 
 def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> int:
@@ -179,12 +172,7 @@ def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> in
 
 
 def run_once(
-    title: str,
-    arguments: argparse.Namespace,
-    orders: list[Order],
-    folder: Path,
-    pace: float,
-    locks: bool,
+    title: str, arguments: argparse.Namespace, orders: list[Order], folder: Path, pace: float, locks: bool
 ) -> Run:
     """Runs the orders once, with new servers and processes."""
     servers = Servers(ROOT, folder / "servers", arguments.node_urls, arguments.queue)

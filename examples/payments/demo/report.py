@@ -129,9 +129,7 @@ def _languages(journal: Journal) -> list[str]:
         figures = [percentile(values, share) for values in (waits, holds) for share in (0.5, 0.9, 0.99)]
         charged = journal.total("charged", prefix)
         columns = zip(figures, (11, 9, 9, 11, 9, 9), strict=True)
-        lines.append(
-            f"  {name:<10}{charged:>9,}" + "".join(f"{ms:>{width}.1f}" for ms, width in columns)
-        )
+        lines.append(f"  {name:<10}{charged:>9,}" + "".join(f"{ms:>{width}.1f}" for ms, width in columns))
     return lines
 
 

@@ -43,6 +43,12 @@ EVENT_DESCRIPTIONS = {
     "charged": "recorded the charge",
     "lost": "lost the lock",
 }
+# These replace the event's description for the most common reasons.
+REASON_DESCRIPTIONS = {
+    "another worker holds the lock": "received the job too, but could not adopt the lock: it was in use",
+    "the job was already completed": "skipped a duplicate job, because the payment was already charged",
+    "detected by the lock check before the write": "detected that it had lost the lock, and recorded no charge",
+}
 
 
 @dataclass
@@ -167,9 +173,7 @@ class Runner:
             self._journal.add_incident(f"payment {order}: {worker} published a job", is_fault=False)
             if self._drills[order] == "twice" and not self._has_sent_twice:
                 self._has_sent_twice = True
-                self._journal.add_incident(
-                    f"{worker} sent payment {order} to both queues", subject=order
-                )
+                self._journal.add_incident(f"{worker} sent payment {order} to both queues", subject=order)
         elif message["e"] == "settlement_awaiting_fault":
             self._kill_settler(worker, message["due"])
         elif message["e"] == "blocking":
@@ -177,7 +181,7 @@ class Runner:
             self._journal.add_incident(f"{worker} {what} (TTL {TTL_MS / 1000:.0f} s)", subject=order)
         elif order in self._drills and message["e"] in EVENT_DESCRIPTIONS:
             reason = message.get("why") or message.get("how")
-            text = (
+            text = REASON_DESCRIPTIONS.get(reason) or (
                 f"{EVENT_DESCRIPTIONS[message['e']]}: {reason}"
                 if reason
                 else EVENT_DESCRIPTIONS[message["e"]]
@@ -219,9 +223,7 @@ class Runner:
 
         def resume() -> None:
             self._cluster.workers[worker].signal(signal.SIGCONT)
-            self._journal.add_incident(
-                f"{worker} resumed", is_fault=False, subject=order, kind="recovery"
-            )
+            self._journal.add_incident(f"{worker} resumed", is_fault=False, subject=order, kind="recovery")
 
         self._do_after(FREEZE_SECONDS, resume)
 

@@ -49,7 +49,6 @@ class Server:
 
     def __init__(self, name: str, binary: str, folder: Path, options: list[str]) -> None:
         self.name = name
-        self.state = "up"
         self._folder = folder
         self._folder.mkdir(parents=True)
         with socket.socket() as reserved:
@@ -86,12 +85,10 @@ class Server:
     def pause(self) -> None:
         """Suspends the server. Its sockets stay open, but it does not respond."""
         self._process.signal(signal.SIGSTOP)
-        self.state = "paused"
 
     def resume(self) -> None:
         """Resumes the suspended server."""
         self._process.signal(signal.SIGCONT)
-        self.state = "up"
 
     def close(self) -> None:
         """Kills the server."""

@@ -37,11 +37,12 @@ def introduction(orders: list[Order], starts_nodes: bool) -> str:
     setup = (
         f"A simulated shop receives {len(orders):,} requests for {payments:,} payments{repeats}. "
         "Two publishers send the unpaid orders to two job queues, four times per second. Five workers "
-        "in NestJS, Python and C charge the orders, and record each charge in a ledger. Three settlers "
-        f"share a settlement job, which is due every {PERIOD_SECONDS} s."
+        "in NestJS, Python and C charge the orders, and record each charge in a ledger. Three more "
+        f"processes, the settlers, share a scheduled settlement job that is due every {PERIOD_SECONDS} s."
     )
     locks = (
-        f"Quorlock stores its locks on {nodes}. A publisher locks each payment, and adds a ticket to "
+        f"Quorlock stores its locks on {nodes}, and needs only a majority of them. "
+        "A publisher locks each payment, and adds a ticket to "
         "the job. A ticket is a string that lets one worker adopt (take over) the lock. If the holder "
         f"stops running, its lock expires within {TTL_MS / 1000:.0f} s (the TTL)."
     )

@@ -16,6 +16,9 @@ import pytest
 from cluster import PUBLISHERS, SETTLERS, WORKERS
 from conftest import DEMO
 
+# The most lines that scripts/build_progress.py prints for a successful build, including 17 of progress.
+BUILD_LINES = 21
+
 
 def demo(*arguments: str, seconds: float = 60) -> subprocess.CompletedProcess:
     command = [sys.executable, str(DEMO), *arguments]
@@ -132,7 +135,16 @@ def watch_short_run(directory: Path) -> str:
 
 
 def test_a_short_run_charges_every_payment_once(tmp_path):
-    locked, results = re.split(r"\nResults +With Quorlock +Without locks\n", watch_short_run(tmp_path))
+    output = watch_short_run(tmp_path)
+    story, results = re.split(r"\nResults +With Quorlock +Without locks\n", output)
+    locked = (tmp_path / "report.txt").read_text()
+    assert BUILD_LINES + len(output.splitlines()) <= 120
+    assert story.startswith("A simulated shop")
+    assert story.count("recorded the charge") == 5
+    for what in ("to both queues", "took over the settlement", "no idempotency keys", "report.txt"):
+        assert what in story.replace("\n", " "), what
+    assert "p99" in locked
+    assert "p99" not in output
 
     def number(text: str, name: str) -> int:
         return int(re.search(rf"{name} +([\d,]+)", text)[1].replace(",", ""))
@@ -140,7 +152,7 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
     asked_for = number(locked, "unique payments")
     assert number(locked, "charged once") == asked_for
     assert number(locked, "charged twice or more") == number(locked, "never charged") == 0
-    for name in ("already scheduled", "locks adopted", "adoptions rejected"):
+    for name in ("duplicate jobs avoided", "locks adopted", "adoptions rejected"):
         assert number(locked, name) > 0, name
     for language in ("NestJS", "Python", "C"):
         assert number(locked, rf"\n  {language}") > 0, language
@@ -150,16 +162,16 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
         "was killed during payment",
         "was killed during a settlement",
         "(killed) after",
-        "could not adopt the lock: another worker holds the lock",
+        "could not adopt the lock: it was in use",
         "blocked its event loop for 6 s",
         "was suspended for 5 s during payment",
-        "lost the lock: detected by the lock check before the write",
+        "detected that it had lost the lock, and recorded no charge",
     ):
         assert what in locked, what
     for what in ("restarted without its data", "was paused", "was killed during a settlement"):
-        assert (locked + results).count(what) == 1, what
+        assert output.count(what) == 1, what
     crash = re.search(
-        r"publisher-\d was killed while publishing payment (\S+), between acquiring the lock and sending",
+        r"publisher-\d was killed after locking payment (\S+), before sending the job",
         locked,
     )
     assert crash
@@ -173,7 +185,7 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
     for name in ("payments over the limit", "firings repeated", "firings missed", "overlapping runs"):
         assert number(locked, name) == 0, name
     # The run without locks shows that the demo can detect violations.
-    for name in ("double charges", "payments over the limit", "settlement firings repeated"):
+    for name in ("double charges", "payments over the limit", "settlements that ran"):
         with_locks, without_locks = re.search(rf"{name}.* (\S+) +(\S+)\n", results).groups()
         assert with_locks == "0", name
         assert without_locks != "0", name
@@ -193,7 +205,7 @@ def test_sigterm_stops_all_child_processes(tmp_path):
     command = [sys.executable, str(DEMO), "--quick", "--out", str(tmp_path)]
     running = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     for line in running.stdout:
-        if "sent" in line:
+        if "payments charged" in line:
             break
     children = children_of(running.pid)
     assert len(children) >= 12

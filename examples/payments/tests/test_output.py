@@ -6,14 +6,14 @@ import re
 import sys
 
 import pytest
+import story
 from comparison import side_by_side
 from journal import Journal
 from limits import Call, LimitAudit
 from orders import Order
 from progress import Progress
-from report import Outcome, with_locks
+from report import Outcome
 from run import Run
-from sender import Sender
 from settlements import Settlement, SettlementAudit
 
 ORDERS = [Order(1, 0, order, "ann", 50_025, "EUR", "web") for order in "abcdefg"]
@@ -41,7 +41,7 @@ def test_each_column_has_the_figures_of_its_run() -> None:
         ["amount overcharged", "0.00", "2,001.00"],
         ["most concurrent payments per customer", "2", "7"],
         ["payments over the limit of 2", "0", "5"],
-        ["settlement firings repeated", "0", "1"],
+        ["settlements that ran more than once", "0", "1"],
     ]
     assert len({len(line) for line in lines}) == 1
 
@@ -58,12 +58,45 @@ def test_an_injected_failure_is_listed_once(
     monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
     run, failure = make_run(ONCE, 2, 1), "c-1 was killed"
     run.journal.add_incident(failure)
-    sender = Sender(ORDERS, [], 1.0, lambda _: None)
-    progress = Progress("With Quorlock", len(ORDERS), len(ORDERS), ["c-1"])
-    progress.show(run.journal, sender, [])
-    progress.show(run.journal, sender, [], last=True)
-    print(with_locks(run.outcome, run.limits, run.settlements, run.journal, run.retried))
+    progress = Progress("With Quorlock", len(ORDERS), ["c-1"])
+    progress.show(run.journal)
+    progress.show(run.journal, last=True)
+    print(story.failures(run))
     # On a terminal, this escape sequence erases the previous display.
     *erased, visible = capsys.readouterr().out.split("\x1b[J")
     assert visible.count(failure) == 1
     assert (failure in "".join(erased)) == is_terminal
+
+
+def test_a_slow_run_logs_five_lines_of_progress(capsys: pytest.CaptureFixture[str]) -> None:
+    journal, progress = Journal(), Progress("With Quorlock", 100, [])
+    for order in range(100):
+        journal.begun -= 60
+        journal.charged[str(order)] += 1
+        progress.show(journal)
+    progress.show(journal, last=True)
+    assert re.findall(r"(\d+) of 100", capsys.readouterr().out) == ["20", "40", "60", "80", "100"]
+
+
+def test_effects_follow_their_failure_without_repeats() -> None:
+    run = make_run(ONCE, 2, 1)
+    add = run.journal.add_incident
+    add("c-1 was killed", subject="a")
+    add("lock node 4 was paused", subject="lock node 4")
+    add("payment a: publisher-1 published a job", is_fault=False)
+    for number in range(50):
+        add(f"payment a: python-{number} was rejected", is_fault=False, subject="a", kind="refused")
+    add("payment a: python-1 recorded the charge", is_fault=False, subject="a", kind="charged")
+    assert [line.split(" s  ")[1] for line in story.failures(run).splitlines()[1:]] == [
+        "c-1 was killed",
+        "    python-0 was rejected",
+        "    python-1 recorded the charge",
+        "lock node 4 was paused",
+    ]
+
+
+@pytest.mark.parametrize("starts_nodes", [False, True])
+def test_the_introduction_announces_node_failures_only_for_local_nodes(starts_nodes: bool) -> None:
+    text = story.introduction(ORDERS, starts_nodes).replace("\n", " ")
+    assert ("kills one lock node" in text) == starts_nodes
+    assert "A ticket is a string that lets one worker adopt (take over) the lock." in text
