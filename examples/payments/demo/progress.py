@@ -24,26 +24,31 @@ class Progress:
         if not self._live:
             print(title, flush=True)
 
-    def show(self, journal: Journal, last: bool = False) -> None:
-        """Updates the display if an update is due."""
-        charged = f"{len(journal.charged):,} of {self._unique:,} payments charged"
+    def show(self, journal: Journal, final_count: int | None = None) -> None:
+        """Updates the display if an update is due.
+
+        `final_count` comes from the ledger, because a killed worker may not report its last charges.
+        """
+        last = final_count is not None
+        count = len(journal.charged) if final_count is None else final_count
+        charged = f"{count:,} of {self._unique:,} payments charged"
         if not self._live:
-            share = len(journal.charged) * LOG_LINES // self._unique
+            share = count * LOG_LINES // self._unique
             if last or self._share < share < LOG_LINES:
                 self._share = share
                 print(f"{journal.now():7.1f} s  {charged}", flush=True)
         elif last or time.monotonic() >= self._next:
             self._next = time.monotonic() + REDRAW_SECONDS
-            self._draw(journal, charged, last)
+            self._draw(journal, count, charged, last)
 
-    def _draw(self, journal: Journal, charged: str, last: bool) -> None:
+    def _draw(self, journal: Journal, count: int, charged: str, last: bool) -> None:
         width = min(shutil.get_terminal_size().columns, 110)
-        bar = "█" * (len(journal.charged) * 30 // self._unique)
+        bar = "█" * (count * 30 // self._unique)
         counts = (f"{worker}: {journal.counts[worker]['charged']:,}" for worker in self._workers)
         lines = [
             f"{self._title}   {journal.now():5.1f} s",
             f"  [{bar:<30}] {charged}",
-            f"  charges by {', '.join(counts)}",
+            f"  charges reported by {', '.join(counts)}",
         ]
         if not last:
             # The last display stays on the screen, and the list of failures follows.

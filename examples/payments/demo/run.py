@@ -105,7 +105,7 @@ class Runner:
             self._until(self._cluster.events.empty)
         finally:
             self._sender.stop()
-        self._progress.show(self._journal, last=True)
+        self._progress.show(self._journal, final_count=len(self._unique & charges.keys()))
         if self._sender.given_up:
             raise ClusterError(
                 f"the publishers did not accept {self._sender.given_up} orders: {self._sender.last_error}"
@@ -167,7 +167,7 @@ class Runner:
         elif message["e"] == "scheduled" and self._drills.get(order) == "crash":
             what = "published the job after the killed publisher's lock had expired"
             self._journal.add_incident(
-                f"payment {order}: {worker} {what}", is_fault=False, subject=order, kind="recovery"
+                f"payment {order}: {worker} {what}", is_fault=False, subject=order, kind="published"
             )
         elif message["e"] == "scheduled" and order in self._drills:
             self._journal.add_incident(f"payment {order}: {worker} published a job", is_fault=False)

@@ -23,7 +23,8 @@ WITHOUT_LOCKS = textwrap.fill(
     "before they charge, but nothing else prevents duplicates: no unique job IDs, no idempotency keys "
     "and no unique constraint on charges. Both publishers queue an order again until it is paid. "
     "Nothing limits a customer's payments or coordinates the settlers. The orders also arrive twice "
-    "as fast. This run shows an unprotected system, not a typical rate of double charges.",
+    "as fast. This run shows an unprotected system. Its number of double charges varies with the "
+    "load on your machine, and is not a typical rate.",
     WIDTH,
 )
 
@@ -38,7 +39,8 @@ def introduction(orders: list[Order], starts_nodes: bool) -> str:
         f"A simulated shop receives {len(orders):,} requests for {payments:,} payments{repeats}. "
         "Two publishers send the unpaid orders to two job queues, four times per second. Five workers "
         "in NestJS, Python and C charge the orders, and record each charge in a ledger. Three more "
-        f"processes, the settlers, share a scheduled settlement job that is due every {PERIOD_SECONDS} s."
+        "processes, the settlers, share a scheduled settlement job "
+        f"that is due every {PERIOD_SECONDS} s."
     )
     locks = (
         f"Quorlock stores its locks on {nodes}, and needs only a majority of them. "
@@ -67,12 +69,16 @@ def failures(run: Run) -> str:
 
 def _effects(run: Run, fault: Incident) -> Iterator[tuple[float, str]]:
     """Yields the first effect of each kind, because a slow machine can redeliver a job many times."""
-    seen = {""}
+    effects: dict[str, tuple[float, str]] = {}
     for incident in run.journal.incidents:
-        if incident.subject == fault.subject and incident.kind not in seen:
-            seen.add(incident.kind)
+        if incident.subject == fault.subject and incident.kind:
+            what = incident.what.removeprefix(f"payment {fault.subject}: ")
             # The events of different processes can arrive out of order.
-            yield max(incident.at, fault.at), incident.what.removeprefix(f"payment {fault.subject}: ")
+            effects.setdefault(incident.kind, (max(incident.at, fault.at), what))
+    if "published" in effects:
+        # A worker can report a job before its publisher does.
+        yield min(at for at, _ in effects.values()), effects.pop("published")[1]
+    yield from effects.values()
     for first, second in run.settlements.takeovers:
         if (first.replica, first.interrupted) == (fault.subject, "killed"):
             yield (

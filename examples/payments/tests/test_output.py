@@ -8,7 +8,7 @@ import sys
 import pytest
 import story
 from comparison import side_by_side
-from journal import Journal
+from journal import Incident, Journal
 from limits import Call, LimitAudit
 from orders import Order
 from progress import Progress
@@ -60,7 +60,7 @@ def test_an_injected_failure_is_listed_once(
     run.journal.add_incident(failure)
     progress = Progress("With Quorlock", len(ORDERS), ["c-1"])
     progress.show(run.journal)
-    progress.show(run.journal, last=True)
+    progress.show(run.journal, final_count=7)
     print(story.failures(run))
     # On a terminal, this escape sequence erases the previous display.
     *erased, visible = capsys.readouterr().out.split("\x1b[J")
@@ -74,7 +74,7 @@ def test_a_slow_run_logs_five_lines_of_progress(capsys: pytest.CaptureFixture[st
         journal.begun -= 60
         journal.charged[str(order)] += 1
         progress.show(journal)
-    progress.show(journal, last=True)
+    progress.show(journal, final_count=100)
     assert re.findall(r"(\d+) of 100", capsys.readouterr().out) == ["20", "40", "60", "80", "100"]
 
 
@@ -100,3 +100,20 @@ def test_the_introduction_announces_node_failures_only_for_local_nodes(starts_no
     text = story.introduction(ORDERS, starts_nodes).replace("\n", " ")
     assert ("kills one lock node" in text) == starts_nodes
     assert "A ticket is a string that lets one worker adopt (take over) the lock." in text
+
+
+def test_the_final_count_includes_charges_that_a_killed_worker_did_not_report(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    Progress("Without locks", 7, []).show(Journal(), final_count=7)
+    assert "7 of 7 payments charged" in capsys.readouterr().out
+
+
+def test_a_job_is_listed_before_its_charge_even_if_it_is_reported_later() -> None:
+    run = make_run(ONCE, 2, 1)
+    run.journal.incidents = [
+        Incident(1, "killed", True, "a"),
+        Incident(3, "charged", False, "a", "charged"),
+        Incident(4, "published", False, "a", "published"),
+    ]
+    assert story.failures(run).endswith("3.0 s      published\n    3.0 s      charged")
