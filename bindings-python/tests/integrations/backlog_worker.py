@@ -39,6 +39,11 @@ def run_celery() -> None:
     from celery import Celery, signals
     from quorlock.integrations.celery import locked_task
 
+    def record_delivery(task: Any, args: list[int], **_: Any) -> None:
+        # A message keeps its tag when Celery restores it. A requeue by Quorlock gets a new tag.
+        records.rpush("deliveries", f"{task.request.properties['delivery_tag']} {args[0]} {WORKER}")
+
+    signals.task_prerun.connect(record_delivery)
     app = Celery(broker=URL)
     job = app.task(work, name="job", base=locked_task(Client([URL]), key="a", limit=1), max_retries=0)
     for number in JOBS:

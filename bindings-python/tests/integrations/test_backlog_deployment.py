@@ -27,6 +27,42 @@ JOBS = 8
 TIMEOUT = 60
 
 
+def copied_by_celery(deliveries: list[str], stopped: set[int]) -> list[int]:
+    """Returns the job of each message that a stopped worker executed and also restored to the queue.
+
+    In a warm shutdown, Celery's `AsynPool.flush` discards a task whose start its pool process has not
+    reported yet. The process still executes the task, but the message is never acknowledged. A limit
+    does not record completed jobs, so both copies must run.
+    """
+    copies = []
+    workers: dict[str, int] = {}
+    for tag, number, pid in map(str.split, deliveries):
+        if tag in workers:
+            assert workers[tag] in stopped - {int(pid)}, f"no shutdown explains a copy of job {number}"
+            copies.append(int(number))
+        workers[tag] = int(pid)
+    return copies
+
+
+def check_runs(records: Any, stopped: set[int]) -> None:
+    """Waits for the backlog. Checks that no runs overlap, and that Quorlock adds and loses no run."""
+    events: list[str] = []
+    jobs: list[int] = []
+
+    def have_finished() -> bool:
+        nonlocal events, jobs
+        # A copy can arrive at any time, so one transaction reads both lists.
+        events, deliveries = (
+            records.pipeline().lrange("events", 0, -1).lrange("deliveries", 0, -1).execute()
+        )
+        jobs = sorted([*range(JOBS), *copied_by_celery(deliveries, stopped)])
+        return len(events) >= 2 * len(jobs)
+
+    wait_until("all jobs finish", have_finished, TIMEOUT)
+    assert [event.split()[0] for event in events] == ["start", "end"] * len(jobs)
+    assert sorted(int(event.split()[1]) for event in events[1::2]) == jobs
+
+
 def deploy(queue: str) -> None:
     with Servers(1) as servers, contextlib.ExitStack() as cleanup:
         url = servers.urls[0]
@@ -87,9 +123,7 @@ def deploy(queue: str) -> None:
                 replace_replica(replica)
         assert len(events()) < 2 * JOBS
         records.sadd("allowed", *range(JOBS))
-        wait_until("all jobs finish", lambda: len(events()) >= 2 * JOBS, TIMEOUT)
-        assert [kind for kind, _, _ in events()] == ["start", "end"] * JOBS
-        assert sorted(int(number) for _, number, _ in events()[1::2]) == list(range(JOBS))
+        check_runs(records, {worker.pid for worker in old})
         if replicas:
             records.set("firing-may-end", 1)
             schedule = cleanup.enter_context(Client([url])).schedule("report")
@@ -105,7 +139,7 @@ def deploy(queue: str) -> None:
 
 
 @pytest.mark.long("fleet of workers")
-def test_every_job_runs_once_and_no_jobs_overlap() -> None:
+def test_quorlock_neither_loses_nor_repeats_a_job_and_no_jobs_overlap() -> None:
     # The deployments mostly wait, so they run concurrently.
     with ThreadPoolExecutor(len(QUEUES)) as pool:
         deployments = {queue: pool.submit(deploy, queue) for queue in QUEUES}
