@@ -42,10 +42,11 @@ SIZES = {
 
 
 def main() -> int:
-    """Prints each result. Returns 1 if a target is missed, and 2 if the benchmark cannot run."""
+    """Prints each result. Returns 1 for a wrong result, and 2 if an error stops the benchmark."""
     arguments = _parse()
     os.environ["PATH"] = f"{INSTALLED_PEERS / 'runtime/bin'}{os.pathsep}{os.environ['PATH']}"
-    violations = []
+    violations: list[str] = []
+    missed_targets: list[str] = []
     try:
         if arguments.json:
             idle.check_results_can_be_stored()
@@ -54,13 +55,16 @@ def main() -> int:
                 source = {"version": VERSION, "command": _command(load, arguments)}
                 for report in _measure(load, arguments, packages):
                     violations += report.violations
+                    missed_targets += report.missed_targets
                     if arguments.json:
                         merge(arguments.json, load, [entry | source for entry in report.entries])
     except (BenchmarkError, idle.BusyMachineError) as error:
         print(f"benchmark failed: {error}", file=sys.stderr)
         return 2
+    for target in missed_targets:
+        print(f"MISSED {target}")
     for violation in violations:
-        print(f"MISSED {violation}")
+        print(f"FAILED {violation}")
     return 1 if violations else 0
 
 

@@ -7,6 +7,7 @@ import json
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from pathlib import Path
 
 Entry = dict[str, Any]
@@ -15,10 +16,12 @@ _KEY = ("id", "queue", "contender")
 
 
 class Report(NamedTuple):
-    """The entries for one section of the JSON file, and the missed targets and requirements."""
+    """The entries for one section of the JSON file, the wrong results and the missed targets."""
 
     entries: list[Entry]
     violations: list[str]
+    #: These depend on the machine, so they do not fail the benchmark.
+    missed_targets: Sequence[str] = ()
 
 
 def print_table(rows: list[dict[str, str]]) -> None:

@@ -35,6 +35,8 @@ bench-billing: ## Compare payments with plain queues, DBOS and pg-boss; needs Po
 		--python '$(or $(BENCH_PACKAGES),target/bench/wheel)' $(ARGS)
 
 checks: check-billing
+# The tests of the exit status import the database drivers, which `make test` does not install.
 check-billing: build-python $(PYTHON_TOOLS) $(DATABASE_DRIVERS)
 	$(IN_PYTHON) MYPYPATH=../tests/billing:../tests/billing/plain:../tests/billing/peers:../tests/services:../$(CHARGE_ONCE)/celery:../$(CHARGE_ONCE)/tools \
 		mypy --cache-dir ../target/mypy-billing ../tests/billing
+	$(BILLING_PYTHON) -m pytest -q tests/billing/test_benchmark.py

@@ -58,7 +58,7 @@ def measure(row: Row, packages: Packages, rounds: int | None) -> Report:
     latency = f", measured round trip {round_trip_ms:.2f} ms" if row.round_trip_ms else ""
     print(f"\n{row.queue}: {row.title} ({entry['runtime']}, {count} rounds of {row.payments}{latency})")
     _print_contenders(entry["contenders"])
-    return Report([entry], _check_target(row, contenders))
+    return Report([entry], violations=[], missed_targets=_check_target(row, contenders))
 
 
 def _start(
@@ -105,7 +105,7 @@ def _print_contenders(contenders: Any) -> None:
 
 
 def _check_target(row: Row, contenders: dict[str, Rounds]) -> list[str]:
-    """Prints the row's target, and returns a violation if the median misses the target."""
+    """Prints the row's target, and returns a message if the median misses the target."""
     if row.target is None:
         return []
     name, control, least = row.target

@@ -35,10 +35,14 @@ LATE_RETRIES = {
 def run(name: str, setup: Setup) -> Report:
     """Runs the load `name`."""
     try:
-        entries, violations = LOADS[name](setup)
+        report = LOADS[name](setup)
     except StalledError as error:
-        entries, violations = [], [str(error)]
-    return Report(entries, [f"{setup.queue}-{name}: {violation}" for violation in violations])
+        report = Report([], [str(error)])
+    return Report(
+        report.entries,
+        [f"{setup.queue}-{name}: {violation}" for violation in report.violations],
+        [f"{setup.queue}-{name}: {target}" for target in report.missed_targets],
+    )
 
 
 def _large(setup: Setup) -> Report:
@@ -52,7 +56,7 @@ def _large(setup: Setup) -> Report:
         seconds, cpu = run.pay(replicas=2)
         peak, jobs = run.scheduler_peak(), run.published() / volume.payable
         redis_peak = run.server.info("memory")["used_memory_peak"]
-        violations = [*_recorded_once(run), *_within_limits(run, peak, jobs)]
+        violations = [*_recorded_once(run), *_check_alarms_and_kills(run)]
     figures = {
         "failing": failing,
         "seconds": round(seconds, 1),
@@ -64,15 +68,19 @@ def _large(setup: Setup) -> Report:
     _print_table(setup, payments, dict(zip(LARGE_COLUMNS, figures.values(), strict=True)))
     roles = ", ".join(f"{role} {seconds * 1000:.2f}" for role, seconds in cpu.items())
     print(f"CPU ms per payment: {roles}", flush=True)
-    return Report([{"queue": setup.queue, "payments": payments, **figures}], violations)
+    entry = {"queue": setup.queue, "payments": payments, **figures}
+    return Report([entry], violations, list(_missed_targets(peak, jobs)))
 
 
-def _within_limits(run: VolumeRun, scheduler_peak: int, jobs_per_row: float) -> Iterator[str]:
-    yield from list(oracles.no_false_alarm((run.app.directory / "output").read_text()))[:3]
+def _missed_targets(scheduler_peak: int, jobs_per_row: float) -> Iterator[str]:
     if scheduler_peak >= SCHEDULER_BYTES_MAX:
         yield f"a scheduler used {scheduler_peak / 1e6:.0f} MB"
     if jobs_per_row > JOBS_PER_ROW_MAX:
         yield f"the schedulers published {jobs_per_row:.3f} jobs per payable row"
+
+
+def _check_alarms_and_kills(run: VolumeRun) -> Iterator[str]:
+    yield from list(oracles.no_false_alarm((run.app.directory / "output").read_text()))[:3]
     for point in run.volume.kills:
         if not (run.app.directory / point).exists():
             yield f"no process was killed at {point}"
