@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, Result, TicketState, words};
 use crate::guard::Guard;
 use crate::locks::while_held;
 use crate::runtime::{CallStyle, Pending};
-use crate::types::Ticket;
+use crate::types::{InjectedBug, Ticket};
 
 const REDELIVER: &str =
     "Have the message redelivered. If a worker has crashed, its lock expires after its TTL";
@@ -204,6 +204,8 @@ impl Guard {
     #[doc(hidden)]
     pub fn start_end_job(&self, has_succeeded: bool) -> Pending<()> {
         let checked = self.check_for("handle");
+        let bugs = &self.lease().context.nodes.env.bugs;
+        let has_succeeded = has_succeeded && !bugs.has(InjectedBug::HandledJobNotRecorded);
         let ending = match checked {
             _ if !has_succeeded => return self.start_abandon(),
             Ok(()) => self

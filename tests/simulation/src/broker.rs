@@ -7,7 +7,9 @@
 //! With a [`BacklogScenario`](crate::scenario::BacklogScenario), every message waits for longer than the first ticket
 //! lasts, a rejected job goes to the back of the queue, and a caller publishes its payment until it is paid.
 
+mod completing;
 mod crashing;
+pub(crate) mod directed;
 mod forgetting;
 mod freeing;
 
@@ -50,9 +52,6 @@ const IN_STEPS: u64 = 500;
 
 /// The chance, in thousandths, that a publisher does so through a bulk call. It is part of [`IN_STEPS`].
 const IN_BULK: u64 = 300;
-
-/// The chance, in thousandths, that a worker with `relock` calls the steps of `Client::handle`.
-const BY_HANDLE: u64 = 300;
 
 /// The chance, in thousandths, that an ordered queue loses an acknowledgement.
 const LOST_ACKNOWLEDGEMENT: u64 = 300;
@@ -579,7 +578,12 @@ impl Actor {
         let (world, copy) = (Arc::clone(&self.user.stage.world), message.clone());
         let is_dropped = Arc::new(AtomicBool::new(false));
         let process = move |worker: Actor| async move {
-            match is_lost.load(Ordering::Relaxed) || is_dropped.load(Ordering::Relaxed) {
+            if is_lost.load(Ordering::Relaxed) {
+                let world = &worker.user.stage.world;
+                world.judge().message_discarded(world.now(), &copy);
+                return Some(Response::Acknowledge);
+            }
+            match is_dropped.load(Ordering::Relaxed) {
                 true => Some(Response::Acknowledge),
                 false if worker.avoids_job() => None,
                 false => worker.process(copy, &is_dropped).await,
@@ -619,7 +623,7 @@ impl Actor {
         self.maybe_crash();
         let delivery = world.judge().delivery_began(world.now(), client, &message);
         let keeps_queued = self.scenario.backlog.is_some_and(|one| one.keeps_queued);
-        let by_handle = relock && (keeps_queued || self.user.rng.chance(BY_HANDLE));
+        let by_handle = relock && (keeps_queued || self.user.rng.chance(self.scenario.by_handle));
         let worker = Worker {
             client,
             obeys_pause: relock && !by_handle,
@@ -710,17 +714,20 @@ impl Actor {
         let stage = Arc::clone(&self.user.stage);
         let (world, client) = (&stage.world, self.user.client);
         let number = self.user.watch(&places_of(&stage.names, &guard), &guard);
+        let kept_owner = kept_owner_of(&guard);
+        if kept_owner.is_some() {
+            world.judge().may_stay_queued(message);
+        }
         if !guard.is_held() {
             return false;
         }
-        let kept_owner = kept_owner_of(&guard);
         if let Some(owner) = &kept_owner {
             world.judge().expect_kept(&TicketId::published_by(owner));
         }
         let last_fault = stage.last_fault();
         world
             .judge()
-            .attempt_started(world.now(), client, message, last_fault);
+            .attempt_started(world.now(), client, (delivery, message), last_fault);
         stage.check_jobs();
         if world.net().are_all_full(world.now()) {
             world.judge().count(Count::RunWhileFull);
@@ -747,26 +754,11 @@ impl Actor {
             let _ = guard.start_abandon().await;
             return true;
         }
-        let ended = world.now();
         world.judge().work_done(message);
-        if by_handle {
-            let ending = guard.start_end_job(true);
-            let ended = self.user.call("complete", world.plan.ttl, None, ending);
-            return matches!(ended.await, Some(Ok(())));
+        match by_handle {
+            true => self.end_handle(message, &guard).await,
+            false => self.complete(message, &guard).await,
         }
-        // Every second client ends its jobs like Python's queue adapters.
-        if client.is_multiple_of(2) {
-            guard.keep_finished_work();
-            guard.skip_final_renewal();
-        }
-        let completing = guard.complete();
-        let completed = self.user.call("complete", world.plan.ttl, None, completing);
-        if let Some(Ok(())) = completed.await {
-            let mut judge = world.judge();
-            judge.work_recorded(world.now(), (client, ended), message);
-        }
-        // After an error, some applications fail the job, and the broker then delivers it again.
-        self.user.rng.chance(800)
     }
 
     /// Publishes another attempt of the job. Returns true if the broker has confirmed that attempt.

@@ -7,6 +7,7 @@ pub mod bugs;
 pub mod campaign;
 mod clock;
 pub mod counts;
+pub mod directed;
 mod judge;
 mod net;
 mod operator;

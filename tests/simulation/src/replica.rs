@@ -10,6 +10,7 @@ use crate::clock::BEGAN_MICROS;
 use crate::counts::Count;
 use crate::judge::Oracle;
 use crate::judge::causes::Demand;
+use crate::judge::jobs::Completion;
 use crate::net::micros;
 use crate::rng::Rng;
 use crate::scenario::ScheduleScenario;
@@ -78,6 +79,25 @@ pub(crate) fn start_replicas(stage: &Arc<Stage>, scenario: ScheduleScenario, see
             _ => Box::pin(async move { user.run_timer(timer).await }),
         });
     }
+}
+
+/// Starts the same firing in `client` on every call, without a timer.
+pub(crate) fn start_firing(stage: &Arc<Stage>, scenario: ScheduleScenario, client: usize) {
+    let timer = Timer {
+        scenario,
+        firings: 1,
+        period: Duration::from_secs(60),
+        takeover: true,
+        by_window: false,
+        retry_failed: false,
+        skips: false,
+        has_new_replica: false,
+    };
+    let replica = User::new(stage, client, 0);
+    let due = UNIX_EPOCH + Duration::from_micros(BEGAN_MICROS);
+    let firing = replica.schedule(timer).firing(Some(due));
+    let firing = firing.expect("the time is within the retention");
+    replica.start(move |mut user| Box::pin(async move { user.fire(timer, firing).await }));
 }
 
 impl User {
@@ -154,7 +174,8 @@ impl User {
     async fn fire(&mut self, timer: Timer, firing: Firing) {
         let world = Arc::clone(&self.stage.world);
         let due = unix_micros(firing.due());
-        world.judge().firing_called(world.now(), self.client, due);
+        let called_at = world.now();
+        world.judge().firing_called(called_at, self.client, due);
         let options = match timer.scenario.hang {
             0 => AcquireOptions::new(),
             _ => AcquireOptions::new().hold_max(HOLD_MAX),
@@ -169,7 +190,10 @@ impl User {
         let begun = self.demand(demand, |_| false, begun).await;
         world.judge().firing_returned(self.client, due);
         match begun {
-            Some(Ok(Some(guard))) => self.run_firing(timer, &firing, Arc::new(guard)).await,
+            Some(Ok(Some(guard))) => {
+                self.run_firing(timer, &firing, called_at, Arc::new(guard))
+                    .await
+            }
             Some(Ok(None)) if !timer.skips => self.check_skipped(timer, &firing).await,
             Some(Err(error)) if world.plan.calm => {
                 let what = format!("nothing failed, but {error}");
@@ -198,7 +222,13 @@ impl User {
         }
     }
 
-    async fn run_firing(&mut self, timer: Timer, firing: &Firing, guard: Arc<Guard>) {
+    async fn run_firing(
+        &mut self,
+        timer: Timer,
+        firing: &Firing,
+        called_at: u64,
+        guard: Arc<Guard>,
+    ) {
         let due = unix_micros(firing.due());
         let (world, client) = (Arc::clone(&self.stage.world), self.client);
         // All firings count as holders of one resource, so the Exclusion oracle reports runs that overlap.
@@ -210,7 +240,7 @@ impl User {
         }
         world
             .judge()
-            .firing_started(world.now(), client, due, timer.takeover);
+            .firing_started(world.now(), (client, called_at), due, timer.takeover);
         world.stop_if_violated();
         if timer.scenario.audits && world.plan.calm {
             self.inspect_schedule(timer, due).await;
@@ -232,7 +262,7 @@ impl User {
         if client != SURVIVOR && self.rng.chance(timer.scenario.abandon) {
             return guard.abandon();
         }
-        let ended = world.now();
+        let completion = Completion::begin(world.now(), client, &guard);
         let has_failed = self.rng.chance(timer.scenario.fail);
         if has_failed {
             guard.mark_failed();
@@ -252,7 +282,7 @@ impl User {
         }
         match has_failed && timer.retry_failed {
             true => world.judge().retry_allowed(due),
-            false => (world.judge()).firing_completed(world.now(), (client, ended), due),
+            false => (world.judge()).firing_completed(world.now(), completion, due),
         }
         // `complete` waits for the record of a success only until the lease's deadline.
         if timer.scenario.audits

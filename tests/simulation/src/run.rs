@@ -99,6 +99,7 @@ async fn play(order: &Order) -> Outcome {
     drop(tokio::spawn(Arc::clone(&world).pump()));
     drop(tokio::spawn(Arc::clone(&stage).sample_truth()));
     match order.scenario.workload {
+        _ if order.scenario.script.is_some() => {}
         Workload::Users => start_users(&stage, order.seed),
         Workload::Schedule(scenario) => start_replicas(&stage, scenario, order.seed),
         Workload::Queue(scenario) => start_queue(&stage, scenario, order.seed),
@@ -107,6 +108,7 @@ async fn play(order: &Order) -> Outcome {
     start_breakers(&stage, order.seed);
     close_one(&stage);
     let operating = match world.plan.relists {
+        _ if order.scenario.script.is_some() => None,
         0 => order
             .scenario
             .sockets
@@ -262,6 +264,9 @@ fn close_one(stage: &Arc<Stage>) {
 /// Waits for every user, and then checks the keys that remain on the servers.
 async fn finish_run(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     let world = &stage.world;
+    if let Some(script) = world.plan.scenario.script {
+        script.play(stage).await;
+    }
     if world.plan.scenario.long_tickets.is_some() {
         resumes_despite_tickets(stage).await;
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorlock::testing::node::Node;
 use quorlock::testing::nodes_of;
 use quorlock::testing::types::{OwnerLabel, OwnerToken};
 use quorlock::{Error, ErrorKind, Result, TicketState};
@@ -43,14 +44,22 @@ impl Stage {
         let Some(nodes) = nodes_of(&self.clients[client]) else {
             return Vec::new();
         };
+        let is_guarded = |node: &dyn Node| !node.votes() && node.epoch().is_some();
+        // An older node has no vote until it has been compared with an added node, which must be able to vote for that.
+        let awaits_added = |old: &dyn Node| {
+            // Servers are numbered in the order in which they are added.
+            let first_added = self.world.plan.nodes.max(node_of_url(old.address()) + 1);
+            nodes.all.iter().any(|added| {
+                node_of_url(added.address()) >= first_added
+                    && nodes.aliases.may_be_alias(&**added)
+                    && is_guarded(&**added)
+            })
+        };
+        let is_excluded =
+            |node| is_guarded(node) || nodes.aliases.suspends(node) && awaits_added(node);
         let all = nodes.all.iter();
-        all.map(|node| {
-            (
-                node_of_url(node.address()),
-                !node.votes() && node.epoch().is_some(),
-            )
-        })
-        .collect()
+        all.map(|node| (node_of_url(node.address()), is_excluded(&**node)))
+            .collect()
     }
 
     /// Returns the current state, for one client or for all.

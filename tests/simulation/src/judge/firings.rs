@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorlock::RunOutcome;
 
 use crate::counts::Count;
-use crate::judge::jobs::{Job, Repeat};
+use crate::judge::jobs::{Completion, Job, Repeat};
 use crate::judge::marks::Mark;
 use crate::judge::{Judge, Oracle};
 use crate::net::micros;
@@ -156,8 +156,14 @@ impl Judge {
         (log.was_ended, log.is_completed, log.has_timed_out) = (true, true, true);
     }
 
-    /// Checks a `begin` that returned a guard.
-    pub(crate) fn firing_started(&mut self, now: u64, client: usize, due: u64, takeover: bool) {
+    /// Checks a `begin` that was called at `called_at` and returned a guard.
+    pub(crate) fn firing_started(
+        &mut self,
+        now: u64,
+        (client, called_at): (usize, u64),
+        due: u64,
+        takeover: bool,
+    ) {
         if self.firings.takeover_by.take().is_some() {
             self.count(Count::TakenOver);
         }
@@ -173,7 +179,7 @@ impl Judge {
             log.has_timed_out.then(what)
         });
         let again = again.map(|what| Repeat { what, since: 0 });
-        if let Some(repeat) = again.or(log.job.begin(now, client)) {
+        if let Some(repeat) = again.or(log.job.begin_delivery(now, client, called_at)) {
             self.report_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
         }
     }
@@ -206,12 +212,12 @@ impl Judge {
         self.firing(due).is_completed = true;
     }
 
-    /// Checks a `complete` that succeeded. `by` is the client and the time of its call.
-    pub(crate) fn firing_completed(&mut self, now: u64, by: (usize, u64), due: u64) {
+    /// Checks a `complete` that succeeded.
+    pub(crate) fn firing_completed(&mut self, now: u64, completion: Completion, due: u64) {
         self.count(Count::FiringCompleted);
         let log = self.firing(due);
         log.is_completed = true;
-        if let Some(repeat) = log.job.finish(by) {
+        if let Some(repeat) = log.job.complete(now, completion) {
             self.report_repeat(now, Oracle::Schedule, Mark::Firing(due), &repeat);
         }
     }

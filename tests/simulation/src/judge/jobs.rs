@@ -1,8 +1,11 @@
 //! Checks run-once jobs. A job must not start again after its completion was confirmed, and must not be reported as
 //! done unless a client ran it.
 
+use quorlock::Guard;
+
 use crate::judge::marks::Mark;
 use crate::judge::{Judge, Oracle};
+use crate::net::micros;
 
 /// The job of one resource, or of one ticket.
 #[derive(Debug, Default)]
@@ -13,6 +16,32 @@ pub(crate) struct Job {
     begun: Option<(usize, u64)>,
     /// The client whose completion a majority confirmed last, and when that client began to complete the job.
     done: Option<(usize, u64)>,
+    /// The completions that succeeded after their lease's deadline, each with the time of its return.
+    late: Vec<(Completion, u64)>,
+    /// The start of the latest completion that `forget` has removed.
+    forgotten: Option<u64>,
+}
+
+/// A call that records a job as done. Times are in microseconds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Completion {
+    client: usize,
+    began: u64,
+    /// The lease's deadline when the call began, less the clock drift. `None` unless the job is run-once or a firing,
+    /// because other jobs do not poll for an unconfirmed record.
+    deadline: Option<u64>,
+}
+
+impl Completion {
+    /// Describes the call that `client` is about to make on `guard`.
+    pub(crate) fn begin(now: u64, client: usize, guard: &Guard) -> Self {
+        let deadline = now + micros(guard.remaining()) * 995 / 1000;
+        Completion {
+            client,
+            began: now,
+            deadline: guard.is_once().then_some(deadline),
+        }
+    }
 }
 
 /// A second run of a completed job.
@@ -31,9 +60,39 @@ impl Job {
         Some(Repeat { what, since })
     }
 
+    /// Like [`Job::begin`], but also returns a repeat if a late completion had returned before `delivered_at`.
+    pub(crate) fn begin_delivery(
+        &mut self,
+        now: u64,
+        client: usize,
+        delivered_at: u64,
+    ) -> Option<Repeat> {
+        let repeat = self.begin(now, client);
+        let returned = self
+            .late
+            .iter()
+            .filter(|(late, at)| *at < delivered_at && Some(late.began) > self.forgotten);
+        let repeats = returned.map(|(late, at)| Repeat {
+            what: format!("client {client} starts a job that was recorded by {at} µs"),
+            since: late.began,
+        });
+        repeats.chain(repeat).max_by_key(|repeat| repeat.since)
+    }
+
+    /// Records that `completion` has succeeded. Before the lease's deadline, this is [`Job::finish`]. After the deadline,
+    /// another client may have acquired the lock before a majority had the record.
+    pub(crate) fn complete(&mut self, now: u64, completion: Completion) -> Option<Repeat> {
+        if completion.deadline.is_none_or(|deadline| now < deadline) {
+            return self.finish((completion.client, completion.began));
+        }
+        self.late.push((completion, now));
+        None
+    }
+
     /// Discards the completion that began at `completed_at`, and any earlier one.
     pub(crate) fn forget(&mut self, completed_at: u64) {
         self.done.take_if(|(_, at)| *at <= completed_at);
+        self.forgotten = self.forgotten.max(Some(completed_at));
     }
 
     /// Records that a majority confirmed the completion that `client` began at `ended`. Returns a repeat if another

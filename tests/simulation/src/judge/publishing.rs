@@ -15,7 +15,7 @@ use quorlock::testing::types::{TicketId, quorum};
 
 use crate::counts::Count;
 use crate::judge::causes::{PROGRESS, StoredKey};
-use crate::judge::jobs::{Job, Repeat};
+use crate::judge::jobs::{Completion, Job, Repeat};
 use crate::judge::marks::Mark;
 use crate::judge::{Judge, Oracle};
 use crate::net::micros;
@@ -52,6 +52,8 @@ pub(crate) struct Payment {
     messages: Vec<u64>,
     /// When the broker last removed one of its messages.
     removed_at: Option<u64>,
+    /// When the broker last discarded a message that a worker may have kept queued.
+    kept_discarded_at: Option<u64>,
     /// The latest time at which its work was running, a retry was waiting, or a send was failing or slow.
     active_until: u64,
     /// When a key that a process from before the run has left last blocked its lock.
@@ -91,6 +93,8 @@ struct SentTicket {
     taken_at: Option<u64>,
     /// When a worker of the ticket received the confirmation of its completion.
     completed_at: Option<u64>,
+    /// True if a worker with `keep_queued` has received a guard for the ticket.
+    may_stay_queued: bool,
 }
 
 /// The state of the oracles in this module.
@@ -196,6 +200,20 @@ impl Judge {
         tickets.entry(owner.as_str().to_owned()).or_default();
     }
 
+    /// Records that a worker with `keep_queued` has received a guard for `message`.
+    pub(crate) fn may_stay_queued(&mut self, message: &Message) {
+        if let Some(ticket) = self.publishing.tickets.get_mut(&message.owner) {
+            ticket.may_stay_queued = true;
+        }
+    }
+
+    /// Records that the broker discards `message` instead of delivering it.
+    pub(crate) fn message_discarded(&mut self, now: u64, message: &Message) {
+        if self.publishing.tickets[&message.owner].may_stay_queued {
+            self.publishing.payments[message.payment].kept_discarded_at = Some(now);
+        }
+    }
+
     /// Records that the broker has lost the retry `message`. Unless a worker has used its ticket, the previous message
     /// waits until `expires_at`, when that ticket expires or, for a run-once job, is due.
     pub(crate) fn retry_lost(&mut self, now: u64, message: &Message, expires_at: u64) {
@@ -229,7 +247,7 @@ impl Judge {
     }
 
     /// Checks that a call which began at `began` and returned "duplicate" has met a job, or a completed run-once job.
-    /// A paused job also counts as queued, for the `keep_queued` time of its dead worker.
+    /// A paused job and a discarded message also count as queued, for the `keep_queued` time of their last worker.
     pub(crate) fn reported_duplicate(
         &mut self,
         now: u64,
@@ -254,8 +272,16 @@ impl Judge {
         // Every holder that is not a publisher causes "duplicate". Among two nodes, one key blocks every majority.
         let has_other_holders = plan.scenario.lock_breaks.1 > 0
             || plan.has_leftovers() && (plan.nodes <= 2 || plan.relists > 0);
+        // Workers use the ticket's TTL as `keep_queued`.
+        let kept_until =
+            |discarded_at| keys_end(discarded_at) + micros(plan.ticket_ttl) * 101 / 100;
+        let is_kept = payment
+            .kept_discarded_at
+            .is_some_and(|at| began <= kept_until(at));
         if !has_job && self.is_kept_paused(index, began) {
             self.count(Count::PublisherPaused);
+            self.expect_delay(index, began);
+        } else if !has_job && is_kept {
             self.expect_delay(index, began);
         } else if !has_job && !has_other_holders {
             let what = "a publisher reports a duplicate, but the broker has no job";
@@ -268,7 +294,7 @@ impl Judge {
         &mut self,
         now: u64,
         client: usize,
-        message: &Message,
+        (delivery, message): (usize, &Message),
         last_fault: u64,
     ) {
         self.count(Count::Adopted);
@@ -278,7 +304,9 @@ impl Judge {
             ticket.taken_at.get_or_insert(now);
         }
         self.check_backoff(now, message, last_fault);
-        let objection = self.publishing.record_of(message).begin(now, client);
+        let delivered_at = self.publishing.backlog.delivered_at(delivery);
+        let record = self.publishing.record_of(message);
+        let objection = record.begin_delivery(now, client, delivered_at);
         self.object_to_repeated_job(now, message, objection);
     }
 
@@ -294,14 +322,14 @@ impl Judge {
         self.publishing.payments[message.payment].was_done = true;
     }
 
-    /// Records that `complete` succeeded. `by` is the client and the time at which that call began.
-    pub(crate) fn work_recorded(&mut self, now: u64, by: (usize, u64), message: &Message) {
+    /// Records that `complete` succeeded, or that `handle` released the lock after successful work.
+    pub(crate) fn work_recorded(&mut self, now: u64, completion: Completion, message: &Message) {
         self.count(Count::JobCompleted);
         self.note_message(now, "completed", message);
         if let Some(ticket) = self.publishing.tickets.get_mut(&message.owner) {
             ticket.completed_at = Some(now);
         }
-        let objection = self.publishing.record_of(message).finish(by);
+        let objection = self.publishing.record_of(message).complete(now, completion);
         self.object_to_repeated_job(now, message, objection);
     }
 

@@ -70,7 +70,7 @@ pub(crate) fn schedule_all(net: &mut Net, plan: &Plan, seed: u64) {
     net.calendar
         .enter(plan.quiet_micros, Event::Trouble(Trouble::Quiet));
     leave_behind(net, plan, seed);
-    if plan.calm {
+    if plan.calm || plan.scenario.script.is_some() {
         return;
     }
     net.schedule_full_memory(plan, seed);

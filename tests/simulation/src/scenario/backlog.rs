@@ -43,6 +43,7 @@ const SCHEDULERS: PublishScenario = PublishScenario {
     once: 1000,
     failed_send: 100,
     slow_send: 80,
+    by_handle: 300,
     retry: 300,
     lost_retry: 250,
     fail: 400,

@@ -3,6 +3,7 @@
 
 mod backlog;
 mod breaks;
+mod directed;
 mod faults;
 mod forgetting;
 mod lock_types;
@@ -17,6 +18,7 @@ mod tickets;
 mod total_loss;
 mod workloads;
 
+use crate::directed::Script;
 use crate::rng::Span;
 pub use backlog::BacklogScenario;
 pub use sockets::SocketScenario;
@@ -187,6 +189,8 @@ pub struct Scenario {
     pub free_queued: u64,
     /// The kind of callers that use the engine.
     pub workload: Workload,
+    /// Replaces the random callers and faults with a fixed sequence.
+    pub script: Option<Script>,
     /// Selects the socket mode, and has its additional faults. `None` selects the message mode.
     pub sockets: Option<SocketScenario>,
 }
@@ -275,6 +279,7 @@ impl Scenario {
             forget_calls: (0, 0),
             free_queued: 0,
             workload: Workload::Users,
+            script: None,
             sockets: None,
         }
     }

@@ -71,6 +71,8 @@ pub struct PublishScenario {
     pub failed_send: u64,
     /// The chance that a message, or the broker's reply, takes up to 1.5 TTLs.
     pub slow_send: u64,
+    /// The chance that a worker with `relock` calls the steps of `Client::handle`.
+    pub by_handle: u64,
     /// The chance that a worker publishes a retry instead of doing the work.
     pub retry: u64,
     /// The chance that the broker later loses a retry, and restores the previous message.
@@ -91,6 +93,7 @@ pub(super) const PUBLISHING: PublishScenario = PublishScenario {
     once: 500,
     failed_send: 250,
     slow_send: 150,
+    by_handle: 300,
     retry: 350,
     lost_retry: 250,
     fail: 200,
@@ -99,7 +102,7 @@ pub(super) const PUBLISHING: PublishScenario = PublishScenario {
     backlog: None,
 };
 
-const SCHEDULE: ScheduleScenario = ScheduleScenario {
+pub(super) const SCHEDULE: ScheduleScenario = ScheduleScenario {
     no_takeover: 300,
     by_window: 400,
     late_percent: (0, 400),

@@ -91,6 +91,11 @@ impl Backlog {
         now >= due && self.deliveries.iter().any(is_candidate)
     }
 
+    /// Returns when the delivery `number` began.
+    pub(super) fn delivered_at(&self, number: usize) -> u64 {
+        self.deliveries[number].began
+    }
+
     /// Returns when `owner` started to send its ticket.
     pub(super) fn sent_at(&self, owner: &str) -> Option<u64> {
         self.offers.get(owner).map(|log| log.offer.sent_at)

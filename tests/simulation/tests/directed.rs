@@ -1,0 +1,116 @@
+//! The oracles accept the rare situations that the guarantees allow, and report the violations closest to them.
+
+use quorlock::testing::types::InjectedBug;
+use quorlock_simulation::counts::{Count, Counts};
+use quorlock_simulation::directed::Script;
+use quorlock_simulation::plan::Order;
+use quorlock_simulation::scenario::Scenario;
+use quorlock_simulation::{Oracle, Outcome, run};
+
+fn play(script: Script, bug: Option<InjectedBug>) -> Outcome {
+    run(&Order {
+        seed: 0,
+        scenario: Scenario::directed(script),
+        bug,
+        verbose: false,
+    })
+}
+
+fn accepted(script: Script) -> Counts {
+    let outcome = play(script, None);
+    assert_eq!(outcome.violation, None);
+    outcome.counts
+}
+
+fn reported(script: Script, bug: Option<InjectedBug>, oracle: Oracle, message: &str) -> Counts {
+    let outcome = play(script, bug);
+    let violation = outcome.violation.expect("an oracle reports a violation");
+    assert!(
+        violation.oracle == oracle && violation.what.contains(message),
+        "{violation}"
+    );
+    outcome.counts
+}
+
+#[test]
+fn job_may_start_before_a_late_completion_returns() {
+    let counts = accepted(Script::LateJob {
+        loses_record: false,
+    });
+    assert_eq!(counts.of(Count::JobCompleted), 2);
+    assert_eq!(counts.of(Count::DeliverySkipped), 1);
+}
+
+#[test]
+fn job_must_not_start_after_a_late_completion_returns() {
+    reported(
+        Script::LateJob { loses_record: true },
+        None,
+        Oracle::Once,
+        "client 0 starts",
+    );
+}
+
+#[test]
+fn firing_may_start_before_a_late_completion_returns() {
+    let counts = accepted(Script::LateFiring {
+        loses_record: false,
+    });
+    assert_eq!(counts.of(Count::FiringCompleted), 2);
+    assert_eq!(counts.of(Count::FiringSkipped), 1);
+}
+
+#[test]
+fn firing_must_not_start_after_a_late_completion_returns() {
+    reported(
+        Script::LateFiring { loses_record: true },
+        None,
+        Oracle::Schedule,
+        "client 0 starts",
+    );
+}
+
+#[test]
+fn job_must_not_start_after_handle_has_released_its_lock() {
+    let script = Script::HandledJob {
+        is_unconfirmed: false,
+    };
+    assert_eq!(accepted(script).of(Count::DeliverySkipped), 1);
+    reported(
+        script,
+        Some(InjectedBug::HandledJobNotRecorded),
+        Oracle::Once,
+        "client 2 starts",
+    );
+}
+
+#[test]
+fn job_may_start_while_the_record_of_handle_is_unconfirmed() {
+    let counts = accepted(Script::HandledJob {
+        is_unconfirmed: true,
+    });
+    assert_eq!(counts.of(Count::Adopted), 2);
+}
+
+#[test]
+fn discarded_job_may_be_a_duplicate_during_keep_queued() {
+    let counts = accepted(Script::DiscardedMessage {
+        skips_too_long: false,
+    });
+    assert_eq!(counts.of(Count::Duplicate), 1);
+    assert_eq!(counts.of(Count::Published), 2);
+}
+
+#[test]
+fn discarded_job_must_not_be_a_duplicate_after_keep_queued() {
+    let script = Script::DiscardedMessage {
+        skips_too_long: true,
+    };
+    let counts = reported(script, None, Oracle::Lost, "reports a duplicate");
+    assert_eq!(counts.of(Count::Duplicate), 2);
+}
+
+#[test]
+fn waiter_may_wait_until_an_added_server_can_be_compared() {
+    assert_eq!(accepted(Script::AddedServerLosesData).of(Count::Wiped), 2);
+}
