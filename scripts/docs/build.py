@@ -15,6 +15,7 @@ from pathlib import Path
 
 import c_reference
 import markup
+from checks import REPOSITORY
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCE = ROOT / "target/docs/source"
@@ -59,7 +60,9 @@ def main() -> None:
     append("rust.md", "[Open the Rust API reference](rustdoc/quorlock/index.html){ .md-button }")
     append("command.md", command_help())
     for page in (SOURCE / "docs").rglob("*.md"):
-        page.write_text(separate_lists(markup.with_tabs(page.read_text())))
+        file = page.relative_to(SOURCE).as_posix()
+        text = markup.with_repository_links(file, page.read_text(), REPOSITORY)
+        page.write_text(separate_lists(markup.with_tabs(text)))
     shutil.copytree(
         ROOT / "target/doc", REFERENCE / "rustdoc", ignore=shutil.ignore_patterns(".lock", "*.md")
     )

@@ -20,6 +20,8 @@ REPOSITORY_LINK = re.compile(
     rf"https://(?:github\.com/{SLUG}/(?:blob|tree|raw)|raw\.githubusercontent\.com/{SLUG})"
     r"/main/([\w./#%@-]*[\w/])"
 )
+OWNER, NAME = REPOSITORY.split("/")[-2:]
+SITE_URL = f"https://{OWNER.lower()}.github.io/{NAME}/"
 PAGE_MENTION = re.compile(r"`(docs/[\w/-]+\.md)`")
 FENCE = re.compile(r"^ *(`{3,}).*?^ *\1", re.MULTILINE | re.DOTALL)
 
@@ -148,6 +150,21 @@ def site_links(site: Path) -> Iterator[str]:
                 yield f"{name}: this Markdown was not rendered: {found[0].strip()}"
 
 
+def links_to_site(root: Path, files: list[str], site: Path) -> Iterator[str]:
+    """Reports broken links to the site, including the links that a release will point there."""
+    published = rf"{re.escape(SITE_URL)}((?:[\w./-]*[\w/])?)#?([\w.-]*\w|)"
+    future = rf"{re.escape(REPOSITORY)}/blob/main/docs/([\w/-]*?)(?:(?<=/)index)?\.md#?([\w-]*)"
+    for file in files:
+        text = (root / file).read_text(errors="replace")
+        for pattern in (published, future) if file.endswith("README.md") else (published,):
+            for link in re.finditer(pattern, text):
+                target = site / link[1]
+                if target.is_dir():
+                    target /= "index.html"
+                if not target.is_file() or (link[2] and link[2] not in parse(target).anchors):
+                    yield f"{file}: the site has no page or anchor for {link[0]}"
+
+
 def navigation(source: Path) -> Iterator[str]:
     """Reports pages that are missing from `nav`, and entries of `nav` that have no page."""
 
@@ -219,6 +236,7 @@ def main() -> None:
         *repository_markup(ROOT, files),
         *navigation(ROOT / "target/docs/source"),
         *site_links(site),
+        *links_to_site(ROOT, files, site),
         *reference(site),
     ]
     if problems:

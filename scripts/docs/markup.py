@@ -1,5 +1,6 @@
-"""Turns `<details>` elements into the site's tabs, and finds markup that GitHub does not render."""
+"""Converts tabs and links for the site, and finds markup that GitHub does not render."""
 
+import posixpath
 import re
 from collections.abc import Iterator
 
@@ -10,6 +11,9 @@ TAB = re.compile(
     r"(?<=\n\n)<details(?P<open> open)?>\n<summary><b>(?P<name>[^<\n]+)</b></summary>\n\n"
     r"(?P<body>(?:(?!</?details).)+?)\n\n</details>(?=\n\n|\n?\Z)",
     re.DOTALL,
+)
+PARENT_LINK = re.compile(
+    r"(?:(?P<image>!\[[^]]*)?\]\(|^\[[^]]+\]: +)(?P<path>(?:\./)?\.\./[^)\s#]*)", re.MULTILINE
 )
 #: The tabs that may be collapsed on GitHub. Readers overlook one collapsed line below a long example.
 COLLAPSIBLE = {"NestJS", "Rust", "C", "Shell"}
@@ -51,6 +55,17 @@ def with_tabs(markdown: str) -> str:
     for tab in reversed(list(TAB.finditer(_prose(markdown)))):
         name, body = (markdown[slice(*tab.span(group))] for group in ("name", "body"))
         markdown = f"{markdown[: tab.start()]}/// tab | {name}\n\n{body}\n\n///{markdown[tab.end() :]}"
+    return markdown
+
+
+def with_repository_links(file: str, markdown: str, repository: str) -> str:
+    """Returns the page with GitHub addresses in place of the relative links that leave `docs`."""
+    for link in reversed(list(PARENT_LINK.finditer(_prose(markdown)))):
+        path = posixpath.normpath(posixpath.join(posixpath.dirname(file), link["path"]))
+        if path.split("/")[0] != "docs":
+            # GitHub redirects `blob` to `tree` for a directory.
+            address = f"{repository}/{'raw' if link['image'] else 'blob'}/main/{path}"
+            markdown = markdown[: link.start("path")] + address + markdown[link.end("path") :]
     return markdown
 
 

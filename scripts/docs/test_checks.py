@@ -114,6 +114,22 @@ class ChecksTest(unittest.TestCase):
         problems = list(checks.site_links(self.write(files)))
         self.expect(problems, "badge.svg", "a/#end", "b/ names", "/// tab")
 
+    def test_links_that_leave_the_manual(self) -> None:
+        """Links between pages and links in code stay relative."""
+        kept = "[a](../a.md) `[b](../../b)`\n\n```text\n[c](../../c)\n```\n\n"
+        page = kept + "[`d`]({0}/d.md#top) ![e]({1}/e.svg)\n\n[f]: {0}/docs.rs\n"
+        relative = page.format("../..", "../..")
+        found = markup.with_repository_links("docs/reference/c.md", relative, "URL")
+        assert found == page.format("URL/blob/main", "URL/raw/main")
+
+    def test_links_to_site(self) -> None:
+        """A README's links are checked against the site both before and after a release."""
+        links = [checks.SITE_URL + path for path in ("", "a/#top", "a/#end", "b/")]
+        links += [f"{GITHUB}/docs/{path}" for path in ("index.md", "a.md#top", "a.md#gone")]
+        readme = " ".join(f"[a]({link})" for link in links)
+        root = self.write({"README.md": readme, "index.html": "", "a/index.html": '<p id="top">'})
+        self.expect(list(checks.links_to_site(root, ["README.md"], root)), "a/#end", "/b/", "#gone")
+
     def test_navigation(self) -> None:
         """An unlisted page and an entry without a page are reported."""
         settings = '[project]\nnav = ["a.md", { Guides = [{ B = "b.md" }] }]'
