@@ -1,8 +1,9 @@
-# Builds the documentation site and publishes it on GitHub Pages. In the repository's settings, the source of Pages must
-# be "GitHub Actions". Until Pages is set up, start this workflow by hand; afterwards, add a trigger for pushes to main.
+# Builds the documentation site and publishes it on GitHub Pages. The Release workflow calls this workflow.
+# Start it manually to correct the site between releases. `scripts/release/first-release.sh setup` configures Pages.
 name: Documentation
 
 on:
+  workflow_call:
   workflow_dispatch:
 
 permissions: {}
@@ -21,10 +22,19 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: '3.11'
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: '20'
+          package-manager-cache: false
+      - run: rustup toolchain install --no-self-update
       - run: make docs DOCS_URL="https://${GITHUB_REPOSITORY_OWNER}.github.io/${GITHUB_REPOSITORY#*/}/"
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: target/docs/site
+          retention-days: 30 # By default, a failed deployment can be re-run for only one day.
 
   publish:
     name: Publish on GitHub Pages

@@ -33,6 +33,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - run: rustup toolchain install --no-self-update
       - run: make check-dependencies CHECKS=all
 
   packages:
@@ -58,6 +59,7 @@ jobs:
       - name: set_version.py has prepared the release
         if: github.event_name == 'push' && !contains(github.ref_name, '-')
         run: grep --fixed-strings "[${GITHUB_REF_NAME#v}] - 20" CHANGELOG.md
+      - run: rustup toolchain install --no-self-update
       - run: >-
           rustup target add
           x86_64-unknown-linux-musl aarch64-unknown-linux-gnu aarch64-unknown-linux-musl
@@ -135,10 +137,12 @@ jobs:
         with:
           name: packages-0
           path: packages
+      - run: rustup toolchain install --no-self-update
       - run: make setup
       - run: node tests/release/bundlers.mjs packages
       - run: make test-publishing PACKAGES=packages
 
+  # The next four jobs wait for the `release` environment at the same time, so one approval starts them all.
   attest:
     name: Attest the packages
     if: github.event_name == 'push'
@@ -161,7 +165,8 @@ jobs:
 
   crates:
     name: Publish on crates.io
-    needs: attest
+    if: github.event_name == 'push'
+    needs: [ci, dependencies, try, tools]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -171,6 +176,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - run: rustup toolchain install --no-self-update
       - uses: rust-lang/crates-io-auth-action@c6f97d42243bad5fab37ca0427f495c86d5b1a18 # v1.0.5
         id: crates
       - run: bash scripts/release/publish.sh crates "${GITHUB_REF_NAME#v}" https://index.crates.io
@@ -179,7 +185,8 @@ jobs:
 
   pypi:
     name: Publish on PyPI
-    needs: attest
+    if: github.event_name == 'push'
+    needs: [ci, dependencies, try, tools]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -193,6 +200,8 @@ jobs:
         with:
           name: packages-0
           path: packages
+      - run: sha256sum --check --strict SHA256SUMS
+        working-directory: packages
       - run: python3 -m venv tools && tools/bin/pip install --requirement scripts/release/requirements-publish.txt
       - run: PATH="$PWD/tools/bin:$PATH" bash scripts/release/publish.sh pypi packages https://upload.pypi.org/legacy/ https://pypi.org/simple/
         env:
@@ -200,7 +209,8 @@ jobs:
 
   npm:
     name: Publish on npm
-    needs: attest
+    if: github.event_name == 'push'
+    needs: [ci, dependencies, try, tools]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -218,13 +228,14 @@ jobs:
         with:
           node-version: '24' # the first whose npm does this without a token
           package-manager-cache: false
+      - run: sha256sum --check --strict SHA256SUMS
+        working-directory: packages
       - run: bash scripts/release/publish.sh npm packages https://registry.npmjs.org
 
   github:
     name: Publish on GitHub
-    needs: [crates, pypi, npm]
+    needs: [attest, crates, pypi, npm]
     runs-on: ubuntu-24.04
-    environment: release
     permissions:
       contents: write # the release
     steps:
@@ -239,3 +250,14 @@ jobs:
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
+
+  site:
+    name: Publish the manual
+    # A release candidate must not replace the manual of the last release.
+    if: ${{ !contains(github.ref_name, '-') }}
+    needs: github
+    uses: ./.github/workflows/docs.yml # zizmor: ignore[self-repository]
+    permissions:
+      contents: read
+      pages: write # Deploys the site.
+      id-token: write # Proves to Pages that this workflow made the deployment.

@@ -23,21 +23,57 @@ publish_pypi() {
     done
 }
 
-publish_npm() {
-    local directory registry=$2 file package tag
-    directory=$(realpath "$1")
-    local options=(--registry "$registry" "--@quorlock:registry=$registry")
-    # The native packages are first, because the main package depends on them.
-    for file in "$directory"/quorlock-native-*.tgz "$directory"/quorlock-[0-9]*.tgz; do
-        package=$(tar -xzOf "$file" package/package.json | jq --raw-output '"\(.name)@\(.version)"')
-        if [[ -n $(npm view "${options[@]}" "$package" version 2>/dev/null) ]]; then
-            echo "$package is already published"
-            continue
-        fi
-        tag=latest
-        if [[ ${package##*@} == *-* ]]; then tag=next; fi
-        npm publish "${options[@]}" --loglevel warn --access public --tag "$tag" "$file"
+npm_package() { # file
+    tar -xzOf "$1" package/package.json | jq --raw-output '"\(.name)@\(.version)"'
+}
+
+npm_serves() { # name@version
+    [[ -n $(npm view "${npm_options[@]}" --prefer-online "$1" version 2>/dev/null) ]]
+}
+
+upload_to_npm() { # file
+    local package tag=latest errors status=0
+    package=$(npm_package "$1")
+    if npm_serves "$package"; then
+        echo "$package is already published"
+        return
+    fi
+    if [[ ${package##*@} == *-* ]]; then tag=next; fi
+    # Only stderr is captured, because npm asks for the second factor only if stdout is a terminal.
+    { errors=$(npm publish "${npm_options[@]}" --loglevel warn --access public --tag "$tag" "$1" 2>&1 >&3) || status=$?; } 3>&1
+    if [[ -n $errors ]]; then echo "$errors" >&2; fi
+    if [[ $errors == *'publish over '*'previously '* ]]; then
+        echo "$package was uploaded earlier"
+        return
+    fi
+    return "$status"
+}
+
+# npm scans each upload before it serves that upload. A scan usually takes 5 minutes, but can exceed an hour.
+wait_for_npm() { # file…
+    local file package polls_left=720
+    for file in "$@"; do
+        package=$(npm_package "$file")
+        until npm_serves "$package"; do
+            if ((polls_left-- == 0)); then
+                echo "npm does not serve $package after 2 hours. Check whether npm holds it for review, and repeat this step." >&2
+                exit 1
+            fi
+            echo "waiting until npm serves $package"
+            sleep 10
+        done
     done
+}
+
+publish_npm() {
+    local directory file
+    directory=$(realpath "$1")
+    npm_options=(--registry "$2" "--@quorlock:registry=$2")
+    for file in "$directory"/quorlock-native-*.tgz; do upload_to_npm "$file"; done
+    # npm omits an unavailable optional dependency from a user's lock file, which `npm ci` later rejects.
+    wait_for_npm "$directory"/quorlock-native-*.tgz
+    for file in "$directory"/quorlock-[0-9]*.tgz; do upload_to_npm "$file"; done
+    wait_for_npm "$directory"/quorlock-[0-9]*.tgz
 }
 
 # Uploads to Cargo's default registry. INDEX_URL must be that registry's sparse index.

@@ -1,4 +1,4 @@
-"""Sets the version, dates the changelog, and switches the installation text to the registries."""
+"""Sets the version, dates the changelog, and points the pages to the registries and the site."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ REGISTRY_COMMANDS = {
 UNPUBLISHED_NOTICE = re.compile(r"^Quorlock is not published yet.*?\n\n", re.MULTILINE | re.DOTALL)
 #: The text that replaces the notice. On other pages, the notice is removed.
 PUBLISHED_NOTICES = {
-    "README.md": "The Python and Node.js packages are prebuilt, so they do not need Rust.\n\n",
+    "README.md": (
+        "The Python and Node.js packages are prebuilt, so they do not need Rust. "
+        "The [manual]({site}) also covers [pnpm, Yarn and Bun]({site}install/#pnpm-yarn-and-bun).\n\n"
+    ),
     "docs/quick-start.md": "Change to an empty directory.\n\n",
     "SECURITY.md": (
         "Each file of a GitHub release has a signed attestation of the workflow that built it.\n"
@@ -39,10 +42,35 @@ PUBLISHED_NOTICES = {
     ),
     "docs/install.md": (
         "Install the package for your language:\n\n```sh\n{commands}\n```\n\n"
+        "[pnpm, Yarn and Bun](#pnpm-yarn-and-bun) also install Quorlock by name.\n"
         "The [releases page](https://github.com/{slug}/releases) has archives of the C library and\n"
         "the command.\n\n"
     ),
 }
+#: Other text that changes together with the notice, by page.
+PUBLISHED_TEXT = {
+    "README.md": {
+        "`make docs-serve` serves the manual as a site with search.": (
+            "The manual is also a [site with search]({site})."
+        ),
+    },
+    "docs/install.md": {
+        "(#pnpm-yarn-and-bun)": "(#install-from-files)",
+        "## pnpm, Yarn and Bun\n\n": (
+            "## pnpm, Yarn and Bun\n\n"
+            "Run `pnpm add quorlock`, `yarn add quorlock` or `bun add quorlock`.\n"
+            "Each command also installs the native package for your platform.\n\n"
+            "### Install from files\n\n"
+            "Follow these steps only for packages that you built or downloaded.\n"
+        ),
+        "and [build a package with npm](#from-a-clone).": "and then `bun add quorlock`.",
+        "Install [the native packages](#from-prebuilt-packages) too, without `--omit=optional`.": (
+            "Install again without `--omit=optional`. "
+            "If you install from files, add [the native packages](#from-prebuilt-packages) too."
+        ),
+    },
+}
+MANIFESTS = ("Cargo.toml", "bindings-node/package.json", "bindings-python/pyproject.toml")
 
 
 def read_tracked_files() -> dict[str, str]:
@@ -59,6 +87,12 @@ def workspace_field(files: dict[str, str], name: str) -> str:
 def repository_slug(files: dict[str, str]) -> str:
     """Returns the repository's `OWNER/NAME` on GitHub."""
     return workspace_field(files, "repository").removeprefix("https://github.com/")
+
+
+def site_url(slug: str) -> str:
+    """Returns the address of a repository's site on GitHub Pages."""
+    owner, name = slug.split("/")
+    return f"https://{owner.lower()}.github.io/{name}/"
 
 
 def set_version(files: dict[str, str], version: str) -> None:
@@ -82,19 +116,49 @@ def set_changelog_heading(files: dict[str, str], version: str, date: str) -> Non
     files["CHANGELOG.md"] = f"{introduction}\n## [{version}] - {date}\n{rest}"
 
 
+def record_release(files: dict[str, str]) -> None:
+    """Makes the current version's tag the previous release, and starts a new changelog section."""
+    tag = f"v{workspace_field(files, 'version')}"
+    command = ["git", "rev-parse", "--quiet", "--verify", f"refs/tags/{tag}^{{commit}}"]
+    commit = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False).stdout
+    if "-" in tag or not commit:
+        sys.exit(f"{tag} is not the tag of a final release: make the release first")
+    path = "tests/servers/release-before"
+    files[path] = "".join([*files[path].splitlines(keepends=True)[:-1], commit])
+    if "\n## Unreleased\n" not in files["CHANGELOG.md"]:
+        files["CHANGELOG.md"] = files["CHANGELOG.md"].replace("\n## ", "\n## Unreleased\n\n## ", 1)
+
+
 def set_repository(files: dict[str, str], slug: str) -> None:
-    """Replaces the address in Cargo.toml, and every copy of that address."""
+    """Replaces the address in Cargo.toml, and every copy of that address or of the site's."""
+    old_site = site_url(repository_slug(files))
     old = re.compile(rf"(github\.com/|--repo ){re.escape(repository_slug(files))}(?![\w-])")
     for path, text in files.items():
-        files[path] = old.sub(rf"\g<1>{slug}", text)
+        files[path] = old.sub(rf"\g<1>{slug}", text).replace(old_site, site_url(slug))
+
+
+def link_to_site(files: dict[str, str]) -> None:
+    """Replaces the manual's GitHub addresses in the manifests and the READMEs."""
+    repository, site = workspace_field(files, "repository"), site_url(repository_slug(files))
+    page = re.compile(rf"{re.escape(repository)}/blob/main/docs/([\w/-]+)\.md")
+    for path, text in files.items():
+        if path in MANIFESTS:
+            files[path] = text.replace(f'"{repository}/tree/main/docs"', f'"{site}"')
+        elif path.endswith("README.md"):
+            files[path] = page.sub(lambda found: f"{site}{found[1]}".removesuffix("/index") + "/", text)
 
 
 def switch_to_registries(files: dict[str, str]) -> None:
     """Rewrites every page that says that Quorlock is not published."""
-    fields = {"slug": repository_slug(files), "commands": "\n".join(REGISTRY_COMMANDS.values())}
+    slug = repository_slug(files)
+    fields = {"slug": slug, "site": site_url(slug), "commands": "\n".join(REGISTRY_COMMANDS.values())}
     for path, text in files.items():
         if not path.endswith(".md") or not UNPUBLISHED_NOTICE.search(text):
             continue
+        for old, new in PUBLISHED_TEXT.get(path, {}).items():
+            if old not in text:
+                sys.exit(f"found no {old!r} in {path}: update PUBLISHED_TEXT in {__file__}")
+            text = text.replace(old, new.format(**fields))
         text = UNPUBLISHED_NOTICE.sub(PUBLISHED_NOTICES.get(path, "").format(**fields), text)
         # The installation page keeps the commands for a clone as an alternative.
         if path != "docs/install.md":
@@ -114,6 +178,9 @@ def main() -> None:
         "--unreleased", action="store_true", help="keep the installation text, and set no release date"
     )
     parser.add_argument("--repository", metavar="OWNER/NAME", help="also change the GitHub address")
+    parser.add_argument(
+        "--next", action="store_true", help="start work on this version after a tagged release"
+    )
     options = parser.parse_args()
     if not re.fullmatch(rf"{NUMBER}\.{NUMBER}\.{NUMBER}(-rc\.{NUMBER})?", options.version):
         parser.error(f"invalid version {options.version!r}: use a form such as 1.2.3 or 1.2.3-rc.1")
@@ -121,10 +188,14 @@ def main() -> None:
         parser.error(f"{options.version} precedes the first published release: choose a new version")
     if options.repository is not None and not re.fullmatch(r"[\w-]+/[\w.-]+", options.repository):
         parser.error(f"invalid repository {options.repository!r}: use the form OWNER/NAME")
-    is_final = not options.unreleased and "-" not in options.version
+    if (options.repository or "").lower().endswith((".github.io", ".git")):
+        parser.error("the repository's name must not end with .github.io or .git")
+    is_final = not options.unreleased and not options.next and "-" not in options.version
 
     original = read_tracked_files()
     files = dict(original)
+    if options.next:
+        record_release(files)
     set_version(files, options.version)
     date = datetime.date.today().isoformat() if is_final else "Unreleased"
     set_changelog_heading(files, options.version, date)
@@ -132,6 +203,7 @@ def main() -> None:
         set_repository(files, options.repository)
     if is_final:
         switch_to_registries(files)
+        link_to_site(files)
     for path, text in files.items():
         if text != original[path]:
             (ROOT / path).write_bytes(text.encode(errors="surrogateescape"))

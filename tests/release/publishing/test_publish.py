@@ -1,116 +1,24 @@
-"""Rehearses scripts/release/publish.sh with pypiserver and Verdaccio. Run `make test-publishing`.
-
-No upload can leave loopback. The commands inherit no credentials or user configuration, the registries
-have no uplinks, and the proxy for all other hosts is a closed port. `cargo` and `gh` are stubs.
-"""
+"""Rehearses publish.sh with pypiserver and Verdaccio on loopback. Run `make test-publishing`."""
 
 from __future__ import annotations
 
 import contextlib
 import json
-import os
 import shutil
-import socket
-import subprocess
 import sys
 import tarfile
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 from installed import ADOPT, DETACH
-from servers import Servers, free_port
+from publishing.sandbox import CANDIDATE, ROOT, Sandbox
+from servers import Servers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
-TOOLS = ROOT / "target/publishing/bin"
 PUBLISH = ("bash", ROOT / "scripts/release/publish.sh")
-CANDIDATE = "9999.0.0-rc.1"
-
-
-class Sandbox:
-    """A home directory with a copy of the packages, and a PATH without Rust."""
-
-    def __init__(self, home: Path, cleanup: contextlib.ExitStack) -> None:
-        self.home = home
-        self.cleanup = cleanup
-        self.packages = home / "packages"
-        shutil.copytree(os.environ["PACKAGES"], self.packages)
-        (home / "bin").mkdir()
-        (home / "bin/uv").symlink_to(TOOLS / "uv")
-        for tool in ("bash", "cat", "curl", "gzip", "jq", "node", "npm", "realpath", "sh", "tar"):
-            path = shutil.which(tool)
-            assert path, f"{tool} is not on PATH"
-            (home / "bin" / tool).symlink_to(path)
-        closed = cleanup.enter_context(socket.socket())
-        closed.bind(("127.0.0.1", 0))
-        proxy = f"http://127.0.0.1:{closed.getsockname()[1]}"
-        self.env = {
-            "HOME": str(home),
-            "PATH": str(home / "bin"),
-            "http_proxy": proxy,
-            "https_proxy": proxy,
-            "no_proxy": "127.0.0.1",
-            "UV_PUBLISH_NO_ATTESTATIONS": "true",
-            "PIP_CONFIG_FILE": os.devnull,
-            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
-            "npm_config_globalconfig": os.devnull,
-            "npm_config_audit": "false",
-            "npm_config_update_notifier": "false",
-        }
-
-    def run(self, *command: str | Path, fails: bool = False) -> str:
-        """Checks the command's exit code, and returns its output."""
-        result = subprocess.run(
-            command, cwd=self.home, env=self.env, capture_output=True, text=True, timeout=180
-        )
-        assert (result.returncode != 0) == fails, result.stdout + result.stderr
-        return result.stdout.strip()
-
-    def stub(self, name: str, body: str) -> None:
-        """Puts a shell script on PATH."""
-        (self.home / "bin" / name).write_text(f"#!/bin/sh\nset -e\n{body}\n")
-        (self.home / "bin" / name).chmod(0o755)
-
-    def stop_later(self, process: subprocess.Popen[bytes]) -> None:
-        """Kills the process after the test."""
-        self.cleanup.enter_context(process)
-        self.cleanup.callback(process.kill)
-
-    def start_registry(self, program: Path, arguments: str) -> str:
-        """Starts a server with a free port in place of `{port}`, and returns its URL."""
-        port = free_port()
-        command = [str(program), *arguments.format(port=port).split()]
-        self.stop_later(subprocess.Popen(command, cwd=self.home, env=self.env))
-        url = f"http://127.0.0.1:{port}/"
-        self.run("curl", "-sS", "--retry-connrefused", "--retry", "90", "--retry-delay", "1", url)
-        return url
-
-    def start_pypi(self) -> tuple[str, str]:
-        """Starts pypiserver, which rejects duplicate files. Returns the upload and index URLs."""
-        (self.home / "pypi").mkdir()
-        arguments = "run --host 127.0.0.1 --port {port} --disable-fallback -a . -P . pypi"
-        url = self.start_registry(TOOLS / "pypi-server", arguments)
-        self.env |= {"PIP_INDEX_URL": f"{url}simple/", "UV_PUBLISH_TOKEN": "unused"}
-        return url, f"{url}simple/"
-
-    def start_npm(self) -> str:
-        """Starts Verdaccio, and returns its URL."""
-        config = {
-            "storage": "npm",
-            "uplinks": {},
-            "web": {"enable": False},
-            "auth": {"htpasswd": {"file": "htpasswd"}},
-            "packages": {"**": {"access": "$all", "publish": "$all"}},
-        }
-        (self.home / "verdaccio.yaml").write_text(json.dumps(config))
-        arguments = "--config verdaccio.yaml --listen 127.0.0.1:{port}"
-        url = self.start_registry(TOOLS.parent / "node_modules/.bin/verdaccio", arguments)
-        token = f"{url.removeprefix('http:')}:_authToken=unused"
-        (self.home / ".npmrc").write_text(f"registry={url}\n{token}\n")
-        return url
 
 
 @pytest.fixture
@@ -185,6 +93,37 @@ def test_npm_release_candidate_does_not_become_latest(sandbox: Sandbox) -> None:
     for name in names:
         tags = sandbox.run("npm", "dist-tag", "ls", name).splitlines()
         assert tags == ["latest: 9998.0.0", f"next: {CANDIDATE}"]
+
+
+def test_npm_main_package_waits_for_the_scan(sandbox: Sandbox) -> None:
+    """The first attempt times out. The second attempt starts while the scan is still running."""
+    sandbox.stub(
+        "npm",
+        """case "$*" in
+        view*native-*) test -e natives-served; echo 1 ;;
+        view*) test -e main-served; echo 1 ;;
+        *quorlock-native-*)
+            test ! -e repeated ||
+                { echo 'Cannot publish over previously staged version' >&2; exit 1; } ;;
+        *) : >main; test -e natives-served ;;
+        esac""",
+    )
+    sandbox.stub("sleep", 'echo "$1" >>slept')
+    publish = (*PUBLISH, "npm", "packages", "http://127.0.0.1/")
+    sandbox.run(*publish, fails=True)
+    assert not (sandbox.home / "main").exists()
+    assert sum(map(int, (sandbox.home / "slept").read_text().split())) == 2 * 60 * 60
+    (sandbox.home / "repeated").touch()
+    sandbox.stub("sleep", ": >natives-served; test ! -e main || : >main-served")
+    assert "was uploaded earlier" in sandbox.run(*publish)
+    assert (sandbox.home / "main-served").exists()
+
+
+def test_npm_does_not_wait_for_a_rejected_upload(sandbox: Sandbox) -> None:
+    """Only a duplicate upload is tolerated."""
+    sandbox.stub("npm", "echo 'npm error code E403' >&2; exit 1")
+    sandbox.stub("sleep", "exit 1")
+    assert sandbox.run(*PUBLISH, "npm", "packages", "http://127.0.0.1/", fails=True) == ""
 
 
 def test_crates_skips_published_versions(sandbox: Sandbox) -> None:

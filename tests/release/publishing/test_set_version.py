@@ -67,6 +67,37 @@ def test_release_switches_installation_text_and_address(copy: Path) -> None:
     assert set_version(copy, "99.0.1") != 0, "a release needs changelog entries"
 
 
+def test_release_links_to_the_site(copy: Path) -> None:
+    """The links follow a renamed repository, and the README does not grow."""
+    lines = (copy / "README.md").read_text().count("\n")
+    for slug in ("example/first", "Example/Locks"):
+        assert set_version(copy, "99.0.0", "--repository", slug) == 0
+    packages = (".", "core", "core/cli", "bindings-c", "bindings-node", "bindings-python")
+    manifests = ("Cargo.toml", "bindings-node/package.json", "bindings-python/pyproject.toml")
+    for path in (*manifests, *(f"{package}/README.md" for package in packages)):
+        text = (copy / path).read_text()
+        assert set(re.findall(r"(\w+)\.github\.io/(\w+)/", text)) == {("example", "Locks")}, path
+        assert "/main/docs" not in text, path
+    assert "/Locks/guides/bullmq/#jobs-in-nestjs)" in (copy / "bindings-node/README.md").read_text()
+    assert (copy / "README.md").read_text().count("\n") == lines
+    page = (copy / "docs/install.md").read_text()
+    section = page.split("\n## pnpm, Yarn and Bun\n")[1].split("\n#")[0]
+    assert re.findall(r"`(\w+) add quorlock`", section) == ["pnpm", "yarn", "bun"]
+    assert ".tgz" not in section
+
+
+def test_next_version_records_the_release(copy: Path) -> None:
+    """The release must have a tag."""
+    assert set_version(copy, "99.0.0") == 0
+    assert set_version(copy, "99.1.0", "--next") != 0
+    git(copy, "-c", "user.name=A", "-c", "user.email=a@example.com", "commit", "-qam", "Release")
+    git(copy, "tag", "v99.0.0")
+    assert set_version(copy, "99.1.0", "--next") == 0
+    recorded = (copy / "tests/servers/release-before").read_text().splitlines()
+    assert recorded[-1:] == git(copy, "rev-parse", "HEAD")
+    assert "## [99.1.0] - Unreleased\n\n## [99.0.0] - 20" in (copy / "CHANGELOG.md").read_text()
+
+
 def test_invalid_input_changes_nothing(copy: Path) -> None:
     """The number of an earlier release is also invalid."""
     for arguments in ("v2.0.0", "2.0", "2.00.0", "2.0.0rc1", "9.0.0", "2.0.0 --repository locks"):
