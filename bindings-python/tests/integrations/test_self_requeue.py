@@ -263,10 +263,15 @@ def test_message_that_a_completed_celery_task_sends_runs_under_its_key(driver_of
 
 
 @pytest.mark.parametrize("options", [{"key": "account"}, {"key": "account", "limit": 2}], ids=str)
-def test_message_of_a_celery_task_that_then_completes_runs_once(options: Any, driver_of: Any) -> None:
+@pytest.mark.parametrize("raises", [False, True])
+def test_message_of_a_celery_task_that_then_completes_runs_once(
+    options: Any, raises: bool, driver_of: Any
+) -> None:
     async def pay(guard: Any) -> None:
         driver.send_own_message(60, with_ticket=False)
         guard.complete()
+        if raises:
+            raise ConnectionError
 
     driver = driver_of("celery", **options)
     assert driver.publish("once")

@@ -17,6 +17,7 @@ from celery import signals, states
 from celery.exceptions import Ignore, TaskPredicate
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
+from quorlock.errors import QuorlockError
 from quorlock.guard import Guard
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._celery_arguments import repeats_request
@@ -136,7 +137,8 @@ class Message(Attempt[Guard]):
         guard = self.guard
         is_completed = guard._ended_before_loss and not (guard._is_abandoned or guard._is_detached)
         await super().end(error, result, function)
-        if not is_completed or not (error is None or isinstance(error, self.decisions)):
+        # If `complete()` has failed, the message with the ticket can still run.
+        if not is_completed or (isinstance(error, QuorlockError) and error.operation == "complete"):
             return
         # The task has completed itself, so its message is further work. The ticket would skip it.
         for sent in self.own_messages:
