@@ -8,9 +8,10 @@ if (($# == 0)); then
         test-crashes test-charge-once test-deployments test-breaks-wrappers \
         sanitize-c test-dashboard test-docs test-git test-bundlers release test-release
 fi
-for tool in wine mvn; do
-    if [[ " $* " == *' test-release '* ]] && ! command -v "$tool" >/dev/null; then
-        echo "$tool is not on PATH, so test-release would skip Windows packages. Install Wine and Maven." >&2
+# Without these programs, a step would fail after hours, or would skip some packages.
+for need in test-release:{wine,mvn,cmake} release:aarch64-linux-gnu-strip test-dashboard:prometheus sanitize-c:valgrind; do
+    if [[ " $* " == *" ${need%:*} "* ]] && ! command -v "${need#*:}" >/dev/null; then
+        echo "${need%:*} needs ${need#*:}, which is not on PATH. See docs/internals/releasing.md." >&2
         exit 1
     fi
 done

@@ -124,8 +124,8 @@ def test_release_runs_every_check_that_the_support_page_cites(clone: Sandbox) ->
     (clone.home / ".ci").mkdir()
     (clone.home / ".ci/run").symlink_to(clone.home / "bin/make")
     assert clone.run(*CHECK, fails=True) == "", "Wine is missing"
-    clone.stub("wine", "")
-    clone.stub("mvn", "")
+    for tool in ("wine", "mvn", "cmake", "aarch64-linux-gnu-strip", "prometheus", "valgrind"):
+        clone.stub(tool, "")
     first, *steps = clone.run(*CHECK).split()
     assert first == "--all"
     assert set(steps) <= targets("docs/internals/releasing.md")
