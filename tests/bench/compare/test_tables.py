@@ -68,7 +68,7 @@ def test_a_kept_figure_names_its_version(root: Path) -> None:
 
 
 def test_check_finds_an_edited_figure_until_the_page_is_written(root: Path) -> None:
-    prefix_first(root / "README.md", "| **", "9")
+    prefix_first(root / "README.md", "instant provider | ", "9")
     assert "README.md does not match" in error_of(root, "--check")
     assert (error_of(root), error_of(root, "--check")) == ("", "")
 
@@ -79,4 +79,4 @@ def test_large_run_is_optional(root: Path) -> None:
     sections.pop("large", None)
     path.write_text(json.dumps(sections))
     assert error_of(root) == ""
-    assert "#a-million-payments" not in (root / "README.md").read_text("utf-8")
+    assert "| 1,000,000 |" not in (root / "docs/internals/benchmarks.md").read_text("utf-8")
