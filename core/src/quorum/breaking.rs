@@ -38,6 +38,9 @@ const NOTE_BYTES_MAX: usize = 256 * 1024;
 
 /// Replaces the token of `holder` with a placeholder on every node where it has at most `remaining_max` left.
 /// Returns the outcomes of the nodes that failed.
+///
+/// A node that has the holder's ticket note changes nothing. The caller may have missed that note, and the placeholder
+/// would block the lock for the ticket's TTL.
 pub async fn swap_owner(
     nodes: &NodeSet,
     holder: &Holder,

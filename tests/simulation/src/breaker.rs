@@ -30,7 +30,8 @@ pub(crate) fn start_breakers(stage: &Arc<Stage>, seed: u64) {
 }
 
 impl User {
-    async fn break_lock(&mut self) {
+    /// Breaks a random lock of the run.
+    pub(crate) async fn break_lock(&mut self) {
         let stage = Arc::clone(&self.stage);
         let (world, plan) = (&stage.world, &stage.world.plan);
         let wait = plan.longest_life();

@@ -15,7 +15,7 @@ use crate::net::faults::Trouble;
 use crate::net::server::Kept;
 use crate::operator::{Change, change};
 use crate::replica::start_firing;
-use crate::scenario::Workload;
+use crate::scenario::{PublishScenario, Workload};
 use crate::sockets::url;
 use crate::user::{Stage, User};
 
@@ -47,6 +47,8 @@ pub enum Script {
         /// Reports one more "duplicate" to the oracle after the `keep_queued` time.
         skips_too_long: bool,
     },
+    /// A publisher confirms its ticket after `break_lock` has found no note, but before the break script runs.
+    BreakDuringSend,
     /// A server is added while another server is guarded, and loses its data before the two can be compared.
     AddedServerLosesData,
 }
@@ -73,6 +75,9 @@ impl Script {
             (Script::DiscardedMessage { skips_too_long }, Workload::Publishing(scenario)) => {
                 let job = QueuedJob::publish(stage, scenario).await;
                 publish_after_discard(stage, &job, skips_too_long).await;
+            }
+            (Script::BreakDuringSend, Workload::Publishing(scenario)) => {
+                break_during_send(stage, scenario).await;
             }
             (Script::AddedServerLosesData, _) => wipe_added_server(stage).await,
             (_, workload) => panic!("{self:?} cannot run with {workload:?}"),
@@ -148,6 +153,26 @@ async fn publish_after_discard(stage: &Stage, job: &QueuedJob, skips_too_long: b
             .reported_duplicate(world.now(), 0, world.now(), 0);
     }
     job.publish_copy().await;
+}
+
+async fn break_during_send(stage: &Arc<Stage>, scenario: PublishScenario) {
+    let start_break = async {
+        User::new(stage, SECOND, 0)
+            .start(|mut operator| Box::pin(async move { operator.break_lock().await }));
+        // The server has read the lock once and the note twice. The last reply is delayed.
+        sleep_ms(22).await;
+        partition(stage, SECOND, 60);
+    };
+    let job = QueuedJob::publish_slowly(stage, scenario, start_break).await;
+    wait_until("break_lock returns", || stage.world.is_idle(SECOND)).await;
+    assert_eq!(
+        count(stage, Count::HolderBroken),
+        1,
+        "the break must find a running holder"
+    );
+    job.deliver_to(FIRST);
+    wait_until("the job is done", || job.is_acknowledged()).await;
+    job.acknowledge();
 }
 
 async fn wipe_added_server(stage: &Arc<Stage>) {

@@ -111,6 +111,18 @@ fn discarded_job_must_not_be_a_duplicate_after_keep_queued() {
 }
 
 #[test]
+fn break_must_free_a_holder_that_has_become_a_ticket() {
+    let script = Script::BreakDuringSend;
+    assert_eq!(accepted(script).of(Count::JobCompleted), 1);
+    reported(
+        script,
+        Some(InjectedBug::BreakReplacesTicket),
+        Oracle::Stuck,
+        "no work was done",
+    );
+}
+
+#[test]
 fn waiter_may_wait_until_an_added_server_can_be_compared() {
     assert_eq!(accepted(Script::AddedServerLosesData).of(Count::Wiped), 2);
 }

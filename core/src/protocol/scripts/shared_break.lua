@@ -1,9 +1,10 @@
 -- Breaks one holder of a read/write lock: replaces it with a placeholder that has the same mode and expiry. Leaves a
--- holder with more time left than the caller accepts unchanged.
--- KEYS 1-7 see shared.lua  8 the owner's tombstone
+-- ticket, and a holder with more time left than the caller accepts, unchanged.
+-- KEYS 1-7 see shared.lua  8 the owner's tombstone  9 the owner's ticket note
 -- ARGV 1 owner token  2 placeholder  3 maximum remaining ms  4 tombstone ms
 -- -> 1 replaced | 0 unchanged
 ignore_memory_limit(KEYS[8])
+if redis.call('GET', KEYS[9]) then return 0 end
 expire_readers()
 local mode, op = held_mode(ARGV[1])
 if mode and left_ms(ARGV[1], mode) > tonumber(ARGV[3]) then return 0 end

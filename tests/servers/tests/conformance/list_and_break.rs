@@ -62,6 +62,23 @@ fn break_replaces_only_the_given_owner() {
 }
 
 #[test]
+fn break_leaves_an_owner_with_a_ticket_note_unchanged() {
+    let harness = &mut Harness::new("break-ticket", DEFAULT_CAPABILITIES);
+    let shared = Keys::rwlock(PREFIX, "book").expect("valid");
+    harness.run([acquire("door", 1), rwlock(Write, 1, acquire("book", 1))]);
+    for keys in [keys("door"), shared] {
+        harness.run([Step::Run(Command::StoreTicketNote {
+            keys: keys.clone(),
+            owner: owner(1),
+            ticket: TICKET.into(),
+            ttl: ttl(LONG_MS),
+        })]);
+        let unchanged = harness.step(&break_owner(&keys, 9, 2 * LONG_MS));
+        assert_eq!(harness.step(&break_owner(&keys, 1, 2 * LONG_MS)), unchanged);
+    }
+}
+
+#[test]
 fn listing_commands_return_ticket_notes_waits_and_lock_keys() {
     let harness = &mut Harness::new("listing", DEFAULT_CAPABILITIES);
     let read_note = |number| {

@@ -34,6 +34,15 @@ fn actor(stage: &Arc<Stage>, scenario: PublishScenario, client: usize) -> Actor 
 impl QueuedJob {
     /// Publishes the job, and stores its message without delivering it.
     pub(crate) async fn publish(stage: &Arc<Stage>, scenario: PublishScenario) -> Self {
+        Self::publish_slowly(stage, scenario, async {}).await
+    }
+
+    /// Publishes the job with a send that returns only after `during_send`.
+    pub(crate) async fn publish_slowly(
+        stage: &Arc<Stage>,
+        scenario: PublishScenario,
+        during_send: impl Future<Output = ()>,
+    ) -> Self {
         start_publishers(stage, scenario, 0);
         let (world, publisher) = (&stage.world, actor(stage, scenario, 0));
         let send = |ticket: Ticket| {
@@ -56,7 +65,10 @@ impl QueuedJob {
                 due: now,
             };
             judge.message_stored(now, &message, false);
-            std::future::ready(Ok::<_, Error>(message))
+            async {
+                during_send.await;
+                Ok::<_, Error>(message)
+            }
         };
         let once = publisher.once().expect("the lock is run-once");
         let sent = once.publish(publisher.options(), send).await;

@@ -87,6 +87,14 @@ impl Scenario {
                 calm: 1000,
                 ..base
             },
+            Script::BreakDuringSend => Scenario {
+                workload: Workload::Publishing(PublishScenario {
+                    // The ticket lasts longer than the Stuck oracle lets a job wait.
+                    ticket_ttls: (50, 50),
+                    ..JOB
+                }),
+                ..base
+            },
             Script::AddedServerLosesData => Scenario {
                 workload: Workload::Users,
                 // Clients compare only servers that they reach through sockets.
