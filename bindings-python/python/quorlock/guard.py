@@ -201,6 +201,7 @@ class Guard(Holding):
         forked child.
         """
         self._is_abandoned = True
+        self._was_abandoned_first |= not self._ended_before_loss
         self._mark_ending()
         self._fail_kept_work()
         try:

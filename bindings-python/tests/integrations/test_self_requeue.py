@@ -263,15 +263,21 @@ def test_message_that_a_completed_celery_task_sends_runs_under_its_key(driver_of
 
 
 @pytest.mark.parametrize("options", [{"key": "account"}, {"key": "account", "limit": 2}], ids=str)
-@pytest.mark.parametrize("raises", [False, True])
+@pytest.mark.parametrize("then", ["returns", "raises", "abandons", "fails to complete another lock"])
 def test_message_of_a_celery_task_that_then_completes_runs_once(
-    options: Any, raises: bool, driver_of: Any
+    options: Any, then: str, driver_of: Any
 ) -> None:
     async def pay(guard: Any) -> None:
         driver.send_own_message(60, with_ticket=False)
         guard.complete()
-        if raises:
+        if then == "raises":
             raise ConnectionError
+        if then == "abandons":
+            guard.abandon()
+        if then == "fails to complete another lock":
+            other = driver.client.mutex("other").acquire()
+            other.abandon()
+            other.complete()
 
     driver = driver_of("celery", **options)
     assert driver.publish("once")
@@ -279,6 +285,20 @@ def test_message_of_a_celery_task_that_then_completes_runs_once(
     assert driver.client.once(LOCK, RETENTION).is_done()
     outcomes = [driver.deliver(succeed) for _ in range(driver.redis.llen("celery"))]
     assert outcomes.count("completed") == 1
+
+
+def test_message_of_a_celery_task_that_then_abandons_is_not_sent_again(driver_of: Any) -> None:
+    async def postpone(guard: Any) -> None:
+        driver.send_own_message(60, with_ticket=False)
+        guard.abandon()
+        guard.abandon()
+
+    driver = driver_of("celery", key="account")
+    assert driver.publish("once")
+    driver.deliver(postpone)
+    assert driver.redis.llen("celery") == 1
+    assert driver.deliver(succeed) == "completed"
+    assert driver.client.once(LOCK, RETENTION).is_done()
 
 
 @pytest.mark.parametrize("queue", ["rq", "dramatiq"])

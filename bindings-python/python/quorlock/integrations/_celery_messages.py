@@ -17,7 +17,6 @@ from celery import signals, states
 from celery.exceptions import Ignore, TaskPredicate
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from quorlock.errors import QuorlockError
 from quorlock.guard import Guard
 from quorlock.integrations._attempts import Attempt
 from quorlock.integrations._celery_arguments import repeats_request
@@ -135,12 +134,13 @@ class Message(Attempt[Guard]):
         self, error: BaseException | None, result: object = None, function: object = None
     ) -> None:
         guard = self.guard
-        is_completed = guard._ended_before_loss and not (guard._is_abandoned or guard._is_detached)
+        is_unfinished = guard._was_abandoned_first or guard._is_detached
+        is_completed = guard._ended_before_loss and not is_unfinished
         await super().end(error, result, function)
-        # If `complete()` has failed, the message with the ticket can still run.
-        if not is_completed or (isinstance(error, QuorlockError) and error.operation == "complete"):
+        if not is_completed:
             return
-        # The task has completed itself, so its message is further work. The ticket would skip it.
+        # The task has completed itself, so its message is further work. The ticket would skip it,
+        # even after an unconfirmed `complete()`, which the client keeps retrying.
         for sent in self.own_messages:
             if sent.send_without_ticket is not None and sent.would_be_skipped():
                 sent.send_without_ticket()
